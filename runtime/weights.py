@@ -122,11 +122,12 @@ CALLS = {
     "tasks.submit.node": 160_000,
     "tasks.submit.tensor": 5_800,
     "timestamp.set": 43_000,
-    "workers.ask": 28_000,
+    "workers.ask": 41_000,
     "workers.bond_more": 750_000,
     "workers.declare": 140_000,
     "workers.register": 800_000,
     "workers.set_ask": 580_000,
+    "workers.set_limits": 650_000,
     "workers.unbond": 700_000,
     "workers.withdraw": 470_000,
 }

@@ -37,7 +37,7 @@ from solvent.runtime.pallets.proofs.losses import MAXIMUM_WINNERS
 from solvent.runtime.pallets.tasks.locations import MAXIMUM_LOCATIONS, MAXIMUM_URL
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME
 from solvent.runtime.pallets.tasks.programs import CACHE
-from solvent.runtime.pallets.tasks.storage import LOOKS, TURNS, Look, Turn
+from solvent.runtime.pallets.tasks.storage import LOOKS, RETRIES, TURNS, Look, Turn
 from solvent.runtime.pallets.workers.storage import MAXIMUM_CHUNKS
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
@@ -105,11 +105,13 @@ def market_workers(world: World) -> Iterator[Case]:
     held = {workers.bond_reason("solver"): 16 * TOKEN}
     world.write(lambda state: give_held(state, gone, TOKEN, held))
     world.write(lambda state: workers.KNOWLEDGE.put(state, (gone, "solver"), workers.Knowledge(2, 1)))
+    world.write(lambda state: workers.LIMITS.put(state, (gone, "solver"), fat.LIMITS))
     members = (*(account(fat.FIRST_OTHER + number) for number in range(fat.ROSTER_SIZE - 2)), leaving)
     yield Case("workers.register", call(novice, workers.Register("solver", fat.BOND, 1, 64)))
     world.write(lambda state: workers.ROSTER.put(state, "solver", members))
     yield Case("workers.set_ask", call(busy, workers.SetAsk("solver", 2, 64)))
     yield Case("workers.declare", call(busy, workers.Declare("solver", 2)))
+    yield Case("workers.set_limits", call(busy, workers.SetLimits("solver", 2**40, 2**40)))
     yield Case("workers.bond_more", call(busy, workers.BondMore("solver", TOKEN)))
     yield Case("workers.unbond", call(leaving, workers.Unbond("solver", fat.BOND)))
     yield Case("workers.withdraw", call(gone, workers.Withdraw("solver")))
@@ -154,6 +156,7 @@ def due_turn(name: bytes) -> Action:
 
     def run(ctx: Context) -> None:
         schedule_alone(ctx, TURNS, Turn(name, 1))
+        RETRIES.cursor.put(ctx.state, TURNS.cursor.get(ctx.state))  # else the hook goes through all blocks before
         tasks.process_turns(ctx)
         assert tasks.require_task(ctx.state, name).turn > 1
 

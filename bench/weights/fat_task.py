@@ -34,6 +34,8 @@ INTERVAL, SEGMENTS = 3, 1_023
 BOND = 100_000 * TOKEN
 LOCK = 1_000 * TOKEN
 BOARD = 64
+LIMITS = workers.Limits(2**62, 2**62)
+"""Every worker has stated some, and they keep it out of no draw."""
 NEEDED_RULES = 2
 """Of workers, so that each draw looks at what they know."""
 SECRET, MANIFEST = hash_tagged(b"bench:secret", b""), hash_tagged(b"bench:manifest", b"")
@@ -152,6 +154,7 @@ def fill_rosters(state: State, size: int = ROSTER_SIZE - 1) -> None:
                 state, (who, role), workers.Worker(who, role, 1, 64, BOND, 63 * LOCK, 1, other_jobs(63), 0, 0, 0)
             )
             workers.KNOWLEDGE.put(state, (who, role), workers.Knowledge(NEEDED_RULES, 1))
+            workers.LIMITS.put(state, (who, role), LIMITS)
 
 
 def fat_task(spec: tasks.TaskSpec, status: str, figures: tasks.Estimate) -> tasks.Task:
@@ -200,6 +203,7 @@ def put_task(
     task = fat_task(spec, status, tasks.estimate(spec, checked(program), checked(init), market, work))
     tasks.TASKS.put(state, name, task)
     tasks.NEEDS.put(state, name, NEEDED_RULES)
+    tasks.FOOTPRINTS.put(state, name, tasks.compute_footprint(spec, (checked(program), checked(init))))
     for root, data in named.items():
         tasks.PROGRAMS.put(state, root, data)
     give_held(state, SUBMITTER, BOND, {tasks.escrow_reason(name): task.escrow})

@@ -351,6 +351,8 @@ export interface CallTypes {
   "workers.set_ask": { role: string; price: Integer; capacity: Integer };
   /** Be drawn in `role` for tasks that need rules up to this version. */
   "workers.declare": { role: string; rules: Integer };
+  /** Be drawn in `role` only for tasks that take at most so many bytes of `memory` and of `disk`. */
+  "workers.set_limits": { role: string; memory: Integer; disk: Integer };
   /** Add `amount` to the bond. */
   "workers.bond_more": { role: string; amount: Integer };
   /** Take `amount` out of the bond, down to the minimum or to nothing. */

@@ -39,6 +39,7 @@ export const CALLS = {
   "workers.register": {"name": "Record", "tag": "Register", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "bond", "type": {"name": "U63"}}, {"name": "price", "type": {"name": "U63"}}, {"name": "capacity", "type": {"name": "U32"}}]},
   "workers.set_ask": {"name": "Record", "tag": "SetAsk", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "price", "type": {"name": "U63"}}, {"name": "capacity", "type": {"name": "U32"}}]},
   "workers.declare": {"name": "Record", "tag": "Declare", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "rules", "type": {"name": "U32"}}]},
+  "workers.set_limits": {"name": "Record", "tag": "SetLimits", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "memory", "type": {"name": "U63"}}, {"name": "disk", "type": {"name": "U63"}}]},
   "workers.bond_more": {"name": "Record", "tag": "BondMore", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "amount", "type": {"name": "U63"}}]},
   "workers.unbond": {"name": "Record", "tag": "Unbond", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "amount", "type": {"name": "U63"}}]},
   "workers.withdraw": {"name": "Record", "tag": "Withdraw", "fields": [{"name": "role", "type": {"name": "Text"}}]},

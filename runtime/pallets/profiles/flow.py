@@ -60,6 +60,7 @@ def draw_profiler(ctx: Context, name: bytes, task: Task, randomness: bytes) -> b
     lock = parts_of(task.estimate.profile_fee, market.verifier_lock)
     rules = tasks.needed_rules(ctx.state, name)
     asks = workers.standing_asks(ctx.state, workers.VERIFIER, limit, lock, task.since, barred, rules)
+    asks = tasks.with_room(ctx.state, name, workers.VERIFIER, asks)
     drawn = workers.choose_verifiers(groups.among(ctx, name, asks), limit, 1, randomness)
     for verifier in drawn:
         workers.lock(ctx, verifier, workers.VERIFIER, name, lock)

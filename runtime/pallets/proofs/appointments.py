@@ -158,7 +158,7 @@ def _draw_verifiers(ctx: Context, name: bytes, task: Task, board: Board, randomn
     least = lock if ctx.clock - board.begun < market.verifier_search_blocks // 2 else min(lock, market.minimum_bond)
     rules = tasks.needed_rules(ctx.state, name)
     asks = workers.standing_asks(ctx.state, workers.VERIFIER, limit, least, board.since, barred, rules)
-    asks = groups.among(ctx, name, asks)
+    asks = tasks.with_room(ctx.state, name, workers.VERIFIER, groups.among(ctx, name, asks))
     wanted = min(count_missing(task, board), MAXIMUM_BOARD - len(board.audits))
     deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
     for verifier in workers.choose_verifiers(asks, limit, wanted, randomness):

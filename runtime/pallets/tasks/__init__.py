@@ -41,6 +41,7 @@ from solvent.runtime.pallets.tasks.flow import (
     settle,
     wait_again,
 )
+from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, Footprint, compute_footprint, with_room
 from solvent.runtime.pallets.tasks.forgetting import FORGETTERS, forget_tasks, use_derived
 from solvent.runtime.pallets.tasks.keeping import require_keepable
 from solvent.runtime.pallets.tasks.locations import Locate
@@ -145,6 +146,7 @@ __all__ = [
     "DRAWS",
     "DUTIES",
     "EXACT",
+    "FOOTPRINTS",
     "FORGETTERS",
     "LOCATIONS",
     "NAMES",
@@ -178,6 +180,7 @@ __all__ = [
     "Estimate",
     "Expired",
     "Failed",
+    "Footprint",
     "Heartbeat",
     "InvalidProgram",
     "InvalidSpec",
@@ -219,6 +222,7 @@ __all__ = [
     "check_weight",
     "checked_program",
     "claim_of",
+    "compute_footprint",
     "count_distinct",
     "drop_solver",
     "end_refuted",
@@ -270,4 +274,5 @@ __all__ = [
     "wait_again",
     "weigh_program",
     "weigh_submission",
+    "with_room",
 ]

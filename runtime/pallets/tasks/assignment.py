@@ -11,6 +11,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups, system, transaction_payment, workers
 from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, TRAIN
 from solvent.runtime.pallets.tasks.flow import accept_by, drop_solver, finish, pass_on, penalise_solver, put_task
+from solvent.runtime.pallets.tasks.footprints import with_room
 from solvent.runtime.pallets.tasks.money import end_silent
 from solvent.runtime.pallets.tasks.needs import needed_rules
 from solvent.runtime.pallets.tasks.storage import (
@@ -189,7 +190,7 @@ def _candidates(ctx: Context, name: bytes, task: Task) -> list[Ask]:
     limit, lock = task.spec.price_limit, task.estimate.solver_lock
     rules = needed_rules(ctx.state, name)
     asks = workers.standing_asks(ctx.state, workers.SOLVER, limit, lock, task.since, barred, rules)
-    return groups.among(ctx, name, asks)
+    return with_room(ctx.state, name, workers.SOLVER, groups.among(ctx, name, asks))
 
 
 def _can_be_audited(ctx: Context, name: bytes, task: Task, solver: bytes) -> bool:
@@ -198,4 +199,4 @@ def _can_be_audited(ctx: Context, name: bytes, task: Task, solver: bytes) -> boo
     limit, lock = task.spec.price_limit, task.estimate.verifier_lock
     rules = needed_rules(ctx.state, name)
     asks = workers.standing_asks(ctx.state, workers.VERIFIER, limit, lock, ctx.number, barred, rules)
-    return len(groups.among(ctx, name, asks)) >= task.spec.verifiers
+    return len(with_room(ctx.state, name, workers.VERIFIER, groups.among(ctx, name, asks))) >= task.spec.verifiers

@@ -24,7 +24,7 @@ from solvent.runtime.pallets.tasks.flow import (
 from solvent.runtime.pallets.tasks.forgetting import use_programs
 from solvent.runtime.pallets.tasks.keeping import require_keepable
 from solvent.runtime.pallets.tasks.money import escrow_reason, fee_of, pay
-from solvent.runtime.pallets.tasks.needs import newest_part, require_rules
+from solvent.runtime.pallets.tasks.needs import newest_part, note_needs, require_rules
 from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate
 from solvent.runtime.pallets.tasks.programs import check_bytes, check_weight, put_program
 from solvent.runtime.pallets.tasks.spec import TOLERANT, TaskSpec, task_id, validate_bounds, validate_programs
@@ -35,7 +35,6 @@ from solvent.runtime.pallets.tasks.storage import (
     CANCELLED,
     LIVE,
     LOOKS,
-    NEEDS,
     PALLET,
     POOLED,
     PROFILING,
@@ -195,9 +194,7 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int) -> bytes
             put_program(ctx.state, data)
     use_programs(ctx.state, name, spec)
     keep_terms(ctx.state, name)
-    needed = newest_part(spec, program, init, derived).since
-    if needed > system.FIRST_RULES:
-        NEEDS.put(ctx.state, name, needed)
+    note_needs(ctx.state, spec, program, init, derived)
     fees = (priced.solver_fee, priced.verifier_fee, priced.treasury_fee, priced.escrow)
     ctx.deposit(Submitted(name, origin, priced.gas, *fees))
     if spec.base:

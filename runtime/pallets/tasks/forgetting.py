@@ -12,6 +12,7 @@ from collections.abc import Callable
 from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import groups, workers
+from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
 from solvent.runtime.pallets.tasks.names import NAMES
 from solvent.runtime.pallets.tasks.programs import drop_program
 from solvent.runtime.pallets.tasks.spec import TaskSpec
@@ -104,7 +105,7 @@ def _forget(state: State, name: bytes, task: Task) -> None:
     for forget in reversed(FORGETTERS):
         forget(state, name, task)
     leave_programs(state, name, task.spec)
-    for needed in (PROGRESS, AUDIT_PROGRAMS, DERIVED, TERMS):
+    for needed in (PROGRESS, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS):
         needed.delete(state, name)
     if task.status == SETTLED:
         # Who was slashed, and who was paid for that, stays: by that whistleblowers judge how many lie.

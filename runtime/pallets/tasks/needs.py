@@ -14,8 +14,9 @@ from typing import NamedTuple
 
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import system
-from solvent.runtime.pallets.tasks.spec import SpecError, TaskSpec
-from solvent.runtime.pallets.tasks.storage import NEEDS
+from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, compute_footprint
+from solvent.runtime.pallets.tasks.spec import SpecError, TaskSpec, task_id
+from solvent.runtime.pallets.tasks.storage import NEEDS, STARTS
 from solvent.runtime.pallets.tasks.tolerance import Derived
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram
@@ -38,9 +39,14 @@ def newest_part(
     spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None = None
 ) -> Part:
     """Of all that a task uses, what came with the latest version of the rules."""
-    programs = (program, init, *(derived.checked if derived else ()))
-    parts: list[Part] = [one.newest for one in programs if one is not None]
+    parts: list[Part] = [one.newest for one in _list_programs(program, init, derived)]
     return max(parts + [form.part for form in FORMS if form.is_used(spec)])
+
+
+def _list_programs(
+    program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None
+) -> list[CheckedProgram]:
+    return [one for one in (program, init, *(derived.checked if derived else ())) if one is not None]
 
 
 def require_rules(part: Part, version: int) -> None:
@@ -50,6 +56,17 @@ def require_rules(part: Part, version: int) -> None:
             f"{part.name} needs version {part.since} of the rules, and this network runs version {version}: "
             "leave it out, or submit the task once the network has changed"
         )
+
+
+def note_needs(
+    state: State, spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None
+) -> None:
+    """Keep what the workers of a new task must know, and what they must have room for."""
+    name, needed = task_id(spec), newest_part(spec, program, init, derived).since
+    if needed > system.FIRST_RULES:
+        NEEDS.put(state, name, needed)
+    programs = _list_programs(program, init, derived)
+    FOOTPRINTS.put(state, name, compute_footprint(spec, programs, STARTS.get(state, name) or ()))
 
 
 def needed_rules(state: State, task: bytes) -> int:

@@ -17,10 +17,11 @@ from solvent.runtime.pallets.workers.bonds import (
     standing_asks,
     unlock,
 )
-from solvent.runtime.pallets.workers.calls import BondMore, Declare, Register, SetAsk, Unbond, Withdraw
+from solvent.runtime.pallets.workers.calls import BondMore, Declare, Register, SetAsk, SetLimits, Unbond, Withdraw
 from solvent.runtime.pallets.workers.draws import Ask, Choice, choose_solver, choose_verifiers
 from solvent.runtime.pallets.workers.storage import (
     KNOWLEDGE,
+    LIMITS,
     LOCKS,
     PALLET,
     ROLES,
@@ -39,6 +40,7 @@ from solvent.runtime.pallets.workers.storage import (
     BondUnlocked,
     Chunk,
     Knowledge,
+    Limits,
     Lock,
     NothingToWithdraw,
     NotRegistered,
@@ -57,6 +59,7 @@ from solvent.runtime.pallets.workers.storage import (
 
 __all__ = [
     "KNOWLEDGE",
+    "LIMITS",
     "LOCKS",
     "PALLET",
     "ROLES",
@@ -79,6 +82,7 @@ __all__ = [
     "Chunk",
     "Declare",
     "Knowledge",
+    "Limits",
     "Lock",
     "NotRegistered",
     "NothingToWithdraw",
@@ -87,6 +91,7 @@ __all__ = [
     "Role",
     "RosterFull",
     "SetAsk",
+    "SetLimits",
     "Slashed",
     "TooManyChunks",
     "Unbond",

@@ -1,14 +1,15 @@
-"""What a worker may do with its offer: register, ask, say what it knows, bond, unbond and withdraw."""
+"""What a worker may do with its offer: register, ask, say what it knows and has room for, bond, unbond and withdraw."""
 
 from __future__ import annotations
 
 from solvent.runtime.codec import U32, U63, AccountId, Record, replace
 from solvent.runtime.market_parameters import MarketParameters
-from solvent.runtime.pallet import Context
+from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances
 from solvent.runtime.pallets.workers.bonds import draw_weight, free_spare, put_worker, require_worker, roster
 from solvent.runtime.pallets.workers.storage import (
     KNOWLEDGE,
+    LIMITS,
     MAXIMUM_CHUNKS,
     PALLET,
     ROLES,
@@ -22,6 +23,7 @@ from solvent.runtime.pallets.workers.storage import (
     BondTooSmall,
     Chunk,
     Knowledge,
+    Limits,
     NothingToWithdraw,
     Registered,
     RosterFull,
@@ -59,6 +61,14 @@ class Declare(Record):
 
     role: str
     rules: U32
+
+
+class SetLimits(Record):
+    """Be drawn in ``role`` only for tasks that take at most so many bytes of ``memory`` and of ``disk``."""
+
+    role: str
+    memory: U63
+    disk: U63
 
 
 class BondMore(Record):
@@ -120,6 +130,15 @@ def declare(ctx: Context, origin: AccountId, args: Declare) -> None:
     """Say which rules this worker's release can work by. Who never says so knows the first version."""
     require_worker(ctx.state, origin, args.role)
     KNOWLEDGE.put(ctx.state, (origin, args.role), Knowledge(args.rules, ctx.number))
+
+
+@PALLET.call(weight=CALLS["workers.set_limits"])
+def set_limits(ctx: Context, origin: AccountId, args: SetLimits) -> None:
+    """Say how large a task may be. Like another ask, that counts for draws that begin from now on: who has read a lot
+    cannot get into its draw."""
+    worker = require_worker(ctx.state, origin, args.role)
+    LIMITS.put(ctx.state, (origin, args.role), Limits(args.memory, args.disk))
+    put_worker(ctx.state, replace(worker, since=ctx.number))
 
 
 @PALLET.call(weight=CALLS["workers.bond_more"], load=weigh_place)
@@ -194,6 +213,15 @@ def _forget(state: State, who: bytes, role: str) -> None:
     if worker is not None and not worker.bond and not worker.jobs and not UNBONDING.contains(state, (who, role)):
         WORKERS.delete(state, (who, role))
         KNOWLEDGE.delete(state, (who, role))
+        LIMITS.delete(state, (who, role))
+
+
+@PALLET.check
+def check_limits(state: State) -> None:
+    """Limits are forgotten with their worker."""
+    for key in LIMITS.keys(state):
+        if not WORKERS.contains(state, key):
+            raise InvariantBroken(f"{key} is no worker, and the chain keeps its limits")
 
 
 def _require_role(role: str) -> None:

@@ -3,7 +3,7 @@
 A worker registers for a *role* with a *bond*, a held sum. Its *ask* is the price of a unit of gas and a *capacity*,
 the jobs it will hold at once. A job *locks* part of the bond until nobody can dispute it any more; a *slash* takes from
 that lock. Only what no job locks can be unbonded, and it can still not be withdrawn for longer than any window. A draw
-counts only workers whose ask and bond are older than the randomness it uses, so nobody can fit themselves to it.
+counts only workers whose ask, bond and limits are older than its randomness, so nobody can fit themselves to it.
 """
 
 from __future__ import annotations
@@ -34,8 +34,8 @@ MAXIMUM_CHUNKS = 16
 
 
 class Worker(Record):
-    """One account in one role. ``since`` is the block of the last change of its ask or bond; ``jobs`` are the task
-    ids that lock ``locked`` of ``bond``; ``faults`` counts slashes and ``slashed`` sums them."""
+    """One account in one role. ``since`` is the block of the last change of its ask, bond or limits; ``jobs`` are
+    the task ids that lock ``locked`` of ``bond``; ``faults`` counts slashes and ``slashed`` sums them."""
 
     account: AccountId
     role: str
@@ -71,6 +71,16 @@ class Knowledge(Record):
     since: U63
 
 
+class Limits(Record):
+    """Bytes of memory and of disk that a worker gives to its tasks."""
+
+    memory: U63
+    disk: U63
+
+    def covers(self, needed: Limits) -> bool:
+        return self.memory >= needed.memory and self.disk >= needed.disk
+
+
 # --- storage
 
 WORKERS: Map[tuple[bytes, str], Worker] = PALLET.map("workers", tuple[AccountId, str], Worker)
@@ -81,6 +91,8 @@ LOCKS: Map[tuple[bytes, bytes], Lock] = PALLET.map("locks", tuple[AccountId, Has
 UNBONDING: Map[tuple[bytes, str], tuple[Chunk, ...]] = PALLET.map("unbonding", tuple[AccountId, str], tuple[Chunk, ...])
 KNOWLEDGE: Map[tuple[bytes, str], Knowledge] = PALLET.map("knowledge", tuple[AccountId, str], Knowledge)
 """What workers have said that they know. Those without an entry know the first version of the rules."""
+LIMITS: Map[tuple[bytes, str], Limits] = PALLET.map("limits", tuple[AccountId, str], Limits)
+"""What workers have stated. Those without an entry stand for tasks of every size."""
 
 # --- events
 
