@@ -1,10 +1,10 @@
 """Which numbers a task starts from: drawn anew by its initialisation program, written in it, or brought.
 
 A tensor whose numbers are one random draw is *drawn* anew from the task's seed. `origins` has noted that while a task
-file built its model. Where nobody saw it, as of a model that was built before, the tensor is judged by its numbers: is
-it of a linear, convolutional or recurrent layer or an embedding, written once, and as PyTorch draws by default? All
-others start as they are. The program writes constants and a few small tensors; the rest is *brought*: the submitter
-uploads it, and the program reads it as a part of the task's start.
+file built its model. Where nobody saw it, as of a model that was built before, it takes a proof: `replaying` finds the
+very numbers among those that PyTorch has drawn for linear, convolutional and recurrent layers and embeddings. All
+others start as they are, however they look. The program writes constants and a few small tensors; the rest is
+*brought*: the submitter uploads it, and the program reads it as a part of the task's start.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from solvent.ml.capture.draws import Normal as Normal
 from solvent.ml.capture.draws import Uniform as Uniform
 from solvent.ml.capture.draws import normal_of as normal_of
 from solvent.ml.capture.origins import Origin, origin_of
+from solvent.ml.capture.replaying import Wanted, find_replayed
 from solvent.runtime.commitments import element_count
 from solvent.runtime.errors import SolventError
 
@@ -33,8 +34,6 @@ MOST_LISTED_TOGETHER = 1024
 """Elements of all such tensors; with more, all of them are brought."""
 MOST_ZERO_ROWS = 64
 """Rows of zeros that are kept in a drawn tensor: an embedding has one for padding."""
-FEWEST_TOLD = 200
-"""Elements below which a tensor's numbers do not tell whether they are a fresh draw; its neighbours' do."""
 
 Emit = Callable[[Builder], Ref]
 
@@ -139,31 +138,45 @@ def _keeping_zero_rows(emit: Emit, tensor: Tensor) -> Emit:
 
 
 def _find_origins(model: nn.Module, tensors: Mapping[str, Tensor]) -> dict[str, Origin]:
-    """Where the tensors' numbers come from, as noted, else as they look."""
-    origins, alike, unsure = dict[str, Origin](), dict[tuple[float, ...], Origin](), dict[str, Origin]()
-    is_fresh, copied = True, set[tuple[float, ...]]()
-    for name, tensor in tensors.items():
-        noted = origin_of(tensor)
+    """Where the tensors' numbers come from, as noted, else as the generator's replay shows."""
+    noted = {name: origin for name, tensor in tensors.items() if (origin := origin_of(tensor)) is not None}
+    fresh = _find_fresh(model, {name: tensor for name, tensor in tensors.items() if name not in noted})
+    # Equal numbers, as of a model and its slowly following copy, are one draw.
+    alike = {_start(tensors[name]): Origin(draw) for name, draw in fresh.items()}
+    return {name: Origin() for name in tensors} | noted | {name: alike[_start(tensors[name])] for name in fresh}
+
+
+def _find_fresh(model: nn.Module, unseen: Mapping[str, Tensor]) -> dict[str, Draw]:
+    """The weights that are as their layers drew them. None at all if any layer has others: what was learned there goes
+    with the rest, also with a layer that never changed."""
+    wanted = dict[str, Wanted]()
+    for name, tensor in unseen.items():
         owner, _, kind = name.rpartition(".")
-        draw = _default_draw(model.get_submodule(owner), kind) if noted is None else None
-        looks = draw is not None and tensor.dtype == torch.float32 and draw.fits(_split_rows(tensor)[1])
-        looks = looks and _is_as_made(model.get_submodule(owner), tensor)
-        is_fresh = is_fresh and (draw is None or looks)
-        # Equal numbers, as of a model and its slowly following copy, are one draw.
-        start = (*tensor.shape, *tensor.detach().reshape(-1)[:16].tolist())
-        origins[name] = noted or (alike.setdefault(start, Origin(draw)) if looks else Origin())
-        if noted is None and not looks:
-            copied.add(start)
-        if looks and (tensor.numel() < FEWEST_TOLD or isinstance(draw, Normal)):
-            unsure[name] = Origin()
-    bound = {alike[start] for start in copied & alike.keys()}
-    origins |= {name: Origin() for name, origin in origins.items() if origin in bound}
-    return origins if is_fresh else origins | unsure
+        layer = model.get_submodule(owner)
+        draw = _default_draw(layer, kind)
+        if draw is None:
+            continue
+        if not (tensor.dtype == torch.float32 and _is_as_made(layer, tensor) and draw.fits(_split_rows(tensor)[1])):
+            return {}
+        wanted[name] = Wanted(tensor, draw, getattr(layer, "padding_idx", None))
+    found = find_replayed(wanted)
+    others = {_start(tensor) for name, tensor in unseen.items() if name not in found}
+    if any(_start(one.tensor) in others and (name in found or one.marks) for name, one in wanted.items()):
+        return {}
+    return {name: wanted[name].draw for name in found}
+
+
+def _start(tensor: Tensor) -> tuple[float, ...]:
+    """What copies have in common, and other tensors do not."""
+    flat = tensor.detach().reshape(-1)
+    return (*tensor.shape, *flat[:16].tolist(), *flat[-16:].tolist())
 
 
 def _is_as_made(layer: nn.Module, tensor: Tensor) -> bool:
-    """Whether nobody wrote to a tensor but its layer's constructor, by PyTorch's count of writes. The numbers do not
-    tell: a table of embeddings looks like a draw after a long training still. One without any write was handed over."""
+    """Whether nobody is known to have loaded or written a tensor but its layer's constructor: by PyTorch's count of
+    writes, and the empty table of hooks that unpickling leaves. An embedding without any write was handed over."""
+    if tensor._backward_hooks is not None and not tensor._backward_hooks:
+        return False
     if isinstance(layer, nn.Embedding):
         return tensor._version == 1 + (layer.padding_idx is not None)
     return tensor._version <= 1
@@ -175,7 +188,7 @@ def _default_draw(module: nn.Module, kind: str) -> Draw | None:
     kaiming_uniform_(a=sqrt(5)) is uniform within sqrt(6 / ((1 + 5) fan_in)) = 1 / sqrt(fan_in), as is the bias.
     """
     limit = 0.0
-    if isinstance(module, nn.Embedding):
+    if isinstance(module, nn.Embedding) and kind == "weight":
         return Normal(0.0, 1.0)
     if isinstance(module, nn.Linear | _ConvNd) and kind in ("weight", "bias"):
         limit = 1 / math.sqrt(module.weight[0].numel())

@@ -47,6 +47,10 @@ def noting_origins() -> Iterator[None]:
     """Note meanwhile where the numbers of every tensor come from."""
     with _Noting():  # type: ignore[no-untyped-call]
         yield
+    for place, (weak, origin) in list(_NOTED.items()):
+        storage = torch.UntypedStorage._new_with_weak_ptr(weak.cdata) if origin.draw is not None else None
+        if storage is not None and not storage.resizable():  # NumPy shares it, whose writes nobody sees
+            _NOTED[place] = (weak, Origin(None, _draws_in([origin])))
 
 
 COPIES = ("clone", "_to_copy")

@@ -227,9 +227,12 @@ class Wanted(NamedTuple):
         return None
 
     def _begins_as(self, task: bytes) -> bool:
-        """Whether the model has the weights that an earlier call brought, or those that it got back."""
+        """Whether the model has the weights that an earlier call brought or wrote into its program, or those that it
+        got back."""
         kept = kept_bundle(task)
-        return self.request.start.fine_tunes == task or kept is None or kept.start_root == self.given.start_root
+        if self.request.start.fine_tunes == task or kept is None:
+            return True
+        return (kept.start_root, kept.record.init) == (self.given.start_root, self.given.record.init)
 
     def find(self) -> tuple[bytes, str] | None:
         """Id and name of an earlier call's task that is on chain, if it came to something or still may."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import io
+import pickle
 from collections.abc import Callable, Mapping
 
 import numpy as np
@@ -71,6 +72,7 @@ OWN: dict[str, Build] = {
         lambda weight: [nn.init.xavier_uniform_(one) for one in weight.chunk(3)]
     ),
     "a step of training": changed(lambda weight: torch._foreach_add_([weight], [torch.rand(30, 40) / 100])),
+    "a write through NumPy": changed(lambda weight: weight.detach().numpy().__imul__(0.9999)),
     "a table of positions": changed(lambda weight: weight.copy_(torch.linspace(0, 9, 1200).sin().view(30, 40))),
 }
 
@@ -129,18 +131,29 @@ def test_copies_of_a_draw_begin_alike(notes: Callable[[Build], nn.Module]) -> No
         assert not np.array_equal(state[f"model.one.{name}"], tensor.detach().numpy())
 
 
-def test_a_model_that_was_built_before_is_judged_by_its_numbers() -> None:
-    model = nn.Sequential(nn.Linear(40, 30), nn.Linear(30, 30), nn.Linear(30, 10))
+def layers() -> nn.Module:
+    """All kinds whose draws are known, in more numbers than are searched at a time."""
+    tables = [nn.Embedding(51, 7), nn.Embedding(5000, 130, padding_idx=0), nn.Embedding(50, 3, padding_idx=2)]
+    return nn.ModuleList(
+        [*tables, nn.Conv2d(3, 20, 5), nn.GRU(20, 20), nn.MultiheadAttention(32, 2), nn.Linear(300, 1)]
+    )
+
+
+def test_a_model_that_was_built_before_is_drawn_anew_if_pytorch_has_drawn_its_very_numbers() -> None:
+    torch.manual_seed(0)
+    model = layers()
+    torch.randn(1001)  # the notebook goes on
+    state = torch.get_rng_state()
     assert brought(model) == set()
-    nn.init.xavier_normal_(model[1].weight)
-    beginning = find_beginning(model, tensors_of(model), {})
-    assert beginning.brought == ("0.bias", "1.bias", "1.weight", "2.bias"), "few numbers tell nothing by themselves"
-    with torch.no_grad():
-        model[0].weight += 1e-3
-    assert "0.weight" in brought(model)
-    with torch.no_grad():
-        model[2].weight *= 0.95
-    assert "2.weight" in brought(model)
+    assert torch.equal(state, torch.get_rng_state())
+    torch.manual_seed(1)
+    assert {"0.weight", "3.weight"} <= brought(model), "nothing proves it any more"
+
+
+def test_a_layer_that_never_changed_stays_with_those_that_have_learned_of_it() -> None:
+    model = nn.Sequential(nn.Linear(40, 30), nn.Linear(30, 30))
+    model[1].weight.data *= 0.9999
+    assert brought(model) == set(tensors_of(model))
 
 
 class Odd(nn.Module):
@@ -214,4 +227,29 @@ def test_weights_that_look_like_a_draw_stay_if_they_were_trained_or_loaded() -> 
     torch.save(table, saved)
     loaded = built(lambda: torch.load(io.BytesIO(saved.getvalue()), weights_only=False))
     for model in (table, layer, loaded, nn.Embedding.from_pretrained(torch.randn(50, 30))):
+        assert "weight" in brought(model)
+
+
+def trained(layer: nn.Module) -> nn.Module:
+    """A little, and without PyTorch's counting it."""
+    layer.weight.data[-2, -1] *= 0.999
+    return layer
+
+
+def given(layer: nn.Module, weight: Tensor) -> nn.Module:
+    layer.weight.data = weight.data
+    return layer
+
+
+@pytest.mark.parametrize("make", [nn.Embedding, nn.Linear])
+def test_no_way_of_loading_or_training_is_taken_for_a_draw(make: Callable[[int, int], nn.Module]) -> None:
+    torch.manual_seed(0)
+    assert brought(make(50, 30)) == set()
+    for model in (
+        pickle.loads(pickle.dumps(make(50, 30))),
+        trained(make(50, 30)),
+        copy.deepcopy(trained(make(50, 30))),
+        trained(make(50, 30)).double().float(),
+        given(make(50, 30), trained(make(50, 30)).weight),
+    ):
         assert "weight" in brought(model)
