@@ -83,7 +83,7 @@ _options = combine(
     click.option(
         "--max-memory",
         type=SizeType(),
-        help="Most memory for all tasks together, as in 12GiB. A task that may need more is refused. "
+        help="Most memory for all tasks together, as in 12GiB. It is not drawn for a task that may need more. "
         "Default: three quarters of the machine's.",
     ),
     click.option(
@@ -91,7 +91,8 @@ _options = combine(
         default="64GiB",
         show_default=True,
         type=SizeType(),
-        help="Most disk space for data and checkpoints; what is left of settled tasks goes first.",
+        help="Most disk space for data and checkpoints, if the disk has that much; what is left of settled tasks goes "
+        "first. It is not drawn for a task that may need more.",
     ),
     click.option(
         "--work-dir",
@@ -312,7 +313,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.ml.exact.devices import open_backend
     from solvent.ml.workers.common.jobs import ThreadedJobs
     from solvent.ml.workers.common.journal import Journal
-    from solvent.ml.workers.common.limits import Limits, hold_memory
+    from solvent.ml.workers.common.limits import Limits, hold_memory, usable_disk
     from solvent.ml.workers.common.session import Session, claim_folder, run
     from solvent.ml.workers.common.waking import News, Waking
     from solvent.runtime.crypto import public_key, to_ss58
@@ -328,7 +329,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         threads, waking = options["threads"], Waking()
         jobs = ThreadedJobs(options["jobs"] or max(1, (os.cpu_count() or 1) // threads), journal, waking)
-        limits = Limits(options["max_memory"] or _usable_memory(), options["max_disk"])
+        limits = Limits(options["max_memory"] or _usable_memory(), usable_disk(folder, options["max_disk"]))
         hold_memory(limits.memory)
         with claim_folder(folder):
             client = Client(options["url"])
@@ -340,6 +341,8 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
                 reach=None if options["no_urls"] else reach, waking=waking, news=News(client, jobs.ring),
             )  # fmt: skip
             journal.event("started", account=account, url=options["url"], folder=str(folder), jobs=jobs.limit)
+            if limits.disk < options["max_disk"]:
+                journal.event("disk_limited", bytes=limits.disk, reason="the disk has less room than --max-disk")
             worker = build(session)
             if options["metrics_port"] is not None:
                 from solvent.cli.worker.metrics import serve_metrics

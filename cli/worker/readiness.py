@@ -170,7 +170,7 @@ def _check_disk(folder: Path, limit: int) -> Check:
     found += f", and the worker may take {limit / GIB:,.0f}"
     if free < 2 * LEAST_DISK:
         return Check("disk", found, "make room, or name another disk by --work-dir")
-    return Check("disk", found, f"--max-disk {(free - LEAST_DISK) // GIB}GiB lets it refuse what does not fit")
+    return Check("disk", f"{found}: it stands for tasks that fit into what is free when it starts")
 
 
 def _check_memory(limit: int | None) -> Check:

@@ -7,10 +7,12 @@ from dataclasses import dataclass
 from solvent.amounts import format_amount
 from solvent.errors import TooPoor
 from solvent.means import require_means
+from solvent.ml.workers.common.limits import UNLIKELY_REACHED
 from solvent.ml.workers.common.session import CallFailed, Chain, HasLeft, Session
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.workers.storage import Worker
 
 
@@ -43,11 +45,15 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
             return known
     if known is not None:
         declare_rules(session, role)  # before an ask that could bring a task which this release does not know
+    limits = _limits_to_state(session, role)
     if known is None or known.bond == 0:
         _require_bond(session, offer.bond, offer.bond)
         require_place(session.chain, role, offer)
-        session.call("workers", workers.Register(role, offer.bond, offer.price, offer.capacity))
+        session.call_all("workers", (workers.Register(role, offer.bond, offer.price, offer.capacity), *limits))
         session.journal.event("registered", account=session.address, bond=offer.bond, price=offer.price)
+    elif limits:
+        session.call_all("workers", limits)
+        session.journal.event("limits_stated", memory=session.limits.memory, disk=session.limits.disk)
     elif known.bond < offer.bond and known.slashed == 0 and offer.capacity and _can_raise(session, known, offer):
         session.call("workers", workers.BondMore(role, offer.bond - known.bond))
         session.journal.event("bonded", bond=offer.bond)
@@ -78,6 +84,17 @@ def declare_rules(session: Session, role: str) -> None:
     if not is_said and session.chain.read(system.RUNTIME_VERSION) > system.FIRST_RULES:
         session.call("workers", workers.Declare(role, system.RULES_VERSION))
         session.journal.event("rules_declared", version=system.RULES_VERSION)
+
+
+def _limits_to_state(session: Session, role: str) -> tuple[workers.SetLimits, ...]:
+    """The call that keeps this worker out of draws for tasks that are too large for it, unless the chain has its
+    limits. Under the first rules there is none."""
+    stated: workers.Limits | None = session.chain.read(workers.LIMITS, (session.account, role))
+    limits = workers.Limits(min(session.limits.memory, MAXIMUM_AMOUNT), min(session.limits.disk, MAXIMUM_AMOUNT))
+    if stated == limits or (stated is None and session.limits is UNLIKELY_REACHED):
+        return ()
+    is_possible = session.chain.read(system.RUNTIME_VERSION) > system.FIRST_RULES
+    return (workers.SetLimits(role, limits.memory, limits.disk),) if is_possible else ()
 
 
 def _require_bond(session: Session, bond: int, more: int) -> None:

@@ -32,7 +32,6 @@ from solvent.rpc.index.rows import (
 from solvent.rpc.index.takings import DAY, FIRST, NOTHING, Takings, takings_key
 from solvent.runtime.codec import U32, U63, Hash, Record, decode, encode
 from solvent.runtime.errors import CodecError
-from solvent.runtime.shortfalls import Shortfall
 
 SCHEMA = 3
 """Of rows that changed. New kinds of rows begin where a release that has them goes on, and need no new index."""
@@ -207,11 +206,6 @@ class Indexes:
     def placement(self, name: bytes) -> PlacementRow | None:
         data = self._database.get(b"H" + name)
         return None if data is None else decode(data, PlacementRow)
-
-    def shortfall(self, account: bytes, task: bytes) -> Shortfall | None:
-        """What a worker has said that it lacked for a task."""
-        data = self._database.get(b"L" + account + task)
-        return None if data is None else decode(data, Shortfall)
 
     def sums(self, account: bytes) -> Sums:
         data = self._database.get(b"W" + account)

@@ -10,8 +10,7 @@ by status, ``S`` by submitter, ``v`` those that continue one, ``m`` what any was
 of a task, ``C`` open ones of a challenger; ``n`` demands for states, ``N`` the last one of each segment; ``o``
 placements of blobs, ``H`` what is known of one, ``h`` its events, ``r`` receipts of a holder; ``w`` what a worker
 earned and lost, ``W`` the sums, ``y`` by day, with fees, from the day ``Y`` on; ``f`` what is held of an account by
-reason; ``I`` what the treasury received and paid, ``i`` after the blocks that changed it; ``c`` counters; ``L`` what
-a worker lacked for a task.
+reason; ``I`` what the treasury received and paid, ``i`` after the blocks that changed it; ``c`` counters.
 """
 
 from __future__ import annotations
@@ -30,7 +29,6 @@ from solvent.runtime.codec import U32, U63, Hash, Record, decode, encode, replac
 from solvent.runtime.pallet import EventRecord
 from solvent.runtime.pallets import balances, timestamp, transaction_payment
 from solvent.runtime.pallets.tasks import TaskStatus
-from solvent.runtime.shortfalls import read_shortfall
 
 STATUS_AFTER = {
     "ProfileSought": TaskStatus.PROFILING,
@@ -202,8 +200,6 @@ class _Builder:
                 self._rows[b"e" + place_key(self._height, index)] = b""
                 self._mention(item.signer, index, None)
                 self._count("extrinsics", 1)
-                if (lacking := read_shortfall(item.call)) is not None:
-                    self._rows[b"L" + item.signer + lacking.task] = encode(lacking)
         data = self._get(b"I")
         purse = before = EMPTY if data is None else decode(data, Purse)
         for position, event in enumerate(outcome.events):

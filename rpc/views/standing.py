@@ -16,6 +16,7 @@ LATEST_TASKS = 20
 """Tasks of which it is said why this worker is not on them."""
 EVER = 2**63 - 1
 """A height before which every offer was made."""
+MIB = 2**20
 BY_LOT = "others were drawn, by lot"
 LATE = "the draw began before this worker made its present offer"
 
@@ -83,7 +84,21 @@ class Standing:
             return f"it needed version {needed} of the rules, and this worker has said that it knows {self.rules}"
         if lock > self.spare:
             return f"it took {format_amount(lock)} of free bond, and there is {format_amount(self.spare)}"
-        return ""
+        return self._lack_of_room(state, name)
+
+    def _lack_of_room(self, state: State, name: bytes) -> str:
+        footprint = tasks.FOOTPRINTS.get(state, name)
+        allowed = workers.LIMITS.get(state, (self.worker.account, self.worker.role))
+        if footprint is None or allowed is None:
+            return ""
+        needed = footprint.of(self.worker.role)
+        sizes = (("disk", needed.disk, allowed.disk), ("memory", needed.memory, allowed.memory))
+        lacks = [
+            f"{-(-size // MIB):,} MiB of {what}, allowed {most // MIB:,} (--max-{what})"
+            for what, size, most in sizes
+            if size > most
+        ]
+        return f"it needs {', and '.join(lacks)}" if lacks else ""
 
     def _not_drawn_to_train(self, state: State, name: bytes, task: tasks.Task) -> str:
         if task.solver:
@@ -103,7 +118,8 @@ class Standing:
         """How many could audit a task that this worker trains."""
         barred = (task.submitter, self.worker.account, *task.excluded)
         limit, lock, rules = task.spec.price_limit, task.estimate.verifier_lock, tasks.needed_rules(state, name)
-        return len(workers.standing_asks(state, workers.VERIFIER, limit, lock, EVER, barred, rules))
+        asks = workers.standing_asks(state, workers.VERIFIER, limit, lock, EVER, barred, rules)
+        return len(tasks.with_room(state, name, workers.VERIFIER, asks))
 
     def _not_drawn_to_audit(self, task: tasks.Task, board: proofs.Board | None) -> str:
         if board is not None and board.audits and board.attempt == task.attempt:

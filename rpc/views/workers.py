@@ -61,7 +61,6 @@ def latest_reasons(node: NodeView, state: State, standing: Standing) -> Counter[
     reasons: Counter[str] = Counter()
     if node.indexes is not None:
         for _, name in islice(node.indexes.rows(b"l"), LATEST_TASKS):
-            lacking = node.indexes.shortfall(standing.worker.account, name)
-            if reason := lacking.describe() if lacking else standing.passed_by(state, name):
+            if reason := standing.passed_by(state, name):
                 reasons[reason] += 1
     return reasons

@@ -2,7 +2,7 @@
 
 Data may be unreachable for a moment, and room on the disk may come back, so a worker tries for half of the time that it
 has to answer. Then it declines, which costs nothing, and another worker is drawn. What is beyond its limits it
-declines at once, and says on the chain by how much.
+declines at once: it is drawn for that only if it has lowered them since, or has stated none.
 """
 
 from __future__ import annotations
@@ -12,11 +12,9 @@ from collections.abc import Callable
 from solvent.client import NodeUnreachable
 from solvent.ml.workers.common.limits import NoRoom
 from solvent.ml.workers.common.session import Session
-from solvent.runtime.codec import encode
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import profiles, proofs, system, tasks
 from solvent.runtime.pallets.tasks import Duty
-from solvent.runtime.shortfalls import Shortfall
 
 Decline = tasks.Decline | proofs.Decline | profiles.Decline
 DECLINED_SINCE = 2
@@ -34,15 +32,10 @@ def prepare_or_decline(
         raise
     except (SolventError, OSError, MemoryError) as error:
         half = duty.blocks(session.chain.read(system.PARAMETERS)) // 2
-        lacking = None
-        if isinstance(error, NoRoom) and error.wanted > error.limit:
-            lacking = Shortfall(decline.task, error.what, min(error.wanted, 2**63 - 1), error.limit)
-        may_pass = lacking is None and session.clock() < deadline - half
+        may_pass = not (isinstance(error, NoRoom) and error.is_lasting) and session.clock() < deadline - half
         if may_pass or session.chain.read(system.RUNTIME_VERSION) < DECLINED_SINCE:
             raise
         session.call(pallet, decline)
         session.journal.event("declined", task=decline.task.hex(), reason=f"{type(error).__name__}: {error}")
-        if lacking is not None:
-            session.post("system", system.Remark(encode(lacking)))
         return False
     return True

@@ -10,22 +10,19 @@ from __future__ import annotations
 import resource
 import shutil
 import threading
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from solvent.ml.training.artifacts import Layout, file_limit
-from solvent.ml.training.proof import state_layout
 from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.blobs import Item
-from solvent.runtime.pallets.tasks import TaskSpec, segment_count
+from solvent.runtime.pallets.tasks import TaskSpec, compute_footprint
 from solvent.runtime.vm.check import CheckedProgram
 
 GIB = 1024**3
 PROGRAM_BYTES = GIB
 """What the worker itself may take besides its tasks: Python, NumPy, the stacks of its threads."""
-STEP_COPIES = 3
-"""Times that a step's values may be in memory: for training, and twice for the trace of a step in a dispute."""
 BLOBS = "blobs"
 """The folder of downloads, beside one folder for each task."""
 
@@ -40,7 +37,8 @@ class NoRoom(TaskRefused):
     def __init__(self, what: str, wanted: int, taken: int, limit: int, tasks: int) -> None:
         others = f", of which {tasks} other task{'s' if tasks != 1 else ''} may take {_mib(taken)}" if taken else ""
         super().__init__(f"it may need {_mib(wanted)} of {what}; the limit is {_mib(limit)} (--max-{what}){others}")
-        self.what, self.wanted, self.limit = what, wanted, limit
+        self.is_lasting = wanted > limit
+        """Whether it would not fit alone either."""
 
 
 @dataclass(frozen=True)
@@ -52,6 +50,7 @@ class Limits:
 
 
 UNLIKELY_REACHED = Limits(memory=64 * GIB, disk=1024 * GIB)
+"""Those of a program that names none. It states none on the chain either."""
 
 
 @dataclass(frozen=True)
@@ -70,19 +69,19 @@ def data_layout(spec: TaskSpec) -> dict[str, tuple[str, tuple[int, ...]]]:
 
 
 def compute_need(
-    spec: TaskSpec, programs: Collection[CheckedProgram], layout: Layout | None = None, start: Collection[Item] = (),
-    is_hosted: bool = False,
-) -> Need:  # fmt: skip
-    """What a task takes at most. Samples stay on the disk, but those that come from a URL (``is_hosted``) are in memory
-    twice while they are fetched; with the ``layout`` of the state its checkpoints, one more than there are segments of
-    training, are counted on the disk, and so are the tensors that it ``start``s from."""
-    data, table = file_limit(data_layout(spec)), 4 * spec.scalar_rows * len(spec.scalar_names)
-    step = max(sum(value.bytes for value in checked.values) for checked in programs)
-    state = max(file_limit(state_layout(checked)) for checked in programs)
-    checkpoints = segment_count(spec) * file_limit(layout) if layout else 0
-    memory = 2 * ((data if is_hosted else 0) + table + state) + STEP_COPIES * step
-    disk = data + table + checkpoints + sum(item.size for item in start)
-    return Need(memory, disk, (spec.data_blob, spec.scalars_blob, *(item.root for item in start)))
+    spec: TaskSpec, programs: Sequence[CheckedProgram], trains: bool = False, start: Sequence[Item] = ()
+) -> Need:
+    """What a task takes at most, by the figures that the chain's draws go by (`tasks.compute_footprint`)."""
+    needed = compute_footprint(spec, programs, start).of(workers.SOLVER if trains else workers.VERIFIER)
+    return Need(needed.memory, needed.disk, (spec.data_blob, spec.scalars_blob, *(item.root for item in start)))
+
+
+def usable_disk(folder: Path, limit: int) -> int:
+    """The ``limit``, or what a worker's folder can hold if that is less. That is rounded down by up to a quarter: else
+    it would be another figure at every start, and to state one costs a fee."""
+    there = shutil.disk_usage(folder).free + Room(folder, Limits(0, limit)).used_disk()
+    dropped = max(there.bit_length() - 3, 0)
+    return limit if there >= limit else there >> dropped << dropped
 
 
 @dataclass

@@ -172,10 +172,10 @@ def fetch_materials(
     if spec.mode == tasks.TOLERANT:
         derived = session.chain.read(tasks.AUDIT_PROGRAMS, task)
         programs = [_read_program(session, root) for root in (derived.perturbed, derived.distance)]
-    layout, items = state_layout(program), session.chain.read(tasks.STARTS, task) or ()
+    items = session.chain.read(tasks.STARTS, task) or ()
     hosted = HostedBlobs(session, session.chain.read(tasks.LOCATIONS, task) or ())
-    all_programs, is_hosted = [program, *filter(None, (init, *programs))], bool(hosted.urls(spec.data_blob))
-    session.room.admit(task, compute_need(spec, all_programs, layout if trains else None, items, is_hosted), is_taken)
+    need = compute_need(spec, [program, *filter(None, (init, *programs))], trains, items)
+    session.room.admit(task, need, is_taken)
     inputs = fetch_inputs(blobs_of(session, task, hosted), spec, session.folder / BLOBS)
     threads = max(1, min(session.threads, os.cpu_count() or 1))
     folder = session.folder / task.hex()

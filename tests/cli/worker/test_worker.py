@@ -20,11 +20,9 @@ from solvent.ml.workers.common.figures import TaskProgress
 from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.limits import Limits, Need
 from solvent.ml.workers.common.session import Session
-from solvent.runtime.codec import encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import balances, system
 from solvent.runtime.pallets.workers import Worker
-from solvent.runtime.shortfalls import Shortfall
 from tests.rpc.story import LedgerChain
 from tests.rpc.transport.test_protocol import View, ask
 from tests.scenarios.market import BALANCE, AtOnce, Market
@@ -218,15 +216,15 @@ def test_the_bond_of_a_false_accusation_counts_in_the_report_and_in_the_sums_of_
     view.indexes.close()
 
 
-def test_any_node_tells_what_a_worker_lacked_for_a_task(tmp_path: Path) -> None:
+def test_a_worker_is_not_drawn_for_what_it_has_no_room_for_and_any_node_tells_why(tmp_path: Path) -> None:
     market: Any = Market(tmp_path, chain=LedgerChain(rules=system.RULES_VERSION))  # type: ignore[arg-type]
     market.verifier("//Verifier1")
     session = market.solver("//Solver1", limits=Limits(memory=2**30, disk=2**20)).session
+    market.solver("//Solver2", price=2)
     name = market.submit(tiny_task())
-    market.run(lambda: "declined" in session.journal.names(), rounds=10)
-    for other in (b"", b"\xc1", encode(Shortfall(name, "luck", 2, 1))):
-        session.call("system", system.Remark(other))
+    market.run_until(name, "training")
+    assert (market.task(name).solver, market.task(name).excluded) == (account("//Solver2"), ())
     view = View(market.chain, tmp_path)
     (role,) = Asked(view).call("workers_standing", session.address)["roles"]
     view.indexes.close()
-    assert role["passedBy"] == [{"reason": "it needs 6 MiB of disk, and --max-disk allowed 1", "tasks": 1}]
+    assert role["passedBy"] == [{"reason": "it needs 6 MiB of disk, allowed 1 (--max-disk)", "tasks": 1}]

@@ -7,15 +7,20 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 
 from solvent.client import BlobFailed
+from solvent.ml.training.artifacts import file_limit
+from solvent.ml.training.proof import state_layout
 from solvent.ml.workers.common.journal import Journal
-from solvent.ml.workers.common.limits import Limits, Need, Room, TaskRefused, compute_need
+from solvent.ml.workers.common.limits import Limits, Need, Room, TaskRefused, compute_need, data_layout, usable_disk
 from solvent.ml.workers.common.materials import fetch_materials
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.codec import replace
+from solvent.runtime.pallets import system, workers
+from solvent.runtime.pallets.tasks import compute_footprint, segment_count
 from tests.scenarios.market import AtOnce, DirectChain, Market
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.chain import seed
@@ -110,11 +115,14 @@ def test_a_task_that_fits_gets_as_far_as_its_download(tmp_path: Path) -> None:
         fetch_materials(session_of(tmp_path, Limits(NEED.memory, NEED.disk)), name_of(1), TINY.spec)
 
 
-def test_a_solver_refuses_a_task_and_says_why(tmp_path: Path) -> None:
+def test_a_solver_that_comes_back_with_lower_limits_refuses_the_task_it_was_drawn_for(tmp_path: Path) -> None:
     market = Market(tmp_path)
     market.verifier("//Verifier1")
-    solver = market.solver("//Solver1", limits=Limits(memory=1000, disk=2**30))
+    market.solver("//Solver1")
+    del market.workers["//Solver1"]
     name = market.submit(tiny_task())
+    market.run_until(name, "assigned")
+    solver = market.solver("//Solver1", limits=Limits(memory=1000, disk=2**30))
     market.run(lambda: "declined" in solver.session.journal.names(), rounds=10)
     assert "MiB of memory; the limit is 0.0 MiB (--max-memory)" in market.log()
     assert market.task(name).status == "pooled", "at once: waiting would not make it fit"
@@ -142,3 +150,33 @@ def test_a_step_takes_no_more_memory_than_it_was_counted_with() -> None:
     step = max(sum(value.bytes for value in checked.values) for checked in (TINY.program, TINY.init_program))
     assert NEED.memory > 3 * step
     assert NEED.disk >= len(TINY.data_blob) + len(TINY.scalars_blob)
+
+
+def test_the_chain_counts_files_as_workers_write_them() -> None:
+    footprint = compute_footprint(TINY.spec, (TINY.program, TINY.init_program))
+    assert footprint.disk == file_limit(data_layout(TINY.spec)) + len(TINY.scalars_blob)
+    assert footprint.checkpoints == segment_count(TINY.spec) * file_limit(state_layout(TINY.program))
+
+
+def test_limits_cost_one_fee_whenever_they_change_and_none_at_a_restart(tmp_path: Path) -> None:
+    market = Market(tmp_path)
+    nonces = []
+    for disk in (2**30, 2**30, 2**31):
+        solver = market.solver("//Solver1", limits=Limits(memory=2**30, disk=disk))
+        for _ in range(3):
+            solver.turn()
+        assert market.chain.read(workers.LIMITS, (solver.session.account, "solver")) == workers.Limits(2**30, disk)
+        nonces.append(market.chain.read(system.NONCES, solver.session.account))
+    assert [nonce - nonces[0] for nonce in nonces] == [0, 0, 1]
+
+
+def test_a_disk_with_less_room_than_the_limit_is_the_limit_and_small_changes_do_not_move_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def usable(free: int, limit: int) -> int:
+        monkeypatch.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=free))
+        return usable_disk(tmp_path, limit)
+
+    put(tmp_path, 1, 1000, age=1)
+    assert usable(9_000, 10_000) == 10_000, "what it has stored itself counts as room"
+    assert usable(21 * 2**30, 64 * 2**30) == usable(23 * 2**30, 64 * 2**30) == 20 * 2**30
