@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from solvent.runtime.codec import encode
+from solvent.runtime.codec import encode, replace
 from solvent.runtime.dispute.moves import Reveal
 from solvent.runtime.errors import InvalidExtrinsic, ProgramError
 from solvent.runtime.executive import apply_extrinsic
@@ -12,10 +12,10 @@ from solvent.runtime.pallets import disputes, proofs, system, tasks, workers
 from solvent.runtime.pallets.tasks.programs import ProgramCache
 from solvent.runtime.pallets.tasks.spec import _compare_layouts
 from solvent.runtime.vm.check import check_program
-from solvent.runtime.vm.program import Program
+from solvent.runtime.vm.program import Named, Node, Program
 from solvent.runtime.vm.types import TensorType
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
-from tests.dispute.test_pallet import ALICE, BOB, HONEST, Court
+from tests.dispute.test_pallet import ALICE, BOB, HONEST, REAL, Court
 from tests.market.market import VERIFIERS, Market, init_program, secret_of, training_program
 
 
@@ -80,6 +80,23 @@ def test_whoever_makes_a_call_about_a_program_pays_for_its_check_even_if_the_cal
     illegal = disputes.Play(number, dispute.moves, Reveal(()))
     receipt = court.reject(court.solver, illegal, "InvalidMove")
     assert receipt.weight > CALLS["disputes.play"] + train
+
+
+def test_a_dispute_weighs_the_distinct_nodes_of_its_program_not_all(monkeypatch: pytest.MonkeyPatch) -> None:
+    plain = training_program()
+    turns = tuple(Node("neg", (), (5 + number,)) for number in range(200))  # which leave the result as it is
+    deep = replace(plain, nodes=plain.nodes + turns, state=(Named("w", 205),))
+    monkeypatch.setattr("tests.dispute.test_pallet.REAL", replace(REAL, program=check_program(deep).root))
+    monkeypatch.setattr("tests.market.market.training_program", lambda: deep)
+    court, check = Court(HONEST), tasks.check_weight(len(encode(deep)), len(plain.nodes) + 1)
+    court.submit(ALICE, court.commitment())
+    court.to_hearing()
+    opened = court.submit(ALICE, court.revelation())
+    ((number, dispute),) = disputes.DISPUTES.items(court.state)
+    moved = court.reject(court.solver, disputes.Play(number, dispute.moves, Reveal(())), "InvalidMove")
+    every = tasks.check_weight(len(encode(deep)), len(deep.nodes))
+    for receipt, call in ((opened, "disputes.reveal"), (moved, "disputes.play")):
+        assert check < receipt.weight - CALLS[call] < check + (every - check) // 4
 
 
 def test_a_move_about_a_program_fits_only_with_its_check() -> None:
