@@ -27,6 +27,7 @@ class Honest(Game):
 
     def __init__(self, rules: Rules, start: Start) -> None:
         self.calls, self.blocks, self.locks = 0, 0, {SOLVERS: 0, VERIFIERS: 0}
+        self.reserve = 0
         super().__init__(rules, Line(0, start, (), ()), nobody)
 
     def act(self, ctx: Any, who: str, args: Record) -> bool:
@@ -43,6 +44,9 @@ class Honest(Game):
         for role, most in self.locks.items():
             locked = [self.rules.workers.locked(self.scene.state, account(who), self.scene.name) for who in role]
             self.locks[role] = max(most, *locked)
+        if self.rules.version > 1:
+            reserves = (amount for _, amount in self.rules.workers.RESERVED.items(self.scene.state))
+            self.reserve = max((self.reserve, *reserves))
 
 
 def costs_of(version: int, start: Start) -> dict[str, int]:
@@ -58,6 +62,7 @@ def costs_of(version: int, start: Start) -> dict[str, int]:
         "escrow": task.estimate.escrow,
         "solver_locks": game.locks[SOLVERS],
         "verifier_locks": game.locks[VERIFIERS],
+        "largest_reserve": game.reserve,
         "gas": task.estimate.gas + audits + task.estimate.profile_gas,
         "blocks": game.blocks,
     }
@@ -72,7 +77,8 @@ def compare(progress: Progress) -> Report:
         costs = figures[kind] = [costs_of(version, start) for version in versions]
         for name, before in costs[0].items():
             cells = [say(name, one[name]) for one in costs]
-            rows.append((kind, name.replace("_", " "), *cells, f"{100 * costs[-1][name] / before - 100:+.1f} %"))
+            change = f"{100 * costs[-1][name] / before - 100:+.1f} %" if before else ""
+            rows.append((kind, name.replace("_", " "), *cells, change))
             kind = ""
     columns = ("task", "", *(f">version {version}" for version in versions), ">change")
     table = Table("What an honest task takes: tokens, units of gas, blocks until it has settled", columns, tuple(rows))

@@ -9,6 +9,7 @@ from solvent.ml.submitter.prices import going_price
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import Estimate, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.reserves import NO_RESERVES, Reserves, compute_reservation, compute_reserves
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
 
 if TYPE_CHECKING:
@@ -35,14 +36,22 @@ def needs_of(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate)
     derived = derive_programs(spec, program, client.read(system.PARAMETERS).market.noise_replays)
     rules = tasks.newest_part(spec, program, init, derived).since
     solvers, verifiers = (count_knowing(client, role, rules) for role in workers.ROLES)
-    return Needs(rules, solvers, verifiers, find_obstacle(client, spec, estimate), going_price(client))
+    obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate))
+    return Needs(rules, solvers, verifiers, obstacle, going_price(client))
 
 
-def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate) -> str:
+def reserves_for(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> Reserves:
+    """What the client's network would lock for the duties of a task's workers."""
+    if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
+        return NO_RESERVES
+    return compute_reserves(spec, estimate, check_bytes(bundle.record.train), client.read(system.PARAMETERS))
+
+
+def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate, reserves: Reserves) -> str:
     """Why a task would wait, though there are workers: all are too dear for it, or their bonds too small."""
     there = [worker for _, worker in client.items(workers.WORKERS) if worker.bond and worker.capacity]
-    jobs = ((workers.SOLVER, estimate.solver_lock, 1), (workers.VERIFIER, estimate.verifier_lock, spec.verifiers))
-    for role, lock, wanted in jobs:
+    for role, wanted in ((workers.SOLVER, 1), (workers.VERIFIER, spec.verifiers)):
+        lock = compute_reservation(estimate, reserves, role).total
         members = [worker for worker in there if worker.role == role]
         if len(members) < wanted:
             few = f"{len(members)} offer" if members else "nobody offers"

@@ -12,7 +12,7 @@ from solvent.amounts import format_amount
 from solvent.client import Client
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.hosted import UPLOADED, Hosting
-from solvent.ml.submitter.needs import Needs, needs_of
+from solvent.ml.submitter.needs import Needs, needs_of, reserves_for
 from solvent.ml.submitter.prices import usual_limit
 from solvent.ml.submitter.results import MODEL
 from solvent.ml.submitter.room import require_room
@@ -189,11 +189,11 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec) -> Estimate:
 
 
 def price_fairly(client: Client, bundle: Bundle, spec: TaskSpec) -> tuple[TaskSpec, Estimate]:
-    """The same, and the spec with a price limit that pays workers for their calls: a tiny task would cost them more in
-    fees than it brings."""
+    """The same, and the spec with a price limit that pays workers for their calls and for holders: a tiny task would
+    cost them more than it brings."""
     estimate = price(client, bundle, spec)
     prices, multiplier = client.read(system.PARAMETERS).fees, client.read(transaction_payment.MULTIPLIER)
-    least = least_limit(estimate, prices, multiplier)
+    least = least_limit(estimate, prices, multiplier, reserves_for(client, bundle, spec, estimate).demands)
     if least <= spec.price_limit:
         return spec, estimate
     raised = replace(spec, price_limit=least)

@@ -33,6 +33,7 @@ from solvent.runtime.codec import decode
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.reserves import compute_reserves, require_paying
 
 TABLE = MethodTable()
 MAX_POINTS = 2_000
@@ -49,7 +50,10 @@ def estimate(node: NodeView, spec: bytes, program: bytes, initProgram: bytes) ->
     carried = tasks.carried_bytes(network.block)
     try:
         found, price = tasks.validate_submission(spec, program, initProgram, network.market, rules, carried=carried)
-        tasks.require_keepable(found, check_bytes(program), network.blobs)
+        checked = check_bytes(program)
+        tasks.require_keepable(found, checked, network.blobs)
+        if rules > system.FIRST_RULES:
+            require_paying(price, compute_reserves(found, price, checked, network))
         if found.base:
             tasks.require_base(state, found)
     except DispatchError as error:

@@ -77,7 +77,7 @@ class Standing:
         needed, readers = tasks.needed_rules(state, name), groups.READERS.get(state, name)
         if readers is not None and all(one.account != worker.account for one in readers.keys):
             return "it was for chosen workers, and this is none of them"
-        lock = task.estimate.solver_lock if worker.role == workers.SOLVER else task.estimate.verifier_lock
+        lock = tasks.reservation_of(state, task, worker.role).total
         if worker.price > limit:
             return f"it asks {worker.price} for a unit of gas, and the limit was {limit}"
         if needed > self.rules:
@@ -117,7 +117,8 @@ class Standing:
     def _count_verifiers(self, state: State, name: bytes, task: tasks.Task) -> int:
         """How many could audit a task that this worker trains."""
         barred = (task.submitter, self.worker.account, *task.excluded)
-        limit, lock, rules = task.spec.price_limit, task.estimate.verifier_lock, tasks.needed_rules(state, name)
+        limit, rules = task.spec.price_limit, tasks.needed_rules(state, name)
+        lock = tasks.reservation_of(state, task, workers.VERIFIER).total
         asks = workers.standing_asks(state, workers.VERIFIER, limit, lock, EVER, barred, rules)
         return len(tasks.with_room(state, name, workers.VERIFIER, asks))
 

@@ -124,4 +124,5 @@ def test_the_report_has_each_line_for_programs() -> None:
 def test_honest_tasks_cost_no_more_than_a_tenth_more_than_under_the_first_rules() -> None:
     for costs in run(quick=True, progress=silent, costs=True).figures["costs"].values():
         before, after = costs[0], costs[-1]
+        assert before.pop("largest_reserve") == 0, "workers had to keep that money free, and nobody told them"
         assert all(after[name] <= 1.1 * before[name] for name in before)

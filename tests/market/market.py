@@ -165,6 +165,10 @@ class Market(CountedChain):
         assert place is not None
         return self.board.audits[place]
 
+    def stake(self, suri: str) -> int:
+        """What somebody can lose by the task."""
+        return workers.locked(self.state, account(suri), self.task)
+
     def worker(self, suri: str) -> workers.Worker:
         role = "solver" if suri in SOLVERS else "verifier"
         return workers.require_worker(self.state, account(suri), role)

@@ -153,7 +153,7 @@ def test_a_full_pot_does_not_keep_verifiers_from_work_that_was_found_to_have_som
     market.submit("//Alice", balances.Transfer(treasury.POT, 10_000 * TOKEN))
     market.to_auditing()
     (verifier,) = market.auditors()
-    assert market.worker(verifier).locked == market.record.estimate.verifier_lock
+    assert market.stake(verifier) == market.record.estimate.verifier_lock
 
 
 def test_a_solver_that_vanishes_repays_the_submitter_what_it_has_spent_in_vain() -> None:
@@ -168,6 +168,22 @@ def test_a_solver_that_vanishes_repays_the_submitter_what_it_has_spent_in_vain()
     assert market.owned("//Submitter") - before == penalty
     assert market.record.payments[-1] == tasks.Payment(account("//Submitter"), "refund", penalty)
     assert proofs.PROOFS.get(market.state, market.task) is None
+
+
+@pytest.mark.parametrize(("interval", "is_whole"), [(20, True), (250, False)])
+def test_where_all_solvers_vanish_their_fees_repay_the_profile(interval: int, is_whole: bool) -> None:
+    """Unless it cost more than these fees together, as in a task of a few segments: nobody loses more by silence."""
+    market = Tolerant(spec=replace(TOLERANT, price_limit=5_000_000, checkpoint_interval=interval))
+    market.to_pooled()
+    before, profile = market.owned("//Submitter"), sum(payment.amount for payment in market.record.payments)
+    while market.record.status != "expired":
+        if market.record.status == "assigned":
+            market.submit(market.solver, tasks.Accept(market.task))
+        market.skip(1)
+    estimate = market.record.estimate
+    repaid = market.owned("//Submitter") - before + estimate.listing_fee
+    assert repaid == (profile if is_whole else 2 * estimate.solver_fee)
+    assert [0 < slash.amount <= estimate.solver_fee for slash in market.record.slashes] == [True, True]
 
 
 def test_nobody_makes_a_window_for_challenges_short_on_a_development_chain() -> None:

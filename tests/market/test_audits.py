@@ -42,7 +42,7 @@ def test_verifiers_are_drawn_after_registration_and_their_bonds_locked() -> None
     lock = market.record.estimate.verifier_lock
     assert len(set(market.auditors("drawn"))) == 2
     for verifier in market.auditors():
-        assert market.worker(verifier).locked == lock
+        assert market.stake(verifier) == lock
         assert market.worker(verifier).jobs == (market.task,)
     drawn = market.events(proofs.VerifierDrawn)
     assert [(event.candidates, event.lock) for event in drawn] == [(5, lock), (5, lock)]

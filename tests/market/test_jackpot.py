@@ -185,7 +185,7 @@ def test_a_copied_commitment_cannot_be_opened_and_loses_what_the_audit_pays() ->
 
 def test_a_verifier_that_withholds_loses_its_lock_to_its_challengers_and_is_replaced() -> None:
     market = Pot(ALWAYS)
-    silent, lock = market.verifier, market.worker(market.verifier).locked
+    silent, lock = market.verifier, market.stake(market.verifier)
     assert lock == market.record.estimate.verifier_lock
     market.commit(ANNA, market.truth)
     anna, bond = market.owned(ANNA), market.owned(silent)
@@ -261,7 +261,7 @@ def test_a_verifier_that_loses_to_a_friend_by_silence_pays_those_who_found_the_t
     for who, witness in crowd:
         market.submit(who, market.reveal(witness))
     assert [dispute.kind for _, dispute in disputes.DISPUTES.items(market.state)] == ["witness"] * 3
-    lock = market.worker(market.verifier).locked
+    lock = market.stake(market.verifier)
     anna = market.owned(ANNA)
     while not (refuted := market.events(jackpot.WitnessRefuted)):
         market.skip(1)

@@ -22,15 +22,19 @@ def with_referee() -> Iterator[None]:
         yield
 
 
-def spend(market: Market, suri: str) -> None:
+def spend(market: Market, suri: str, keep: int = TOKEN // 2) -> None:
     """Keep what fees take."""
-    rest = balances.spendable(market.state, account(suri)) - TOKEN // 2
+    rest = balances.spendable(market.state, account(suri)) - keep
     market.submit(suri, balances.Transfer(account("//Alice"), rest))
 
 
-def commit_bond(market: Market, suri: str, spare: int) -> None:
+def context(market: Market) -> Context:
+    return Context(market.state, market.number, market.number, bytes(32), bytes(32))
+
+
+def commit_bond(market: Market, suri: str, spare: int = 0) -> None:
     """Let another job lock all of a bond but that."""
-    worker, ctx = market.worker(suri), Context(market.state, market.number, market.number, bytes(32), bytes(32))
+    worker, ctx = market.worker(suri), context(market)
     workers.lock(ctx, worker.account, worker.role, bytes(32), worker.bond - worker.locked - spare)
     market._commit(ctx.state.changes())
 
@@ -58,9 +62,24 @@ def test_a_verifier_that_is_right_needs_no_money_to_prove_it() -> None:
     assert market.owned(verifier) >= before + stake // 2
 
 
-@pytest.mark.parametrize("spare", [50 * TOKEN, 1_000, 0])
-def test_one_that_is_wrong_pays_the_dispute_from_its_bond_as_far_as_that_backs_no_job(spare: int) -> None:
+def test_one_that_is_wrong_pays_the_whole_dispute_though_other_jobs_lock_the_rest_of_its_bond() -> None:
     market, verifier = disputing()
+    commit_bond(market, verifier)
+    bond, before = disputes.require_open(market.state, 0)[0].bond, market.owned(market.solver)
+    market.submit(SUBMITTER, referee.Decide(0, "defender", "silence"))
+    (decided,) = market.events(DisputeDecided)
+    assert decided.bond == bond
+    assert market.worker(verifier).bond == BOND - bond - market.record.estimate.verifier_lock
+    assert market.owned(market.solver) - before == bond - disputes.parameters(market.state).bond // 2
+
+
+@pytest.mark.parametrize("spare", [50 * TOKEN, 1_000, 0])
+def test_in_a_job_without_a_reserve_it_pays_as_far_as_its_bond_backs_no_job(spare: int) -> None:
+    """As in jobs that were given under version 1 of the rules."""
+    market, verifier = disputing()
+    ctx = context(market)
+    workers.unlock_reserve(ctx, account(verifier), market.task, BOND)
+    market._commit(ctx.state.changes())
     commit_bond(market, verifier, spare)
     bond, before = disputes.require_open(market.state, 0)[0].bond, market.owned(market.solver)
     market.submit(SUBMITTER, referee.Decide(0, "defender", "silence"))
@@ -84,16 +103,27 @@ def test_an_accused_solver_defends_itself_without_money_in_one_dispute_at_a_time
     assert market.worker(verifier).slashed == market.record.estimate.verifier_lock
 
 
-@pytest.mark.parametrize(("spare", "pay"), [(50 * TOKEN, TOKEN), (5 * TOKEN, TOKEN // 2)])
-def test_a_solver_without_money_places_a_state_and_its_bond_pays_the_holders(spare: int, pay: int) -> None:
-    market = Withholding(price=TOKEN)
+def test_an_accused_solver_that_is_wrong_pays_the_whole_dispute_out_of_its_reserve() -> None:
+    market = Tolerant()
+    market.to_drawn()
+    solver, verifier = market.solver, market.auditors()[0]
+    spend(market, solver)
+    commit_bond(market, solver)
+    market.submit(solver, market.contest(verifier, market.accuse(verifier)))
+    bond = disputes.require_open(market.state, 0)[0].bond
+    market.submit(SUBMITTER, referee.Decide(0, "defender", "silence"))
+    assert [decided.bond for decided in market.events(DisputeDecided)] == [bond]
+
+
+def test_a_solver_without_money_places_a_state_and_its_reserve_pays_the_holders_in_full() -> None:
+    market = Withholding(price=TOKEN // 400)
     verifier = market.to_drawn()
     segment = market.drawn(verifier)
-    spend(market, market.solver)
-    commit_bond(market, market.solver, spare)
+    spend(market, market.solver, keep=TOKEN // 25)
+    commit_bond(market, market.solver)
     market.submit(verifier, market.demand(verifier))
     market.submit(market.solver, market.answer_demand(segment))
     market.sign_state(segment)
     placement = blobs.PLACEMENTS.get(market.state, market.until_event(StateDelivered).placement)
     assert placement is not None
-    assert (placement.pay, market.worker(market.solver).bond) == (pay, BOND - placement.pot)
+    assert (placement.pay, market.worker(market.solver).bond) == (TOKEN // 400, BOND - placement.pot)

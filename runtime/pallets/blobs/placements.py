@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from solvent.runtime.blob_parameters import BlobParameters
 from solvent.runtime.codec import AccountId, Hash, Record, encode, replace
 from solvent.runtime.drawing import draw_several
 from solvent.runtime.pallet import Context
@@ -73,8 +74,12 @@ def status(state: State, name: bytes) -> str:
 
 def compute_pot(state: State, items: Sequence[Item]) -> int:
     """What opening a placement of these items holds of its payer."""
-    figures = parameters(state)
-    return COMMITTEES * figures.committee * _pay(figures.price, items)
+    return pot_for(parameters(state), sum(item.size for item in items))
+
+
+def pot_for(figures: BlobParameters, size: int) -> int:
+    """The pay of every seat that may sign for so many bytes."""
+    return COMMITTEES * figures.committee * figures.price * -(-size // MIB)
 
 
 def compute_time(state: State, items: Sequence[Item]) -> int:
@@ -262,7 +267,3 @@ def _close(ctx: Context, name: bytes, placement: Placement) -> None:
         leave_seat(ctx, seat.holder, placement.lock)
     balances.release(ctx, placement.payer, pot_reason(name), placement.pot - paid)
     ctx.deposit(PlacementReleased(name, paid, placement.pot - paid))
-
-
-def _pay(price: int, items: Sequence[Item]) -> int:
-    return price * -(-sum(item.size for item in items) // MIB)

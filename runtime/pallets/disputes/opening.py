@@ -13,9 +13,8 @@ from collections.abc import Callable
 
 from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, replace
 from solvent.runtime.dispute.game import open_game
-from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import balances, groups, proofs, tasks, treasury, workers
+from solvent.runtime.pallets import balances, groups, proofs, system, tasks, treasury, workers
 from solvent.runtime.pallets.disputes.clocks import due_gas, put_waiting, start_clock
 from solvent.runtime.pallets.disputes.lines import join
 from solvent.runtime.pallets.disputes.outcome import STALE_AT_ONCE
@@ -124,14 +123,13 @@ def weigh_reveal(state: State, args: Reveal) -> int:
 def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
     """Commit to a challenge: hold the bond that the longest segment's dispute takes."""
     task, board = proofs.on_commitment(ctx, args.task, origin)
-    longest = max(tasks.replayed_gas(task.spec, task.estimate, (segment,)) for segment in (0, 1))
+    longest = tasks.longest_replay(task.spec, task.estimate)
     hold_commitment(ctx, args.task, board.attempt, origin, args.commitment, task.price * longest, board.window)
 
 
 def compute_bond(state: State, replaying: int) -> int:
     """What a dispute takes whose longest replay is worth that much."""
-    limits = parameters(state)
-    return limits.bond + parts_of(replaying, limits.replay_share)
+    return tasks.dispute_bond(system.parameters(state), replaying)
 
 
 def hold_commitment(
@@ -202,9 +200,9 @@ def start(  # noqa: PLR0913 - what users call keeps its arguments
 ) -> int:
     """Start a dispute of any kind of claim: hold the bond, start the defender's clock. Returns its number.
 
-    Where it ``is_duty`` of a worker that is short of money, nothing is held: its own bond pays if it loses. Else a lie
-    would stand against whoever has put all it has into that bond. Nobody has two such duties against one opponent at a
-    time, so that bonds still limit how many disputes there are.
+    Where it ``is_duty`` of a worker that is short of money, nothing is held: what its job has reserved pays if it
+    loses. Else a lie would stand against whoever has put all it has into its bond. Nobody has two such duties against
+    one opponent at a time, so that bonds still limit how many disputes there are.
     """
     task, limits, game = tasks.require_task(ctx.state, name), parameters(ctx.state), open_game(claim)
     number = NEXT.get(ctx.state)

@@ -154,16 +154,19 @@ def _draw_verifiers(ctx: Context, name: bytes, task: Task, board: Board, randomn
     """Fill the board as far as verifiers can be found that have no other role on the task. When half of the time is
     over, those may come who have less at stake than they should: that is better than nobody."""
     barred = (task.submitter, task.solver, *task.excluded, *(audit.verifier for audit in board.audits))
-    market, limit, lock = workers.parameters(ctx.state), task.spec.price_limit, task.estimate.verifier_lock
-    least = lock if ctx.clock - board.begun < market.verifier_search_blocks // 2 else min(lock, market.minimum_bond)
+    market, limit = workers.parameters(ctx.state), task.spec.price_limit
+    lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
+    is_early = ctx.clock - board.begun < market.verifier_search_blocks // 2
+    least = lock.total if is_early else min(lock.total, market.minimum_bond)
     rules = tasks.needed_rules(ctx.state, name)
     asks = workers.standing_asks(ctx.state, workers.VERIFIER, limit, least, board.since, barred, rules)
     asks = tasks.with_room(ctx.state, name, workers.VERIFIER, groups.among(ctx, name, asks))
     wanted = min(count_missing(task, board), MAXIMUM_BOARD - len(board.audits))
     deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
     for verifier in workers.choose_verifiers(asks, limit, wanted, randomness):
-        stake = min(lock, workers.spare_bond(ctx.state, verifier, workers.VERIFIER))
-        workers.lock(ctx, verifier, workers.VERIFIER, name, stake)
+        spare = workers.spare_bond(ctx.state, verifier, workers.VERIFIER)
+        stake = min(lock.stake, spare)
+        workers.lock(ctx, verifier, workers.VERIFIER, name, stake, min(lock.reserve, spare - stake))
         figures = (0, False, board.required, ())
         audit = Audit(verifier, DRAWN, b"", 0, b"", b"", (), (), 0, deadline, b"", (), 0, b"", b"", *figures)
         board = put_audit(ctx, name, board, len(board.audits), audit)

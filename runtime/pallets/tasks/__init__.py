@@ -3,11 +3,11 @@
 ``(profiling) -> pooled -> assigned -> training -> proved -> auditing -> (disputed) -> settled``, or ``failed``,
 ``cancelled``, ``expired``
 
-`spec` says what a task is, `pricing` what it costs, `stakes` what a solver must have to lose, `needs` what its workers
-must know, `duties` what everybody must do in time, `programs` checks its programs, `stacking` the state that it starts
-from if it continues another task, `tolerance` derives what tolerant audits run, `storage` is what is kept; `calls` is
-what people do, `assignment` what the hook does, `flow` holds every move of a task, and `money` every move of its money.
-From *proved* on, the proofs pallet keeps time.
+`spec` says what a task is, `pricing` what it costs, `stakes` what a solver must have to lose, `reserves` all that a job
+locks, `needs` what its workers must know, `duties` what everybody must do in time, `programs` checks its programs,
+`stacking` the state that it starts from if it continues another task, `tolerance` derives what tolerant audits run,
+`storage` is what is kept; `calls` is what people do, `assignment` what the hook does, `flow` holds every move of a
+task, and `money` every move of its money. From *proved* on, the proofs pallet keeps time.
 """
 
 from solvent.runtime.pallets.tasks.assignment import DRAWS, process_looks, process_turns, retry_after
@@ -73,6 +73,7 @@ from solvent.runtime.pallets.tasks.programs import (
     state_root_of,
     weigh_program,
 )
+from solvent.runtime.pallets.tasks.reserves import dispute_bond, longest_replay, reservation_of
 from solvent.runtime.pallets.tasks.spec import (
     EXACT,
     TOLERANT,
@@ -224,6 +225,7 @@ __all__ = [
     "claim_of",
     "compute_footprint",
     "count_distinct",
+    "dispute_bond",
     "drop_solver",
     "end_refuted",
     "end_silent",
@@ -237,6 +239,7 @@ __all__ = [
     "keep_program",
     "kept_until",
     "list_open",
+    "longest_replay",
     "minimum_training_blocks",
     "most_distinct",
     "needed_rules",
@@ -255,6 +258,7 @@ __all__ = [
     "require_status",
     "require_task",
     "required_stake",
+    "reservation_of",
     "retry_after",
     "seek_profile",
     "segment_count",

@@ -14,6 +14,7 @@ from solvent.runtime.pallets.tasks.flow import accept_by, drop_solver, finish, p
 from solvent.runtime.pallets.tasks.footprints import with_room
 from solvent.runtime.pallets.tasks.money import end_silent
 from solvent.runtime.pallets.tasks.needs import needed_rules
+from solvent.runtime.pallets.tasks.reserves import reservation_of, reserves_of
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
     CANCELLED,
@@ -128,12 +129,12 @@ def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bo
     choice = workers.choose_solver(asks, task.spec.price_limit, randomness)
     if choice is None or not _can_be_audited(ctx, name, task, choice.account):
         return False
-    lock, deadline = task.estimate.solver_lock, accept_by(ctx, task, ACCEPT_TASK)
-    workers.lock(ctx, choice.account, workers.SOLVER, name, lock)
-    price = max(choice.price, min(_price_of_calls(ctx.state, task), task.spec.price_limit))
+    lock, deadline = reservation_of(ctx.state, task, workers.SOLVER), accept_by(ctx, task, ACCEPT_TASK)
+    workers.lock(ctx, choice.account, workers.SOLVER, name, *lock)
+    price = max(choice.price, min(_least_price(ctx.state, task), task.spec.price_limit))
     drawn = replace(task, status=ASSIGNED, attempt=task.attempt + 1, solver=choice.account, price=price)
     put_task(ctx.state, drawn, deadline)
-    figures = (drawn.attempt, len(asks), price, lock, deadline)
+    figures = (drawn.attempt, len(asks), price, lock.stake, deadline)
     ctx.deposit(Assigned(name, choice.account, *figures))
     return True
 
@@ -164,10 +165,11 @@ def is_being_drawn(ctx: Context, name: bytes, task: Task) -> bool:
     return len(_candidates(ctx, name, task)) > 1 and _can_be_audited(ctx, name, task, b"")
 
 
-def _price_of_calls(state: State, task: Task) -> int:
-    """What a unit of gas has to pay, so that a tiny task costs its solver no more in fees than it brings."""
+def _least_price(state: State, task: Task) -> int:
+    """What a unit of gas has to pay, so that a task costs its solver no more in fees and for holders than it
+    brings."""
     prices, multiplier = system.parameters(state).fees, transaction_payment.MULTIPLIER.get(state)
-    return least_solver_price(task.estimate, prices, multiplier)
+    return least_solver_price(task.estimate, prices, multiplier, reserves_of(state, task).demands)
 
 
 def _waits_for_data(ctx: Context, item: Turn, task: Task, market: MarketParameters) -> bool:
@@ -187,7 +189,7 @@ def _waits_for_data(ctx: Context, item: Turn, task: Task, market: MarketParamete
 def _candidates(ctx: Context, name: bytes, task: Task) -> list[Ask]:
     """Standing asks of solvers that have no other role on the task."""
     barred = (task.submitter, *task.excluded, *task.reviewers)
-    limit, lock = task.spec.price_limit, task.estimate.solver_lock
+    limit, lock = task.spec.price_limit, reservation_of(ctx.state, task, workers.SOLVER).total
     rules = needed_rules(ctx.state, name)
     asks = workers.standing_asks(ctx.state, workers.SOLVER, limit, lock, task.since, barred, rules)
     return with_room(ctx.state, name, workers.SOLVER, groups.among(ctx, name, asks))
@@ -196,7 +198,7 @@ def _candidates(ctx: Context, name: bytes, task: Task) -> list[Ask]:
 def _can_be_audited(ctx: Context, name: bytes, task: Task, solver: bytes) -> bool:
     """Whether enough verifiers are there now: no solver should train what nobody will audit."""
     barred = (task.submitter, solver, *task.excluded)
-    limit, lock = task.spec.price_limit, task.estimate.verifier_lock
+    limit, lock = task.spec.price_limit, reservation_of(ctx.state, task, workers.VERIFIER).total
     rules = needed_rules(ctx.state, name)
     asks = workers.standing_asks(ctx.state, workers.VERIFIER, limit, lock, ctx.number, barred, rules)
     return len(with_room(ctx.state, name, workers.VERIFIER, groups.among(ctx, name, asks))) >= task.spec.verifiers

@@ -27,6 +27,7 @@ from solvent.runtime.pallets.tasks.money import escrow_reason, fee_of, pay
 from solvent.runtime.pallets.tasks.needs import newest_part, note_needs, require_rules
 from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate
 from solvent.runtime.pallets.tasks.programs import check_bytes, check_weight, put_program
+from solvent.runtime.pallets.tasks.reserves import note_reserves
 from solvent.runtime.pallets.tasks.spec import TOLERANT, TaskSpec, task_id, validate_bounds, validate_programs
 from solvent.runtime.pallets.tasks.stacking import check_start
 from solvent.runtime.pallets.tasks.storage import (
@@ -180,6 +181,7 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int) -> bytes
         groups.require_reader(ctx, spec.base, origin)
     program, init = check_bytes(args.program), check_bytes(args.init_program) if spec.init_program else None
     require_keepable(spec, program, network.blobs)
+    note_reserves(ctx.state, spec, priced, program)
     start = check_start(ctx.state, spec, init or program, args.start)
     balances.hold(ctx, origin, escrow_reason(name), priced.escrow)
     put_program(ctx.state, args.program)

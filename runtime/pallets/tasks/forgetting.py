@@ -15,6 +15,7 @@ from solvent.runtime.pallets import groups, workers
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS
 from solvent.runtime.pallets.tasks.names import NAMES
 from solvent.runtime.pallets.tasks.programs import drop_program
+from solvent.runtime.pallets.tasks.reserves import RESERVES
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.pallets.tasks.storage import (
     AUDIT_PROGRAMS,
@@ -105,7 +106,7 @@ def _forget(state: State, name: bytes, task: Task) -> None:
     for forget in reversed(FORGETTERS):
         forget(state, name, task)
     leave_programs(state, name, task.spec)
-    for needed in (PROGRESS, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS):
+    for needed in (PROGRESS, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES):
         needed.delete(state, name)
     if task.status == SETTLED:
         # Who was slashed, and who was paid for that, stays: by that whistleblowers judge how many lie.

@@ -21,10 +21,14 @@ def require_keepable(spec: TaskSpec, program: CheckedProgram, figures: BlobParam
     form in which only chosen workers can read it."""
     if not figures.receipts:
         return
-    state = [sealed_tensor_bytes(kind.bytes) for _, _, kind in program.state]
-    _require_room("a state of the training, optimizer included, takes", state, figures)
+    _require_room("a state of the training, optimizer included, takes", sealed_sizes(program), figures)
     samples = [spec.data.sample_count * tensor_bytes(field.dtype, field.shape) for field in spec.data.fields]
     _require_room("the samples take", samples, figures)
+
+
+def sealed_sizes(program: CheckedProgram) -> list[int]:
+    """The most bytes that each tensor of a state takes with its holders."""
+    return [sealed_tensor_bytes(kind.bytes) for _, _, kind in program.state]
 
 
 def _require_room(what: str, sizes: Sequence[int], figures: BlobParameters) -> None:

@@ -5,7 +5,7 @@ part of its fee (`end_silent`, `duties`). Its word was *refuted*, or not defende
 (`end_refuted`). Or it is *spared*, since it is not at fault. Whatever is left of its lock is free again
 (`workers.unlock`). What people lose first repays what others have spent in vain, and the treasury has the rest.
 
-No duty takes more free money than the fees of its calls: a worker that `is_short` pays from its bond (`hold_of_bond`).
+No duty takes more free money than the fees of its calls: a worker that `is_short` pays from the job's reserve.
 """
 
 from __future__ import annotations
@@ -78,7 +78,9 @@ def is_short(state: State, who: bytes, amount: int) -> bool:
 
 
 def hold_of_bond(ctx: Context, task: Task, who: bytes, reason: bytes, amount: int) -> int:
-    """Hold what a duty costs a worker out of its bond, as far as that backs no job; returns what is held."""
+    """Hold what a duty costs a worker out of its bond; returns what is held. The job has reserved that (`reserves`);
+    for one that has not, what backs no job stands in as far as it goes."""
+    workers.unlock_reserve(ctx, who, task_id(task.spec), amount)
     found = workers.free_spare(ctx, who, workers.SOLVER if who == task.solver else workers.VERIFIER, amount)
     balances.hold(ctx, who, reason, found)
     return found

@@ -107,6 +107,12 @@ def replayed_gas(spec: TaskSpec, estimate: Estimate, segments: Sequence[int]) ->
     return sum(segment_gas(spec, *operations, segment, work) for segment in segments)
 
 
+def count_audited(spec: TaskSpec, parameters: MarketParameters) -> int:
+    """The most segments that one verifier replays, besides the initialisation."""
+    required = parameters.largest_audits + 1 if spec.mode == TOLERANT else 0
+    return min(spec.audits + required, segment_count(spec) - 1)
+
+
 def carried_bytes(block: BlockParameters) -> int:
     """What workers surely move in a block. All deadlines leave a block for each of these that must be moved: for the
     data before a job is accepted, for the checkpoints that a solver publishes, for the states that an audit needs, and
@@ -173,8 +179,7 @@ def estimate(
     init_gas = GasTree(gas_entries(init)).root if init else PADDING
     initialising, longest = gas_units(init_gas.gas), segment_gas(spec, program_gas.gas, init_gas.gas, 1, work)
     gas = initialising + gas_units(program_gas.gas * spec.steps)
-    required = parameters.largest_audits + 1 if spec.mode == TOLERANT else 0
-    audited = min(spec.audits + required, segment_count(spec) - 1)
+    audited = count_audited(spec, parameters)
     audit_gas = initialising + audited * longest
     solver_fee, verifier_fee = gas * spec.price_limit, audit_gas * spec.price_limit
     fees = solver_fee + spec.verifiers * verifier_fee

@@ -18,15 +18,15 @@ CALL_BYTES = 1000
 """Of one such call, signature and checkpoints included: few have more."""
 
 
-def least_solver_price(estimate: Estimate, prices: FeeParameters, multiplier: int) -> int:
-    """Units for a unit of gas that pay a solver for its calls."""
-    return _price(SOLVING, estimate.gas, prices, multiplier)
+def least_solver_price(estimate: Estimate, prices: FeeParameters, multiplier: int, demands: int = 0) -> int:
+    """Units for a unit of gas that pay a solver for its calls, and for what verifiers' ``demands`` can cost it."""
+    return _price(SOLVING, estimate.gas, prices, multiplier) + -(-demands // estimate.gas)
 
 
-def least_limit(estimate: Estimate, prices: FeeParameters, multiplier: int) -> int:
-    """The lowest price limit that pays solver and verifiers for their calls."""
+def least_limit(estimate: Estimate, prices: FeeParameters, multiplier: int, demands: int = 0) -> int:
+    """The lowest price limit that pays the solver that much, and verifiers for their calls."""
     verifying = _price(VERIFYING, estimate.audit_gas, prices, multiplier)
-    return max(least_solver_price(estimate, prices, multiplier), verifying)
+    return max(least_solver_price(estimate, prices, multiplier, demands), verifying)
 
 
 def _price(calls: tuple[str, ...], gas: int, prices: FeeParameters, multiplier: int) -> int:

@@ -16,6 +16,7 @@ from solvent.runtime.pallets.workers.bonds import (
     spare_bond,
     standing_asks,
     unlock,
+    unlock_reserve,
 )
 from solvent.runtime.pallets.workers.calls import BondMore, Declare, Register, SetAsk, SetLimits, Unbond, Withdraw
 from solvent.runtime.pallets.workers.draws import Ask, Choice, choose_solver, choose_verifiers
@@ -24,6 +25,7 @@ from solvent.runtime.pallets.workers.storage import (
     LIMITS,
     LOCKS,
     PALLET,
+    RESERVED,
     ROLES,
     ROSTER,
     SOLVER,
@@ -62,6 +64,7 @@ __all__ = [
     "LIMITS",
     "LOCKS",
     "PALLET",
+    "RESERVED",
     "ROLES",
     "ROSTER",
     "SOLVER",
@@ -115,4 +118,5 @@ __all__ = [
     "spare_bond",
     "standing_asks",
     "unlock",
+    "unlock_reserve",
 ]

@@ -12,6 +12,7 @@ from solvent.runtime.pallets.workers.storage import (
     KNOWLEDGE,
     LOCKS,
     PALLET,
+    RESERVED,
     ROSTER,
     UNBONDING,
     WORKERS,
@@ -109,18 +110,31 @@ def draw_weight(state: State, role: str) -> int:
     return CALLS["workers.ask"] * len(roster(state, role))
 
 
-def lock(ctx: Context, who: bytes, role: str, job: bytes, amount: int) -> None:
-    """Let ``job`` take ``amount`` of the bond as security. Raises `BondInUse` where too little is left."""
-    worker = require_worker(ctx.state, who, role)
-    if LOCKS.contains(ctx.state, (who, job)) or worker.bond - worker.locked < amount:
-        raise BondInUse(f"{amount} units for a job, where {worker.locked} of {worker.bond} are locked")
+def lock(ctx: Context, who: bytes, role: str, job: bytes, amount: int, reserve: int = 0) -> None:
+    """Let ``job`` take ``amount`` of the bond as security, and a ``reserve`` for its costs. Raises `BondInUse` where
+    too little is left."""
+    worker, total = require_worker(ctx.state, who, role), amount + reserve
+    if LOCKS.contains(ctx.state, (who, job)) or worker.bond - worker.locked < total:
+        raise BondInUse(f"{total} units for a job, where {worker.locked} of {worker.bond} are locked")
     LOCKS.put(ctx.state, (who, job), Lock(role, amount))
-    put_worker(ctx.state, replace(worker, locked=worker.locked + amount, jobs=(*worker.jobs, job)))
-    ctx.deposit(BondLocked(who, role, job, amount))
+    if reserve:
+        RESERVED.put(ctx.state, (who, job), reserve)
+    put_worker(ctx.state, replace(worker, locked=worker.locked + total, jobs=(*worker.jobs, job)))
+    ctx.deposit(BondLocked(who, role, job, total))
+
+
+def unlock_reserve(ctx: Context, who: bytes, job: bytes, most: int) -> None:
+    """Let up to so much of a job's reserve back no job any more."""
+    found, reserve = LOCKS.get(ctx.state, (who, job)), RESERVED.get(ctx.state, (who, job))
+    if found is None or reserve is None:
+        return
+    worker, amount = require_worker(ctx.state, who, found.role), min(most, reserve)
+    RESERVED.put(ctx.state, (who, job), reserve - amount)
+    put_worker(ctx.state, replace(worker, locked=worker.locked - amount))
 
 
 def locked(state: State, who: bytes, job: bytes) -> int:
-    """What the job still locks of the account's bond; 0 where there is no lock."""
+    """What the account still has at stake in a job; 0 where there is no lock."""
     found = LOCKS.get(state, (who, job))
     return found.amount if found else 0
 
@@ -131,11 +145,13 @@ def unlock(ctx: Context, who: bytes, job: bytes, completed: bool = False) -> Non
     if found is None:
         return
     worker = require_worker(ctx.state, who, found.role)
+    total = found.amount + (RESERVED.get(ctx.state, (who, job)) or 0)
     LOCKS.delete(ctx.state, (who, job))
+    RESERVED.delete(ctx.state, (who, job))
     left = tuple(other for other in worker.jobs if other != job)
     done = worker.completed + int(completed)
-    put_worker(ctx.state, replace(worker, locked=worker.locked - found.amount, jobs=left, completed=done))
-    ctx.deposit(BondUnlocked(who, found.role, job, found.amount))
+    put_worker(ctx.state, replace(worker, locked=worker.locked - total, jobs=left, completed=done))
+    ctx.deposit(BondUnlocked(who, found.role, job, total))
 
 
 def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequence[tuple[bytes, int]] = ()) -> int:
@@ -176,9 +192,12 @@ def check(state: State) -> None:
     """Locks add up to what each worker has locked, no bond is locked twice, and every bond is really held."""
     sums: dict[tuple[bytes, str], int] = {}
     counts: dict[tuple[bytes, str], int] = {}
-    for (who, _), found in LOCKS.items(state):
-        key = (who, found.role)
-        sums[key], counts[key] = sums.get(key, 0) + found.amount, counts.get(key, 0) + 1
+    reserves = dict(RESERVED.items(state))
+    for (who, job), found in LOCKS.items(state):
+        key, total = (who, found.role), found.amount + reserves.pop((who, job), 0)
+        sums[key], counts[key] = sums.get(key, 0) + total, counts.get(key, 0) + 1
+    if reserves:
+        raise InvariantBroken(f"{len(reserves)} reserves of jobs that lock nothing")
     for key, worker in WORKERS.items(state):
         waiting = sum(chunk.amount for chunk in UNBONDING.get(state, key) or ())
         if worker.locked != sums.pop(key, 0) or len(worker.jobs) != counts.get(key, 0) or worker.locked > worker.bond:
