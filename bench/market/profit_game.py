@@ -16,7 +16,7 @@ from typing import Any, NamedTuple
 
 from solvent.bench.market import profit_groups, profit_votes
 from solvent.bench.market.profit_chain import FASTER, TOKEN, Chain, Rules, account, found_chain
-from solvent.bench.market.profit_people import challenge, duties, hidden_bet
+from solvent.bench.market.profit_people import challenge, demands, duties, hidden_bet
 from solvent.bench.market.profit_scene import (
     ASK,
     BOND,
@@ -179,8 +179,8 @@ class Game:
         scene, chain = self.scene, self.chain
         if scene.task.status == "assigned":
             scene.truth.forget()
-        attempt, moment = scene.task.attempt, scene.moment()
-        todo = [(*act, 0) for who in PEOPLE for act in self.choose(Move(attempt, moment, who, ""))]
+        chances = (Move(scene.task.attempt, moment, who, "") for moment, who in scene.moments())
+        todo = [(*act, 0) for chance in chances for act in self.choose(chance)]
         due = [act for act in duties(scene) if not self.is_away(act[0])]
         todo += [(who, args, self.worth(who, args)) for who, args in due]
         ctx = chain.begin()
@@ -257,6 +257,8 @@ class Game:
             found += ["unbond"]
         if is_profiler or (audit is not None and moment == "auditing"):
             found += ["make up", "accuse"]
+        if moment == "audit opened" and self.line.start.is_available:
+            found += ["demand"]
         if board is not None and not is_solver and audit is None:
             found += ["challenge", "bet"] if moment == "window" else []
             found += ["demand"] if self.line.start.is_available else []
@@ -298,7 +300,7 @@ class Game:
         elif act == "unbond":
             yield who, rules.workers.Unbond("solver" if who in SOLVERS else "verifier", self.spare(who))
         elif act == "demand":
-            yield who, rules.disputes.DemandState(name, 2, b"")
+            yield from demands(scene, who)
         elif act == "challenge":
             audit = next((one for one in scene.board.audits if one.status == "passed"), None)
             is_about_report = scene.is_tolerant and audit is not None
@@ -316,8 +318,11 @@ class Game:
         return int(worker.bond - max(worker.locked, workers.parameters(self.scene.state).minimum_bond))
 
     def fee(self, who: str) -> int:
-        """What the job pays that somebody has now."""
-        estimate = self.scene.task.estimate
+        """What it may cost somebody to be away now: the fee of its job. A verifier that still owes its witness, or the
+        dispute about what it failed, has not delivered its replay and is not paid for that either."""
+        estimate, moments = self.scene.task.estimate, self.scene.moments()
+        if ("audit called", who) in moments or ("audit failed", who) in moments:
+            return 2 * int(estimate.verifier_fee)
         if who in SOLVERS:
             return int(estimate.gas * self.scene.task.price)
         return int(estimate.profile_fee if self.scene.profile else estimate.verifier_fee)

@@ -121,6 +121,15 @@ def challenge(scene: Scene, who: str, segment: int) -> Act:
     return who, disputes.Commit(scene.name, hidden)
 
 
+def demands(scene: Scene, who: str) -> Iterator[Act]:
+    """A verifier demands every state that it has drawn, anybody else some state."""
+    audit = next((one for one in scene.board.audits if one.verifier == account(who)), None)
+    opened = secret("draw", who) if audit else b""
+    drawn = scene.rules.proofs.audit_segments(scene.task.spec, audit, opened) if audit else (2,)
+    for segment in filter(None, drawn):
+        yield who, scene.rules.disputes.DemandState(scene.name, segment, opened)
+
+
 def keepers(scene: Scene, solver: str) -> Iterator[Act]:
     """Holders sign for what they were given, and solvers place what is demanded."""
     blobs, disputes = scene.rules.blobs, scene.rules.disputes

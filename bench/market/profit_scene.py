@@ -98,6 +98,12 @@ class Scene:
         board = self.board
         return str(self.task.status if board is None else board.phase)
 
+    def moments(self) -> list[tuple[str, str]]:
+        """Who may choose now, and at which moment: everybody where the task is, and verifiers where their audit is."""
+        board, moment = self.board, self.moment()
+        due = (audit for audit in (board.audits if board else ()) if audit.status in ("opened", "called", "failed"))
+        return [(moment, who) for who in PEOPLE] + [(f"audit {one.status}", NAMES[one.verifier]) for one in due]
+
     def roots(self, audit: Any, is_true: bool) -> tuple[bytes, ...]:
         """The states at the inner steps of an audit."""
         count = len(self.rules.proofs.witnessed_steps(self.task.spec, audit.segments))
