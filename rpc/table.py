@@ -33,6 +33,8 @@ class Method:
     unsubscribe: str = ""
     ends: bool = False
     """Whether it ends a subscription."""
+    rationed: bool = False
+    """Whether strangers get only a part of the node's time for it (`solvent.rpc.transport.rations`)."""
 
 
 class Sessions(Protocol):
@@ -51,12 +53,15 @@ class MethodTable:
     def __init__(self) -> None:
         self.methods: dict[str, Method] = {}
 
-    def method(self, name: str, /, *, unsafe: bool = False, **parameters: Kind) -> Callable[[F], F]:
+    def method(
+        self, name: str, /, *, unsafe: bool = False, rationed: bool = False, **parameters: Kind
+    ) -> Callable[[F], F]:
         """Declare ``f(node, *parameters)`` as a method; its docstring is its documentation."""
 
         def register(handler: F) -> F:
             documentation = _document(name, handler, parameters)
-            self._add(Method(name, parameters, documentation, handler, _answer_of(name, handler), unsafe))
+            returns = _answer_of(name, handler)
+            self._add(Method(name, parameters, documentation, handler, returns, unsafe, rationed=rationed))
             return handler
 
         return register

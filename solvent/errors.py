@@ -9,6 +9,7 @@
     ├── RpcFailed            the node answered with an error object: code, message, data
     │   └── SubmissionRefused    the pool did not take the extrinsic; ``reason`` names why
     ├── TooPoor              the account has less than a call takes; nothing was sent
+    ├── WouldFail            the chain would refuse the call; nothing was sent
     ├── BadAnswer            the answer is not what the protocol says, or a proof does not hold
     │   └── StaleHead            what the node proves to be final is old
     ├── ExtrinsicExpired     the extrinsic can no longer be included; sign a new one
@@ -22,9 +23,12 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from solvent.runtime.errors import SolventError
+
+if TYPE_CHECKING:
+    from solvent.runtime.executive import Failure
 
 SUBMISSION_CODES = range(1010, 1020)
 
@@ -63,6 +67,14 @@ class SubmissionRefused(RpcFailed):
 
 class TooPoor(ClientError):
     """The account has less than it takes, and nothing was sent. The message says how much is missing, and where."""
+
+
+class WouldFail(ClientError):
+    """The node has tried the call, and the chain would refuse it with this ``failure``. Nothing was sent."""
+
+    def __init__(self, failure: Failure, message: str) -> None:
+        super().__init__(message)
+        self.failure = failure
 
 
 class BadAnswer(ClientError):

@@ -13,6 +13,7 @@ from solvent.runtime import registry
 from solvent.runtime.codec import Record, decode
 from solvent.runtime.executive import Failure
 
+METHOD_NOT_FOUND = -32601
 ABOUT_MONEY = (
     "InsufficientBalance",
     "KeepAlive",
@@ -55,12 +56,14 @@ def read_outcome(number: int, block_hash: bytes, receipt: dict[str, Any], events
 
 def foresee_failure(call: Callable[..., Any], raw: bytes) -> Failure | None:
     """Why the chain would refuse a signed extrinsic in its next block, by a node's ``call``. None where it would not,
-    and where nobody can tell: nodes say it to their own machine only, and other calls of the account may come first."""
-    try:
-        tried = call("system_dryRun", "0x" + raw.hex())
-    except RpcFailed:
-        return None
-    return None if tried["ok"] else _failure(tried["error"])
+    and where the node does not tell: it has no time for that, or the pool would not take the extrinsic at all."""
+    for method in ("author_tryExtrinsic", "system_dryRun"):  # the second is what release 0.1.0 tells its operator
+        try:
+            return _failure(call(method, "0x" + raw.hex())["error"])
+        except RpcFailed as error:
+            if error.code != METHOD_NOT_FOUND:
+                break
+    return None
 
 
 def _failure(error: dict[str, Any] | None) -> Failure | None:

@@ -12,12 +12,13 @@ from solvent.cli.options import NODE_URL, gather
 from solvent.cli.output import ACCOUNT, AMOUNT, describe_failure, fail, format_amount, print_json, say
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.client import Client, Outcome, Submitted
-from solvent.errors import SubmissionRefused, TooPoor
+from solvent.errors import SubmissionRefused, TooPoor, WouldFail
 from solvent.means import require_means
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import balances, system
+from solvent.sending import send
 
 TOO_POOR = balances.InsufficientBalance.__name__
 
@@ -72,15 +73,16 @@ class Sending:
         return outcome
 
     def _submit(self, client: Client, pallet: str, args: Record, spent: int) -> Submitted:
-        """Only a node on this machine tries a call out; the balance is known by every one."""
+        """Not every node tries a call out; the balance is known by every one."""
         free = (client.read(balances.ACCOUNTS, self.account) or balances.EMPTY).free
-        refusal = client.foresee(self.seed, pallet, args, self.tip)
-        if refusal is None and spent and spent + self.tip >= free:
-            refusal = Failure("balances", TOO_POOR, f"{spent + self.tip} units and a fee, where {free} are free")
-        if refusal is not None:
-            self._refuse(refusal, self._find_shortage(client, spent) if refusal.code == TOO_POOR else "")
+        if spent and spent + self.tip >= free:
+            short = Failure("balances", TOO_POOR, f"{spent + self.tip} units and a fee, where {free} are free")
+            self._refuse(short, self._find_shortage(client, spent))
         try:
-            return client.submit(self.seed, pallet, args, self.tip)
+            submitted: Submitted = send(client, self.seed, pallet, args, tip=self.tip)
+            return submitted
+        except WouldFail as error:
+            self._refuse(error.failure, self._find_shortage(client, spent) if error.failure.code == TOO_POOR else "")
         except SubmissionRefused as error:
             if error.reason == "unaffordable":
                 require_means(client, self.account, spent + self.tip, "this")

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from solvent.cli.output import format_amount
 from solvent.cli.worker.status import free_at, read_standings
 from solvent.client import Client
-from solvent.outcomes import describe_failure
 from solvent.runtime.codec import Record
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import workers
+from solvent.sending import describe_refusal, send_and_wait
 
 
 class LeavingFailed(SolventError):
@@ -41,7 +41,7 @@ def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
 
 
 def _call(client: Client, seed: bytes, args: Record, done: str) -> Iterator[str]:
-    outcome = client.submit_and_wait(seed, "workers", args)
+    outcome = send_and_wait(client, seed, "workers", args)
     if not outcome.ok:
-        raise LeavingFailed(f"the chain refused {type(args).__name__}: {describe_failure(outcome.error)}")
+        raise LeavingFailed(f"the chain refused {type(args).__name__}: {describe_refusal(outcome)}")
     yield done

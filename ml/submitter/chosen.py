@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.client import Client
 from solvent.ml.submitter.errors import ChainRefused, NoResult, WrongRequest
 from solvent.ml.submitter.files import tasks_folder
-from solvent.outcomes import describe_failure
 from solvent.runtime.crypto import KeyFormatError, from_ss58, public_key, to_ss58
 from solvent.runtime.pallets import groups, system, workers
 from solvent.runtime.pallets.tasks.closed import CLOSED_SINCE
+from solvent.sending import describe_refusal, send_and_wait
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -153,9 +153,9 @@ def change_keys(client: Client, seed: bytes, task: bytes, without: Collection[by
     keys = (*open_keys(readers, seed), make_key())
     keep_keys(task, keys)
     changed = groups.ChangeKeys(task, seal_keys(keys, left), public_keys(keys)[-1])
-    outcome = client.submit_and_wait(seed, "groups", changed)
+    outcome = send_and_wait(client, seed, "groups", changed)
     if not outcome.ok:
-        raise ChainRefused(f"the chain refused other keys: {describe_failure(outcome.error)}")
+        raise ChainRefused(f"the chain refused other keys: {describe_refusal(outcome)}")
     return len(left) - 1
 
 

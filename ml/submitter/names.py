@@ -17,9 +17,9 @@ from solvent.client import Client
 from solvent.errors import ClientError, UnknownTask
 from solvent.ml.submitter.errors import ChainRefused, WrongRequest
 from solvent.ml.submitter.files import keep_bundle, tasks_folder
-from solvent.outcomes import describe_failure
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
+from solvent.sending import describe_refusal, send_and_wait
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.files import Source
@@ -155,8 +155,8 @@ def is_public(client: Client, name: str) -> bool:
 
 def publish_name(client: Client, seed: bytes, task: bytes, name: str) -> None:
     """Have the chain keep a name. Raises `ChainRefused`."""
-    outcome = client.submit_and_wait(seed, "tasks", tasks.Name(task, name))
+    outcome = send_and_wait(client, seed, "tasks", tasks.Name(task, name))
     if not outcome.ok:
         raise ChainRefused(
-            f"task 0x{task.hex()} is on chain, but the chain refused its name: {describe_failure(outcome.error)}"
+            f"task 0x{task.hex()} is on chain, but the chain refused its name: {describe_refusal(outcome)}"
         )

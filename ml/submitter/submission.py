@@ -14,12 +14,12 @@ from solvent.ml.submitter.hosted import locate
 from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.ml.submitter.stacking import fetch_start
 from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, market_of, price
-from solvent.outcomes import describe_failure
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import blobs, groups, system, tasks
 from solvent.runtime.pallets.tasks import Location, TaskSpec, task_id
+from solvent.sending import describe_refusal, send_and_wait
 
 if TYPE_CHECKING:
     from solvent.ml.training.artifacts import Tensors
@@ -72,18 +72,18 @@ def submit_bundle(
         data, root = tensor_content(array), None if spec.base else bundle.start_roots.get(name)
         start.append((root or tensor_root(data)) if spec.start in hosted else client.put_blob(data, seed, root))
     submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, tuple(start))
-    outcome = client.submit_and_wait(seed, "tasks", lightest(client, submission))
+    outcome = send_and_wait(client, seed, "tasks", lightest(client, submission))
     if not outcome.ok and is_copied(client, seed, spec):
         spec = replace(spec, salt=secrets.token_bytes(32))
-        outcome = client.submit_and_wait(seed, "tasks", lightest(client, replace(submission, spec=encode(spec))))
+        outcome = send_and_wait(client, seed, "tasks", lightest(client, replace(submission, spec=encode(spec))))
     if not outcome.ok:
-        raise ChainRefused(f"the chain refused the task: {describe_failure(outcome.error)}")
+        raise ChainRefused(f"the chain refused the task: {describe_refusal(outcome)}")
     if locations:
-        outcome = client.submit_and_wait(seed, "tasks", tasks.Locate(task_id(spec), tuple(locations)))
+        outcome = send_and_wait(client, seed, "tasks", tasks.Locate(task_id(spec), tuple(locations)))
         if not outcome.ok:
             raise ChainRefused(
                 f"task 0x{task_id(spec).hex()} is on chain, but the chain refused to tell where its data lie: "
-                f"{describe_failure(outcome.error)}; cancel it to have the escrow back"
+                f"{describe_refusal(outcome)}; cancel it to have the escrow back"
             )
     if is_placed:
         _place_data(client, seed, task_id(spec), bundle.data_file.stat().st_size)
@@ -127,9 +127,9 @@ def submit_closed(client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, s
     counted = tasks.SubmitCounted(submission, tasks.count_distinct(submission, market_of(client)))
     name, boxes = task_id(spec), seal_keys(keys, (public_key(seed), *chosen.accounts))
     public = public_key(holders_seed(keys))
-    outcome = client.submit_and_wait(seed, "tasks", tasks.SubmitFor(counted, chosen.group, boxes, start, public))
+    outcome = send_and_wait(client, seed, "tasks", tasks.SubmitFor(counted, chosen.group, boxes, start, public))
     if not outcome.ok:
-        raise ChainRefused(f"the chain refused the task: {describe_failure(outcome.error)}")
+        raise ChainRefused(f"the chain refused the task: {describe_refusal(outcome)}")
     if client.read(system.PARAMETERS).blobs.receipts:
         _place_data(client, seed, name, sealed_size(bundle.data_file.stat().st_size))
     return name
@@ -147,11 +147,11 @@ def complete_submission(client: Client, seed: bytes, bundle: Bundle, task: bytes
 
 def _place_data(client: Client, seed: bytes, name: bytes, size: int) -> None:
     """Have holders keep what a task needs."""
-    outcome = client.submit_and_wait(seed, "tasks", tasks.PlaceData(name, size))
+    outcome = send_and_wait(client, seed, "tasks", tasks.PlaceData(name, size))
     if not outcome.ok:
         raise ChainRefused(
             f"task 0x{name.hex()} waits for its data to be placed, and the chain refused that: "
-            f"{describe_failure(outcome.error)}; cancel it to have the escrow back"
+            f"{describe_refusal(outcome)}; cancel it to have the escrow back"
         )
 
 
@@ -173,7 +173,7 @@ def cancel_task(client: Client, seed: bytes, name: bytes) -> int:
     """Take a task back before a solver trains; returns what came back of its escrow. Raises `UnknownTask`, before a fee
     is paid, or `ChainRefused`."""
     take_snapshot(client, name)
-    outcome = client.submit_and_wait(seed, "tasks", tasks.Cancel(name))
+    outcome = send_and_wait(client, seed, "tasks", tasks.Cancel(name))
     if not outcome.ok:
-        raise ChainRefused(f"the chain refused: {describe_failure(outcome.error)}")
+        raise ChainRefused(f"the chain refused: {describe_refusal(outcome)}")
     return next(event.refund for _, _, event in outcome.events if isinstance(event, tasks.Cancelled))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from dataclasses import dataclass
 
 from solvent.amounts import format_amount
@@ -51,22 +52,29 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
         require_place(session.chain, role, offer)
         session.call_all("workers", (workers.Register(role, offer.bond, offer.price, offer.capacity), *limits))
         session.journal.event("registered", account=session.address, bond=offer.bond, price=offer.price)
-    elif limits:
-        session.call_all("workers", limits)
-        session.journal.event("limits_stated", memory=session.limits.memory, disk=session.limits.disk)
-    elif known.bond < offer.bond and known.slashed == 0 and offer.capacity and _can_raise(session, known, offer):
-        session.call("workers", workers.BondMore(role, offer.bond - known.bond))
-        session.journal.event("bonded", bond=offer.bond)
-    elif (known.price, known.capacity) != (offer.price, offer.capacity):
-        _require_capacity(session.chain, offer)
-        session.call("workers", workers.SetAsk(role, offer.price, offer.capacity))
-        session.journal.event("ask_set", price=offer.price, capacity=offer.capacity)
-    else:
+    elif not _renew(session, known, offer, limits):
         return known
     found: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
     if found is None:
         raise CallFailed(f"{session.address} registered as {role}, but the chain does not list it")
     return found
+
+
+def _renew(session: Session, known: Worker, offer: Offer, limits: Sequence[workers.SetLimits]) -> bool:
+    """Change what differs from the offer; whether anything did. All in one turn, and the ask last: a pause that is
+    still there at the next turn would be taken for its owner's wish."""
+    if limits:
+        session.call_all("workers", limits)
+        session.journal.event("limits_stated", memory=session.limits.memory, disk=session.limits.disk)
+    wants_more = known.bond < offer.bond and known.slashed == 0 and offer.capacity > 0
+    if is_raised := wants_more and _can_raise(session, known, offer):
+        session.call("workers", workers.BondMore(known.role, offer.bond - known.bond))
+        session.journal.event("bonded", bond=offer.bond)
+    if asks_anew := (known.price, known.capacity) != (offer.price, offer.capacity):
+        _require_capacity(session.chain, offer)
+        session.call("workers", workers.SetAsk(known.role, offer.price, offer.capacity))
+        session.journal.event("ask_set", price=offer.price, capacity=offer.capacity)
+    return bool(limits) or is_raised or asks_anew
 
 
 def _is_leaving(session: Session, known: Worker | None, offer: Offer) -> bool:

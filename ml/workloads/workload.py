@@ -20,23 +20,23 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from solvent.amounts import format_amount
-from solvent.ml.submitter.chosen import Chosen, find_chosen, kept_keys, readable_blobs
+from solvent.ml.submitter.chosen import Chosen, find_chosen, kept_keys
 from solvent.ml.submitter.errors import ChainRefused, NoResult, TooDear, WrongRequest
 from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.names import keep_named
 from solvent.ml.submitter.parts import Rule, Score, most_of
-from solvent.ml.submitter.results import PROVEN, find_end
+from solvent.ml.submitter.results import PROVEN, fetch_end, find_end
 from solvent.ml.submitter.snapshots import Snapshot, take_snapshot
 from solvent.ml.submitter.submission import complete_submission, prepare, seal_samples, submit_bundle
 from solvent.ml.submitter.terms import Offer, Request, make_offer, with_limit
 from solvent.ml.submitter.training import paid_for
 from solvent.ml.training.artifacts import write_atomically
-from solvent.ml.training.proof import fetch_hashed
+from solvent.ml.training.known import note_root
+from solvent.ml.training.lean import note_roots
 from solvent.ml.workloads.course import Course, layout_of_state
 from solvent.ml.workloads.kept import KeptEnds
-from solvent.ml.workloads.merging import Base, start_roots, trace_ends
+from solvent.ml.workloads.merging import Base, trace_ends
 from solvent.ml.workloads.shards import make_room
-from solvent.outcomes import describe_failure
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import system
@@ -44,6 +44,7 @@ from solvent.runtime.pallets.proofs import ORIGINS
 from solvent.runtime.pallets.tasks import TASKS, Cancel, Estimate, TaskSpec, task_id
 from solvent.runtime.pallets.tasks.needs import BROUGHT
 from solvent.runtime.pallets.tasks.storage import POOLED
+from solvent.sending import describe_refusal, send_all, send_and_wait
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.submitter import Submitter
@@ -109,7 +110,7 @@ class Workload:
         """What is done between two looks at the chain."""
         self.notes: dict[str, dict[str, str]] = _read_notes(course.folder / NOTES_FILE)
         """Round -> shard -> task, and the other parts."""
-        self.kept = KeptEnds(course.folder / "ends")
+        self.kept = KeptEnds(course.folder / "ends", course.frozen)
         self.last: Ends = {}
         """The tasks that were merged last."""
 
@@ -135,7 +136,7 @@ class Workload:
     def price(self) -> list[Estimate]:
         """What a shard costs in each round, and at the end the last merge. All rounds but the first begin with a merge,
         which from the third on are alike. Raises `WrongRequest` where the network does not take merges yet."""
-        client, blank = self.me.client, self.course.whole.blank_state()
+        client, blank = self.me.client, note_roots(self.course.whole.blank_state())
         rules = client.read(system.RUNTIME_VERSION)
         if rules < BROUGHT.since:
             raise WrongRequest(
@@ -238,9 +239,6 @@ class Workload:
         """Put a task on the market. It is noted before, with its spec: whoever is interrupted finds it on chain, or
         submits the very same again, which the chain takes only once."""
         client, seed, (part, key) = self.me.client, self.me.seed, place
-        if merge:
-            known = start_roots(layout_of_state(bundle), *self.course.order(merge, int(key)))
-            vars(bundle)["start_roots"] = known  # which nobody need hash again
         offer, locations, state = prepare(client, bundle, request)
         spec, chosen = self._choose_readers(offer, request, self.notes.get(part, {}).get(key))
         task = task_id(spec)
@@ -289,13 +287,11 @@ class Workload:
             return
         told = len(self.me.client.read(ORIGINS, task) or ())
         calls = trace_ends(task, layout_of_state(bundle), *self.course.order(merge, shard))[told:]
-        sent = [self.me.client.submit(self.me.seed, "proofs", call) for call in calls]
-        for call, one in zip(calls, sent, strict=True):
-            outcome = self.me.client.wait(one)
+        for call, outcome in zip(calls, send_all(self.me.client, self.me.seed, "proofs", calls), strict=False):
             if not outcome.ok:
                 raise ChainRefused(
                     f"task 0x{task.hex()} is on chain, but the chain refused what shows that it was made of task "
-                    f"0x{call.base.hex()}: {describe_failure(outcome.error)}"
+                    f"0x{call.base.hex()}: {describe_refusal(outcome)}"
                 )
 
     def _wait(self, number: int, merge: Merge, watch: Watch) -> list[int]:
@@ -344,7 +340,8 @@ class Workload:
         end = find_end(self.me.client, task)
         if end is None or noted not in (None, end.root.hex()):
             raise Fallen(number)
-        base = Base(task, *fetch_hashed(readable_blobs(self.me.client, task), end.manifest, task, end.root))
+        state, roots = fetch_end(self.me.client, task, end, self.kept.common or self.course.brought)
+        base = Base(task, {name: note_root(array, roots[name]) for name, array in state.items()}, roots)
         self.kept.keep(base, end.root.hex())
         self._note(ENDS + str(number), str(shard), end.root.hex())
         return base
@@ -374,7 +371,7 @@ class Workload:
             for shard in list(self.notes.get(part, {})):
                 task = self._set_aside(part, shard)
                 if self._is_on_chain(task.hex()) and take_snapshot(self.me.client, task).task.status == POOLED:
-                    self.me.client.submit_and_wait(self.me.seed, "tasks", Cancel(task))  # unless a solver is drawn now
+                    send_and_wait(self.me.client, self.me.seed, "tasks", Cancel(task))  # unless a solver is drawn now
         for later in self.course.scheme.numbers[number:]:
             self.notes.pop(ENDS + str(later), None)
         self._save()

@@ -4,7 +4,7 @@
 import { Account } from "./client/index.js";
 import { tokens } from "./format.js";
 
-const METHOD_NOT_FOUND = -32601;
+const RATE_LIMITED = -32999;
 const UNAVAILABLE = -32002;
 
 /** Whether the machine that served the page is the reader's own, by the page's host name. */
@@ -41,11 +41,11 @@ export async function prepare(rpc, name, args) {
   const signed = await rpc.sign(account, name, args);
   let tried;
   try {
-    tried = await rpc.call("system_dryRun", [signed.raw]);
+    tried = await rpc.call("author_tryExtrinsic", [signed.raw]);
   } catch (error) {
     if (error.data?.code === "unaffordable") throw new Error(`Too little for the fee: send tokens to ${account.address}.`);
-    // A node may keep that for itself, and has nothing to try it on before its first block.
-    if (![METHOD_NOT_FOUND, UNAVAILABLE].includes(error.code)) throw error;
+    // A node may have no time for that, and has nothing to try it on before its first block.
+    if (![RATE_LIMITED, UNAVAILABLE].includes(error.code)) throw error;
     return { signed, fee: await rpc.estimateFee(account.address, name, args) };
   }
   if (!tried.ok) throw new Error(`The chain would refuse it: ${inTokens(tried.error)}`);

@@ -1,8 +1,8 @@
-"""``state_call`` and ``system_dryRun``: functions of the runtime, asked of the state after any recent block."""
+"""``state_call``, ``system_dryRun`` and ``author_tryExtrinsic``: the runtime, asked of the state after a block."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 from solvent.chain.rules import Executive, rules_in_force, rules_of_block
@@ -16,13 +16,15 @@ from solvent.rpc.node_view import NodeView
 from solvent.rpc.table import MethodTable
 from solvent.rpc.views.metadata import runtime_version
 from solvent.rpc.views.render import hex_of, render_error, render_event
-from solvent.runtime.block import Header, Seal, Slot
+from solvent.runtime.block import Extrinsic, Header, Seal, Slot, decode_extrinsic
 from solvent.runtime.codec import AccountId, decode, encode
 from solvent.runtime.errors import CodecError, InvalidBlock, InvalidExtrinsic
 from solvent.runtime.pallets import system, timestamp
 from solvent.runtime.state import State
 
 TABLE = MethodTable()
+MOST_BEFORE = 16
+"""Waiting extrinsics of its signer after which one is still tried."""
 
 
 def _account_nonce(state: State, header: Header, data: bytes) -> Any:
@@ -82,11 +84,33 @@ def _block(node: NodeView, at: bytes | None) -> tuple[State, Header]:
 def dry_run(node: NodeView, extrinsic: bytes, at: bytes | None) -> DryRunJson:
     """What a signed extrinsic would do in a block of its own on top of ``at``: its error or events, and its fee.
     Nothing is kept."""
+    return _try_out(node, at, extrinsic)
+
+
+@TABLE.method("author_tryExtrinsic", rationed=True, extrinsic=HEX)
+def try_extrinsic(node: NodeView, extrinsic: bytes) -> DryRunJson:
+    """What a signed extrinsic would do in the next block, after those of its signer that wait in the pool: its error or
+    events, and its fee. Nothing is kept or passed on. A node that serves safe methods only spends a tenth of its time
+    on this, and a quarter of that on one address; beyond that it answers with error -32999."""
+    state, parent = _block(node, None)
+    try:
+        rules = rules_of_block(state, parent.number + 1, node.ledger.upgrades)
+        rules.validate_extrinsic(state, parent, extrinsic)  # no block is begun for one that is forged or cannot pay
+    except InvalidExtrinsic as error:
+        raise invalid(error) from None
+    signed = decode_extrinsic(extrinsic)
+    assert isinstance(signed, Extrinsic)
+    nonces = range(system.nonce(state, signed.signer), signed.nonce)[:MOST_BEFORE]
+    waiting = (node.pool.by_nonce(signed.signer, nonce) for nonce in nonces)
+    return _try_out(node, None, extrinsic, [entry.raw for entry in waiting if entry is not None])
+
+
+def _try_out(node: NodeView, at: bytes | None, extrinsic: bytes, before: Sequence[bytes] = ()) -> DryRunJson:
     state, parent = _block(node, at)
     try:
         rules = rules_of_block(state, parent.number + 1, node.ledger.upgrades)
         context = rules.initialize_block(state, parent, _next_digest(state, parent))
-        for raw in _inherents(rules, state, context.slot, parent.number):
+        for raw in (*_inherents(rules, state, context.slot, parent.number), *before):
             rules.apply_extrinsic(context, raw)
         receipt = rules.apply_extrinsic(context, extrinsic)
     except InvalidExtrinsic as error:

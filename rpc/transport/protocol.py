@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Awaitable, Callable
+from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
 from typing import Any
 
@@ -41,6 +42,7 @@ class Caller:
     allows_unsafe: bool = True
     session: Sessions | None = None
     count: Callable[[str, bool], None] = lambda method, is_error: None
+    ration: Callable[[str], AbstractContextManager[None]] = lambda address: nullcontext()
 
 
 ANYBODY = Caller()
@@ -136,7 +138,9 @@ def _call(table: MethodTable, node: NodeView, request: Any, caller: Caller) -> A
         raise InvalidRequest("params must be a list or an object")
     if not caller.may_call(caller.address):
         raise RpcError(RATE_LIMITED, "Rate limit exceeded: wait a minute, or send fewer calls")
-    return table.call(node, name, params, caller.session, caller.allows_unsafe)
+    is_rationed = not caller.allows_unsafe and name in table.methods and table.methods[name].rationed
+    with caller.ration(caller.address) if is_rationed else nullcontext():
+        return table.call(node, name, params, caller.session, caller.allows_unsafe)
 
 
 def _failure(identity: Any, error: RpcError) -> dict[str, Any]:

@@ -36,6 +36,7 @@ from solvent.rpc.transport.metrics import build_metrics_app
 from solvent.rpc.transport.origins import Origins, cors_headers
 from solvent.rpc.transport.page import serve_page
 from solvent.rpc.transport.protocol import Caller, answer, too_big
+from solvent.rpc.transport.rations import Rations
 from solvent.rpc.transport.settings import RpcLimits, RpcSettings
 from solvent.rpc.transport.websocket import Session
 from solvent.runtime.errors import SolventError
@@ -77,6 +78,7 @@ class Server:
     def __init__(self, node: NodeView, settings: RpcSettings) -> None:
         self.node, self.settings = node, settings
         self.gate = Gate(settings.limits)
+        self._rations = Rations(trio.current_time)
         self._origins = Origins(settings.origins)
 
     def build_app(self) -> ASGIApp:
@@ -115,7 +117,7 @@ class Server:
         return with_origin
 
     def _caller(self, address: str) -> Caller:
-        return Caller(address, self._may_call, self.settings.allows_unsafe, None, self.gate.count)
+        return Caller(address, self._may_call, self.settings.allows_unsafe, None, self.gate.count, self._rations.spend)
 
     def _may_call(self, address: str) -> bool:
         return self.gate.may_call(address, trio.current_time())

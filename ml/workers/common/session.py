@@ -12,13 +12,14 @@ import os
 import re
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import Any, Protocol
 
 from solvent.client import ExtrinsicExpired, NodeUnreachable, Outcome, SubmissionRefused, WaitTimedOut
+from solvent.errors import WouldFail
 from solvent.ml.workers.common.figures import Figures, Unseen
 from solvent.ml.workers.common.jobs import Jobs
 from solvent.ml.workers.common.journal import Journal
@@ -32,6 +33,7 @@ from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import disputes, system
+from solvent.sending import send
 
 POLL_SECONDS = 0.2
 IDLE_POLLS = 10
@@ -134,17 +136,16 @@ class Session:
 
     def call_all(self, pallet: str, calls: Sequence[Record], anchor: Header | None = None) -> list[Outcome]:
         """As `call`, with several calls that may share a block: all are submitted before the first is waited for. Those
-        at the end are left out if the node has no room for them."""
+        at the end are left out if the node has no room for them, or finds that they would fail."""
         spoken = [said for args in calls if (said := self._say(args)) is not None]
         if not spoken:
             raise KeptSilent(f"this worker says nothing where it should {self.silent_at}")
         names = [f"{pallet}.{type(args).__name__}" for args in spoken]
-        self._require_chance(pallet, spoken[0], names[0])
         submitted: list[Any] = []
         for args in spoken:
             try:
-                submitted.append(self.chain.submit(self.seed, pallet, args, anchor=anchor))
-            except SubmissionRefused:
+                submitted.append(self._send(pallet, args, anchor))
+            except (SubmissionRefused, CallFailed):
                 if not submitted:
                     raise
                 break
@@ -164,16 +165,20 @@ class Session:
             raise CallFailed("; ".join(refusals))
         return outcomes
 
-    def _require_chance(self, pallet: str, args: Record, name: str) -> None:
-        """Raises `CallFailed` where the chain would refuse a call, before that costs a fee. The node is asked about the
-        first call of each kind, and again after one that was refused."""
-        refusal = None if name in self.figures.trusted else self.chain.foresee(self.seed, pallet, args)
-        if refusal is not None:
-            raise CallFailed(f"{name}: {describe_failure(refusal)}")
+    def _send(self, pallet: str, args: Record, anchor: Header | None = None) -> Any:
+        """Raises `CallFailed` where the chain would refuse a call, before that costs a fee. Moves of a dispute, whose
+        clock runs, are not tried out as long as the chain accepts them."""
+        name = f"{pallet}.{type(args).__name__}"
+        is_routine = isinstance(args, disputes.Play) and name in self.figures.trusted
+        try:
+            return send(self.chain, self.seed, pallet, args, anchor=anchor, is_routine=is_routine)
+        except WouldFail as error:
+            raise CallFailed(f"{name}: {error}") from None
 
     def post(self, pallet: str, args: Record) -> None:
-        """Submit a call and go on: its fee is counted by and by."""
-        self._leave_behind(self.chain.submit(self.seed, pallet, args), f"{pallet}.{type(args).__name__}")
+        """Submit a call that nothing depends on, unless it would fail, and go on: its fee is counted by and by."""
+        with suppress(CallFailed):
+            self._leave_behind(self._send(pallet, args), f"{pallet}.{type(args).__name__}")
 
     def _leave_behind(self, submitted: Any, name: str) -> None:
         self.figures.unseen.append(Unseen(submitted, name, time.monotonic() + FORGOTTEN_SECONDS))

@@ -32,6 +32,12 @@ export interface MethodTypes {
   "author_rotateKeysWithOwner": { params: [owner: string] | { owner: string }; result: Rotated };
   /** Hand a signed, encoded extrinsic to the pool; returns its hash. It is then in the pool, not yet in a block. */
   "author_submitExtrinsic": { params: [extrinsic: string] | { extrinsic: string }; result: string };
+  /**
+   * What a signed extrinsic would do in the next block, after those of its signer that wait in the pool: its error or
+   * events, and its fee. Nothing is kept or passed on. A node that serves safe methods only spends a tenth of its time
+   * on this, and a quarter of that on one address; beyond that it answers with error -32999.
+   */
+  "author_tryExtrinsic": { params: [extrinsic: string] | { extrinsic: string }; result: DryRun };
   /** End a subscription of `author_submitAndWatchExtrinsic`; whether there was one. */
   "author_unwatchExtrinsic": { params: [subscription: string] | { subscription: string }; result: boolean };
   /** An account as a holder; null when it is none now. */

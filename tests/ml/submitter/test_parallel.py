@@ -67,13 +67,13 @@ KILLED_OVER_A_SHARD = """
 import os, signal
 from solvent.cli.main import main
 from solvent.client import Client
-submit = Client.submit_and_wait
-def submit_and_die(client, seed, pallet, arguments, *others):
-    outcome = submit(client, seed, pallet, arguments, *others)
-    if type(arguments).__name__ in ("Submit", "SubmitCounted"):
+wait = Client.wait
+def wait_and_die(client, *arguments):
+    outcome = wait(client, *arguments)
+    if any(name == "Submitted" for _, name, _ in outcome.events):
         os.kill(os.getpid(), signal.SIGKILL)
     return outcome
-Client.submit_and_wait = submit_and_die
+Client.wait = wait_and_die
 main()
 """
 

@@ -18,10 +18,11 @@ from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.limits import Limits, Need, Room, TaskRefused, compute_need, data_layout, usable_disk
 from solvent.ml.workers.common.materials import fetch_materials
 from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.registration import Offer, attend
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import system, workers
 from solvent.runtime.pallets.tasks import compute_footprint, segment_count
-from tests.scenarios.market import AtOnce, DirectChain, Market
+from tests.scenarios.market import BOND, AtOnce, DirectChain, Market
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.chain import seed
 from tests.support.node import ROOT
@@ -168,6 +169,16 @@ def test_limits_cost_one_fee_whenever_they_change_and_none_at_a_restart(tmp_path
         assert market.chain.read(workers.LIMITS, (solver.session.account, "solver")) == workers.Limits(2**30, disk)
         nonces.append(market.chain.read(system.NONCES, solver.session.account))
     assert [nonce - nonces[0] for nonce in nonces] == [0, 0, 1]
+
+
+def test_a_worker_that_was_stopped_asks_for_tasks_again_with_other_limits_and_a_larger_bond(tmp_path: Path) -> None:
+    market = Market(tmp_path)
+    market.solver("//Solver1").leave()
+    session = market.session("//Solver1", "solver", Limits(2**30, 2**30), "honest")
+    for _ in range(2):
+        attend(session, "solver", Offer(10, BOND + 1))
+    record = market.chain.read(workers.WORKERS, (session.account, "solver"))
+    assert (record.bond, record.capacity) == (BOND + 1, 4)
 
 
 def test_a_disk_with_less_room_than_the_limit_is_the_limit_and_small_changes_do_not_move_it(

@@ -89,6 +89,7 @@ def parameters(story: Story) -> dict[str, list[list[Any]]]:
         "state_subscribeStorage": [[[key, "0x00"]]],
         "system_accountNextIndex": [[people[0]]],
         "system_dryRun": [[raw]],
+        "author_tryExtrinsic": [[raw]],
         "tasks_estimate": [["0x" + encode(spec).hex(), *programs]],
         "tasks_get": [[story.task], [nothing]],
         "tasks_list": [[], ["settled", people[2]]],
