@@ -32,6 +32,8 @@ GROUPS = {
 BLANKS = re.compile("[\\s'’]")
 """What else may stand between thousands."""
 CURRENCY = re.compile("[$£¥\u20a0-\u20c0]")
+NO_VALUE = re.compile(r"[+-]?inf(inity)?|nan|n/?a|null|none|[?-]|#[A-Z/0]+[!?]?", re.IGNORECASE)
+"""What stands in a cell that should hold a number."""
 YEARS = range(1900, 2100)
 
 
@@ -84,6 +86,8 @@ def find_form(path: Path) -> Form:
     line, names = rows[start]
     if not _is_heading(names, [row for _, row in rows[start + 1 : start + 4] if len(row) == width]):
         columns, body = tuple(f"column{place}" for place in range(1, width + 1)), rows[start:]
+        if not any(row[-1] for _, row in body):  # a separator ends each line
+            columns = (*columns[:-1], "")
     else:
         columns, body = tuple(names), rows[start + 1 :]
     if not body:
@@ -112,7 +116,7 @@ def _is_heading(row: list[str], below: list[list[str]]) -> bool:
     numbers = [cell for cell in row if _is_number(cell)]
     if not numbers:
         return True
-    words = [place for place, cell in enumerate(row) if cell and not _is_number(cell)]
+    words = [place for place, cell in enumerate(row) if cell and not (_is_number(cell) or NO_VALUE.fullmatch(cell))]
     if below and any(all(_is_number(other[place]) for other in below) for place in words):
         return True
     first = int(numbers[0]) if numbers[0].isdecimal() and int(numbers[0]) in YEARS else 0
@@ -145,12 +149,15 @@ def _read_start(path: Path) -> tuple[str, str]:
 
 
 def _find_separator(text: str) -> str:
-    """That by which most rows have one number of cells; of equals, the one that gives more."""
+    """That by which most rows have one number of cells; of equals, the one that leaves more of them numbers, as in
+    0,5;1,5, and then the one that gives more."""
 
-    def evenness(separator: str) -> tuple[float, int]:
-        widths = [len(row) for _, row in number_rows(io.StringIO(text, newline=""), separator)]
-        width, rows = Counter(widths).most_common(1)[0] if widths else (0, 0)
-        return (rows / len(widths), width) if width > 1 else (0.0, 0)
+    def evenness(separator: str) -> tuple[float, float, int]:
+        rows = [row for _, row in number_rows(io.StringIO(text, newline=""), separator)]
+        width, count = Counter(map(len, rows)).most_common(1)[0] if rows else (0, 0)
+        if width < 2:
+            return 0.0, 0.0, 0
+        return count / len(rows), sum(map(_is_number, rows[-1])) / len(rows[-1]), width
 
     return max(SEPARATORS, key=evenness)
 

@@ -113,12 +113,14 @@ def find_layout(columns: Columns, target: str | None) -> Layout:
     if not _is_text(columns[chosen]):
         return Layout(chosen, (), texts, inputs)
     classes = sorted({_text(value) for value in set(columns[chosen]) if not _is_missing(value)})
+    if len(classes) == 1 < len(columns[chosen]) and target is None and named is None:
+        raise DataMalformed(f"the last column, {chosen!r}, says {classes[0]!r} only: name the one to learn as TARGET")
     units = {found and found[1] for found in map(AMOUNT.fullmatch, classes)}
     if len(classes) > LISTED and len(units) == 1 and None not in units:
         raise DataMalformed(f"{chosen} has amounts as text, such as {classes[0]!r}: make them numbers, without a unit")
     known: dict[str, str] = {}
     for name in classes:
-        other = known.setdefault(unicodedata.normalize("NFKC", name).casefold().strip(" ."), name)
+        other = known.setdefault(unicodedata.normalize("NFKC", name).casefold().strip(" .\0"), name)
         if other != name:
             raise DataMalformed(
                 f"{chosen} has {other!r} and {name!r}: spell a class in one way, or number the classes if they differ"
@@ -215,4 +217,6 @@ def _refuse_missing(name: str, column: Array) -> None:
         return
     if missing.any():
         row = int(missing.argmax())
-        raise DataMalformed(f"{name}[{row}] is {column[row]}: fill such cells, or leave the rows out")
+        raise DataMalformed(
+            f"{name}[{row}] is {str(column[row]).strip() or 'empty'}: fill such cells, or leave the rows out"
+        )

@@ -109,7 +109,7 @@ def test_text_of_western_windows_is_read(tmp_path: Path) -> None:
         (CLEAN.replace("4.9", "nan"), "'length' is 'nan'"),
         (CLEAN.replace("4.9,", ""), r"line 3 of .* has 4 cells, and the table 5"),
         (CLEAN.replace(",setosa", ",SETOSA", 1), "species has 'SETOSA' and 'setosa': spell a class in one way"),
-        (CLEAN.replace(",setosa", ",", 1), r"species\[0\] is : fill"),
+        (CLEAN.replace(",setosa", ",", 1), r"species\[0\] is empty: fill"),
         (CLEAN.replace("width", "length"), "two columns called 'length'"),
         ("a;b\n1.250;1\n1.300;2\n", "line 2 of .*: is 1.250 a fraction, or are its thousands marked off"),
         (CLEAN + "23.4,12.9,5732,1272,all\n", "the last row of .* has the sums of 'length' and 'width'"),
@@ -247,4 +247,25 @@ def test_a_stranger_in_a_large_file_does_not_turn_its_column_into_text(
     monkeypatch.setattr(text_tables, "LARGE", 1)
     (tmp_path / "t.csv").write_text(CLEAN.replace("4.9", "?"))
     with pytest.raises(DataMalformed, match=r"line 3 of .*'length' is '\?'"):
+        read(tmp_path / "t.csv")
+
+
+@pytest.mark.parametrize("text", ["0,25;3,5;0\n0,75;2,5;1\n", "0.25,3.5,0,\n0.75,2.5,1,\n"])
+def test_a_file_without_column_names_has_forms_too(text: str, tmp_path: Path) -> None:
+    (tmp_path / "t.csv").write_text(text)
+    found = read(tmp_path / "t.csv").fields
+    assert (found["features"].tolist(), found["column3"].tolist()) == ([[0.25, 3.5], [0.75, 2.5]], [0, 1])
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        ("n/a,3.5,0\n0.75,2.5,1\n0.5,1.5,1\n", "line 1 of .*'column1' is 'n/a'"),
+        ("size,kind,remarks\n1,a,checked\n2,b,checked\n", "'remarks', says 'checked' only: name the one to learn"),
+        ("size,kind\n1,a\n2,a\0\n3,b\n", "spell a class in one way"),
+    ],
+)
+def test_what_would_be_taken_for_names_or_classes_by_mistake_is_refused(text: str, words: str, tmp_path: Path) -> None:
+    (tmp_path / "t.csv").write_text(text)
+    with pytest.raises(DataMalformed, match=words):
         read(tmp_path / "t.csv")
