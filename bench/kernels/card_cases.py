@@ -37,7 +37,8 @@ def all_cases() -> list[Case]:
     ]
     nodes = [_node(*one, selftest.example_array) for one in examples]
     products = [_node("matmul", one, _ordinary) for one in _products()]
-    return sorted([*map(_instruction, selftest.CASES), *nodes, *products], key=lambda case: case.kernel)
+    fixed = map(_instruction, (*selftest.CASES, *selftest.LATER_CASES))
+    return sorted([*fixed, *nodes, *products], key=lambda case: case.kernel)
 
 
 def _instruction(one: Instruction) -> Case:

@@ -173,6 +173,9 @@ def record(quick: bool, progress: Callable[[str], None]) -> Suite:
     recorder.title = "operators"
     selftest.check(recorder.backend)
     selftest.compute_digests(recorder)
+    later = selftest.open_cases(recorder, selftest.LATER_CASES)
+    for index in range(len(selftest.LATER_CASES)):
+        selftest.run_case(later, index)
     for architecture, batch in list(zip(ARCHITECTURES, BATCHES, strict=True))[: 1 if quick else None]:
         progress(f"recording: {architecture.name}")
         recorder.title = architecture.name

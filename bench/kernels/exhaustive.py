@@ -4,8 +4,8 @@
 function, whose error is known to be far below the interval that is put around it. Where both ends of the interval round
 to one float32, that is the right answer; the few arguments that stay undecided go to mpmath with 300 bits. *Fixed
 programs* (tanh, sigmoid, erf, GELU and its slope) are held, bit for bit, against the same program in NumPy; against the
-reference it is counted how often they miss the nearest float32 and by how many floats at most. All instruction sets of
-the processor must agree.
+reference it is counted how often they miss the nearest float32 and by how many floats at most. The quick GELU and its
+slope promise a bound instead, which every result is held to. All instruction sets of the processor must agree.
 
 Chunks that are done are kept in ``.exhaustive/``, so that a run that is broken off goes on where it was; a change of
 the kernels' arithmetic starts anew. ``--quick`` takes every 1,021st float and those around every power of two.
@@ -19,7 +19,7 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ProcessPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from hashlib import blake2b
 from pathlib import Path
@@ -48,6 +48,8 @@ SOURCES = (
     "vectors.h",
 )  # fmt: skip
 EXAMPLES = 5
+QUICK_ERROR = 2.0**-21
+"""What `solvent.runtime.vm.quick_gelu` promises."""
 
 Reference = Callable[[Array], tuple[Array, Array]]
 """reference(x) -> (y, a bound on the error of y), in float64."""
@@ -55,12 +57,14 @@ Reference = Callable[[Array], tuple[Array, Array]]
 
 @dataclass(frozen=True)
 class Function:
-    """``exact`` is for mpmath. With a ``program`` the function need only be that program; else correctly rounded."""
+    """``exact`` is for mpmath. With a ``program`` the function need only be that program; else correctly rounded.
+    With a ``unit`` it does not try for the nearest float32, but is off by at most `QUICK_ERROR` unit(x)."""
 
     opcode: Opcode
     reference: Reference
     exact: Callable[[Any], Any]
     program: Callable[[Array], Array] | None = None
+    unit: Callable[[Array], Array] | None = None
 
 
 def _relative(y: Array, bits: int) -> tuple[Array, Array]:
@@ -123,6 +127,20 @@ FUNCTIONS: dict[str, Function] = {
     "cos": Function(Opcode.COS_F32, lambda x: _turn(np.cos, x), mpmath.cos, numpy_math.cosine),
     "sqrt": Function(Opcode.SQRT_F32, lambda x: _relative(np.sqrt(x), 50), mpmath.sqrt),
 }
+FUNCTIONS |= {
+    "quick_gelu": replace(
+        FUNCTIONS["gelu"],
+        opcode=Opcode.QUICK_GELU_F32,
+        program=numpy_math.gelu_quickly,
+        unit=lambda x: np.clip(np.abs(x), 2.0**-128, 2.0**128),
+    ),
+    "quick_gelu_slope": replace(
+        FUNCTIONS["gelu_slope"],
+        opcode=Opcode.QUICK_GELU_SLOPE_F32,
+        program=numpy_math.gelu_slope_quickly,
+        unit=np.ones_like,
+    ),
+}
 
 
 @dataclass
@@ -137,6 +155,8 @@ class Count:
     farthest: int = 0
     """The most floats between a result and the nearest one."""
     examples: tuple[str, ...] = ()
+    error: float = 0.0
+    """The largest one, of a function that has a unit for it."""
 
     def add(self, other: Count) -> None:
         self.checked += other.checked
@@ -144,6 +164,7 @@ class Count:
         self.wrong += other.wrong
         self.inexact += other.inexact
         self.farthest = max(self.farthest, other.farthest)
+        self.error = max(self.error, other.error)
         self.examples = (*self.examples, *other.examples)[:EXAMPLES]
 
 
@@ -172,18 +193,33 @@ def check(name: str, words: Array) -> Count:
         machine.run(0, 1, 0)
         found.append(machine.read(1).view(np.uint32)[: len(words)])
     with np.errstate(all="ignore"):
-        nearest, undecided = _nearest(function, words)
-        wanted = nearest
+        if function.unit is None:
+            wanted, count = _count_misses(function, words, found[0])
+            wrong = np.zeros(len(words), bool)
+        else:
+            errors = _errors(function.reference, function.unit, words, found[0])
+            count, wrong = Count(len(words), error=float(errors.max())), ~(errors <= QUICK_ERROR)
         if function.program is not None:
             wanted = numpy_math.canonical(function.program(words.view(np.float32))).view(np.uint32)
-    wrong = np.zeros(len(words), bool)
     for result in found:
         wrong |= result != wanted
-    missed = found[0] != nearest
-    distance = np.abs(_ordered(found[0][missed]) - _ordered(nearest[missed]))
     examples = tuple(f"{words[i]:08x}: {found[0][i]:08x} for {wanted[i]:08x}" for i in np.flatnonzero(wrong)[:EXAMPLES])
-    farthest = int(distance.max(initial=0))
-    return Count(len(words), undecided, int(wrong.sum()), int(missed.sum()), farthest, examples)
+    return replace(count, wrong=int(wrong.sum()), examples=examples)
+
+
+def _count_misses(function: Function, words: Array, found: Array) -> tuple[Array, Count]:
+    """The bits of the correctly rounded results, and how those that were found differ from them."""
+    nearest, undecided = _nearest(function, words)
+    missed = found != nearest
+    distance = np.abs(_ordered(found[missed]) - _ordered(nearest[missed]))
+    return nearest, Count(len(words), undecided, inexact=len(distance), farthest=int(distance.max(initial=0)))
+
+
+def _errors(reference: Reference, unit: Callable[[Array], Array], words: Array, found: Array) -> Array:
+    """How many units results are off."""
+    x, y = (bits.view(np.float32).astype(np.float64) for bits in (words, found))
+    true, _ = reference(x)
+    return np.where((y == true) | (x != x), 0, np.abs(y - true) / unit(x))
 
 
 def _nearest(function: Function, words: Array) -> tuple[Array, int]:
@@ -191,7 +227,8 @@ def _nearest(function: Function, words: Array) -> tuple[Array, int]:
     x = words.view(np.float32).astype(np.float64)
     y, error = function.reference(x)
     certain = ~((error > 0) & np.isfinite(y))  # zeros, infinities, NaN
-    low, high = (np.where(certain, y, end).astype(np.float32) for end in (y - error, y + error))
+    low, high = (y - error).astype(np.float32), (y + error).astype(np.float32)
+    np.copyto(low, y, where=certain)
     bits = numpy_math.canonical(low).view(np.uint32)
     open_ones = np.flatnonzero(~certain & (bits != high.view(np.uint32)))
     for place in open_ones:
@@ -314,19 +351,22 @@ def _work(
 def _report(counts: dict[str, Count], seconds: float) -> Report:
     rows, figures, remarks = [], {}, []
     for name, count in counts.items():
-        program = FUNCTIONS[name].program is not None
+        program, bounded = FUNCTIONS[name].program is not None, FUNCTIONS[name].unit is not None
         figures[name] = {
             "defined_as": "fixed program" if program else "correctly rounded", "checked": count.checked,
-            "all": count.checked == 1 << 32, "wrong": count.wrong, "not_nearest": count.inexact,
-            "floats_off_at_most": count.farthest, "undecided_in_float64": count.undecided,
-            "examples": list(count.examples),
+            "all": count.checked == 1 << 32, "wrong": count.wrong, "examples": list(count.examples),
         }  # fmt: skip
+        misses = {
+            "not_nearest": count.inexact, "floats_off_at_most": count.farthest, "undecided_in_float64": count.undecided
+        }  # fmt: skip
+        figures[name] |= {"largest_error": count.error} if bounded else misses
         rows.append(
             (
                 name, "fixed program" if program else "correctly rounded", f"{count.checked:,}", f"{count.wrong:,}",
-                f"{count.inexact:,}", str(count.farthest), f"{count.undecided:,}",
+                *("-" if bounded else f"{figure:,}" for figure in misses.values()),
             )
         )  # fmt: skip
+        remarks += [f"{name} is off by at most {count.error:.3g}, where {QUICK_ERROR:.3g} is allowed"] * bounded
         remarks += [f"{name} of {example}" for example in count.examples]
     columns = ("function", "defined as", ">floats checked", ">wrong", ">not the nearest", ">floats off", ">by mpmath")
     table = Table(f"Kernels ({', '.join(INSTRUCTION_SETS)}) against the definition", columns, tuple(rows))

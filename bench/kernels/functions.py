@@ -23,7 +23,7 @@ OF_POSITIVE_NUMBERS = ("log", "sqrt", "rsqrt")
 
 def in_pytorch(name: str, x: torch.Tensor) -> Callable[[], object]:
     """PyTorch's operator on ``x``. It has the slope of GELU only as a factor of a gradient."""
-    out = torch.empty_like(x)
+    out, name = torch.empty_like(x), name.removeprefix("quick_")
     if name == "gelu_slope":
         return partial(torch.ops.aten.gelu_backward.grad_input, torch.ones_like(x), x, grad_input=out)
     return partial(getattr(torch.ops.aten, name).out, x, out=out)

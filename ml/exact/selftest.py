@@ -155,6 +155,9 @@ CASES: tuple[Instruction, ...] = (
     ),
 )  # fmt: skip
 
+LATER_CASES = tuple(_step(code, x, WILDER, LABELS) for code in range(COVERED, len(CODES)) for x in (WILD, TAME))
+"""The same for operations that the digest does not cover: for comparing machines with each other."""
+
 AWKWARD_PRODUCTS = (
     (1, 1, 255), (1, 33, 256), (47, 1, 257), (9, 65, 511), (64, 10, 64), (10, 64, 513), (13, 17, 1), (31, 32, 300),
     (70, 95, 33), (2, 3, 2305), (5, 40, 4100),

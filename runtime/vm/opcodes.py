@@ -13,7 +13,7 @@ from enum import IntEnum
 from functools import cache, partial
 
 from solvent.runtime.errors import VmHalt
-from solvent.runtime.vm import approximations
+from solvent.runtime.vm import approximations, quick_gelu
 from solvent.runtime.vm import softfloat as sf
 from solvent.runtime.vm.elementary import exponential, logarithm
 from solvent.runtime.vm.philox import philox4x32
@@ -78,8 +78,8 @@ def _blank() -> Registers:
 class Operation:
     """What an opcode does. ``sources`` is None for MOVE, which keeps the kind of its one source.
 
-    A ``program`` is a function of `approximations`; the kernels' own has the opcode's name. ``since`` is the first
-    version of the rules that has it.
+    A ``program`` is a function of `approximations` or `quick_gelu`; the kernels' own has the opcode's name. ``since``
+    is the first version of the rules that has it.
     """
 
     sources: tuple[Kind, ...] | None
@@ -195,6 +195,8 @@ class Opcode(IntEnum):
     LESS_I32 = Operation((_I32, _I32), _I32, lambda a, b: int(signed(a) < signed(b)))
     SIN_F32 = _program(approximations.sine, gas=24)
     COS_F32 = _program(approximations.cosine, gas=24)
+    QUICK_GELU_F32 = _program(quick_gelu.gelu, gas=12, since=2)
+    QUICK_GELU_SLOPE_F32 = _program(quick_gelu.gelu_slope, gas=12, since=2)
 
 
 OPCODES = {opcode: opcode.operation for opcode in Opcode}

@@ -24,7 +24,7 @@ def suite() -> cross_suite.Suite:
 
 
 def test_a_suite_holds_every_operator_and_a_training(suite: cross_suite.Suite) -> None:
-    assert [case.name for case in suite.cases] == ["operators", *["MLP 784-128-64-10"] * 2]
+    assert [case.name for case in suite.cases] == [*["operators"] * 2, *["MLP 784-128-64-10"] * 2]
     assert all(case.expected for case in suite.cases)
     assert suite.locate(suite.expected[:-1]) != ""
     assert suite.locate(b"\xff" + suite.expected[1:]) == "operators, value 0 that is read, byte 0 of 38400"
@@ -132,6 +132,15 @@ def test_a_function_that_is_off_by_one_bit_is_found(monkeypatch: pytest.MonkeyPa
     count = exhaustive.check("exp", np.arange(0x3F000000, 0x3F001000, dtype=np.uint32))
     assert 1000 < count.wrong == count.inexact < 3000
     assert len(count.examples) == exhaustive.EXAMPLES
+
+
+def test_a_quick_function_beyond_its_bound_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
+    words = np.linspace(-3, 3, 1000, dtype=np.float32).view(np.uint32)
+    count = exhaustive.check("quick_gelu", words)
+    assert count.wrong == 0
+    assert 2.0**-24 < count.error < exhaustive.QUICK_ERROR
+    monkeypatch.setattr(exhaustive, "QUICK_ERROR", count.error / 2)
+    assert 0 < exhaustive.check("quick_gelu", words).wrong < len(words)
 
 
 def test_the_undecided_are_decided_with_300_bits() -> None:

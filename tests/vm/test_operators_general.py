@@ -56,6 +56,18 @@ def test_a_function_is_within_one_unit_in_the_last_place(opcode: Opcode) -> None
     assert misses <= len(x) // 200
 
 
+@pytest.mark.parametrize("name", ["GELU_F32", "GELU_SLOPE_F32"])
+def test_the_quick_gelu_and_its_slope_keep_their_bound(name: str) -> None:
+    generator = np.random.default_rng(2)
+    spread = [generator.standard_normal(100) * scale for scale in (1e-42, 1e-20, 1e-3, 0.3, 1, 30)]
+    x = np.concatenate([*spread, np.linspace(-6.5, 6.5, 521)]).astype(F)
+    found = run("map", (0, 1, 1, CODES.index(Opcode[f"QUICK_{name}"]), 0), x)[0]
+    with mpmath.workprec(200):
+        for value, given in zip(x.tolist(), found.tolist(), strict=True):
+            unit = max(abs(value), 2.0**-128) if name == "GELU_F32" else 1
+            assert abs(given - EXACT[Opcode[name]](mpmath.mpf(value))) <= 2.0**-21 * unit, value
+
+
 SPECIAL = {
     Opcode.RSQRT_F32: [(0.0, np.inf), (-0.0, -np.inf), (-1.0, np.nan), (np.inf, 0.0), (-np.inf, np.nan)],
     Opcode.TANH_F32: [(0.0, 0.0), (-0.0, -0.0), (np.inf, 1.0), (-np.inf, -1.0), (50.0, 1.0)],
@@ -63,6 +75,8 @@ SPECIAL = {
     Opcode.ERF_F32: [(0.0, 0.0), (-0.0, -0.0), (np.inf, 1.0), (-np.inf, -1.0), (9.0, 1.0)],
     Opcode.GELU_F32: [(0.0, 0.0), (-0.0, -0.0), (np.inf, np.inf), (-np.inf, -0.0), (90.0, 90.0)],
     Opcode.GELU_SLOPE_F32: [(0.0, 0.5), (-0.0, 0.5), (np.inf, 1.0), (-np.inf, -0.0), (90.0, 1.0)],
+    Opcode.QUICK_GELU_F32: [(0.0, 0.0), (-0.0, 0.0), (np.inf, np.inf), (-np.inf, 0.0), (6.25, 6.25), (-6.25, 0.0)],
+    Opcode.QUICK_GELU_SLOPE_F32: [(0.0, 0.5), (-0.0, 0.5), (np.inf, 1.0), (-np.inf, -0.0), (6.25, 1.0)],
     Opcode.SIN_F32: [
         (0.0, 0.0),
         (-0.0, -0.0),

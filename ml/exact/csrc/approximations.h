@@ -134,3 +134,44 @@ INLINE float turned_one(float x, uint64_t quarters) {
 INLINE float sin_one(float x) { return turned_one(x, 0); }
 
 INLINE float cos_one(float x) { return turned_one(x, 1); }
+
+/* The f32 programs of runtime/vm/quick_gelu.py. Magnitudes are ordered as their bits are, which takes one instruction. */
+INLINE float quick_size(float x) {
+    uint32_t size = to_bits(x) & 0x7fffffffu, reach = to_bits(6.25f);
+    return from_bits(size < reach ? size : reach);
+}
+
+INLINE float quick_tail(float a, float above, float below) {
+    float rest = 6.25f - a, square = rest * rest;
+    return above * (square * square) / below;
+}
+
+INLINE float quick_gelu_one(float x) {
+    float a = quick_size(x), above = 0x1.a20110p-12f, below = a + -0x1.c8f8ccp+2f;
+    above = above * a + -0x1.185b34p-7f;
+    above = above * a + 0x1.1f134ep-4f;
+    above = above * a + -0x1.0a2f3cp-2f;
+    above = above * a + 0x1.7a0eb6p-2f;
+    below = below * a + 0x1.504ebep+5f;
+    below = below * a + -0x1.065a7cp+7f;
+    below = below * a + 0x1.93a666p+8f;
+    below = below * a + -0x1.33b3bap+9f;
+    below = below * a + 0x1.19acbep+10f;
+    return (x <= 0.0f ? 0.0f : x) - a * quick_tail(a, above, below);
+}
+
+INLINE float quick_gelu_slope_one(float x) {
+    float a = quick_size(x), above = -0x1.82cccap-4f, below = a + -0x1.1e2a78p+3f;
+    above = above * a + 0x1.1195b0p+0f;
+    above = above * a + -0x1.c1516ap+1f;
+    above = above * a + 0x1.099da0p+1f;
+    below = below * a + 0x1.b17db6p+5f;
+    below = below * a + -0x1.a40d0ep+7f;
+    below = below * a + 0x1.61afacp+9f;
+    below = below * a + -0x1.a13912p+10f;
+    below = below * a + 0x1.c8e900p+11f;
+    below = below * a + -0x1.233fd0p+12f;
+    below = below * a + 0x1.8bcc5cp+12f;
+    float left = quick_tail(a, above, below);
+    return x != x ? x : x < 0.0f ? left : 1.0f - left;
+}

@@ -34,16 +34,16 @@ INLINE wide exp_reduced(wide x, wide *scale) {
     return linked(k - shift, everywhere(-LN_2), x);
 }
 
-/* The polynomial is off by 2^-46.06. */
+/* The fit is off by 2^-39.7. With its last term lowered it lies below exp(r), by at most 2^-37.9. */
 INLINE void estimate_exp(const wide *x, struct interval *out) {
     static const double terms[] = {
-        0x1.70dc07edce331p-19, 0x1.a17c146d71ad5p-16, 0x1.a01bc29caeeaep-13, 0x1.6c162d8366575p-10, 0x1.1111105b429a7p-7,
-        0x1.55555587a355cp-5,  0x1.55555555bb794p-3,  0x1.ffffffffe8248p-2,  0x1.ffffffffffc39p-1,  0x1.000000000003ap+0,
+        0x1.a15a600528a0fp-16, 0x1.a1aa939e677aep-13, 0x1.6c164de86dafdp-10, 0x1.1110809f385f6p-7, 0x1.555555742d965p-5,
+        0x1.555555a279c87p-3,  0x1.fffffffff71b2p-2,  0x1.ffffffffd382fp-1,  1.0 - 0x1p-39,
     };
     wide scale[PARALLEL], r[PARALLEL], y[PARALLEL];
     EACH_VECTOR r[v] = exp_reduced(x[v], &scale[v]);
     polynomial(COUNTED(terms), r, y);
-    EACH_VECTOR out[v] = around(y[v] * scale[v], 0x1p-44);
+    EACH_VECTOR out[v].low = y[v] * scale[v], out[v].high = out[v].low * (1.0 + 0x1p-37);
 }
 
 /* exp(x) = scale (even + odd) / (even - odd), off by 2^-38.3: the Pade approximant of degree 4, for functions that have to

@@ -100,27 +100,60 @@ INLINE void shifted_exp_run(const float *x, float shift, float *out, int64_t n) 
     exp_run(out, out, n);
 }
 
-/* Floats are enough where products are fused. With y near 1 / sqrt(x) and e = 1 - x y^2, at most 2^-22, the result is y + y e / 2
- * to 2^-44. Of zeros, infinities and negative numbers e is NaN. */
-static void rsqrt_run(const float *x, float *out, int64_t n) {
-#if defined(SOLVENT_FUSED)
-    float low[RUN];
-    int32_t doubts = 0;
-    INDEPENDENT
-    for (int64_t i = 0; i < n; i++) {
-        float y = 1.0f / sqrtf(x[i]), root = x[i] * y, lost = __builtin_fmaf(x[i], y, -root);
-        float e = __builtin_fmaf(-lost, y, __builtin_fmaf(-root, y, 1.0f));
-        low[i] = __builtin_fmaf(0.5f * y, e - 0x1p-42f, y);
-        doubts |= -(low[i] != __builtin_fmaf(0.5f * y, e + 0x1p-42f, y));
-    }
-    if (doubts == 0) {
-        memcpy(out, low, (size_t)n * sizeof(float));
-        return;
-    }
-#endif
+static void rsqrt_as_defined(const float *x, float *out, int64_t n) {
     INDEPENDENT
     for (int64_t i = 0; i < n; i++) out[i] = canonical(rsqrt_one(x[i]));
 }
+
+#if defined(SOLVENT_FUSED)
+/* y near 1 / sqrt(x): |1 - x y^2| < 2^-20.6. A processor's guess is its own, but within 1.5 * 2^-12; one step of Newton's follows. */
+INLINE lanes near_rsqrt(lanes x) {
+#if defined(SOLVENT_RSQRT_GUESS)
+    lanes y = SOLVENT_RSQRT_GUESS(x);
+    return fused(0.5f * y, fused(-(x * y), y, broadcast(1.0f)), y);
+#else
+    for (int l = 0; l < LANES; l++) x[l] = 1.0f / sqrtf(x[l]);
+    return x;
+#endif
+}
+
+/* Floats are enough where products are fused. With e = 1 - x y^2 the result is y + y e / 2 to 2^-42. Of zeros, infinities and
+ * negative numbers e is NaN, and so it is where the guess takes a subnormal for zero. */
+static void rsqrt_spans(const float *x, float *out, int64_t n) {
+    for (int64_t i = 0; i < n; i += SPAN) {
+        lanes low[SPAN / LANES];
+        lane_bits doubts = {0};
+        UNROLL
+        for (int h = 0; h < SPAN / LANES; h++) {
+            lanes given = load(x + i + h * LANES), y = near_rsqrt(given), root = given * y, lost = fused(given, y, -root);
+            lanes e = fused(-lost, y, fused(-root, y, broadcast(1.0f)));
+            low[h] = fused(0.5f * y, e - 0x1p-40f, y);
+            doubts |= low[h] != fused(0.5f * y, e + 0x1p-40f, y);
+        }
+        if (signs_of(doubts) != 0) {
+            rsqrt_as_defined(x + i, out + i, SPAN);
+            continue;
+        }
+        UNROLL
+        for (int h = 0; h < SPAN / LANES; h++) store(out + i + h * LANES, low[h]);
+    }
+}
+static void rsqrt_run(const float *x, float *out, int64_t n) { in_spans(rsqrt_spans, x, out, n); }
+#else
+static void rsqrt_run(const float *x, float *out, int64_t n) { rsqrt_as_defined(x, out, n); }
+#endif
+
+/* Programs of floats are short enough to be run as they are defined. Only NaN makes NaN, which is known sooner of x than of y. */
+#define PLAIN_RUNNER(name) \
+    static void name##_run(const float *x, float *out, int64_t n) { \
+        INDEPENDENT \
+        for (int64_t i = 0; i < n; i++) { \
+            float y = name##_one(x[i]); \
+            out[i] = x[i] == x[i] ? y : canonical(x[i]); \
+        } \
+    }
+PLAIN_RUNNER(quick_gelu)
+PLAIN_RUNNER(quick_gelu_slope)
 
 /* The function that has a code of a map's line; NULL for other operations. */
 #define RUN_OF(code, name, defined, reached, limit) case code: return name##_run;
@@ -128,6 +161,8 @@ INLINE function_run *function_of(int code) {
     switch (code) {
         FUNCTIONS(RUN_OF)
         case MAP_RSQRT_F32: return rsqrt_run;
+        case MAP_QUICK_GELU_F32: return quick_gelu_run;
+        case MAP_QUICK_GELU_SLOPE_F32: return quick_gelu_slope_run;
         default: return NULL;
     }
 }

@@ -14,6 +14,7 @@
 #define SOLVENT_FUSED(a, b, c) (lanes) _mm256_fmadd_ps((__m256)(a), (__m256)(b), (__m256)(c))
 #define SOLVENT_LINKED(a, b, c) (wide) _mm256_fmadd_pd((__m256d)(a), (__m256d)(b), (__m256d)(c))
 #define SOLVENT_BETWEEN(low, x, high) (lanes) _mm256_max_ps(_mm256_min_ps((__m256)(x), (__m256)(high)), (__m256)(low))
+#define SOLVENT_RSQRT_GUESS(x) (lanes) _mm256_rsqrt_ps((__m256)(x))
 #define SOLVENT_SIGNS(x) (uint32_t) _mm256_movemask_ps((__m256)(x))
 #include "kernels.h"
 #if defined(__clang__)

@@ -95,6 +95,8 @@ enum map_code {
     MAP_LESS_I32,
     MAP_SIN_F32,
     MAP_COS_F32,
+    MAP_QUICK_GELU_F32,
+    MAP_QUICK_GELU_SLOPE_F32,
 };
 
 /* Those that are functions of approximations.h. */
@@ -106,4 +108,6 @@ enum map_code {
     UNARY(MAP_GELU_F32, float, float, gelu_one(x)) \
     UNARY(MAP_GELU_SLOPE_F32, float, float, gelu_slope_one(x)) \
     UNARY(MAP_SIN_F32, float, float, sin_one(x)) \
-    UNARY(MAP_COS_F32, float, float, cos_one(x))
+    UNARY(MAP_COS_F32, float, float, cos_one(x)) \
+    UNARY(MAP_QUICK_GELU_F32, float, float, quick_gelu_one(x)) \
+    UNARY(MAP_QUICK_GELU_SLOPE_F32, float, float, quick_gelu_slope_one(x))

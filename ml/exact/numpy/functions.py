@@ -7,12 +7,12 @@ they differ from machine to machine. NaN may have any bits inside; `canonical` i
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 import numpy as np
 
 from solvent.ml.exact.backend import Array
-from solvent.runtime.vm import elementary
+from solvent.runtime.vm import elementary, quick_gelu
 from solvent.runtime.vm.approximations import COSINE, ERF, FACTORIALS, HALF_PI, SINE, TAIL
 from solvent.runtime.vm.softfloat import F32
 
@@ -38,6 +38,7 @@ _EXP_13 = tuple(
 _LOG_25 = tuple(f64(2) / f64(n) for n in range(25, 2, -2))
 _GROWTH, _TAIL, _ERF = _doubles(FACTORIALS), _doubles(TAIL), _doubles(ERF)
 _SINE, _COSINE, _HALF_PI = _doubles(SINE), _doubles(COSINE), _doubles(HALF_PI)
+_QUICK_REACH = u32(quick_gelu.REACH).view(f32)
 
 
 def canonical(x: Array) -> Array:
@@ -186,7 +187,7 @@ def _with_sign(magnitude: Array, x: Array) -> Array:
     return (magnitude.astype(f32).view(u32) | x.view(u32) & SIGN).view(f32)
 
 
-def _horner(coefficients: tuple[np.float64, ...], x: Array) -> Array:
+def _horner(coefficients: tuple[np.floating, ...], x: Array) -> Array:
     result: Array = x * coefficients[0]
     for coefficient in coefficients[1:-1]:
         result += coefficient
@@ -219,3 +220,22 @@ def _normal(x: Array) -> tuple[Array, Array]:
     bell = _exp(x * x * f64(-0.5))
     tail = bell * _tail(np.abs(x))
     return np.where(x < 0, tail, f64(1) - tail), bell
+
+
+# -- Programs of f32 operations (runtime/vm/quick_gelu.py) -------------------------------------------------------------
+
+
+def gelu_quickly(x: Array) -> Array:
+    a = np.minimum(absolute(x), _QUICK_REACH)
+    return np.where(x > 0, x, f32(0)) - a * _quick_tail(quick_gelu.TAIL, a)
+
+
+def gelu_slope_quickly(x: Array) -> Array:
+    left = _quick_tail(quick_gelu.SLOPE_TAIL, np.minimum(absolute(x), _QUICK_REACH))
+    return np.where(x < 0, left, f32(1) - left)
+
+
+def _quick_tail(terms: Sequence[Sequence[int]], a: Array) -> Array:
+    above, below = (_horner(tuple(np.array(patterns, u32).view(f32)), a) for patterns in terms)
+    result: Array = above * np.square(np.square(_QUICK_REACH - a)) / below
+    return result

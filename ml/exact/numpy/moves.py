@@ -54,6 +54,8 @@ STEPS: dict[Opcode, Callable[..., Array]] = {
     Opcode.GELU_SLOPE_F32: _floats(fn.gelu_slope),
     Opcode.SIN_F32: _floats(fn.sine),
     Opcode.COS_F32: _floats(fn.cosine),
+    Opcode.QUICK_GELU_F32: _floats(fn.gelu_quickly),
+    Opcode.QUICK_GELU_SLOPE_F32: _floats(fn.gelu_slope_quickly),
     Opcode.SELECT_F32: _chosen,
     Opcode.SELECT_I32: _chosen,
     Opcode.I32_TO_F32: _integers(lambda x: x.astype(f32)),
