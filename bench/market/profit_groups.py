@@ -21,10 +21,11 @@ def declare(rules: Rules, chain: Any, ctx: Any) -> None:
             assert chain.act(ctx, who, rules.workers.Declare(role, rules.version))
 
 
-def keys(rules: Rules, people: Sequence[str]) -> tuple[Any, ...]:
-    """The keys of a task in a box for each of them."""
+def keys(rules: Rules, people: Sequence[str], count: int = 1) -> tuple[Any, ...]:
+    """So many keys of a task in a box for each of them."""
     storage = rules.module("pallets.groups.storage")
-    return tuple(rules.groups.SealedKeys(account(who), bytes(storage.BOX_BYTES + storage.KEY_BYTES)) for who in people)
+    box = bytes(storage.BOX_BYTES + count * storage.KEY_BYTES)
+    return tuple(rules.groups.SealedKeys(account(who), box) for who in people)
 
 
 def submit_for_all(rules: Rules, state: Any, submission: Any) -> Record:
@@ -50,4 +51,6 @@ def place(scene: Scene, segment: int, tensor: bytes) -> Record:
 def lock_out(scene: Scene, coalition: Sequence[str]) -> Act:
     """Leave the keys to friends."""
     friends = [who for who in coalition if who != SUBMITTER] or [SOLVERS[0]]
-    return SUBMITTER, scene.rules.groups.ChangeKeys(scene.name, keys(scene.rules, [SUBMITTER, *friends]), bytes(32))
+    readers = scene.rules.groups.READERS.get(scene.state, scene.name)
+    boxes = keys(scene.rules, [SUBMITTER, *friends], len(readers.publics) + 1 if readers else 1)
+    return SUBMITTER, scene.rules.groups.ChangeKeys(scene.name, boxes, bytes(32))

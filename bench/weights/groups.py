@@ -8,7 +8,7 @@ from solvent.bench.weights import fat_task as fat
 from solvent.bench.weights.weighing import Case, World, account, call, give_held
 from solvent.runtime.pallets import groups
 from solvent.runtime.pallets.groups.members import group_reason, request_reason
-from solvent.runtime.pallets.groups.storage import DEPOSIT
+from solvent.runtime.pallets.groups.storage import DEPOSIT, MAXIMUM_KEYS
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
 
@@ -32,7 +32,8 @@ def grouping(world: World) -> Iterator[Case]:
         groups.GROUPS.put(state, FULL, groups.Group(OWNER, MEMBERS))
         groups.GROUPS.put(state, FREE, groups.Group(OWNER, MEMBERS[1:]))
         groups.REQUESTS.put(state, groups.Request(FREE, ASKING), 1)
-        groups.READERS.put(state, task, groups.Readers(OWNER, FULL, seal(len(MEMBERS), filling=0), (), (bytes(32),)))
+        publics = (bytes(32),) * (MAXIMUM_KEYS - 1)
+        groups.READERS.put(state, task, groups.Readers(OWNER, FULL, seal(len(MEMBERS), filling=0), (), publics))
         give_held(state, OWNER, 10**6 * TOKEN, {group_reason(name): DEPOSIT for name in (FULL, FREE)})
         give_held(state, ASKING, TOKEN, {request_reason(FREE): DEPOSIT})
         give_held(state, NOVICE, 10**6 * TOKEN, {})

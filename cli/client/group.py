@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-
 import click
 
 from solvent.cli.client.tx import Sending, sending_options
@@ -13,7 +11,6 @@ from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.client import Client
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.pallets import groups
-from solvent.runtime.pallets.tasks.storage import OVER, TASKS
 
 JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 GROUP = click.argument("group")
@@ -63,7 +60,7 @@ def admit(group: str, account: bytes, sending: Sending) -> None:
 def remove(group: str, account: bytes, sending: Sending) -> None:
     """Take ACCOUNT off the list of a GROUP of your own, or turn down its request.
 
-    Your open tasks for GROUP get other keys. Other submitters have theirs changed by `solvent group rekey`.
+    Your open tasks for GROUP get other keys. Those of other submitters do when these follow or submit one.
     """
     sending.send("groups", groups.Remove(group, account), f"the removal from {group!r}")
     if sending.wait:
@@ -83,28 +80,15 @@ def rekey(group: str, suri: str, url: str) -> None:
 def _rekey(group: str, seed: bytes, url: str, is_quiet: bool = False) -> int:
     """Returns how many tasks have got another key."""
     from solvent.ml.submitter.chosen import change_keys
+    from solvent.ml.submitter.leavers import find_exposed
 
     with Client(url, patience=2.0) as client:
-        found = list(_find_leavers(client, group, public_key(seed)))
+        found = list(find_exposed(client, group, public_key(seed)))
         for task, leavers in found:
             change_keys(client, seed, task, leavers)
             if not is_quiet:
                 say(f"Task 0x{task.hex()} has another key, for those who stay.")
     return len(found)
-
-
-def _find_leavers(client: Client, group: str, submitter: bytes) -> Iterator[tuple[bytes, set[bytes]]]:
-    """A submitter's open tasks for a group, each with its readers who have left, where some have and some have not."""
-    listed = client.read(groups.GROUPS, group)
-    if listed is None:
-        return
-    for name, readers in client.items(groups.READERS):
-        chosen = {one.account for one in readers.keys} - {submitter}
-        leavers = chosen - set(listed.members)
-        if (readers.group, readers.submitter) == (group, submitter) and set() < leavers < chosen:
-            task = client.read(TASKS, name)
-            if task is not None and task.status not in OVER:
-                yield name, leavers
 
 
 @command.command()

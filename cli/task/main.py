@@ -12,7 +12,7 @@ from rich.markup import escape
 from solvent.cli.asking import confirm
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import fail, format_amount, print_json, say
-from solvent.cli.suri import read_secret
+from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task.local import compile_file, opened, run_program
 from solvent.cli.task.market import cancel, disputes, list_tasks
 from solvent.cli.task.options import JSON, TASK_ARGUMENT, in_options
@@ -121,14 +121,15 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
 @command.command()
 @TASK_ARGUMENT
 @click.option("--timeout", type=float, help="Give up after so many seconds.")
+@click.option("--suri", help=f"The submitter's secret, {SURI_HELP}: keys change if a worker leaves the task's group.")
 @NODE_URL
 @JSON
-def watch(name: bytes, timeout: float | None, url: str, as_json: bool) -> None:
+def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_json: bool) -> None:
     """Follow TASK until it is over; exit code 0 only if it settled."""
     with Client(url) as client:
         note = read_note(name)
         label = note.name if note else f"task {name.hex()[:8]}"
-        snapshot = watch_task(client, name, label, timeout, is_quiet=as_json)
+        snapshot = watch_task(client, name, label, timeout, is_quiet=as_json, seed=read_secret(suri) if suri else b"")
     if as_json:
         told = {"step": snapshot.step, "loss": snapshot.loss, "profile": profile_document(snapshot.finding)}
         print_json({**task_document(name, snapshot.task), **told})

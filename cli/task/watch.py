@@ -12,6 +12,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TaskID, TextC
 from solvent.cli.output import console as terminal
 from solvent.cli.output import format_amount
 from solvent.client import Client
+from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.parts import most_of
 from solvent.ml.submitter.snapshots import Snapshot, follow, follow_to_end, take_snapshot
 from solvent.ml.submitter.training import paid_for
@@ -91,14 +92,15 @@ class TaskBars:
 
 
 def watch_task(
-    client: Client, name: bytes, label: str, timeout: float | None = None, is_quiet: bool = False
+    client: Client, name: bytes, label: str, timeout: float | None = None, is_quiet: bool = False, seed: bytes = b""
 ) -> Snapshot:
     """Follow a task until it is over or the time is up, with a progress bar unless ``is_quiet``; returns the last
-    snapshot. Raises `UnknownTask`."""
+    snapshot. With its submitter's ``seed``, its keys change when somebody leaves its group. Raises `UnknownTask`."""
+    keys = KeyWatch.of_task(client, name, seed)
     if is_quiet:
-        return follow_to_end(client, name, timeout)
+        return follow_to_end(client, name, timeout, keys)
     snapshot = take_snapshot(client, name)
     with TaskBar(terminal, label, snapshot.task.spec.steps) as bar:
-        for snapshot in follow(client, name, timeout):
+        for snapshot in follow(client, name, timeout, keys):
             bar.show(snapshot)
     return snapshot

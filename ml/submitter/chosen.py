@@ -6,6 +6,7 @@ and the workers' secrets open, so that `restore_keys` gets them back from there.
 
 from __future__ import annotations
 
+import time
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
 
 OPENED = "up to 4 KiB around each number that it is about, which can be a whole sample"
+TRIES, PAUSE_SECONDS = 60, 0.5
+"""How long a change of keys waits for another one."""
 
 
 class Chosen(NamedTuple):
@@ -59,6 +62,17 @@ def find_chosen(client: Client, named: Sequence[str], submitter: bytes = b"") ->
     if not 0 < len(accounts) <= groups.MAXIMUM_MEMBERS:
         raise WrongRequest(f"`readers` names {len(accounts)} workers; it is 1 to {groups.MAXIMUM_MEMBERS}")
     return Chosen(name, accounts)
+
+
+def who_stayed(client: Client, chosen: Chosen) -> tuple[bytes, ...]:
+    """Those who are chosen, and belong to their group still. Raises `WrongRequest` where nobody does."""
+    if not chosen.group:
+        return chosen.accounts
+    group: groups.Group | None = client.read(groups.GROUPS, chosen.group)
+    stayed = tuple(who for who in chosen.accounts if group is not None and who in group.members)
+    if not stayed:
+        raise WrongRequest(f"all who were chosen have left group {chosen.group!r}; nothing was submitted")
+    return stayed
 
 
 def find_lacking(client: Client, chosen: Chosen | None, wanted: int) -> str:
@@ -139,24 +153,53 @@ def restore_keys(client: Client, seed: bytes, task: bytes) -> Keys:
     return keys
 
 
-def change_keys(client: Client, seed: bytes, task: bytes, without: Collection[bytes]) -> int:
-    """Keep what a task's workers store from now on from some of them; returns how many can read it still. Raises
-    `SolventError`."""
-    from solvent.ml.privacy.keys import make_key, open_keys, public_keys, seal_keys
+def find_leavers(client: Client, readers: groups.Readers) -> set[bytes]:
+    """The readers of a task who have left its group; none where all have, since a key must be for somebody."""
+    group: groups.Group | None = client.read(groups.GROUPS, readers.group) if readers.group else None
+    chosen = {one.account for one in readers.keys} - {readers.submitter}
+    leavers = chosen - set(group.members if group else ())
+    return leavers if leavers < chosen else set()
 
-    readers = _require_readers(client, task)
-    known = [one.account for one in readers.keys]
+
+def change_keys(client: Client, seed: bytes, task: bytes, without: Collection[bytes]) -> int:
+    """Keep what a task's workers store from now on from some of them, and from all who have left its group; returns
+    how many can read it still. Raises `SolventError`."""
+    known = [one.account for one in _require_readers(client, task).keys]
     for who in without:
         if who not in known or who == public_key(seed):
             raise WrongRequest(f"{to_ss58(who)} is none of the workers that task 0x{task.hex()} is for")
-    left = [who for who in known if who not in without]
-    keys = (*open_keys(readers, seed), make_key())
-    keep_keys(task, keys)
-    changed = groups.ChangeKeys(task, seal_keys(keys, left), public_keys(keys)[-1])
-    outcome = send_and_wait(client, seed, "groups", changed)
-    if not outcome.ok:
-        raise ChainRefused(f"the chain refused other keys: {describe_refusal(outcome)}")
+    for _ in range(TRIES):
+        if (left := _add_key(client, seed, task, without)) is not None:
+            return left
+        time.sleep(PAUSE_SECONDS)
+    raise ChainRefused(f"other keys for task 0x{task.hex()} are on their way, and have reached no block: try again")
+
+
+def _add_key(client: Client, seed: bytes, task: bytes, without: Collection[bytes]) -> int | None:
+    """None where another program of the submitter's is giving the task a key at the same time."""
+    from solvent.ml.privacy.keys import make_key, open_keys, public_keys, seal_keys
+
+    readers = _require_readers(client, task)
+    gone = {*without, *find_leavers(client, readers)}
+    left = [one.account for one in readers.keys if one.account not in gone]
+    keys = open_keys(readers, seed)
+    if len(left) < len(readers.keys):
+        keys = (*keys, make_key())
+        _keep_more(task, keys)
+        changed = groups.ChangeKeys(task, seal_keys(keys, left), public_keys(keys)[-1])
+        outcome = send_and_wait(client, seed, "groups", changed)
+        if outcome.error is not None and outcome.error.code == groups.KeysOutdated.__name__:
+            return None
+        if not outcome.ok:
+            raise ChainRefused(f"the chain refused other keys: {describe_refusal(outcome)}")
+    _keep_more(task, keys)
     return len(left) - 1
+
+
+def _keep_more(task: bytes, keys: Keys) -> None:
+    """Keep keys beside those that lie here: nobody knows yet which of them the chain will take."""
+    kept = kept_keys(task) if (keys_folder() / task.hex()).exists() else ()
+    keep_keys(task, tuple(dict.fromkeys((*keys, *kept))))
 
 
 def _require_readers(client: Client, task: bytes) -> groups.Readers:

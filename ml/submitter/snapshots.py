@@ -12,6 +12,7 @@ from itertools import chain
 from solvent.client import Client
 from solvent.errors import UnknownTask
 from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.leavers import KeyWatch
 from solvent.runtime.pallets import profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles import Finding
 from solvent.runtime.pallets.proofs import Board
@@ -98,14 +99,18 @@ def take_snapshot(client: Client, name: bytes, at: bytes | None = None) -> Snaps
     return Snapshot(task, progress.step, loss, board, found, rules)
 
 
-def follow(client: Client, name: bytes, timeout: float | None = None) -> Iterator[Snapshot]:
-    """Snapshots whenever something changed, until the task is over or the time is up.
+def follow(
+    client: Client, name: bytes, timeout: float | None = None, keys: KeyWatch | None = None
+) -> Iterator[Snapshot]:
+    """Snapshots whenever something changed, until the task is over or the time is up; ``keys`` looks meanwhile.
 
     A task is over when a finalized block says so; what the best block says may be taken back by another fork.
     """
     deadline = None if timeout is None else time.monotonic() + timeout
     last: Snapshot | None = None
     while deadline is None or time.monotonic() < deadline:
+        if keys is not None:
+            keys.look()
         snapshot = take_snapshot(client, name)
         if snapshot != last and not snapshot.over:
             last = snapshot
@@ -122,9 +127,9 @@ def _is_over(client: Client, name: bytes) -> bool:
     return task is not None and task.status not in LIVE
 
 
-def follow_to_end(client: Client, name: bytes, timeout: float | None = None) -> Snapshot:
+def follow_to_end(client: Client, name: bytes, timeout: float | None = None, keys: KeyWatch | None = None) -> Snapshot:
     """The last snapshot of a task, when it is over or the time is up. Raises `UnknownTask`."""
-    return deque(chain((take_snapshot(client, name),), follow(client, name, timeout)), maxlen=1).pop()
+    return deque(chain((take_snapshot(client, name),), follow(client, name, timeout, keys)), maxlen=1).pop()
 
 
 def find_tasks(client: Client, submitter: bytes | None = None, status: str | None = None) -> list[tuple[bytes, Task]]:

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from solvent.client import RpcFailed
 from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.parts import Rule, Score, make_plan, price_parts
 from solvent.ml.submitter.snapshots import follow_to_end, take_snapshot
 from solvent.ml.submitter.terms import with_limit
@@ -144,7 +145,9 @@ class Sweep:
     def _settle(self, going: Sequence[Variant], watch: Watch) -> None:
         """Follow a stretch until every variant has settled, and score each."""
         waiting = {one.label: one for one in going}
+        keys = KeyWatch.of_readers(self.me.client, self.me.seed, going[0].training.request.readers)
         while waiting:
+            keys.look()
             seen: dict[str, Snapshot] = {}
             for label, one in list(waiting.items()):
                 latest = one.training.latest

@@ -188,8 +188,10 @@ def test_keys_are_changed_for_fewer_readers_and_never_for_more() -> None:
     market.reject(SUBMITTER, more, "BadReaders")
     market.to_assigned()
     assert market.solver == "//Solver4"
-    for _ in range(MAXIMUM_KEYS - 2):
-        market.submit(SUBMITTER, fewer)
+    market.reject(SUBMITTER, fewer, "KeysOutdated")  # made at the same time as the first change, by another program
+    for count in range(3, MAXIMUM_KEYS + 1):
+        boxes = keys_for(SUBMITTER, *CHOSEN[1:], box=bytes(BOX_BYTES + count * KEY_BYTES))
+        market.submit(SUBMITTER, replace(fewer, keys=boxes))
     market.reject(SUBMITTER, fewer, "BadReaders")
 
 

@@ -16,7 +16,9 @@ from solvent.errors import TooPoor
 from solvent.ml.privacy.keys import open_keys, public_keys, seed_behind
 from solvent.ml.submitter.chosen import Chosen, change_keys, kept_keys, keys_folder, restore_keys
 from solvent.ml.submitter.errors import NoResult, WrongRequest
+from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.results import fetch_final_state
+from solvent.ml.submitter.snapshots import follow
 from solvent.ml.submitter.submission import seal_samples, submit_bundle
 from solvent.ml.training.artifacts import ArtifactError, Tensors, compute_state_root, write_atomically
 from solvent.ml.training.bundle import Bundle
@@ -163,6 +165,57 @@ def test_who_has_left_reads_nothing_that_is_stored_from_then_on(market: Market) 
     file.write_text(mallory[0].hex(), encoding="ascii")
     with pytest.raises(ArtifactError, match="opens with none of 1 keys"):
         fetch_final_state(client, name)
+
+
+def form_group(market: Market) -> Chosen:
+    """The chosen workers as a group of somebody else's."""
+    for call in (groups.Create("ward"), *(groups.Admit("ward", account(who)) for who in CHOSEN)):
+        assert market.chain.submit(seed("//Solver2"), "groups", call).ok
+    return Chosen("ward", tuple(map(account, CHOSEN)))
+
+
+def leave_group(market: Market, who: str) -> None:
+    assert market.chain.submit(seed(who), "groups", groups.Remove("ward", account(who))).ok
+
+
+def readers_of(market: Market, name: bytes) -> set[str]:
+    boxes = {one.account for one in market.chain.read(groups.READERS, name).keys}
+    return {who for who in CHOSEN if account(who) in boxes}
+
+
+def test_who_leaves_while_a_task_is_submitted_gets_no_key_to_it_and_loses_those_to_open_ones(market: Market) -> None:
+    client, chosen, tiny = cast(Client, market.chain), form_group(market), tiny_task()
+    bundle = bundle_of(market, tiny)
+    earlier = submit_bundle(client, seed(SUBMITTER), bundle, tiny.spec, (), None, chosen)
+    leave_group(market, "//Mallory")
+    later = submit_bundle(client, seed(SUBMITTER), bundle, tiny.spec, (), None, chosen)
+    assert readers_of(market, earlier) == readers_of(market, later) == set(CHOSEN) - {"//Mallory"}
+    assert (len(kept_keys(earlier)), len(kept_keys(later))) == (2, 1)
+
+
+def test_a_key_that_is_changed_for_one_reason_goes_to_nobody_who_has_left(market: Market) -> None:
+    client, tiny = cast(Client, market.chain), tiny_task()
+    name = submit_bundle(client, seed(SUBMITTER), bundle_of(market, tiny), tiny.spec, (), None, form_group(market))
+    leave_group(market, "//Mallory")
+    change_keys(client, seed(SUBMITTER), name, [account("//Verifier2")])
+    assert readers_of(market, name) == {"//Solver1", "//Verifier1"}
+
+
+def test_keys_change_while_the_submitter_follows_and_a_verifier_that_leaves_ends_its_audit(market: Market) -> None:
+    market.verifier("//Verifier1")
+    market.solver("//Solver1")
+    client, tiny = cast(Client, market.chain), tiny_task()
+    name = submit_bundle(client, seed(SUBMITTER), bundle_of(market, tiny), tiny.spec, (), None, form_group(market))
+    keys = KeyWatch.of_task(client, name, seed(SUBMITTER))
+    leave_group(market, "//Mallory")
+    next(follow(client, name, keys=keys))
+    assert "//Mallory" not in readers_of(market, name)
+    market.run_until(name, "auditing")
+    leave_group(market, "//Verifier1")
+    market.run(lambda: keys.look() or market.task(name).status == "settled")
+    assert not market.task(name).slashes
+    assert account("//Verifier1") in {one.account for one in market.task(name).payments}
+    assert fetch_final_state(client, name)
 
 
 def test_a_solver_whose_folder_everybody_can_read_trains_no_such_task(market: Market) -> None:

@@ -21,8 +21,10 @@ from solvent.runtime.pallets.groups.storage import (
     MAXIMUM_MEMBERS,
     PALLET,
     READERS,
+    START_BLOBS,
     BadReaders,
     KeysChanged,
+    KeysOutdated,
     NotAReader,
     NotForHolders,
     Readers,
@@ -65,6 +67,8 @@ def change_keys(ctx: Context, origin: AccountId, args: ChangeKeys) -> None:
             raise BadReaders(f"{who.hex()} could not read the task before; submit another one for it")
     if len(found.publics) == MAXIMUM_KEYS:
         raise BadReaders(f"the task has had {MAXIMUM_KEYS} keys, and can have no more")
+    if any(len(one.box) != BOX_BYTES + (len(found.publics) + 1) * KEY_BYTES for one in args.keys):
+        raise KeysOutdated(f"the task has {len(found.publics)} keys by now: every box must hold these, and one more")
     READERS.put(ctx.state, args.task, replace(found, keys=args.keys, publics=(*found.publics, args.public)))
     ctx.deposit(KeysChanged(args.task, len(others)))
 
@@ -72,8 +76,8 @@ def change_keys(ctx: Context, origin: AccountId, args: ChangeKeys) -> None:
 def enter_readers(ctx: Context, task: bytes, readers: Readers) -> None:
     """Let only these read a new task. Raises `BadReaders` or `UnknownGroup`."""
     others = _check_keys(readers.submitter, readers.keys)
-    if len(readers.start) > 1:
-        raise BadReaders(f"{len(readers.start)} blobs of the state that the task starts from; one holds all of it")
+    if len(readers.start) > START_BLOBS:
+        raise BadReaders(f"{len(readers.start)} blobs of the state that the task starts from; at most {START_BLOBS}")
     if readers.group:
         members = frozenset(require_group(ctx.state, readers.group).members)
         for who in others:

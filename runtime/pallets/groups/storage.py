@@ -28,6 +28,8 @@ BOX_BYTES = 48
 MAXIMUM_KEYS = 8
 """Keys of one task."""
 MAXIMUM_BOX = BOX_BYTES + MAXIMUM_KEYS * KEY_BYTES
+START_BLOBS = 3
+"""Encrypted blobs of the state that a task starts from: its own, and those that it has in common with other tasks."""
 MAXIMUM_NAME = 32
 LETTERS = "abcdefghijklmnopqrstuvwxyz0123456789"
 
@@ -61,9 +63,9 @@ class SealedKeys(Record):
 
 class Readers(Record):
     """Who can read a task: those with ``keys``, its submitter among them. Where they come from a ``group``, only those
-    who still belong to it are drawn. ``start`` is the encrypted blob of the state that the task starts from, if it has
-    one. ``publics`` has one for each key that the task was given, the latest last: who has that key has the secret by
-    which states are sealed that holders keep (`solvent.runtime.sealed_tensors`)."""
+    who still belong to it are drawn. ``start`` has the encrypted blobs of the state that the task starts from, if it
+    has one. ``publics`` has one for each key that the task was given, the latest last: who has that key has the secret
+    by which states are sealed that holders keep (`solvent.runtime.sealed_tensors`)."""
 
     submitter: AccountId
     group: str
@@ -181,6 +183,11 @@ class NotTheOwner(DispatchError):
 class BadReaders(DispatchError):
     """The list of readers is empty or too long, names somebody twice or somebody outside the group, or a box has
     another size than keys take."""
+
+
+@PALLET.error
+class KeysOutdated(DispatchError):
+    """Another change of the task's keys came first: with these boxes, no worker would have all of them."""
 
 
 @PALLET.error

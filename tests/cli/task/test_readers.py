@@ -14,7 +14,7 @@ from solvent.cli.task.main import command as task
 from solvent.ml.submitter.chosen import keys_folder
 from solvent.ml.submitter.files import capture
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import system, workers
+from solvent.runtime.pallets import balances, system, workers
 from tests.cli.task.test_local import SOURCE
 from tests.support.chain import account, seed
 from tests.support.node import running_node
@@ -74,10 +74,12 @@ def test_a_task_is_submitted_for_the_members_of_a_group(tmp_path: Path, monkeypa
         assert kept.read_text().startswith(keys)
 
 
-def test_keys_change_when_somebody_is_removed_or_has_left(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_keys_change_when_somebody_is_removed_or_has_left(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     (tmp_path / "model.py").write_text(SOURCE)
-    members = [to_ss58(account(who)) for who in ("//Bob", "//Charlie", "//Dave")]
+    members = [to_ss58(account(who)) for who in ("//Bob", "//Charlie", "//Eve", "//Dave")]
     with running_node(tmp_path / "node") as (_, client):
         url = ("--url", client.url)
         owner = ("--from", "//Alice", *url)
@@ -87,9 +89,17 @@ def test_keys_change_when_somebody_is_removed_or_has_left(tmp_path: Path, monkey
         terms = ("--for", "friends", "--suri", "//Alice", "--yes", "--json", *url)
         name = json.loads(ask(task, "submit", str(tmp_path / "model.py"), *terms))["task"]
         assert "has another key" in ask(group, "remove", "friends", "//Dave", *owner)
+        assert client.call("tasks_get", name)["readers"]["accounts"] == members[:3]
+        ask(group, "leave", "friends", "--from", "//Eve", *url)
+        ask(task, "watch", name, "--timeout", "0.01", *url)
+        assert "until its submitter runs `solvent group rekey friends`" in caplog.text
+        ask(task, "watch", name, "--timeout", "0.01", "--suri", "//Alice", *url)
         assert client.call("tasks_get", name)["readers"]["accounts"] == members[:2]
         assert "None of your open tasks" in ask(group, "rekey", "friends", *owner)
         ask(group, "leave", "friends", "--from", "//Charlie", *url)
         assert "has another key" in ask(group, "rekey", "friends", *owner)
         assert client.call("tasks_get", name)["readers"]["accounts"] == members[:1]
-        assert len((keys_folder() / name[2:]).read_text().split()) == 3
+        assert len((keys_folder() / name[2:]).read_text().split()) == 4
+        before = client.read(balances.ACCOUNTS, account("//Bob"))
+        assert "no fee paid" in ask(task, "cancel", name, "--suri", "//Bob", *url)
+        assert client.read(balances.ACCOUNTS, account("//Bob")) == before
