@@ -10,6 +10,7 @@ from typing import Any
 
 from solvent.cli.output import format_amount, print_table, say
 from solvent.client import Client
+from solvent.rpc.index.earnings import STORAGE
 from solvent.runtime.crypto import to_ss58
 
 PAGE = 100
@@ -34,12 +35,12 @@ class TaskEarnings:
 
 @dataclass
 class Earnings:
-    """The report. Mutable while it is added up. A dispute's bond, lost or won, counts to the task's figures."""
+    """The report. Mutable while it is added up. A bond, lost or won, counts to the task's figures."""
 
     account: bytes
     tasks: dict[str, TaskEarnings] = field(default_factory=dict)
     fees: Counter[str] = field(default_factory=Counter)
-    """By ``pallet.call``."""
+    """By ``pallet.call``, and what holders were paid as ``storage``."""
 
     @property
     def roles(self) -> Counter[str]:
@@ -137,6 +138,9 @@ def _bonds_of_disputes(item: dict[str, Any], address: str) -> Iterator[dict[str,
 
 
 def _count(report: Earnings, earning: dict[str, Any]) -> None:
+    if earning["role"] == STORAGE:
+        report.fees[STORAGE] += int(earning["amount"])
+        return
     task = _task(report, earning["task"], (int(earning["block"], 16), earning["time"] or 0))
     if earning["kind"] == "slashed":
         task.penalties += int(earning["amount"])

@@ -172,7 +172,7 @@ class EarningJson(TypedDict):
     block: HeightJson
     time: TimeJson
     task: HashJson
-    role: Annotated[str, Word(PaymentRole, ("holder", "defender"))]
+    role: Annotated[str, Word(PaymentRole, ("holder", "defender", "storage"))]
     amount: AmountJson
     kind: Literal["paid", "slashed"]
 

@@ -1,4 +1,4 @@
-"""What an event means for the purse of somebody who works: what it earned, and what a slash took."""
+"""What an event means for the purse of somebody who works: what it earned, and what it lost."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from dataclasses import dataclass
 
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import balances, blobs, disputes, workers
-from solvent.runtime.pallets.blobs.storage import ChunkRefused
+from solvent.runtime.pallets.blobs.storage import ChunkPosted, ChunkRefused
 from solvent.runtime.pallets.jackpot import WitnessForfeited, WitnessStood
 from solvent.runtime.pallets.tasks.storage import Paid, PaymentRole
 
@@ -21,6 +21,9 @@ WORKER_ROLES = (
 """Roles in which a task pays somebody who worked."""
 DEFENDER = "defender"
 """The role of whoever wins the bond of a challenger that was wrong."""
+STORAGE = "storage"
+"""The role of whoever pays holders, for a task's data or a state that was demanded. That is a fee, and no penalty."""
+DEMAND = disputes.demand_reason(b"")
 POT = blobs.pot_reason(b"")
 """What the reason of every hold begins with that pays the holders of a placement."""
 
@@ -37,15 +40,20 @@ class Earning:
     is_slash: bool = False
 
 
-def earnings_of(record: Record) -> Iterator[Earning]:
-    """What an event's record says that workers, whistleblowers and holders earned and lost; mostly nothing."""
+def earnings_of(record: Record, before: Record | None = None) -> Iterator[Earning]:
+    """What an event's record says that workers, whistleblowers and holders earned and lost; mostly nothing. ``before``
+    is that of the event before it."""
     match record:
         case Paid() if record.role in WORKER_ROLES:
             yield Earning(record.account, record.role, record.task, record.amount)
         case workers.Slashed():
             yield Earning(record.account, record.role, record.job, record.amount, is_slash=True)
         case balances.HeldMoved() if record.reason.startswith(POT):
-            yield Earning(record.to, "holder", record.reason.removeprefix(POT), record.amount)
+            yield from _moved(record, STORAGE, "holder", record.reason.removeprefix(POT))
+        case balances.HeldMoved() if record.reason.startswith(DEMAND):
+            yield from _moved(record, PaymentRole.CHALLENGER, DEFENDER, record.reason.removeprefix(DEMAND))
+        case ChunkPosted() if isinstance(before, balances.HeldMoved) and record.bond:
+            yield from _moved(before, PaymentRole.CHALLENGER, "holder", record.placement)
         case ChunkRefused():
             yield Earning(record.holder, "holder", record.placement, record.slashed, is_slash=True)
             yield Earning(record.challenger, PaymentRole.CHALLENGER, record.placement, record.reward)
@@ -59,3 +67,10 @@ def earnings_of(record: Record) -> Iterator[Earning]:
         case WitnessStood():
             for winner in record.winners:
                 yield Earning(winner, PaymentRole.WHISTLEBLOWER, record.task, record.share)
+
+
+def _moved(moved: balances.HeldMoved, payer: str, paid: str, placement: bytes) -> Iterator[Earning]:
+    """What one has lost in the role of the ``payer``, and another earned; nothing where they are the same."""
+    if moved.account != moved.to:
+        yield Earning(moved.account, payer, placement, moved.amount, is_slash=True)
+        yield Earning(moved.to, paid, placement, moved.amount)

@@ -20,7 +20,7 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from solvent.chain.store import Outcome
-from solvent.rpc.index.earnings import Earning, earnings_of
+from solvent.rpc.index.earnings import STORAGE, Earning, earnings_of
 from solvent.rpc.index.income import EMPTY, Purse, count
 from solvent.rpc.index.takings import FIRST, NOTHING, Takings, takings_key
 from solvent.runtime import registry
@@ -202,12 +202,15 @@ class _Builder:
                 self._count("extrinsics", 1)
         data = self._get(b"I")
         purse = before = EMPTY if data is None else decode(data, Purse)
+        last: Record | None = None
         for position, event in enumerate(outcome.events):
             record = registry.decode_event(event)
             if event.pallet == "blobs" and event.name == "PlacementOpened":
                 self._put_placement(position, record, block.body[event.extrinsic])
             self._take(position, event, record)
-            purse = count(purse, record)
+            for earning in earnings_of(record, last):
+                self._sum(earning, place_key(self._height, position))
+            purse, last = count(purse, record), record
         if purse != before:
             self._rows[b"I"] = self._rows[purse_key(self._height)] = encode(purse)
         self._count("events", len(outcome.events))
@@ -253,8 +256,6 @@ class _Builder:
             self._take_hold(record)
         elif isinstance(record, transaction_payment.FeePaid):
             self._add_takings(record.payer, Takings(0, 0, record.fee))
-        for earning in earnings_of(record):
-            self._sum(earning, here)
 
     def _mention(self, account: bytes, index: int, position: int | None) -> None:
         before = self._mentions.get((account, index), Mention(False, ()))
@@ -356,6 +357,9 @@ class _Builder:
         """Add to what an account earned and lost."""
         earned, slashed = (0, earning.amount) if earning.is_slash else (earning.amount, 0)
         self._rows[b"w" + earning.account + here] = b""
+        if earning.role == STORAGE:
+            self._add_takings(earning.account, Takings(0, 0, earning.amount))
+            return
         self._count("paid", earned)
         self._count("slashed", slashed)
         data = self._read(b"W" + earning.account)

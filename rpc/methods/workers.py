@@ -103,15 +103,14 @@ def _render_takings(found: Takings | None) -> TakingsJson | None:
 @TABLE.method("workers_earnings", account=ACCOUNT, limit=LIMIT, cursor=CURSOR)
 def list_earnings(node: NodeView, account: bytes, limit: int | None, cursor: bytes | None) -> PageJson[EarningJson]:
     """What an account earned as a solver, verifier, challenger, whistleblower or holder, and what it was slashed, the
-    newest first."""
-
+    newest first. What it paid to holders has the role ``storage``, and counts as a fee in all sums."""
     indexes = require_index(node)
 
     def show(key: bytes, _: bytes) -> EarningJson:
         height, position = place_of(key)
         found = blocks.at_height(node.ledger, height)
-        record = registry.decode_event(found.outcome.events[position])
-        earning = next(one for one in earnings_of(record) if one.account == account)
+        before, record = (registry.decode_event(found.outcome.events[at]) for at in (max(position - 1, 0), position))
+        earning = next(one for one in earnings_of(record, before) if one.account == account)
         placed = indexes.placement(earning.about)
         return {
             "block": hex(height),

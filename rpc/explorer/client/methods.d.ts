@@ -271,7 +271,7 @@ export interface MethodTypes {
   "tasks_unsubscribeTimeline": { params: [subscription: string] | { subscription: string }; result: boolean };
   /**
    * What an account earned as a solver, verifier, challenger, whistleblower or holder, and what it was slashed, the
-   * newest first.
+   * newest first. What it paid to holders has the role `storage`, and counts as a fee in all sums.
    */
   "workers_earnings": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfEarning };
   /** An account in each of its roles, and the bond that it is taking out. */

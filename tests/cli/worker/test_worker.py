@@ -21,11 +21,12 @@ from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.limits import Limits, Need
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import balances, system
+from solvent.runtime.pallets import balances, blobs, disputes, system, timestamp
 from solvent.runtime.pallets.workers import Worker
 from tests.rpc.story import LedgerChain
 from tests.rpc.transport.test_protocol import View, ask
-from tests.scenarios.market import BALANCE, AtOnce, Market
+from tests.scenarios.market import BALANCE, HOLDERS, AtOnce, Market
+from tests.scenarios.test_withholding import BLOBS
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account, seed
 from tests.support.node import solvent
@@ -214,6 +215,34 @@ def test_the_bond_of_a_false_accusation_counts_in_the_report_and_in_the_sums_of_
         assert report.net == money.free + money.held - BALANCE
         assert (sums.earned, sums.slashed) == (report.roles.total(), report.penalties) != (0, 0)
     view.indexes.close()
+
+
+def test_bonds_of_demands_and_of_challenges_and_the_pay_of_holders_are_counted(tmp_path: Path) -> None:
+    chain = LedgerChain({"blobs": BLOBS}, rules=system.RULES_VERSION)
+    market: Any = Market(tmp_path, chain=chain)  # type: ignore[arg-type]
+    for suri in HOLDERS:
+        market.holder(suri)
+    market.verifier("//Verifier1")
+    market.solver("//Solver1")
+    name = market.submit(tiny_task())
+    market.run_until(name, "proved", "auditing")
+    holder = next(seat.holder for seat in chain.read(blobs.PLACEMENTS, name).seats if seat.signed)
+    for call in (disputes.DemandState(name, 2, b""), blobs.ChallengeChunk(name, holder, 0, 0)):
+        assert chain.submit("//Whistle", call).ok
+    market.run_until(name, "settled")
+    view, now = View(chain, tmp_path), chain.read(timestamp.NOW)
+    while view.indexes.advance():
+        pass
+    reports = {}
+    for who in (account("//Whistle"), account("//Solver1"), holder):
+        report = reports[who] = collect_earnings(Asked(view), who)  # type: ignore[arg-type]
+        money, today = balances.account(chain.state, who), view.indexes.takings(who, now, 0)
+        assert report.net == today.earned - today.slashed - today.fees == money.free + money.held - BALANCE
+        assert list(report.tasks) == ["0x" + name.hex()]
+    view.indexes.close()
+    demander, solver = reports[account("//Whistle")], reports[account("//Solver1")]
+    assert demander.penalties > solver.roles["defender"] > 0, "it has lost the bond of its challenge, too"
+    assert demander.fees["storage"] > 0
 
 
 def test_a_worker_is_not_drawn_for_what_it_has_no_room_for_and_any_node_tells_why(tmp_path: Path) -> None:
