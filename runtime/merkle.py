@@ -25,6 +25,9 @@ GetNode = Callable[[bytes], bytes | None]
 KEY_BITS = 256
 EMPTY = b""
 """An empty subtree, as nodes hold it. A leaf is 64 bytes (place, value hash), an inner half its 32-byte hash."""
+_LEAF, _INNER = (blake2b(digest_size=32, person=person) for person in (b"solvent:leaf", b"solvent:inner"))
+"""Hashes of nothing yet, never updated: to copy one is quicker than to begin one."""
+_BYTES = tuple(bytes([number]) for number in range(KEY_BITS))
 
 
 class MerkleError(SolventError):
@@ -58,17 +61,21 @@ def hash_value(value: bytes) -> bytes:
 def hash_half(half: bytes) -> bytes:
     """The hash of an empty subtree, a leaf, or an inner one, as its parent holds it."""
     if len(half) == 64:
-        return blake2b(half, digest_size=32, person=b"solvent:leaf").digest()
+        state = _LEAF.copy()
+        state.update(half)
+        return state.digest()
     return half or bytes(32)
 
 
 def hash_inner(left: bytes, right: bytes) -> bytes:
     """The hash of an inner node whose halves have these hashes."""
-    return blake2b(left + right, digest_size=32, person=b"solvent:inner").digest()
+    state = _INNER.copy()
+    state.update(left + right)
+    return state.digest()
 
 
 def _hash_inner(left: bytes, right: bytes) -> bytes:
-    return blake2b(hash_half(left) + hash_half(right), digest_size=32, person=b"solvent:inner").digest()
+    return hash_inner(left if len(left) == 32 else hash_half(left), right if len(right) == 32 else hash_half(right))
 
 
 EMPTY_ROOT = _hash_inner(EMPTY, EMPTY)
@@ -77,18 +84,19 @@ EMPTY_ROOT = _hash_inner(EMPTY, EMPTY)
 
 def node_path(depth: int, prefix: int) -> bytes:
     """The key under which the inner node at ``depth`` is stored, ``prefix`` being its first bits as an integer."""
-    return bytes([depth]) + prefix.to_bytes((depth + 7) // 8, "big")
+    return _BYTES[depth] + prefix.to_bytes((depth + 7) // 8, "big")
 
 
 def _encode_node(left: bytes, right: bytes) -> bytes:
-    return bytes([len(left)]) + left + right
+    return _BYTES[len(left)] + left + right
 
 
 def read_node(data: bytes | None, depth: int, prefix: int) -> tuple[bytes, bytes]:
     """The two halves of a stored inner node. Raises `MerkleError` when it is missing or damaged."""
     if data is None:
         raise MerkleError(f"the state tree has no node at depth {depth}, prefix {prefix:x}")
-    left, right = data[1 : 1 + data[0]], data[1 + data[0] :]
+    middle = 1 + data[0]
+    left, right = data[1:middle], data[middle:]
     if len(left) not in (0, 32, 64) or len(right) not in (0, 32, 64):
         raise MerkleError(f"the state tree's node at depth {depth}, prefix {prefix:x} is damaged")
     return left, right
@@ -118,17 +126,20 @@ class _Batch:
             return half
         if len(half) != 32:
             return self._rebuild(half, depth, prefix, low, high)
-        left, right = read_node(self.get_node(node_path(depth, prefix)), depth, prefix)
+        path = node_path(depth, prefix)
+        left, right = read_node(self.get_node(path), depth, prefix)
         middle = self.split(depth, prefix, low, high)
-        left = self.apply(left, depth + 1, 2 * prefix, low, middle)
-        right = self.apply(right, depth + 1, 2 * prefix + 1, middle, high)
-        if len(left) + len(right) in (0, 64) and len(left) != 32:
-            self.writes[node_path(depth, prefix)] = None
+        if low < middle:
+            left = self.apply(left, depth + 1, 2 * prefix, low, middle)
+        if middle < high:
+            right = self.apply(right, depth + 1, 2 * prefix + 1, middle, high)
+        if len(left) != 32 and len(left) + len(right) in (0, 64):
+            self.writes[path] = None
             return left or right
-        return self._write(left, right, depth, prefix)
+        return self._write(path, left, right)
 
-    def _write(self, left: bytes, right: bytes, depth: int, prefix: int) -> bytes:
-        self.writes[node_path(depth, prefix)] = _encode_node(left, right)
+    def _write(self, path: bytes, left: bytes, right: bytes) -> bytes:
+        self.writes[path] = _encode_node(left, right)
         return _hash_inner(left, right)
 
     def _rebuild(self, half: bytes, depth: int, prefix: int, low: int, high: int) -> bytes:
@@ -151,7 +162,7 @@ class _Batch:
         middle = bisect_left(leaves, ((2 * prefix + 1) << (KEY_BITS - 1 - depth), b""), low, high)
         left = self._build(leaves, depth + 1, 2 * prefix, low, middle)
         right = self._build(leaves, depth + 1, 2 * prefix + 1, middle, high)
-        return self._write(left, right, depth, prefix)
+        return self._write(node_path(depth, prefix), left, right)
 
 
 def update(get_node: GetNode, changes: Mapping[bytes, bytes | None]) -> TreeUpdate:
