@@ -32,6 +32,11 @@ class Architecture:
     steps: int
     pairs: int = 15
 
+    @property
+    def has_gelu(self) -> bool:
+        with torch.device("meta"):
+            return any(isinstance(layer, nn.GELU) for layer in self.build().modules())
+
 
 class Residual(nn.Module):
     """The basic block of a ResNet (He et al. 2016)."""

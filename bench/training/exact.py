@@ -16,7 +16,7 @@ from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.architectures import ARCHITECTURES, LARGE, Architecture
 from solvent.bench.training.exact_operators import KINDS
 from solvent.bench.training.exact_proof import measure_disputes
-from solvent.bench.training.exact_sides import ALL_SIDES, SideError, SideProcess, Spent, prepare_environment
+from solvent.bench.training.exact_sides import ALL_SIDES, QUICK_GELU, SideError, SideProcess, Spent, prepare_environment
 from solvent.ml.exact.devices import open_backend
 
 Row = dict[str, Any]
@@ -48,6 +48,8 @@ def measure_model(architecture: Architecture, names: tuple[str, ...], device: st
     """
     with ExitStack() as stack:
         sides = {name: stack.enter_context(SideProcess(name, architecture.name, device)) for name in names}
+        if architecture.has_gelu:
+            sides[QUICK_GELU] = stack.enter_context(SideProcess(QUICK_GELU, architecture.name, device))
         failures = {}
         for name in names[2:]:
             try:
@@ -105,6 +107,7 @@ def _remarks(models: list[Row], quick: bool, busy: bool, device: str) -> tuple[s
     failures = sorted({text for row in models for text in row["failures"].values()})
     return (
         "Ratios are exact / PyTorch, medians of neighbouring measurements; CPU counts all threads, spinning ones too.",
+        "With QUICK_GELU: the CPU time of exact kernels with it, divided by theirs without.",
         "Targets: 0.8 for the MLP and the transformers, 1.0 for the convolutional networks.",
         "Memory: peak resident bytes on top of what the process held before the model was built, one thread.",
         "Operators: our times by one instruction at a time, PyTorch's by its profiler, which makes small ones longer.",
@@ -130,11 +133,12 @@ def _times(models: list[Row]) -> Table:
                 f"{row['eager_ratio']:.2f}", f"{low:.2f} to {high:.2f}", f"{row['eager_cpu_ratio']:.2f}",
                 f"{row['compiled_ratio']:.2f}" if compiled else "-",
                 f"{row['compiled_cpu_ratio']:.2f}" if compiled else "-",
+                f"{1 / row['quick_gelu_cpu_ratio']:.2f}" if "quick_gelu_cpu_ratio" in row else "-",
                 f"{row['nodes']:,}", f"{row['bytes']:,}", f"{row['gas'] / 1e3:,.0f}",
             ))  # fmt: skip
     columns = (
         "model", ">threads", ">exact ms", ">eager ms", ">to eager", "range", ">CPU", ">to compiled", ">CPU",
-        ">nodes", ">bytes", ">gas",
+        ">with QUICK_GELU", ">nodes", ">bytes", ">gas",
     )  # fmt: skip
     return Table("A training step, exact and by PyTorch", columns, tuple(rows))
 

@@ -28,6 +28,7 @@ from solvent.bench.training.architectures import Architecture, find_architecture
 from solvent.bench.training.exact_operators import EXACT_KINDS, KINDS, torch_kind
 from solvent.bench.training.exact_proof import cpu_seconds
 from solvent.ml.capture.initial import Normal
+from solvent.ml.capture.quick import with_quick_gelu
 from solvent.ml.capture.task import capture_task, scale_bytes
 from solvent.ml.dispute.fast_tracer import kept_values
 from solvent.ml.exact.devices import open_backend
@@ -45,6 +46,8 @@ from solvent.runtime.vm.job import Job
 STEPS = 4096
 """Rows of the table of step scalars; steps are numbered on and on over it."""
 ALL_SIDES = ("exact", "eager", "compiled")
+QUICK_GELU = "quick_gelu"
+"""One more side, for models that have a GELU: the exact kernels with the quick one."""
 
 
 class Spent(NamedTuple):
@@ -57,7 +60,9 @@ class Spent(NamedTuple):
 class ExactSide:
     """The captured step on the exact kernels. Mutable."""
 
-    def __init__(self, architecture: Architecture, data: Dataset, device: str = "cpu") -> None:
+    def __init__(
+        self, architecture: Architecture, data: Dataset, device: str = "cpu", quick_gelu: bool = False
+    ) -> None:
         self.device = device
         model = architecture.build()
         task = capture_task(
@@ -69,7 +74,7 @@ class ExactSide:
             steps=STEPS,
             initial={name: Normal(0.0, 0.02) for name, _ in model.named_parameters()},
         )
-        self.train, _, _ = task.check()
+        self.train, _, _ = (with_quick_gelu(task) if quick_gelu else task).check()
         self.size = len(encode(task.train))
         self.job = Job(
             program=self.train.root,
@@ -170,8 +175,8 @@ class TorchSide:
 def open_side(side: str, architecture: Architecture, device: str) -> ExactSide | TorchSide:
     torch.manual_seed(0)
     data = architecture.data()
-    if side == "exact":
-        return ExactSide(architecture, data, device)
+    if side in ("exact", QUICK_GELU):
+        return ExactSide(architecture, data, device, side == QUICK_GELU)
     return TorchSide(architecture, data, side != "eager", device)
 
 
@@ -219,7 +224,7 @@ class _Worker:
     """What a side's process answers. Mutable: steps are numbered on from request to request."""
 
     def __init__(self, side: str, architecture: Architecture, device: str) -> None:
-        self.before = forget_peak() if side != "exact" else 0
+        self.before = forget_peak() if side in ALL_SIDES[1:] else 0
         self.side = open_side(side, architecture, device)
         self.before = self.before or forget_peak()
         self.number = 0

@@ -11,7 +11,7 @@ has a function ``build`` that returns (model, loss, optimizer) and the variables
   whether samples are mixed by a secret map before they are uploaded (`solvent.ml.capture.mapping`);
 - ``BATCH_SIZE``, ``STEPS`` or ``EPOCHS``; optionally ``LEARNING_RATES`` (one a step, or a function of the step),
   ``CLIP_NORM`` (bound on the norm of all gradients together), ``PREPROCESS``, ``INITIAL``; ``COMPARE = False`` leaves
-  out the comparison with PyTorch.
+  out the comparison with PyTorch; ``QUICK_GELU`` (`solvent.ml.capture.quick`).
 
 ``build`` may return schedulers of ``torch.optim.lr_scheduler`` after the optimizer; they are run through in advance,
 stepped after every step, or every epoch if ``SCHEDULE_INTERVAL`` is "epoch". A file may have a ``step`` of its own; see
@@ -46,6 +46,7 @@ from solvent.ml.capture.mapping import map_samples, require_fresh
 from solvent.ml.capture.objective import find_objective
 from solvent.ml.capture.parts import find_parts
 from solvent.ml.capture.plain import Trainable, Training, putting_back
+from solvent.ml.capture.quick import with_quick_gelu
 from solvent.ml.capture.rare_samples import check_samples
 from solvent.ml.capture.schedules import Interval, read_interval
 from solvent.ml.capture.schedules import learning_rates as learning_rates
@@ -78,6 +79,7 @@ from solvent.runtime.errors import SolventError
 MAXIMUM_STEPS = 2**31 - 1
 """As the chain has it; see ``maximum_steps`` of its market."""
 NOT_COMPARED = "It could not be compared with PyTorch, since a cache outside of the model keeps tensors of the capture."
+NO_DATA = "the samples are those of MNIST, since the file has no DATA"
 INSTEAD = (
     ("LEARNING_RATES", "use a scheduler that build returns in step"),
     ("CLIP_NORM", "use clip_grad_norm_ in step"),
@@ -132,6 +134,7 @@ def capture_names(
     given = _Given(names, steps, batch_size, scored, interval)
     with seeing_through() as seen, given.putting_back(), leaving_room():
         training, captured, train, test = (_capture_loop if "step" in names else _capture_loss)(given, train, test)
+        captured = with_quick_gelu(captured) if is_set(names, "QUICK_GELU") else captured
         _, init, _ = captured.check()
         require_fresh(init, given.home)
         record = build_record(captured, train, test, batch_size, steps, given.evaluation_batch)
@@ -145,7 +148,7 @@ def capture_names(
         save_home(folder, given.home)
     notes += [seen.note, *(rest.note for rest in given.kept[-1:])]
     save_comparison(folder, compared, " ".join(filter(None, notes)))
-    save_data_note(folder, train.note)
+    save_data_note(folder, train.note if "DATA" in names else NO_DATA)
 
 
 @dataclass(frozen=True)
@@ -196,7 +199,7 @@ def _capture_loss(given: _Given, train: Dataset, test: Dataset) -> Captured:
     if names.get("FEATURES") is not None:
         given.kept.append(keep_at_home(model, loss, objective, (train, test), names["FEATURES"]))
         objective, train, test = given.kept[-1].objective, given.kept[-1].train, given.kept[-1].test
-    if is_mapped(names.get("MAPPED", False)):
+    if is_set(names, "MAPPED"):
         given.kept.append(map_samples(model, loss, objective, (train, test)))
         objective, train, test = given.kept[-1].objective, given.kept[-1].train, given.kept[-1].test
     rates, momenta = learning_rates(names.get("LEARNING_RATES"), given.steps), None
@@ -282,11 +285,12 @@ def whole_number(names: Mapping[str, Any], name: str, default: int) -> int:
     return value
 
 
-def is_mapped(given: Any) -> bool:
-    """Whether the samples are to be mapped."""
+def is_set(names: Mapping[str, Any], name: str) -> bool:
+    """A variable of the task file that turns something on."""
+    given = names.get(name, False)
     if isinstance(given, bool):
         return given
-    raise TaskFileError(f"MAPPED is {given!r}; it must be True or False")
+    raise TaskFileError(f"{name} is {given!r}; it must be True or False")
 
 
 def clip_norm(bound: Any) -> float | None:

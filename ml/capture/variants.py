@@ -20,7 +20,7 @@ from torch.optim import Optimizer
 
 from solvent.ml.samples.sources import TaskFileError
 
-VARIABLES = ("BATCH_SIZE", "STEPS", "EPOCHS", "CLIP_NORM", "TARGET")
+VARIABLES = ("BATCH_SIZE", "STEPS", "EPOCHS", "CLIP_NORM", "TARGET", "QUICK_GELU")
 """What a file may leave out, and still be given."""
 MODULE = "__solvent_task__"
 

@@ -13,6 +13,7 @@ from torch import Tensor, nn, optim
 from torch.nn import functional
 
 from solvent.ml.capture.initial import Normal
+from solvent.ml.capture.quick import QUICK, with_quick_gelu
 from solvent.ml.capture.task import capture_task
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, Fault, FaultyRunner, faulty_trace
@@ -26,6 +27,7 @@ from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Reason
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Claim, Job
+from solvent.runtime.vm.opcodes import Opcode
 from tests.dispute.toy import Toy, play
 from tests.ml.capture.training import job_of, load_example, start_state
 
@@ -70,14 +72,14 @@ MODELS = {"LeNet": lenet, "GPT": small_gpt, "LSTM": lstm}
 
 
 @cache
-def captured(name: str) -> tuple[CheckedProgram, Job, Inputs, Tensors]:
+def captured(name: str, quick: bool = False) -> tuple[CheckedProgram, Job, Inputs, Tensors]:
     torch.manual_seed(4)
     model, loss, optimizer, data = MODELS[name]()
     task = capture_task(
         model, loss, optimizer, data.layout, batch_size=2, steps=STEPS, preprocess=lambda x: x, clip_norm=1.0,
         initial={parameter: Normal(0.0, 1.0) for parameter, _ in model.named_parameters()},
     )  # fmt: skip
-    checked, start = task.check()[0], start_state(task, model)
+    checked, start = (with_quick_gelu(task) if quick else task).check()[0], start_state(task, model)
     job = changed(job_of(checked, task, data, 2), start=compute_state_root(start))
     return checked, job, Inputs(data.fields, task.scalars), start
 
@@ -99,12 +101,13 @@ def phases(checked: CheckedProgram) -> dict[str, list[int]]:
     return found
 
 
-def plant(honest: ExecutorTracer, value: int) -> Fault:
-    """The last operation of the value's middle element comes out with one bit inverted."""
+def plant(honest: ExecutorTracer, value: int, operation: int | None = None) -> Fault:
+    """An operation of the value's middle element, else the last one, comes out with one bit inverted."""
     element = honest.checked.values[value].elements // 2
     recipe = honest.recipe(FAULTY + 1, value, element)
-    trace = faulty_trace(recipe, lambda address: honest.load(FAULTY + 1, address), recipe.length - 1, FLIP)
-    return Fault(FAULTY, value, element, recipe.length - 1, FLIP, trace[-1][0].bits)
+    operation = recipe.length - 1 if operation is None else operation
+    trace = faulty_trace(recipe, lambda address: honest.load(FAULTY + 1, address), operation, FLIP)
+    return Fault(FAULTY, value, element, operation, FLIP, trace[-1][0].bits)
 
 
 @pytest.mark.parametrize("phase", ["forward", "backward", "optimizer"])
@@ -130,3 +133,28 @@ def test_one_wrong_operation_of_a_captured_model_ends_at_its_leaf(name: str, pha
     assert evidence.operation == cheat.fault.operation
     assert len(evidence.log) <= 64
     assert len(played.moves) <= maximum_moves(checked, job)
+
+
+@pytest.mark.parametrize("opcode", QUICK.values(), ids=lambda opcode: opcode.name)
+def test_a_wrong_quick_gelu_is_judged_by_its_definition(opcode: Opcode) -> None:
+    checked, job, inputs, start = captured("GPT", quick=True)
+    runner = StepRunner(checked, job, inputs)
+    honest = ExecutorTracer(runner, job, start)
+    recipes = {
+        value: honest.recipe(FAULTY + 1, value, 0) for value in range(len(checked.program.inputs), len(checked.values))
+    }
+    ((value, operation),) = (
+        (value, number)
+        for value, recipe in recipes.items()
+        for number in range(recipe.length)
+        if recipe.instruction(number).opcode is opcode
+    )
+    cheat = FaultyRunner(runner, FAULTY, value)
+    cheat.fault = plant(honest, value, operation)
+    claim = Claim(job, compute_state_root(replay(cheat, job, start)))
+    toy, liar = Toy(checked, job, Nothing({}, (), b"")), ExecutorTracer(cheat, job, start)
+    played = play(toy, claim, Defender(liar).next_move, Challenger(honest).next_move)
+    assert played.winner is Party.CHALLENGER
+    assert played.verdict is not None
+    assert (played.verdict.reason, played.verdict.evidence.value) == (Reason.WRONG_RESULT, value)
+    assert played.verdict.evidence.log[operation].opcode == opcode.name
