@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import io
 import threading
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -30,13 +31,21 @@ MAX_RESUMES = 20
 def root_of_file(path: Path) -> bytes:
     """The blob root of a file of any size, read in pieces."""
     with path.open("rb") as file:
-        piece = file.read(HASHED_BYTES)
-        if len(piece) < HASHED_BYTES:
-            return tensor_root(piece)
-        nodes = bytearray()
-        while piece:
-            nodes += climb(chunk_leaves(piece), FAN_LEVELS)
-            piece = file.read(HASHED_BYTES)
+        return root_of_pieces(iter(partial(file.read, HASHED_BYTES), b""))
+
+
+def root_of_pieces(pieces: Iterable[bytes]) -> bytes:
+    """The blob root of bytes that come in pieces of any length."""
+    nodes, rest = bytearray(), b""
+    for piece in pieces:
+        rest += piece
+        while len(rest) >= HASHED_BYTES:
+            nodes += climb(chunk_leaves(rest[:HASHED_BYTES]), FAN_LEVELS)
+            rest = rest[HASHED_BYTES:]
+    if not nodes:
+        return tensor_root(rest)
+    if rest:
+        nodes += climb(chunk_leaves(rest), FAN_LEVELS)
     return climb(bytes(nodes), depth_of(len(nodes) // HASH_BYTES), FAN_LEVELS)
 
 

@@ -17,6 +17,7 @@ from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import InvalidExtrinsic
 from solvent.runtime.pallets import system
 from solvent.runtime.state import State
+from solvent.runtime.validity import validate_extrinsic
 
 ERA_BLOCKS = 64
 PATIENCE = 60
@@ -61,18 +62,25 @@ class NodeLine:
 
     def submit(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Sent:
         """Sign a call and hand it to the node's pool."""
+        raw = self._sign(seed32, pallet, args, anchor)
+        try:
+            self.machine.submit(raw)
+        except (PoolError, InvalidExtrinsic) as error:
+            raise SubmissionRefused(1010, str(error)) from None
+        return Sent(raw, self.head().number, anchor)
+
+    def estimate_fee(self, seed32: bytes, pallet: str, args: Record) -> int:
+        raw = self._sign(seed32, pallet, args, None)
+        return validate_extrinsic(self.machine.ledger.state(), self.head(), raw, verified=True).fee
+
+    def _sign(self, seed32: bytes, pallet: str, args: Record, anchor: Header | None) -> bytes:
         ledger, chain = self.machine.ledger, self.machine.chain
         assert chain is not None
         signer, birth = public_key(seed32), anchor or self._final()
         nonce = chain.pool.next_nonce(signer, system.nonce(ledger.state(), signer))
         era, born = mortal_era(ERA_BLOCKS, birth.number), header_hash(birth)
         call, genesis = build_call(pallet, args), ledger.genesis_hash
-        raw = encode(sign_extrinsic(seed32, call, nonce, 0, era, genesis, born, system.SPEC_VERSION))
-        try:
-            self.machine.submit(raw)
-        except (PoolError, InvalidExtrinsic) as error:
-            raise SubmissionRefused(1010, str(error)) from None
-        return Sent(raw, self.head().number, anchor)
+        return encode(sign_extrinsic(seed32, call, nonce, 0, era, genesis, born, system.SPEC_VERSION))
 
     def _final(self) -> Header:
         header = self.machine.ledger.header(self.machine.ledger.finalized)

@@ -18,7 +18,6 @@ from solvent.cli.task.restart import command_line
 from solvent.cli.task.watch import TaskBars
 from solvent.ml.submitter.parts import Rule
 from solvent.ml.submitter.results import Trained
-from solvent.ml.submitter.submitter import SubmittedTask
 from solvent.ml.submitter.terms import Request, require_affordable
 from solvent.runtime.errors import SolventError
 
@@ -61,8 +60,8 @@ def train_in_shards(
 
     with open_workload(me, source, division, request) as workload:
         rule.require_measurable(workload.course.whole)
-        is_begun = workload.most is not None
-        most = _ask(workload, wishes) if workload.most is None else workload.most
+        is_begun = workload.purse.most is not None
+        most = _ask(workload, wishes) if workload.purse.most is None else workload.purse.most
         most = most if wishes.max_fee is None else wishes.max_fee
         if is_begun and not wishes.as_json:
             say(f"It goes on in {workload.course.scheme.shards} shards, for at most {format_amount(most)} in all.")
@@ -79,7 +78,7 @@ def train_in_shards(
                 break
             if not wishes.as_json:
                 say("A proof that the model rested on was false. Its round is merged again, without it.")
-        trained = SubmittedTask(merged, me).result()
+        trained = workload.result(merged)
     except (KeyboardInterrupt, SolventError, OSError) as error:
         _explain(workload, error, arguments)
     _tell_end(workload, trained, list(rounds.values()), wishes)
@@ -87,12 +86,11 @@ def train_in_shards(
 
 def _ask(workload: Workload, wishes: Wishes) -> int:
     """Say what it costs at most and what to expect, and go on only if that is wanted; returns the most."""
-    from solvent.ml.workloads.outlook import expected_calls, look_ahead
-    from solvent.ml.workloads.together import highest_fees
+    from solvent.ml.workloads.outlook import look_ahead
 
     prices, scheme = workload.price(), workload.course.scheme
-    fees = highest_fees(workload, prices)
-    total = sum(fees)
+    fees, calls = workload.highest_fees(prices)
+    total = sum(fees) + calls
     require_affordable(total, wishes.max_fee)
     if wishes.as_json:
         return total
@@ -112,8 +110,10 @@ def _ask(workload: Workload, wishes: Wishes) -> int:
     chosen = tell_readers(workload.me.client, workload.me.seed, workload.request, workload.course.whole)
     among = chosen.accounts if chosen else None
     say(_describe(look_ahead(workload.me.client, workload.course, prices, among), scheme.shards))
-    calls = expected_calls(workload.me.client, workload.course)
-    say(f"The chain's fees for submitting all these tasks come on top: about {format_amount(calls)}.")
+    say(
+        f"Submitting all these tasks costs up to {format_amount(calls)} in fees. "
+        f"Together that is at most {format_amount(total)}."
+    )
     if not wishes.yes and not confirm(
         f"Spend up to {format_amount(total)}, round by round?", "--yes begins without a question"
     ):
@@ -184,13 +184,17 @@ def _tell_end(workload: Workload, trained: Trained, rounds: Sequence[Round], wis
     if wishes.as_json:
         print_json(_document(workload, trained.name, rounds, wishes))
         return
-    say(f"Paid {format_amount(workload.paid())} for tasks so far. Wrote the model to {wishes.out}.")
+    say(
+        f"Paid {format_amount(workload.paid())} for tasks so far, and {format_amount(workload.purse.fees)} in fees. "
+        f"Wrote the model to {wishes.out}."
+    )
 
 
 def _document(workload: Workload, merged: bytes, rounds: Sequence[Round], wishes: Wishes) -> dict[str, Any]:
     return {
         "task": "0x" + merged.hex(),
         "paid": str(workload.paid()),
+        "fees": str(workload.purse.fees),
         "model": str(wishes.out),
         "rounds": [
             {

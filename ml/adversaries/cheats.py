@@ -242,7 +242,7 @@ def steal(session: Session, materials: Materials) -> list[Tensors]:
     _, name, task = max(found, key=lambda one: one[:2])
     proof = session.chain.read(proofs.PROOFS, name)
     manifest = fetch_manifest(session.chain, proof.manifest, name, task.spec, proof.checkpoints)
-    return [fetch_state(session.chain, state, materials.layout) for state in manifest.states]
+    return [fetch_state(session.chain, state, materials.layout, materials.find) for state in manifest.states]
 
 
 def _segments(materials: Materials) -> int:

@@ -80,7 +80,8 @@ class Executor:
             return run.metrics()
 
     def state(self, room: Arrays | None = None) -> dict[str, Array]:
-        """A copy of the resident state, by name; in the arrays of ``room`` where that is given."""
+        """A copy of the resident state, by name; in the arrays of ``room``, as far as it has some. One that is read
+        only is given back as it is: who knows that a tensor has not changed saves its copy."""
         with self._exclusive():
             return self._resident().state(self._resident().homes, room)
 
@@ -177,7 +178,12 @@ class _Run:
                 self._patch(patch, value)
 
     def state(self, places: Mapping[str, int], room: Arrays | None = None) -> dict[str, Array]:
-        return {name: self.machine.read(places[name], room[name] if room else None) for name in sorted(places)}
+        given = room or {}
+        kept = {name: array for name, array in given.items() if not array.flags.writeable}
+        return {
+            name: kept[name] if name in kept else self.machine.read(places[name], given.get(name))
+            for name in sorted(places)
+        }
 
     def metrics(self) -> dict[str, Array]:
         return {entry.name: self.machine.read(entry.value) for entry in self.checked.program.metrics}

@@ -3,14 +3,17 @@ back. Whoever trains, replays or disputes notices nothing of that."""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Protocol
 
+from solvent.blobs import root_of_file, root_of_pieces
 from solvent.ml.privacy.keys import Keys
 from solvent.ml.privacy.sealing import is_sealed, seal, sealed_size, unseal
-from solvent.ml.training.artifacts import write_pieces
+from solvent.ml.training.artifacts import ArtifactError, write_pieces
 
 MOST_BYTES = 2**40
 
@@ -21,6 +24,16 @@ class PlainBlobs(Protocol):
     def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = ...) -> bytes: ...
     def get_blob(self, root: bytes, max_bytes: int = ...) -> bytes: ...
     def save_blob(self, root: bytes, path: Path, max_bytes: int = ...) -> None: ...
+
+
+@contextmanager
+def _sealed_copy(key: bytes, path: Path) -> Iterator[Path]:
+    sealed = path.with_name(f".{path.name}.{threading.get_native_id()}.sealed")
+    try:
+        write_pieces(sealed, seal(key, path))
+        yield sealed
+    finally:
+        sealed.unlink(missing_ok=True)
 
 
 @dataclass(frozen=True)
@@ -36,12 +49,22 @@ class SealedBlobs:
         key = self.find_keys()[-1]
         if isinstance(data, bytes):
             return self.blobs.put_blob(b"".join(seal(key, data)), seed)
-        sealed = data.with_name(f".{data.name}.sealed")
-        try:
-            write_pieces(sealed, seal(key, data))
+        with _sealed_copy(key, data) as sealed:
             return self.blobs.put_blob(sealed, seed)
-        finally:
-            sealed.unlink(missing_ok=True)
+
+    def name(self, path: Path, root: bytes | None) -> bytes:
+        """The root of the blob that a file would be under the latest key. Nothing is stored. ``root`` is the file's."""
+        return root_of_pieces(seal(self.find_keys()[-1], path, root))
+
+    def bring(self, path: Path, seed: bytes, named: bytes) -> None:
+        """Store a file as the blob that it was ``named``, whichever key was the latest then. Raises `ArtifactError`."""
+        keys = self.find_keys()
+        for key in reversed(keys):
+            with _sealed_copy(key, path) as sealed:
+                if root_of_file(sealed) == named:
+                    self.blobs.put_blob(sealed, seed, named)
+                    return
+        raise ArtifactError(f"{path} is not blob {named.hex()} under any of {len(keys)} keys")
 
     def get_blob(self, root: bytes, max_bytes: int = MOST_BYTES) -> bytes:
         """The plain bytes of a blob, be it sealed or not: step scalars are for everybody."""

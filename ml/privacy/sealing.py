@@ -30,9 +30,9 @@ def sealed_size(size: int) -> int:
     return HEADER_BYTES + size + TAG_BYTES * max(1, -(-size // PIECE_BYTES))
 
 
-def seal(key: bytes, data: bytes | Path) -> Iterator[bytes]:
-    """Bytes or a file, sealed, in pieces."""
-    root = root_of_file(data) if isinstance(data, Path) else tensor_root(data)
+def seal(key: bytes, data: bytes | Path, root: bytes | None = None) -> Iterator[bytes]:
+    """Bytes or a file, sealed, in pieces. Their ``root`` is computed unless it is known."""
+    root = root or (root_of_file(data) if isinstance(data, Path) else tensor_root(data))
     salt = blake2b(root, key=key, digest_size=SALT_BYTES, person=b"solvent:seal").digest()
     yield MAGIC + salt
     for place, piece, is_last in _number(_cut(data, 0, PIECE_BYTES)):

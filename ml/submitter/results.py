@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
@@ -73,9 +74,10 @@ def _describe(shape: tuple[int, ...] | None) -> str:
     return "missing" if shape is None else f"of shape {list(shape)}"
 
 
-def fetch_trained(client: Client, name: bytes) -> Trained:
-    """What a settled task's training ended in, with the bundle that was kept at submission. Raises `SolventError`."""
-    state, bundle = fetch_final_state(client, name), kept_bundle(name)
+def fetch_trained(client: Client, name: bytes, have: Tensors | None = None) -> Trained:
+    """What a settled task's training ended in, with the bundle that was kept at submission. What one may ``have`` of
+    it is not fetched. Raises `SolventError`."""
+    state, bundle = fetch_final_state(client, name, have), kept_bundle(name)
     _require_whole(client, name, bundle)
     return Trained(name, state, bundle)
 
@@ -114,12 +116,15 @@ def fetch_result(
     return Result(accuracy, loss, len(model))
 
 
-def fetch_final_state(client: Client, name: bytes) -> Tensors:
+def fetch_final_state(client: Client, name: bytes, have: Tensors | None = None) -> Tensors:
     """The state that a settled task ended in, checked against the chain. Raises `SolventError`."""
     record = take_snapshot(client, name).task
     if record.status != "settled":
         raise NoResult(f"task {name.hex()} is {record.status}; there is a model once it is settled")
-    return fetch_end(client, name)
+    end = find_end(client, name)
+    if end is None:
+        raise NoResult(f"task {name.hex()} is settled, and the chain does not say where its model is")
+    return fetch_end(client, name, end, have)[0]
 
 
 class End(NamedTuple):
@@ -142,15 +147,26 @@ def find_end(client: Client, name: bytes) -> End | None:
     return End(kept.manifest, record.final_root or proof.checkpoints[-1], record.status == SETTLED)
 
 
-def fetch_end(client: Client, name: bytes) -> Tensors:
-    """The state in which a task ended by the proof that stands, settled or not. Raises `SolventError`."""
-    from solvent.ml.training.proof import fetch_last_state
+def fetch_end(client: Client, name: bytes, end: End, have: Tensors | None = None) -> tuple[Tensors, dict[str, bytes]]:
+    """The state in which a task ended by a proof, settled or not, and the roots of its tensors. Frozen ones are read
+    only, and not fetched where one does ``have`` them, by default among those that the task brought from this machine.
+    Raises `SolventError`."""
+    from solvent.ml.privacy.packs import fetch_elsewhere
+    from solvent.ml.training.proof import fetch_hashed
 
-    end = find_end(client, name)
-    if end is None:
-        status = take_snapshot(client, name).task.status
-        raise NoResult(f"task {name.hex()} is {status}; there is no proof of a training")
-    return fetch_last_state(readable_blobs(client, name), end.manifest, name, end.root)
+    find = partial(fetch_elsewhere, client, lambda: _read_brought(name) if have is None else have)
+    return fetch_hashed(readable_blobs(client, name), end.manifest, name, end.root, find)
+
+
+def _read_brought(name: bytes) -> Tensors:
+    """The weights that a task brought, as far as they still lie here."""
+    from solvent.ml.training.artifacts import ArtifactError
+
+    bundle = kept_bundle(name)
+    try:
+        return bundle.start if bundle else {}
+    except (OSError, ArtifactError):
+        return {}
 
 
 def is_audited(client: Client, name: bytes) -> bool:

@@ -8,9 +8,10 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
 from solvent.means import require_means
-from solvent.ml.submitter.chosen import Chosen, keep_keys
+from solvent.ml.submitter.chosen import Chosen, keep_keys, who_stayed
 from solvent.ml.submitter.errors import ChainRefused, WrongRequest
 from solvent.ml.submitter.hosted import locate
+from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.ml.submitter.stacking import fetch_start
 from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, market_of, price
@@ -19,6 +20,7 @@ from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import blobs, groups, system, tasks
 from solvent.runtime.pallets.tasks import Location, TaskSpec, task_id
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.sending import describe_refusal, send_and_wait
 
 if TYPE_CHECKING:
@@ -52,6 +54,7 @@ def submit_bundle(
     holders must fetch it, and what the node has is not sent again. Where only ``chosen`` workers may read the task, all
     of it is sealed for them. Raises `TooPoor`, before anything is uploaded, or `ChainRefused`."""
     from solvent.ml.training.artifacts import tensor_content
+    from solvent.ml.training.known import get_root
 
     if chosen is None and spec.base and client.read(groups.READERS, spec.base) is not None:
         raise WrongRequest(
@@ -69,7 +72,7 @@ def submit_bundle(
         client.put_blob(bundle.scalars, seed)
     start = []
     for name, array in sorted((state or {}).items()):
-        data, root = tensor_content(array), None if spec.base else bundle.start_roots.get(name)
+        data, root = tensor_content(array), get_root(array) if spec.base else bundle.start_roots.get(name)
         start.append((root or tensor_root(data)) if spec.start in hosted else client.put_blob(data, seed, root))
     submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, tuple(start))
     outcome = send_and_wait(client, seed, "tasks", lightest(client, submission))
@@ -108,30 +111,30 @@ def seal_samples(
 
 def submit_closed(client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, state: Tensors, chosen: Chosen) -> bytes:
     """Submit a task that only ``chosen`` workers and its submitter can read; returns its id. Its keys are kept on this
-    machine before anything is paid. Raises `ChainRefused`."""
-    from solvent.ml.privacy.blobs import SealedBlobs
+    machine before anything is paid; who has left the group meanwhile gets none. Raises `ChainRefused`."""
     from solvent.ml.privacy.keys import holders_seed, seal_keys
+    from solvent.ml.privacy.packs import choose_packs, store_start
     from solvent.ml.privacy.sealing import sealed_size
-    from solvent.ml.training.artifacts import encode_tensors, list_roots
+    from solvent.ml.training.artifacts import list_roots
 
     if not chosen.keys:
         spec, chosen = seal_samples(client, seed, bundle, spec, chosen)
     keys, start = chosen.keys, tuple[blobs.Item, ...]()
-    sealed = SealedBlobs(client, lambda: keys)
     if bundle.scalars:
         client.put_blob(bundle.scalars, seed)
     if state:
-        whole = encode_tensors(state)
-        start = (blobs.Item(sealed.put_blob(whole, seed), sealed_size(len(whole))),)
+        init = check_bytes(bundle.record.init) if bundle.record.init else None
+        start = store_start(client, seed, keys[-1], state, choose_packs(check_bytes(bundle.record.train), init))
     submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, list_roots(state))
     counted = tasks.SubmitCounted(submission, tasks.count_distinct(submission, market_of(client)))
-    name, boxes = task_id(spec), seal_keys(keys, (public_key(seed), *chosen.accounts))
+    name, boxes = task_id(spec), seal_keys(keys, (public_key(seed), *who_stayed(client, chosen)))
     public = public_key(holders_seed(keys))
     outcome = send_and_wait(client, seed, "tasks", tasks.SubmitFor(counted, chosen.group, boxes, start, public))
     if not outcome.ok:
         raise ChainRefused(f"the chain refused the task: {describe_refusal(outcome)}")
     if client.read(system.PARAMETERS).blobs.receipts:
         _place_data(client, seed, name, sealed_size(bundle.data_file.stat().st_size))
+    KeyWatch(client, chosen.group, public_key(seed), seed).look()
     return name
 
 

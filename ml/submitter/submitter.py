@@ -15,6 +15,7 @@ from solvent.keys import seed_of
 from solvent.ml.submitter.chosen import find_chosen
 from solvent.ml.submitter.errors import NoResult, WrongRequest
 from solvent.ml.submitter.files import is_url, open_task
+from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.names import find_task, keep_named, publish_name, require_public_name, suggest_name
 from solvent.ml.submitter.parts import Rule, Score, make_plan, price_parts
 from solvent.ml.submitter.results import Trained, fetch_trained
@@ -27,42 +28,48 @@ from solvent.runtime.crypto import public_key
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.files import Source
+    from solvent.ml.training.artifacts import Tensors
     from solvent.ml.training.bundle import Bundle
 
 
 @dataclass(frozen=True)
 class SubmittedTask:
-    """A task on chain, by its id."""
+    """A task on chain, by its id. To look at it, or wait for it, changes its keys if somebody has left its group."""
 
     name: bytes
     submitter: Submitter = field(repr=False)
 
     def look(self) -> Snapshot:
         """What the chain knows of it. Raises `UnknownTask`."""
+        self._watch_keys().look()
         return take_snapshot(self.submitter.client, self.name)
 
     def follow(self, timeout: float | None = None) -> Iterator[Snapshot]:
         """A snapshot whenever something has changed, until the task is over or the seconds are up."""
-        return follow(self.submitter.client, self.name, timeout)
+        return follow(self.submitter.client, self.name, timeout, self._watch_keys())
 
     def wait(self, timeout: float | None = None) -> Snapshot:
         """Wait until the task is over, however it ended. Raises `WaitTimedOut`."""
-        snapshot = follow_to_end(self.submitter.client, self.name, timeout)
+        snapshot = follow_to_end(self.submitter.client, self.name, timeout, self._watch_keys())
         if not snapshot.over:
             raise WaitTimedOut(f"task 0x{self.name.hex()} is not over after {timeout:g} seconds: {snapshot}")
         return snapshot
 
-    def result(self, timeout: float | None = None) -> Trained:
-        """Wait until the task has settled, and fetch what was trained. Raises `NoResult` or `WaitTimedOut`."""
+    def result(self, timeout: float | None = None, have: Tensors | None = None) -> Trained:
+        """Wait until the task has settled, and fetch what was trained, but for frozen weights that one does ``have``.
+        Raises `NoResult` or `WaitTimedOut`."""
         snapshot = self.wait(timeout)
         if snapshot.task.status != "settled":
             reason = snapshot.failure and f": {snapshot.failure}"
             raise NoResult(f"task 0x{self.name.hex()} ended as {snapshot.task.status}{reason}")
-        return fetch_trained(self.submitter.client, self.name)
+        return fetch_trained(self.submitter.client, self.name, have)
 
     def cancel(self) -> int:
         """Take it back before a solver trains; returns the units that came back. Raises `ChainRefused`."""
         return cancel_task(self.submitter.client, self.submitter.seed, self.name)
+
+    def _watch_keys(self) -> KeyWatch:
+        return KeyWatch.of_task(self.submitter.client, self.name, self.submitter.seed)
 
 
 class TrainedPart(NamedTuple):
@@ -148,7 +155,7 @@ class Submitter:
         while True:
             if training.latest is not None:
                 name = training.latest
-                part = training.settle(name, follow_to_end(self.client, name))
+                part = training.settle(name, SubmittedTask(name, self).wait())
                 score = rule.measure(training.given, part.trained.state)
                 yield TrainedPart(SubmittedTask(name, self), part.trained, score, training.paid)
                 part.require_finite()

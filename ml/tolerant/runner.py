@@ -137,7 +137,9 @@ class TorchRunner:
         return torch.tensor(wide, device=self.device)
 
     def _array(self, value: int, tensor: Tensor, room: np.ndarray | None = None) -> np.ndarray:
-        """A copy in memory, in ``room`` where that is given; NaN as everybody writes it."""
+        """A copy in memory, in ``room`` where that is given; NaN as everybody writes it. A read only one stays."""
+        if room is not None and not room.flags.writeable:
+            return room
         kind = self.checked.values[value]
         found = np.empty(kind.shape, DTYPES[kind.dtype]) if room is None else room
         np.copyto(found, tensor.cpu().numpy().reshape(kind.shape), casting="unsafe")

@@ -24,6 +24,7 @@ import numpy as np
 import safetensors
 import safetensors.numpy
 
+from solvent.ml.training.known import get_root
 from solvent.runtime.codec import U63, Hash, Record, decode, encode
 from solvent.runtime.commitments import element_count, state_tree, tensor_bytes, tensor_root
 from solvent.runtime.errors import CodecError, SolventError
@@ -102,8 +103,8 @@ def compute_state_root(state: Mapping[str, np.ndarray]) -> bytes:
 
 
 def hash_tensors(state: Mapping[str, np.ndarray]) -> dict[str, bytes]:
-    """The root of every tensor."""
-    return {name: tensor_root(_bytes_of(array)) for name, array in state.items()}
+    """The root of every tensor, computed unless it is known."""
+    return {name: get_root(array) or tensor_root(_bytes_of(array)) for name, array in state.items()}
 
 
 def list_roots(state: Mapping[str, np.ndarray]) -> tuple[bytes, ...]:
@@ -248,7 +249,11 @@ def decode_tensors(data: bytes, layout: Layout) -> Tensors:
     limit = file_limit(layout)
     if len(data) > limit:
         raise ArtifactError(f"{len(data)} bytes where the expected tensors take at most {limit}")
-    found = parse_tensors(data)
+    return require_layout(parse_tensors(data), layout)
+
+
+def require_layout(found: Tensors, layout: Layout) -> Tensors:
+    """The tensors, if they are exactly those of ``layout``. Raises `ArtifactError`."""
     if set(found) != set(layout):
         raise ArtifactError(f"tensors {sorted(set(found) ^ set(layout))} are missing or not expected")
     for name, (dtype, shape) in layout.items():

@@ -22,10 +22,15 @@ def describe_weights(init: CheckedProgram) -> Weights:
     return Weights(len(sizes), sum(sizes), tuple(name.removeprefix("model.") for name in find_drawn(init)))
 
 
+def find_sources(program: CheckedProgram) -> dict[str, str]:
+    """The tensors that a program leaves as it reads them, each with the name under which it reads it."""
+    read = {value: name for name, value, _ in program.start_state}
+    return {name: read[value] for name, value, _ in program.state if value in read}
+
+
 def find_taken(init: CheckedProgram) -> frozenset[str]:
     """The tensors that an init program leaves as it reads them."""
-    read = {value for _, value, _ in init.start_state}
-    return frozenset(name for name, value, _ in init.state if value in read)
+    return frozenset(find_sources(init))
 
 
 def find_untouched(train: CheckedProgram) -> frozenset[str]:

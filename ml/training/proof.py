@@ -6,7 +6,7 @@ the manifest, checks it against the posted roots, and fetches only the start sta
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 from types import MappingProxyType
 from typing import Protocol
@@ -20,14 +20,14 @@ from solvent.ml.training.artifacts import (
     Manifest,
     StoredState,
     Tensors,
+    check_state,
     decode_manifest,
-    decode_state,
     encode_manifest,
     file_limit,
     hash_tensors,
     join_roots,
-    parse_tensors,
 )
+from solvent.ml.training.lean import Find, find_nothing, read_state
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.vm.check import CheckedProgram
 
@@ -37,6 +37,15 @@ class Blobs(Protocol):
 
     def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = ...) -> bytes: ...
     def get_blob(self, root: bytes, max_bytes: int = ...) -> bytes: ...
+
+
+Name = Callable[[Path, bytes | None], bytes]
+"""name(a file, its root if that is known): the root of the blob that it would be."""
+
+
+def name_plainly(path: Path, root: bytes | None) -> bytes:
+    """The blob of a file that everybody may read."""
+    return root or root_of_file(path)
 
 
 def checkpoint_steps(spec: TaskSpec) -> tuple[int, ...]:
@@ -87,17 +96,15 @@ def fetch_manifest(blobs: Blobs, root: bytes, task: bytes, spec: TaskSpec, check
     return manifest
 
 
-def fetch_state(blobs: Blobs, stored: StoredState, layout: Layout) -> Tensors:
-    """Fetch one checkpoint's state and check it against its root."""
-    return decode_state(blobs.get_blob(stored.blob, max_bytes=file_limit(layout)), layout, stored.root)
+def fetch_state(blobs: Blobs, stored: StoredState, layout: Layout, find: Find = find_nothing) -> Tensors:
+    """Fetch one checkpoint's state and check it against its root. ``find`` gives what its file leaves out."""
+    data = blobs.get_blob(stored.blob, max_bytes=file_limit(layout))
+    return check_state(read_state(data, find, layout), stored.root)
 
 
-def fetch_last_state(blobs: Blobs, root: bytes, task: bytes, final: bytes) -> Tensors:
-    """The state in which a task ended, as `fetch_hashed` has it."""
-    return fetch_hashed(blobs, root, task, final)[0]
-
-
-def fetch_hashed(blobs: Blobs, root: bytes, task: bytes, final: bytes) -> tuple[Tensors, dict[str, bytes]]:
+def fetch_hashed(
+    blobs: Blobs, root: bytes, task: bytes, final: bytes, find: Find = find_nothing
+) -> tuple[Tensors, dict[str, bytes]]:
     """The state in which a task ended, which a manifest lists last, and the root of each of its tensors. That it is
     this very one follows from the ``final`` root, so that it takes no program to tell what tensors there are."""
     manifest = decode_manifest(blobs.get_blob(root, max_bytes=MAX_MANIFEST_BYTES))
@@ -106,7 +113,7 @@ def fetch_hashed(blobs: Blobs, root: bytes, task: bytes, final: bytes) -> tuple[
         raise ArtifactError(
             f"manifest {root.hex()} does not end in {final.hex()}, which task {task.hex()} settled with"
         )
-    state = parse_tensors(blobs.get_blob(last.blob, max_bytes=last.size))
+    state = read_state(blobs.get_blob(last.blob, max_bytes=last.size), find)
     roots = hash_tensors(state)
     if join_roots(state, roots) != final:
         raise ArtifactError(f"blob {last.blob.hex()} does not hold the state {final.hex()}")

@@ -14,8 +14,9 @@ import numpy as np
 
 from solvent.ml.exact.executor import Executor, Patch, StepResult
 from solvent.ml.training.artifacts import RootKeeper, Tensors
-from solvent.ml.training.beginning import find_untouched
+from solvent.ml.training.beginning import find_sources, find_untouched
 from solvent.ml.training.job import JobInputs
+from solvent.ml.training.known import get_root
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job
 
@@ -41,7 +42,8 @@ class Runner(Protocol):
         """Run step ``number`` on the resident state; returns the step's metrics."""
 
     def state(self, room: Tensors | None = None) -> Tensors:
-        """A copy of the resident state, which may lie in the arrays of ``room``."""
+        """A copy of the resident state, which may lie in the arrays of ``room``. Those of them that are read only
+        stand for tensors that have not changed, and may be given back as they are."""
 
 
 class StepRunner:
@@ -84,22 +86,30 @@ class StepRunner:
         )
 
 
-def replay(runner: Runner, job: Job, start: State) -> Tensors:
+def keep_unchanged(checked: CheckedProgram, start: State, steps: int) -> Tensors:
+    """What so many steps of a program leave of ``start`` as it is, as far as its roots are known: as the ``room`` of a
+    runner, it is neither copied nor hashed."""
+    sources = find_sources(checked).items()
+    lasting = [(name, source) for name, source in sources if name == source or steps == 1]
+    return {name: start[source] for name, source in lasting if get_root(start[source])}
+
+
+def replay(runner: Runner, job: Job, start: State, room: Tensors | None = None) -> Tensors:
     """The state in which a job ends."""
     runner.load(start)
     for number in range(job.first_step, job.first_step + job.steps):
         runner.advance(number)
-    return runner.state()
+    return runner.state(room)
 
 
 def replay_roots(runner: StepRunner, job: Job, start: State, steps: Collection[int]) -> tuple[bytes, list[bytes]]:
     """The root of the state in which a job ends, and the roots after some of its steps on the way (from 1 on)."""
     runner.load(start)
     keeper, found = RootKeeper(find_untouched(runner.checked)), []
-    state: Tensors | None = None
+    room = keep_unchanged(runner.checked, start, job.steps)
     for step in range(1, job.steps + 1):
         runner.advance(job.first_step + step - 1)
         if step in steps:
-            state = runner.state(state)
-            found.append(keeper.root_of(state))
-    return keeper.root_of(runner.state(state)), found
+            room = runner.state(room)
+            found.append(keeper.root_of(room))
+    return keeper.root_of(runner.state(room)), found

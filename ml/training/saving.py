@@ -7,7 +7,7 @@ are chunks of the file, too, and what a training leaves untouched stays the same
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
@@ -23,8 +23,10 @@ from solvent.ml.training.artifacts import (
     Layout,
     Tensors,
     encode_header,
+    layout_of,
     write_pieces,
 )
+from solvent.ml.training.lean import Elsewhere, pack_listing
 from solvent.runtime.commitments import (
     CHUNK_BYTES,
     chunk_count,
@@ -40,10 +42,12 @@ from solvent.runtime.trees import root_of_joined
 
 class Picture:
     """The file of a state, in memory. Mutable: it is used for one state after the other, of which the tensors that are
-    ``untouched`` never change."""
+    ``untouched`` never change. Those that are ``left_out`` are only listed (`solvent.ml.training.lean`)."""
 
-    def __init__(self, layout: Layout, untouched: Collection[str]) -> None:
-        self._layout, self._untouched = layout, untouched
+    def __init__(self, whole: Layout, untouched: Collection[str], left_out: Sequence[Elsewhere] = ()) -> None:
+        listing, absent = pack_listing(left_out), {one.name: one.root for one in left_out}
+        layout = {name: kind for name, kind in whole.items() if name not in absent} | layout_of(listing)
+        self._layout, self._untouched, self._absent = whole, {*untouched, *listing}, absent
         sizes = {name: tensor_bytes(*kind) for name, kind in layout.items()}
 
         def place(name: str) -> tuple[bool, int, int, str]:
@@ -64,6 +68,10 @@ class Picture:
             dtype, shape = layout[name]
             self.tensors[name] = content[start:end].view(DTYPES[dtype]).reshape(shape)
             self._places[name] = start, end
+        for name, array in listing.items():
+            np.copyto(self.tensors.pop(name), array)
+        for one in left_out:  # read only, so that no runner copies it, and of no bytes
+            self.tensors[one.name] = np.broadcast_to(np.zeros((), DTYPES[one.dtype]), one.shape)
         self._leaves = bytearray(HASH_BYTES * chunk_count(len(content)))
         self._roots: dict[str, bytes] = {}
         self._has_state = False
@@ -71,7 +79,8 @@ class Picture:
     def take(self, state: Mapping[str, np.ndarray]) -> None:
         """Copy a state in, as far as it does not lie here already."""
         for name, array in self.tensors.items():
-            if state[name] is not array and not (self._has_state and name in self._untouched):
+            is_here = state[name] is array or (self._has_state and name in self._untouched)
+            if not is_here and name not in self._absent:
                 np.copyto(array, state[name], casting="no")
         self._has_state = True
 
@@ -83,7 +92,8 @@ class Picture:
         for name in self._places:
             if name not in self._roots or name not in self._untouched:
                 self._roots[name] = self._root_of(name)
-        entries = ((name, *self._layout[name], self._roots[name]) for name in sorted(self._layout))
+        roots = self._roots | self._absent
+        entries = ((name, *self._layout[name], roots[name]) for name in sorted(self._layout))
         return state_tree(entries).root, root_of_joined(bytes(self._leaves))
 
     def write(self, path: Path) -> None:
@@ -123,9 +133,9 @@ class Saver:
     """Saves the checkpoints of one training, in order. Mutable. A context manager, which ends when all are on the disk.
     What befalls one of them ends it: later ones are not saved, and the next call raises the same."""
 
-    def __init__(self, store: CheckpointStore, untouched: Collection[str]) -> None:
+    def __init__(self, store: CheckpointStore, untouched: Collection[str], left_out: Sequence[Elsewhere] = ()) -> None:
         self._store = store
-        self._picture = Picture(store.layout, untouched)
+        self._picture = Picture(store.layout, untouched, left_out)
         self._thread = ThreadPoolExecutor(1, "saving")
         self._last: Future[None] = self._thread.submit(lambda: None)
 

@@ -23,7 +23,7 @@ from solvent.ml.workers.audit.auditing import Auditor
 from solvent.ml.workers.audit.disputing import Player, play_disputes
 from solvent.ml.workers.audit.withheld import deliver
 from solvent.ml.workers.caution import CautiousLearner, TooCoarse
-from solvent.ml.workers.common.closed import blobs_of, find_readers
+from solvent.ml.workers.common.closed import blobs_of, find_readers, naming_of
 from solvent.ml.workers.common.computing import Nowhere, SolverStrategy
 from solvent.ml.workers.common.declining import prepare_or_decline
 from solvent.ml.workers.common.figures import TaskProgress
@@ -147,7 +147,8 @@ class Solver:
 
         journal, store = self.session.journal, materials.store
         is_kept, last = self._keeps(name, materials), checkpoint_steps(materials.spec)[-1]
-        publisher = Publisher(self._shared(name), self.session.seed, journal, lambda step: is_kept and step < last)
+        shared, naming = self._shared(name), naming_of(self.session, name)
+        publisher = Publisher(shared, self.session.seed, journal, lambda step: is_kept and step < last, naming)
         try:
             for step, root in store.roots().items():
                 publisher.add(step, store.path(step, root))
@@ -160,10 +161,12 @@ class Solver:
         return True
 
     def _keeps(self, name: bytes, materials: Materials) -> bool:
-        """Whether the states of a task stay here until somebody needs them. Those that not everybody may read are
-        handed over sealed."""
-        is_closed = find_readers(self.session, name) is not None
-        return not is_closed and (bool(self.states_url) or self.shelf.takes(materials.spec, materials.layout))
+        """Whether the states of a task stay here until somebody needs them."""
+        return self._serves(name) or self.shelf.takes(materials)
+
+    def _serves(self, name: bytes) -> bool:
+        """Whether verifiers are told where this solver's folder is: not where its files have to be sealed."""
+        return bool(self.states_url) and find_readers(self.session, name) is None
 
     def _train_cautiously(self, trainer: Trainer) -> bool:
         """Train with ordinary kernels where the task allows them, as long as that is safe; else exactly."""
@@ -189,8 +192,15 @@ class Solver:
         one where the others are kept here."""
         session, spec = self.session, materials.spec
         shared = self._shared(name)
-        manifest = upload_proof(shared, session.seed, name, spec, materials.store, is_kept, known)
-        if is_kept and self.states_url:
+        if self.strategy.shares and materials.start_state is not None:
+            materials.start_state.share(materials.left_out)
+        store, naming = materials.store, naming_of(session, name)
+        if is_kept:
+            known = {
+                step: known.get(step) or naming(store.path(step, root), None) for step, root in store.roots().items()
+            }
+        manifest = upload_proof(shared, session.seed, name, spec, store, is_kept, known)
+        if self._serves(name):
             manifest = change(manifest, url=f"{self.states_url}/{name.hex()}")
         blob = upload_manifest(shared, session.seed, manifest)
         roots = tuple(state.root for state in manifest.states)

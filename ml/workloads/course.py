@@ -22,12 +22,13 @@ from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.results import MODEL
 from solvent.ml.training.artifacts import Layout, Tensors, write_atomically, write_tensors
 from solvent.ml.training.beginning import find_untouched
-from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, START_FILE, Bundle
+from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, Bundle
 from solvent.ml.training.data import data_root_of
 from solvent.ml.training.job import standalone_job
+from solvent.ml.training.lean import note_roots
 from solvent.ml.training.proof import state_layout
 from solvent.ml.workloads.merging import Mix, merge_program, merge_start, optimized
-from solvent.ml.workloads.shards import cut_samples, deal_samples, link_common, next_steps
+from solvent.ml.workloads.shards import Held, cut_samples, deal_samples, link_common, next_steps
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.vm.check import check_program, decode_program
 from solvent.runtime.vm.program import Input, Named, Program
@@ -107,6 +108,11 @@ class Course:
         return find_frozen(self.whole)
 
     @cached_property
+    def brought(self) -> Tensors:
+        """The weights that the file brings, hashed once."""
+        return note_roots(self.whole.start)
+
+    @cached_property
     def is_dealt(self) -> bool:
         """Whether every task is dealt the very samples that it trains on: where a round is less than a pass over them.
         A task draws its own order, so that of all a shard's samples it would see some again before others at all."""
@@ -140,8 +146,8 @@ class Course:
         """What a shard trains in a round, after the ``ends`` of those that `Scheme.read_by` names."""
         first, last = self.steps_of(number)
         folder = self.folder / f"shard-{shard}" / f"round-{number}"
-        merge = self._merge(self.layout, ends, shard) if any(ends) else None
-        return next_steps(self._samples_of(number, shard), folder, first, last - first, merge)
+        merge, start = self._merge(self.layout, ends, shard) if any(ends) else (None, self.brought)
+        return next_steps(self._samples_of(number, shard), folder, first, last - first, merge, start)
 
     def _samples_of(self, number: int, shard: int) -> Bundle:
         """The task with the samples that a shard has in a round."""
@@ -167,13 +173,13 @@ class Course:
         fields = {field.name: np.zeros((1, *field.shape), DTYPES[field.dtype]) for field in record.fields}
         folder.mkdir(parents=True, exist_ok=True)
         write_tensors(folder / DATA_FILE, fields)
-        write_tensors(folder / START_FILE, start)
         write_atomically(folder / SCALARS_FILE, b"")
         link_common(self.whole, folder)
         changes = {"train": encode(_standing_still(layout)), "init": encode(program), "batch_size": 1, "steps": 1}
         changes |= {"samples": 1, "data_root": data_root_of(fields, record.fields), "scalar_names": ()}
-        write_atomically(folder / RECORD_FILE, encode(replace(record, **changes)))
-        return Bundle.open(folder)
+        record = replace(record, **changes)
+        write_atomically(folder / RECORD_FILE, encode(record))
+        return Held(folder, record, start)
 
     def _merge(self, layout: Layout, ends: Sequence[Ends], shard: int) -> tuple[Program, Tensors]:
         states, mix = self.order(ends, shard)

@@ -111,11 +111,6 @@ class Base(NamedTuple):
     roots: Mapping[str, bytes]
 
 
-def start_roots(layout: Layout, bases: Sequence[Base], mix: Mix) -> dict[str, bytes]:
-    """The roots of the tensors that the merge of some tasks reads."""
-    return {full: bases[part].roots[name] for full, part, name in read_by_merge(layout, mix)}
-
-
 def trace_ends(task: bytes, layout: Layout, bases: Sequence[Base], mix: Mix) -> list[proofs.TraceStart]:
     """What shows the chain that a merge starts from the ends of its ``bases``: a call for each of them, in the order in
     which the chain takes them. ``layout`` is of what the merge leaves."""

@@ -6,18 +6,12 @@ from collections.abc import Collection
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.ml.submitter.parts import most_of
-from solvent.ml.submitter.room import ENVELOPE_BYTES, Load, load_of
 from solvent.ml.training.local import programs, time_step
-from solvent.ml.workloads.merging import Base, merge_program, trace_ends
-from solvent.runtime.codec import encode
 from solvent.runtime.pallets import system, workers
-from solvent.runtime.pallets.tasks import Estimate, Submit
-from solvent.runtime.pallets.tasks.programs import check_bytes
-from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
+from solvent.runtime.pallets.tasks import Estimate
 from solvent.runtime.pallets.workers.draws import Ask, choose_solver
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.trees import hash_tagged
-from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 if TYPE_CHECKING:
     from solvent.client import Client
@@ -73,33 +67,6 @@ def expected_fee(estimate: Estimate, asks: list[Ask], limit: int) -> int:
     drawn = (choose_solver(asks, limit, hash_tagged(b"solvent:outlook", bytes([number]))) for number in range(DRAWS))
     prices = [choice.price for choice in drawn if choice is not None]
     return most_of(estimate) - estimate.solver_fee * (limit - sum(prices) // len(prices)) // limit
-
-
-def expected_calls(client: Client, course: Course) -> int:
-    """Units that the chain takes for the submitter's transactions at today's prices: every task is submitted, and shown
-    to be made of others, tensor by tensor. From the fourth on, rounds are alike."""
-    scheme, blank = course.scheme, course.whole.blank_state()
-    base = Base(bytes(32), blank, dict.fromkeys(blank, bytes(32)))
-    ends = [dict.fromkeys(scheme.shards_of(number), base) for number in scheme.numbers]
-    prices, multiplier = client.read(system.PARAMETERS).fees, client.read(MULTIPLIER)
-
-    def of_task(merge: list[dict[int, Base]]) -> int:
-        loads, record = list[Load](), course.whole.record
-        init, tensors = record.init, len(course.whole.start_layout)
-        if merge:
-            bases, mix = course.order(merge, 0)
-            for call in trace_ends(base.task, course.layout, bases, mix):
-                length = len(encode(call)) + ENVELOPE_BYTES
-                weight = CALLS["proofs.trace_start"] + CALLS["proofs.trace_start.tensor"] * len(call.tensors)
-                loads.append(Load(compute_extrinsic_weight(length, weight), length))
-            program = merge_program(course.layout, mix)
-            init, tensors = encode(program), len(program.inputs)
-        submission = Submit(b"", record.train, init, (bytes(32),) * tensors)
-        loads.append(load_of(submission, sum(check_bytes(one).distinct_nodes for one in (record.train, init))))
-        return sum(fee_at(prices, multiplier, load.length, load.weight) for load in loads)
-
-    kinds = [of_task([ends[one] for one in scheme.read_by(number)]) for number in scheme.numbers[:4]]
-    return sum(kinds[min(number, 3)] * len(ends[number]) for number in scheme.numbers) + of_task(ends[-1:])
 
 
 def look_ahead(

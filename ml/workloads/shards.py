@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import os
 import shutil
+from dataclasses import dataclass, field
 from functools import lru_cache
 from pathlib import Path
 
 import numpy as np
 
 from solvent.ml.submitter.errors import WrongRequest
-from solvent.ml.training.artifacts import Tensors, encode_tensors, map_tensors, write_atomically, write_tensors
+from solvent.ml.training.artifacts import Tensors, map_tensors, write_atomically, write_tensors
 from solvent.ml.training.bundle import DATA_FILE, HOME_FILE, RECORD_FILE, SCALARS_FILE, START_FILE, TEST_FILE, Bundle
 from solvent.ml.training.data import data_root_of
 from solvent.ml.training.job import epoch_order
@@ -22,6 +23,17 @@ FIRST = "first"
 """The folder of a shard before its first round, in the workload's."""
 DEALT = "dealt"
 """That of the samples which were dealt last."""
+
+
+@dataclass(frozen=True)
+class Held(Bundle):
+    """A bundle whose start is in memory: a round's tasks share most of it, which is written and hashed for none."""
+
+    tensors: Tensors = field(compare=False)
+
+    @property
+    def start(self) -> Tensors:
+        return dict(self.tensors)
 
 
 def cut_samples(whole: Bundle, folder: Path, parts: int) -> list[Bundle]:
@@ -52,7 +64,7 @@ def _shuffle(root: bytes, samples: int, number: int) -> np.ndarray:
 
 
 def _cut(whole: Bundle, folder: Path, rows: slice | np.ndarray) -> Bundle:
-    layout = {field.name: (field.dtype, (whole.record.samples, *field.shape)) for field in whole.record.fields}
+    layout = {one.name: (one.dtype, (whole.record.samples, *one.shape)) for one in whole.record.fields}
     fields = {name: array[rows] for name, array in map_tensors(whole.data_file, layout).items()}
     write_tensors(folder / DATA_FILE, fields)
     link_common(whole, folder, SCALARS_FILE, START_FILE)
@@ -62,9 +74,9 @@ def _cut(whole: Bundle, folder: Path, rows: slice | np.ndarray) -> Bundle:
     return Bundle.open(folder)
 
 
-def next_steps(shard: Bundle, folder: Path, first: int, steps: int, merge: tuple[Program, Tensors] | None) -> Bundle:
+def next_steps(shard: Bundle, folder: Path, first: int, steps: int, merge: Program | None, start: Tensors) -> Bundle:
     """The bundle of a shard's next round: ``steps`` of the schedule from step ``first`` on, after the state that a
-    ``merge`` program makes of the tensors it reads; without one, after the first weights of the file."""
+    ``merge`` program makes of the tensors ``start``; without one, these are the weights that the file brings."""
     record, width = shard.record, len(shard.record.scalar_names)
     rows = np.frombuffer(shard.scalars, "<f4").reshape(record.steps, width)[first : first + steps]
     folder.mkdir(parents=True, exist_ok=True)
@@ -73,10 +85,10 @@ def next_steps(shard: Bundle, folder: Path, first: int, steps: int, merge: tuple
     if merge is None:
         link(shard.folder / START_FILE, folder / START_FILE)
     else:
-        write_atomically(folder / START_FILE, encode_tensors(merge[1]))
-        record = replace(record, init=encode(merge[0]))
-    write_atomically(folder / RECORD_FILE, encode(replace(record, steps=steps)))
-    return Bundle.open(folder)
+        record = replace(record, init=encode(merge))
+    record = replace(record, steps=steps)
+    write_atomically(folder / RECORD_FILE, encode(record))
+    return Held(folder, record, start)
 
 
 def link_common(bundle: Bundle, folder: Path, *others: str) -> None:
@@ -87,11 +99,10 @@ def link_common(bundle: Bundle, folder: Path, *others: str) -> None:
 
 
 def make_room(bundle: Bundle, kept: Bundle) -> None:
-    """Drop what a task that is on chain starts from and trains on, also where it is ``kept``: several models, and
-    samples that the workload has, for every shard of every round."""
+    """Drop the samples of a task that is on chain, also where it is ``kept``: the workload has them, and they would lie
+    there for every shard of every round."""
     for one in (bundle, kept):
-        for name in (START_FILE, DATA_FILE):
-            (one.folder / name).unlink(missing_ok=True)
+        (one.folder / DATA_FILE).unlink(missing_ok=True)
     link_common(bundle, kept.folder)
 
 

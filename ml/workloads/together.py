@@ -5,7 +5,7 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from pathlib import Path
@@ -14,14 +14,12 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.ml.submitter.errors import AlreadyCompiled, WrongRequest
 from solvent.ml.submitter.files import capture, is_url, tasks_folder
 from solvent.ml.submitter.names import suggest_name
-from solvent.ml.submitter.parts import Rule, most_of
+from solvent.ml.submitter.parts import Rule
 from solvent.ml.submitter.stacking import FRESH
-from solvent.ml.submitter.submitter import SubmittedTask
 from solvent.ml.submitter.terms import USUAL, Request, require_affordable
 from solvent.ml.workloads.agreed import Agreed
 from solvent.ml.workloads.plan import Merging, plan_course
 from solvent.ml.workloads.workload import NOTES_FILE, Patience, Round, Workload
-from solvent.runtime.pallets.tasks import Estimate
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.results import Trained
@@ -53,17 +51,18 @@ def train_together(
     max_fee: int | None = None,
     tell: Callable[[Round], None] = lambda _: None,
 ) -> Trained:
-    """Have several solvers train the model of a task file side by side, for ``max_fee`` units at most, until all steps
-    are done or the model is good enough. ``tell`` hears of each round when it is merged.
+    """Have several solvers train the model of a task file side by side, for ``max_fee`` units at most, the chain's fees
+    included, until all steps are done or the model is good enough. ``tell`` hears of each round when it is merged.
 
     After an interruption the same call goes on, with `Start.continues` naming any task of the training; nothing is paid
     for twice. Raises `SubmitterError`.
     """
     with open_workload(me, source, division, request) as workload:
         rule.require_measurable(workload.course.whole)
-        most = workload.most
+        most = workload.purse.most
         if most is None:
-            most = sum(highest_fees(workload, workload.price()))
+            rounds, calls = workload.highest_fees(workload.price())
+            most = sum(rounds) + calls
             require_affordable(most, max_fee)
         agree(workload, most if max_fee is None else max_fee)
     while True:
@@ -71,7 +70,7 @@ def train_together(
             tell(one)
         merged = workload.finish()
         if workload.holds(merged):
-            return SubmittedTask(merged, me).result()
+            return workload.result(merged)
 
 
 @contextmanager
@@ -101,7 +100,7 @@ def _take_up(me: Submitter, source: Path | str, division: Division, request: Req
     readers, limit = request.readers or agreed.readers, request.price_limit or agreed.price_limit
     request = replace(request, start=FRESH, readers=readers, price_limit=limit)
     workload = _plan(me, source, division._replace(shards=agreed.shards, rounds=agreed.rounds), request, folder)
-    workload.most = agreed.most
+    workload.purse.most = agreed.most
     return workload
 
 
@@ -120,16 +119,9 @@ def _plan(me: Submitter, source: Path | str, division: Division, request: Reques
 
 def agree(workload: Workload, most: int) -> None:
     """Let a training cost so many units at most, and keep its terms for whoever goes on with it."""
-    workload.most, course, request = most, workload.course, workload.request
+    workload.purse.most, course, request = most, workload.course, workload.request
     sizes = course.scheme.shards, course.scheme.rounds, course.whole.record.steps
     Agreed(*sizes, request.readers, request.price_limit, most).write(course.folder)
-
-
-def highest_fees(workload: Workload, prices: Sequence[Estimate]) -> list[int]:
-    """What each round costs at most, all its shards together, and last the last merge, by `Workload.price`."""
-    scheme = workload.course.scheme
-    counts = [*(len(scheme.shards_of(number)) for number in scheme.numbers), 1]
-    return [count * most_of(price) for count, price in zip(counts, prices, strict=True)]
 
 
 def _new_folder() -> Path:

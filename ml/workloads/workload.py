@@ -14,36 +14,39 @@ import secrets
 import shutil
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from functools import partial
+from functools import cached_property, partial
+from operator import mul
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 
-from solvent.amounts import format_amount
+from solvent.client import Client
 from solvent.ml.submitter.chosen import Chosen, find_chosen, kept_keys
-from solvent.ml.submitter.errors import ChainRefused, NoResult, TooDear, WrongRequest
+from solvent.ml.submitter.errors import ChainRefused, NoResult, TooDear
 from solvent.ml.submitter.files import tasks_folder
+from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.names import keep_named
-from solvent.ml.submitter.parts import Rule, Score, most_of
-from solvent.ml.submitter.results import PROVEN, fetch_end, find_end
+from solvent.ml.submitter.parts import Rule, Score
+from solvent.ml.submitter.results import PROVEN, Trained, fetch_end, find_end
 from solvent.ml.submitter.snapshots import Snapshot, take_snapshot
 from solvent.ml.submitter.submission import complete_submission, prepare, seal_samples, submit_bundle
-from solvent.ml.submitter.terms import Offer, Request, make_offer, with_limit
+from solvent.ml.submitter.submitter import SubmittedTask
+from solvent.ml.submitter.terms import Offer, Request, with_limit
 from solvent.ml.submitter.training import paid_for
 from solvent.ml.training.artifacts import write_atomically
 from solvent.ml.training.known import note_root
-from solvent.ml.training.lean import note_roots
 from solvent.ml.workloads.course import Course, layout_of_state
 from solvent.ml.workloads.kept import KeptEnds
 from solvent.ml.workloads.merging import Base, trace_ends
+from solvent.ml.workloads.prices import last_request, most_of_calls, price_rounds
+from solvent.ml.workloads.purse import Purse
 from solvent.ml.workloads.shards import make_room
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.crypto import public_key
-from solvent.runtime.pallets import system
 from solvent.runtime.pallets.proofs import ORIGINS
 from solvent.runtime.pallets.tasks import TASKS, Cancel, Estimate, TaskSpec, task_id
-from solvent.runtime.pallets.tasks.needs import BROUGHT
-from solvent.runtime.pallets.tasks.storage import POOLED
+from solvent.runtime.pallets.tasks.storage import OVER, POOLED
 from solvent.sending import describe_refusal, send_all, send_and_wait
 
 if TYPE_CHECKING:
@@ -56,6 +59,8 @@ SEED, MERGED, ASIDE, ENDS, SENT, SETTLED = "seed", "merged", "aside", "ends-", "
 """Parts of the notes beside the rounds: where the first weights come from, the last merge, tasks that were given up,
 the states that were merged after each round, the spec of a task whose submission may have been interrupted, and what
 merged tasks have cost that are settled: the chain forgets them in time."""
+ENDED, FEES = "ended", "fees"
+"""Those of what other tasks have cost that are over, and of what the chain took for calls."""
 START = "start"
 """The name of the task that one trainer begins with, after the workload's."""
 POLL_SECONDS = 0.5
@@ -104,12 +109,15 @@ class Workload:
         """``name`` is what its tasks are called, with their round and shard."""
         self.me, self.name, self.course, self.patience = me, name, course, patience
         self.request = with_limit(me.client, request)
-        self.most: int | None = None
-        """Units that all of it may cost, where that is bounded."""
         self.rest: Callable[[], None] = partial(time.sleep, POLL_SECONDS)
         """What is done between two looks at the chain."""
+        self.keys = KeyWatch.of_readers(me.client, me.seed, request.readers)
         self.notes: dict[str, dict[str, str]] = _read_notes(course.folder / NOTES_FILE)
         """Round -> shard -> task, and the other parts."""
+        fees, note = int(self.notes.get(FEES, {}).get("0", 0)), lambda units: self._note(FEES, "0", str(units))
+        self.purse = Purse(me.client, fees, note, lambda: sum(self._costs()))
+        self._line, self._coming = cast(Client, self.purse), dict[str, int]()
+        """What all calls go through, and the escrow of a task that is being submitted."""
         self.kept = KeptEnds(course.folder / "ends", course.frozen)
         self.last: Ends = {}
         """The tasks that were merged last."""
@@ -134,44 +142,39 @@ class Workload:
         return self.course.scheme.seed(int(self.notes[SEED]["first"]), number, shard)
 
     def price(self) -> list[Estimate]:
-        """What a shard costs in each round, and at the end the last merge. All rounds but the first begin with a merge,
-        which from the third on are alike. Raises `WrongRequest` where the network does not take merges yet."""
-        client, blank = self.me.client, note_roots(self.course.whole.blank_state())
-        rules = client.read(system.RUNTIME_VERSION)
-        if rules < BROUGHT.since:
-            raise WrongRequest(
-                f"networks merge what several have trained from version {BROUGHT.since} of the rules on, and this one "
-                f"runs version {rules}"
-            )
-        scheme, rounds = self.course.scheme, self.course.scheme.numbers
-        ends = [dict.fromkeys(scheme.shards_of(number), blank) for number in rounds]
-        kinds = [*rounds[:2], *sorted(rounds[2:], key=self.course.length_of)[-1:]]
-        bundles = [self.course.bundle(number, 0, *(ends[one] for one in scheme.read_by(number))) for number in kinds]
-        prices = [make_offer(client, bundle, self.request).estimate for bundle in bundles]
-        last = make_offer(client, self.course.final_bundle(ends[-1]), self._last_request).estimate
-        return [*(prices[min(number, 2)] for number in rounds), last]
+        """See `price_rounds`."""
+        return price_rounds(self.me.client, self.course, self.request)
+
+    @cached_property
+    def _calls(self) -> list[int]:
+        return most_of_calls(self.me.client, self.course, self.request)
+
+    def highest_fees(self, prices: Sequence[Estimate]) -> tuple[list[int], int]:
+        """By `price`: what each round costs at most, all its shards together, and last the last merge; and what the
+        chain and its holders take at most for the submission of all these."""
+        counts = [*(len(self.course.scheme.shards_of(number)) for number in self.course.scheme.numbers), 1]
+        return list(map(mul, counts, (price.escrow for price in prices))), sum(map(mul, counts, self._calls))
 
     def paid(self) -> int:
         """What the tasks that are over have cost."""
-        return self._settled_cost() + sum(paid_for(one.task) for one in self._snapshots() if one.over)
+        return self._costs()[0]
 
-    def _settled_cost(self) -> int:
-        return sum(map(int, self.notes.get(SETTLED, {}).values()))
-
-    def _snapshots(self) -> Iterator[Snapshot]:
-        """Of all tasks but those whose cost is noted."""
+    def _costs(self) -> tuple[int, int]:
+        """The same, and the most that the others can. What is over is noted: the chain forgets it in time."""
         parts = [part for part in self.notes if part.isdecimal() or part in (MERGED, ASIDE)]
-        for task in {task for part in parts for task in self.notes[part].values()} - self.notes.get(SETTLED, {}).keys():
-            if self._is_on_chain(task):
-                yield take_snapshot(self.me.client, bytes.fromhex(task))
+        costs, held = self.notes.get(ENDED, {}) | self.notes.get(SETTLED, {}), 0
+        for name in {task for part in parts for task in self.notes[part].values()} - costs.keys():
+            task = self.me.client.read(TASKS, bytes.fromhex(name))
+            if task is not None and task.status in OVER:
+                costs[name] = str(paid_for(task))
+                self._note(ENDED, name, costs[name])
+            else:
+                held += task.estimate.escrow if task is not None else self._coming.get(name, 0)
+        return sum(map(int, costs.values())), held
 
     def _is_on_chain(self, task: str) -> bool:
         """Not if its submission was interrupted before, or if it was over long ago."""
         return self.me.client.read(TASKS, bytes.fromhex(task)) is not None
-
-    @property
-    def _last_request(self) -> Request:
-        return replace(self.request, audits=None, checkpoint_interval=None)
 
     # --- the rounds
 
@@ -209,7 +212,7 @@ class Workload:
         """Put the last merge on the market as a task of its own; returns its id."""
         if not self._is_submitted(MERGED, "0"):
             bundle = self.course.final_bundle(_ends_of(self.last))
-            self._submit(bundle, self._last_request, MERGED, [self.last], (MERGED, "0"))
+            self._submit(bundle, last_request(self.request), MERGED, [self.last], (MERGED, "0"))
         return bytes.fromhex(self.notes[MERGED]["0"])
 
     def holds(self, merged: bytes) -> bool:
@@ -217,11 +220,16 @@ class Workload:
         `run` goes on from its round."""
         try:
             while not (self._has_settled() and take_snapshot(self.me.client, merged).over):
+                self.keys.look()
                 self.rest()
         except Fallen as fallen:
             self._go_back(fallen.number)
             return False
         return True
+
+    def result(self, merged: bytes) -> Trained:
+        """The model of the last merge, once that `holds`. Raises `NoResult`."""
+        return SubmittedTask(merged, self.me).result(have=self.kept.common)
 
     def _is_submitted(self, part: str, key: str) -> bool:
         """Whether all has been done for a task, so that it is on chain with what shows where it came from."""
@@ -238,12 +246,14 @@ class Workload:
     def _submit(self, bundle: Bundle, request: Request, name: str, merge: Merge, place: tuple[str, str]) -> None:
         """Put a task on the market. It is noted before, with its spec: whoever is interrupted finds it on chain, or
         submits the very same again, which the chain takes only once."""
-        client, seed, (part, key) = self.me.client, self.me.seed, place
+        client, seed, (part, key) = self._line, self.me.seed, place
         offer, locations, state = prepare(client, bundle, request)
         spec, chosen = self._choose_readers(offer, request, self.notes.get(part, {}).get(key))
         task = task_id(spec)
         if client.read(TASKS, task) is None:
-            self._require_affordable(most_of(offer.estimate))
+            self._coming, calls = {}, self._calls[-1 if part == MERGED else int(part)]
+            self.purse.require(offer.estimate.escrow + calls, "the next task")  # so that none is left half submitted
+            self._coming = {task.hex(): offer.estimate.escrow}
             self.notes[SENT] = {task.hex(): encode(spec).hex()}
             self._note(part, key, task.hex())
             task = submit_bundle(client, seed, offer.bundle, spec, locations, state, chosen)
@@ -268,18 +278,6 @@ class Workload:
             return offer.spec, None
         return seal_samples(self.me.client, self.me.seed, offer.bundle, offer.spec, chosen)
 
-    def _require_affordable(self, fee: int) -> None:
-        """Raises `TooDear` where one more task might cost more than was agreed: rounds that are done again do."""
-        if self.most is None:
-            return
-        open_or_over = (paid_for(one.task) if one.over else most_of(one.task.estimate) for one in self._snapshots())
-        spent = self._settled_cost() + sum(open_or_over)
-        if spent + fee > self.most:
-            raise TooDear(
-                f"the next task may cost {format_amount(fee)}, and {format_amount(self.most - spent)} are left of "
-                f"{format_amount(self.most)}; a higher `max_fee` goes on"
-            )
-
     def _trace(self, task: bytes, bundle: Bundle, merge: Merge, shard: int) -> None:
         """Tell the chain which proofs a task was made of, in one block if they find room there: all that it does not
         know yet. It listens as long as the task is open."""
@@ -287,7 +285,7 @@ class Workload:
             return
         told = len(self.me.client.read(ORIGINS, task) or ())
         calls = trace_ends(task, layout_of_state(bundle), *self.course.order(merge, shard))[told:]
-        for call, outcome in zip(calls, send_all(self.me.client, self.me.seed, "proofs", calls), strict=False):
+        for call, outcome in zip(calls, send_all(self._line, self.me.seed, "proofs", calls), strict=False):
             if not outcome.ok:
                 raise ChainRefused(
                     f"task 0x{task.hex()} is on chain, but the chain refused what shows that it was made of task "
@@ -315,6 +313,7 @@ class Workload:
             is_open = len(arrived) + len(lost) < len(seen)
             if not is_open or (enough is not None and time.monotonic() > enough):
                 break
+            self.keys.look()
             self.rest()
         if len(arrived) < quorum:
             reasons = [f"shard {shard + 1} {seen[shard].task.status}" for shard in lost]
@@ -371,7 +370,8 @@ class Workload:
             for shard in list(self.notes.get(part, {})):
                 task = self._set_aside(part, shard)
                 if self._is_on_chain(task.hex()) and take_snapshot(self.me.client, task).task.status == POOLED:
-                    send_and_wait(self.me.client, self.me.seed, "tasks", Cancel(task))  # unless a solver is drawn now
+                    with suppress(TooDear):  # then it is trained, for what has been counted of it
+                        send_and_wait(self._line, self.me.seed, "tasks", Cancel(task))  # unless a solver is drawn now
         for later in self.course.scheme.numbers[number:]:
             self.notes.pop(ENDS + str(later), None)
         self._save()

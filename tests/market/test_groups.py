@@ -8,7 +8,8 @@ import pytest
 
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import balances, disputes, groups, jackpot, system, tasks, treasury, workers
-from solvent.runtime.pallets.groups.storage import BOX_BYTES, DEPOSIT, KEY_BYTES, MAXIMUM_KEYS
+from solvent.runtime.pallets.blobs import Item
+from solvent.runtime.pallets.groups.storage import BOX_BYTES, DEPOSIT, KEY_BYTES, MAXIMUM_KEYS, START_BLOBS
 from solvent.runtime.pallets.tasks import storage
 from tests.market.market import FALSE, PEOPLE, SALT, SPEC, SUBMITTER, TOKEN, WHISTLEBLOWERS, Market, with_salt
 from tests.support.chain import account
@@ -171,6 +172,7 @@ def test_a_list_of_readers_that_makes_no_sense_is_refused_with_the_task() -> Non
         {"keys": keys_for(SUBMITTER, "//Solver1", box=BOX[1:])},
         {"keys": keys_for(SUBMITTER, "//Solver1", box=bytes(groups.MAXIMUM_BOX + KEY_BYTES))},
         {"keys": tuple(groups.SealedKeys(bytes([number]) * 32, BOX) for number in range(66))},
+        {"start": (Item(bytes(32), 1),) * (START_BLOBS + 1)},
     )
     for changes in wrong:
         market.reject(SUBMITTER, market.submit_for(**changes), "BadReaders")

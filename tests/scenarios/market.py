@@ -36,6 +36,7 @@ from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.pallets.tasks import Task, task_id
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import Map
+from solvent.runtime.validity import validate_extrinsic
 from tests.scenarios.tiny import Tiny, program_bytes
 from tests.support.chain import CountedChain, account, build_call, seed
 
@@ -67,9 +68,11 @@ class BlobsInMemory:
         path.write_bytes(self.get_blob(root, max_bytes))
 
     def get_blob(self, root: bytes, max_bytes: int = 2**40) -> bytes:
-        if root not in self.blobs or len(self.blobs[root]) > max_bytes:
+        if root not in self.blobs:
             self.missed.add(root)
-            raise BlobFailed(404, f"no blob {root.hex()} of at most {max_bytes} bytes")
+            raise BlobFailed(404, f"no blob {root.hex()}")
+        if len(self.blobs[root]) > max_bytes:
+            raise BlobFailed(413, f"blob {root.hex()} has more than the {max_bytes} bytes asked for")
         return self.blobs[root]
 
     def wanted_blobs(self, roots: Collection[bytes]) -> set[bytes]:
@@ -104,11 +107,15 @@ class DirectChain(BlobsInMemory):
 
     def submit(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Outcome:
         """``anchor`` makes no difference: there are no forks."""
-        nonce = system.nonce(self.chain.state, public_key(seed32))
-        genesis = self.chain.genesis_hash
-        extrinsic = sign_extrinsic(seed32, build_call(args), nonce, 0, IMMORTAL, genesis, genesis, 1)
-        (receipt,) = self.chain.author(encode(extrinsic))
+        (receipt,) = self.chain.author(self._sign(seed32, args))
         return Outcome(self.chain.number, b"", 1, receipt.ok, receipt.error, receipt.fee, [])
+
+    def estimate_fee(self, seed32: bytes, pallet: str, args: Record) -> int:
+        return validate_extrinsic(self.chain.state, self.chain.head, self._sign(seed32, args), verified=True).fee
+
+    def _sign(self, seed32: bytes, args: Record) -> bytes:
+        nonce, genesis = system.nonce(self.chain.state, public_key(seed32)), self.chain.genesis_hash
+        return encode(sign_extrinsic(seed32, build_call(args), nonce, 0, IMMORTAL, genesis, genesis, 1))
 
     def submit_and_wait(self, seed32: bytes, pallet: str, args: Record) -> Outcome:
         """What the command line does."""

@@ -22,6 +22,8 @@ from solvent.bench.market.shards import (
     make_workload,
 )
 from solvent.client import Client
+from solvent.ml.submitter import results
+from solvent.ml.submitter.errors import TooDear
 from solvent.ml.submitter.files import capture
 from solvent.ml.submitter.parts import Rule, most_of
 from solvent.ml.submitter.training import paid_for
@@ -35,9 +37,10 @@ from solvent.ml.workloads.plan import plan_course
 from solvent.ml.workloads.workload import Patience, Workload
 from solvent.rpc.views.origins import origins_of
 from solvent.runtime.codec import Record, encode
-from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets import balances, proofs, tasks
 from solvent.runtime.state import State
-from tests.scenarios.market import BOND, SUBMITTER, Market
+from tests.scenarios.market import BALANCE, BOND, HOLDERS, SUBMITTER, DirectChain, Market
+from tests.scenarios.test_withholding import BLOBS
 from tests.support.chain import account, seed
 
 
@@ -51,8 +54,8 @@ def whole(tmp_path_factory: pytest.TempPathFactory) -> Bundle:
 class DirectStage:
     """The market in one process. Mutable."""
 
-    def __init__(self, folder: Path) -> None:
-        self.market = Market(folder)
+    def __init__(self, folder: Path, market: Market | None = None) -> None:
+        self.market = market or Market(folder)
         for name in VERIFIERS:
             self.market.verifier(f"//{name}")
 
@@ -129,17 +132,17 @@ def test_one_trainer_begins_and_merges_have_momentum_also_after_an_interruption(
     while not workload._has_settled():
         stage.turn()
     (start,), kept = workload.known(0).values(), {*workload.known(0).values(), *workload.known(1).values()}
-    fetch, read = workloads.fetch_hashed, stage.market.chain.read
+    fetch, read = results.fetch_end, stage.market.chain.read
 
-    def fetch_new(blobs: Any, root: bytes, task: bytes, final: bytes) -> Any:
+    def fetch_new(client: Client, task: bytes, *where: Any) -> Any:
         assert task not in kept, "what was merged lies on the submitter's machine"
-        return fetch(blobs, root, task, final)
+        return fetch(client, task, *where)
 
     def read_late(descriptor: Any, *key: Any, **at: Any) -> Any:
         """The chain forgets tasks some time after they are over."""
         return None if key == (start,) and descriptor is tasks.TASKS else read(descriptor, *key, **at)
 
-    monkeypatch.setattr(workloads, "fetch_hashed", fetch_new)
+    monkeypatch.setattr(workloads, "fetch_end", fetch_new)
     monkeypatch.setattr(stage.market.chain, "read", read_late)
     workload = begin()
     again = list(workload.run(Rule()))
@@ -226,3 +229,44 @@ def test_a_round_ends_without_the_shard_of_a_solver_that_vanished(tmp_path: Path
     assert len(first.arrived) == 3
     assert late in second.tasks, "its samples are somebody else's in the next round"
     assert tasks.require_task(play.stage.state, play.hers).solver == account(f"//{MALLORY}")
+
+
+@pytest.mark.parametrize("has_holders", [False, True])
+def test_no_more_leaves_the_submitter_than_the_bound_whatever_it_is_paid_for(
+    has_holders: bool, tmp_path: Path, whole: Bundle
+) -> None:
+    market = Market(
+        tmp_path / "people", DirectChain({"blobs": BLOBS | {"placement_blocks": 200}} if has_holders else None)
+    )
+    for suri in HOLDERS if has_holders else ():
+        market.holder(suri)
+    stage = DirectStage(tmp_path, market)
+    stage.enter("Solver1", SolverStrategy(), 4)
+
+    def begin() -> Workload:
+        found = make_workload(market.chain, seed(SUBMITTER), whole, tmp_path / "rounds", TALES["a cheat in a merge"])
+        found.rest = stage.turn
+        return found
+
+    def count_gone() -> int:
+        """Held money, too."""
+        return BALANCE - balances.account(stage.state, account(SUBMITTER)).free
+
+    workload = begin()
+    rounds, calls = workload.highest_fees(workload.price())
+    workload.purse.most = rounds[0]
+    with pytest.raises(TooDear, match="the next task may cost"):
+        list(workload.run(Rule()))
+    assert 0 < len(workload.known(0)) < 4, "the escrows alone would have fitted"
+    assert count_gone() <= rounds[0]
+    workload.purse.most = count_gone()
+    with pytest.raises(TooDear, match="the next call"):
+        workload.purse.submit(seed(SUBMITTER), "tasks", tasks.Cancel(workload.known(0)[0]))
+
+    workload = begin()
+    workload.purse.most = sum(rounds) + calls
+    list(workload.run(Rule()))
+    assert workload.holds(workload.finish()), "what is said beforehand is enough"
+    counted = workload.paid() + workload.purse.fees
+    assert count_gone() <= counted <= workload.purse.most
+    assert has_holders or counted == count_gone(), "what holders have not earned comes back"

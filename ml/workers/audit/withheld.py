@@ -12,7 +12,6 @@ import time
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from functools import partial
 
 import numpy as np
 
@@ -28,17 +27,19 @@ from solvent.ml.training.artifacts import (
     Layout,
     StoredState,
     Tensors,
+    check_state,
     checkpoint_name,
     compute_state_root,
-    decode_state,
     file_limit,
+    list_roots,
     tensor_content,
 )
+from solvent.ml.training.lean import read_state
 from solvent.ml.training.proof import Blobs, checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.workers.common.closed import blobs_of, find_keys
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session
-from solvent.runtime.commitments import chunk_count, tensor_bytes, tensor_root
+from solvent.runtime.commitments import chunk_count, tensor_bytes
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks
@@ -90,7 +91,9 @@ def fetch_start(session: Session, materials: Materials, proof: Proof, segment: i
         manifest = fetch_manifest(shared, proof.manifest, name, spec, proof.checkpoints)
         stored = manifest.states[segment - 1]
         size = stored.size
-        return _fetch_served(session, manifest.url, stored, layout) or fetch_state(shared, stored, layout)
+        return _fetch_served(session, manifest.url, stored, materials) or fetch_state(
+            shared, stored, layout, materials.find
+        )
     except NOT_THERE as error:
         missing = StateMissing(segment, str(error), size=size)
     if segment == first_segment(spec):
@@ -109,7 +112,7 @@ def ask_for_all(session: Session, name: bytes, spec: TaskSpec, proof: Proof, seg
                 session.chain.get_blob(manifest.states[segment - 1].blob, max_bytes=0)
 
 
-def _fetch_served(session: Session, url: str, stored: StoredState, layout: Layout) -> Tensors | None:
+def _fetch_served(session: Session, url: str, stored: StoredState, materials: Materials) -> Tensors | None:
     """A state from where its solver serves it; None where it does not, or this worker may not go there. Then the node
     is asked, for which the solver brings it."""
     from solvent.remote import fetch_checked
@@ -117,9 +120,12 @@ def _fetch_served(session: Session, url: str, stored: StoredState, layout: Layou
     if not url or session.reach is None:
         return None
     place = f"{url}/{checkpoint_name(stored.step, stored.root)}"
-    check = partial(decode_state, layout=layout, root=stored.root)
+
+    def check(data: bytes) -> Tensors:
+        return check_state(read_state(data, materials.find, materials.layout), stored.root)
+
     try:
-        return fetch_checked([place], file_limit(layout), session.reach, check)
+        return fetch_checked([place], file_limit(materials.layout), session.reach, check)
     except FetchFailed as error:
         session.journal.event("not_served", url=place, reason=str(error))
         return None
@@ -268,8 +274,7 @@ def deliver(session: Session, shared: Blobs, name: bytes, task: Task, store: Che
             continue
         step = checkpoint_steps(task.spec)[key.segment - 1]
         state = store.load(step, store.roots()[step])
-        contents = [tensor_content(state[tensor]) for tensor in sorted(state)]
-        roots = tuple(tensor_root(content) for content in contents)
+        contents, roots = [tensor_content(state[tensor]) for tensor in sorted(state)], list_roots(state)
         session.call("disputes", _hand_over(session, shared, key, demand.placement, contents, roots))
         session.journal.event("state_placed", task=name.hex(), segment=key.segment, tensors=len(roots))
         is_busy = done = True
@@ -287,8 +292,8 @@ def _hand_over(
     """Give the tensors of a state to the node; returns what the chain is told."""
     keys = find_keys(session, key.task)
     if not keys:
-        for content in contents:
-            shared.put_blob(content, session.seed)
+        for content, root in zip(contents, roots, strict=True):
+            shared.put_blob(content, session.seed, root)
         return disputes.PlaceState(key.task, key.segment, roots)
     plain, seed = shared.blobs if isinstance(shared, SealedBlobs) else shared, holders_seed(keys)
     sealed = (seal_tensor(seed, placement, item, content) for item, content in enumerate(contents))

@@ -7,6 +7,7 @@ from functools import partial
 from solvent.ml.privacy.blobs import PlainBlobs, SealedBlobs
 from solvent.ml.privacy.keys import Keys, open_keys
 from solvent.ml.training.artifacts import PRIVATE, ArtifactError, write_atomically
+from solvent.ml.training.proof import Name, name_plainly
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.pallets import groups
 
@@ -28,6 +29,12 @@ def blobs_of(session: Session, task: bytes, blobs: PlainBlobs | None = None) -> 
     `ArtifactError` where it has no keys to them."""
     blobs = blobs or session.chain
     return SealedBlobs(blobs, partial(find_keys, session, task)) if find_keys(session, task) else blobs
+
+
+def naming_of(session: Session, task: bytes) -> Name:
+    """What tells the blobs that the files of a task would be."""
+    blobs = blobs_of(session, task)
+    return blobs.name if isinstance(blobs, SealedBlobs) else name_plainly
 
 
 def find_keys(session: Session, task: bytes) -> Keys:

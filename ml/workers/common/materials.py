@@ -1,25 +1,23 @@
 """Everything a worker must have before it can compute a task, fetched once and checked against the spec's roots.
 
 Programs come from the chain, samples and step scalars from the blob store, or from where somebody hosts them
-(`solvent.ml.workers.common.hosted`); so does the state that a task starts from, if it starts from any. Downloads
-are kept in the worker's folder under their blob root, bounded by what the spec says they hold before the first byte is
-read; `solvent.ml.workers.common.limits` counts what they take.
+(`solvent.ml.workers.common.hosted`); so does the state that a task starts from (`solvent.ml.workers.common.starts`).
+Downloads are kept in the worker's folder under their blob root, bounded by what the spec says they hold before the
+first byte is read; `solvent.ml.workers.common.limits` counts what they take.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
-from dataclasses import dataclass
-from functools import cached_property, partial
+from collections.abc import Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 from typing import Protocol
 
 import numpy as np
 
 from solvent.blobs import root_of_file
-from solvent.client import BlobFailed
-from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.artifacts import (
@@ -27,35 +25,35 @@ from solvent.ml.training.artifacts import (
     CheckpointStore,
     Layout,
     Tensors,
-    decode_state,
     file_limit,
     map_tensors,
-    tensor_content,
-    write_atomically,
 )
+from solvent.ml.training.beginning import find_sources, find_untouched
 from solvent.ml.training.data import data_root_of
+from solvent.ml.training.lean import Elsewhere, LeanStore, find_nothing
 from solvent.ml.training.proof import Blobs, state_layout
 from solvent.ml.training.replay import Inputs, Runner, StepRunner
-from solvent.ml.workers.common.closed import blobs_of, find_readers
+from solvent.ml.workers.common.closed import blobs_of
 from solvent.ml.workers.common.hosted import HostedBlobs
 from solvent.ml.workers.common.limits import BLOBS, TaskRefused, compute_need, data_layout
 from solvent.ml.workers.common.session import Session
-from solvent.runtime.commitments import state_tree, tensor_root
+from solvent.ml.workers.common.starts import StartState, fetch_cached
+from solvent.runtime import codec
+from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import system, tasks
-from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.reports.claims import count_replays
-from solvent.runtime.pallets.tasks import TaskSpec, segment_job, task_id
+from solvent.runtime.pallets.tasks import TaskSpec, segment_job
 from solvent.runtime.trees import PADDING
-from solvent.runtime.vm.check import CheckedProgram, StateEntry, check_program, decode_program
+from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
 from solvent.runtime.vm.job import Job
 
 
 @dataclass(frozen=True)
 class Materials:
     """One task, ready to be computed. ``folder`` is where its checkpoints go, ``replays`` how many noisy ones an audit
-    of a tolerant task takes. ``start`` reads the state that the task starts from: no tensors, unless it continues
-    another one or its submitter brings them. A task that continues another may have no init program; then only who
-    trains it needs its start at any rate."""
+    of a tolerant task takes. There is a ``start_state`` if the task continues another one or its submitter brings
+    weights. A task that continues another may have no init program; then only who trains it needs its start at any
+    rate. Its checkpoints ``may_be_lean`` unless workers of release 0.1.0 can be drawn for it."""
 
     task: bytes
     spec: TaskSpec
@@ -66,7 +64,26 @@ class Materials:
     threads: int = 1
     device: str = "cpu"
     replays: int = 0
-    start: Callable[[], Tensors] = dict
+    start_state: StartState | None = None
+    may_be_lean: bool = False
+
+    def start(self) -> Tensors:
+        """The state that the task starts from; no tensors, if there is none."""
+        return self.start_state.read() if self.start_state else {}
+
+    def find(self, wanted: Sequence[Elsewhere]) -> Tensors:
+        """Tensors that a checkpoint leaves out."""
+        return self.start_state.find(wanted) if self.start_state else find_nothing(wanted)
+
+    @cached_property
+    def left_out(self) -> Sequence[Elsewhere]:
+        """The tensors that an honest solver's checkpoints leave out: those of the start that no program changes."""
+        if self.start_state is None or not self.may_be_lean:
+            return ()
+        places, untouched = {one.name: one for one in self.start_state.places}, find_untouched(self.program)
+        sources = find_sources(self.init_program or self.program)
+        frozen = {name: sources[name] for name in sorted(untouched) if sources.get(name) in places}
+        return [codec.replace(places[source], name=name) for name, source in frozen.items()]
 
     @property
     def layout(self) -> dict[str, tuple[str, tuple[int, ...]]]:
@@ -75,7 +92,7 @@ class Materials:
 
     @property
     def store(self) -> CheckpointStore:
-        return CheckpointStore(self.folder, self.layout)
+        return LeanStore(self.folder, self.layout, self.find)
 
     @cached_property
     def trainer(self) -> StepRunner:
@@ -109,20 +126,6 @@ class Materials:
     def _job(self, segment: int) -> Job:
         """A job with the task's seed, data and scalars; its start state does not matter to a runner."""
         return segment_job(self.spec, (PADDING[0],) * (segment + 1), segment)
-
-
-def fetch_cached(blobs: Blobs, root: bytes, limit: int, cache: Path) -> bytes:
-    """A blob from the cache folder or the node, checked against its root."""
-    path = cache / root.hex()
-    if path.exists() and path.stat().st_size <= limit:
-        data = path.read_bytes()
-        if tensor_root(data) == root:
-            return data
-    data = blobs.get_blob(root, max_bytes=limit)
-    if tensor_root(data) != root:
-        raise ArtifactError(f"the node sent other bytes than blob {root.hex()}")
-    write_atomically(path, data)
-    return data
 
 
 class FileBlobs(Blobs, Protocol):
@@ -175,15 +178,17 @@ def fetch_materials(
     items = session.chain.read(tasks.STARTS, task) or ()
     hosted = HostedBlobs(session, session.chain.read(tasks.LOCATIONS, task) or ())
     need = compute_need(spec, [program, *filter(None, (init, *programs))], trains, items)
-    session.room.admit(task, need, is_taken)
+    start = StartState(session, spec, items, init or program) if items else None
+    sealed = tuple(item.root for item in start.sealed) if start else ()
+    session.room.admit(task, replace(need, blobs=(*need.blobs, *sealed)), is_taken)
     inputs = fetch_inputs(blobs_of(session, task, hosted), spec, session.folder / BLOBS)
     threads = max(1, min(session.threads, os.cpu_count() or 1))
     folder = session.folder / task.hex()
     replays = count_replays(program, programs[1]) if programs else 0
-    start = partial(fetch_start_state, session, spec, items, (init or program).start_state) if items else dict
-    if not is_taken and (trains or init is not None):
-        start()  # nobody should promise to go on from what cannot be had
-    return Materials(task, spec, program, init, inputs, folder, threads, session.device, replays, start)
+    if start and not is_taken and (trains or init is not None):
+        start.read()  # nobody should promise to go on from what cannot be had
+    is_newer = needed > system.FIRST_RULES
+    return Materials(task, spec, program, init, inputs, folder, threads, session.device, replays, start, is_newer)
 
 
 def _read_program(session: Session, root: bytes) -> CheckedProgram:
@@ -191,31 +196,3 @@ def _read_program(session: Session, root: bytes) -> CheckedProgram:
     if not isinstance(data, bytes):
         raise TaskRefused(f"the chain holds no program {root.hex()}")
     return check_program(decode_program(data))
-
-
-def fetch_start_state(
-    session: Session, spec: TaskSpec, items: Sequence[Item], tensors: Sequence[StateEntry]
-) -> Tensors:
-    """The state that a task starts from: of nodes, where every tensor is a blob, else whole from a URL. Raises
-    `ArtifactError`, `BlobFailed` or `FetchFailed`."""
-    readers = find_readers(session, task_id(spec))
-    if readers is not None and readers.start:
-        layout = {name: (kind.dtype, tuple(kind.shape)) for name, _, kind in tensors}
-        data = blobs_of(session, task_id(spec)).get_blob(readers.start[0].root, max_bytes=file_limit(layout))
-        return decode_state(data, layout, spec.start)
-    state, cache = {}, session.folder / BLOBS
-    try:
-        for item, (name, _, kind) in zip(items, tensors, strict=True):
-            data = fetch_cached(session.chain, item.root, item.size, cache)
-            state[name] = np.frombuffer(data, DTYPES[kind.dtype]).reshape(kind.shape).copy()
-    except BlobFailed:
-        hosted = HostedBlobs(session, session.chain.read(tasks.LOCATIONS, task_id(spec)) or ())
-        if not hosted.urls(spec.start):
-            raise
-        state = hosted.get_state(spec.start, {name: (kind.dtype, kind.shape) for name, _, kind in tensors})
-        for item, (name, _, _) in zip(items, tensors, strict=True):
-            write_atomically(cache / item.root.hex(), tensor_content(state[name]))
-    parts = zip(items, tensors, strict=True)  # each has been checked against its root
-    if state_tree((name, kind.dtype, kind.shape, item.root) for item, (name, _, kind) in parts).root != spec.start:
-        raise ArtifactError(f"the tensors to start from are not state {spec.start.hex()}, which the task names")
-    return state

@@ -7,8 +7,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from threading import Thread
 
-from solvent.blobs import root_of_file
-from solvent.ml.training.proof import Blobs
+from solvent.ml.training.proof import Blobs, Name, name_plainly
 from solvent.ml.workers.common.journal import Journal
 from solvent.runtime.errors import SolventError
 
@@ -21,10 +20,11 @@ class Publisher:
     """
 
     def __init__(
-        self, blobs: Blobs, seed: bytes, journal: Journal, is_kept: Callable[[int], bool] = lambda step: False
-    ) -> None:
-        """Of the steps whose state ``is_kept`` here, only the blob's root is computed."""
-        self._blobs, self._seed, self._journal, self._is_kept = blobs, seed, journal, is_kept
+        self, blobs: Blobs, seed: bytes, journal: Journal, is_kept: Callable[[int], bool] = lambda step: False,
+        name: Name = name_plainly,
+    ) -> None:  # fmt: skip
+        """Of the steps whose state ``is_kept`` here, only the blob's root is computed, by ``name``."""
+        self._blobs, self._seed, self._journal, self._is_kept, self._name = blobs, seed, journal, is_kept, name
         self._waiting = SimpleQueue[tuple[int, Path, bytes | None] | None]()
         self._has_failed = self._is_stopped = False
         self.roots: dict[int, bytes] = {}
@@ -51,7 +51,7 @@ class Publisher:
             step, path, root = item
             try:
                 if self._is_kept(step):
-                    self.roots[step] = root or root_of_file(path)
+                    self.roots[step] = self._name(path, root)
                 else:
                     self.roots[step] = self._blobs.put_blob(path, self._seed, root)
             except (SolventError, OSError) as error:

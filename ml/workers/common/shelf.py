@@ -3,7 +3,8 @@
 A proof lists the states of a training. Of these, verifiers replay from a few, and a submitter takes the last. So only
 that goes to the solver's node by itself. The node notes which of the others it is asked for, by its users or by peers,
 and tells the solver, which brings them. Who is away then is asked through the chain, and answers within
-the time that it gives, or pays (`solvent.ml.workers.audit.withheld`).
+the time that it gives, or pays (`solvent.ml.workers.audit.withheld`). States that not everybody may read are known by
+the blobs that they are once sealed, and sealed again when they are brought.
 """
 
 from __future__ import annotations
@@ -13,21 +14,21 @@ from functools import partial
 from pathlib import Path
 
 from solvent.client import BadAnswer, BlobFailed, RpcFailed
+from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.training.artifacts import (
     MAX_MANIFEST_BYTES,
     ArtifactError,
-    Layout,
     checkpoint_name,
     decode_manifest,
 )
 from solvent.ml.training.proof import checkpoint_steps
-from solvent.ml.workers.common.closed import find_readers
+from solvent.ml.workers.common.closed import blobs_of
+from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import proofs, system
 from solvent.runtime.pallets.proofs import Proof
-from solvent.runtime.pallets.tasks import TaskSpec
 
 AT_ONCE = 16 * 1024 * 1024
 """Bytes of all states of a task up to which they are handed over as they are made: to ask for them takes longer."""
@@ -45,12 +46,14 @@ class Shelf:
         self._kept: dict[bytes, dict[bytes, Path] | None] = {}
         """Task -> blob -> file; None where that is not known yet."""
 
-    def takes(self, spec: TaskSpec, layout: Layout) -> bool:
+    def takes(self, materials: Materials) -> bool:
         """Whether the states of a task are kept here. They are not where nobody could demand them, unless one machine
         makes the blocks: there a solver that is away would cost its verifiers their fee. Nor where the node does not
         say what it is asked for, as one of release 0.1.0."""
         parameters = self._session.chain.read(system.PARAMETERS)
-        size = sum(tensor_bytes(*kind) for kind in layout.values()) * len(checkpoint_steps(spec))
+        absent = {one.name for one in materials.left_out}
+        size = sum(tensor_bytes(*kind) for name, kind in materials.layout.items() if name not in absent)
+        size *= len(checkpoint_steps(materials.spec))
         if size <= self.at_once or not (parameters.blobs.receipts or parameters.block.instant_finality):
             return False
         try:
@@ -63,13 +66,13 @@ class Shelf:
         """Begin to hand over what the node was asked for of the states of these tasks, whose proofs stand."""
         known = self._kept
         self._kept = {name: self._find(name) if known.get(name) is None else known[name] for name in names}
-        places = {root: path for files in self._kept.values() for root, path in (files or {}).items()}
+        places = {root: (name, path) for name, files in self._kept.items() for root, path in (files or {}).items()}
         if not places:
             return
         if self._session.news is not None:
             self._session.news.keep(places)
         for root in self._find_wanted(places):
-            self._session.jobs.run(root, partial(self._hand_over, root, places[root]))
+            self._session.jobs.run(root, partial(self._hand_over, root, *places[root]))
 
     def _find_wanted(self, roots: Collection[bytes]) -> list[bytes]:
         try:
@@ -78,24 +81,23 @@ class Shelf:
             return []
 
     def _find(self, name: bytes) -> dict[bytes, Path] | None:
-        """Where the states of a task's proof lie, by what its manifest calls them. Nothing is kept of a task that not
-        everybody may read."""
-        if find_readers(self._session, name) is not None:
-            return {}
+        """Where the states of a task's proof lie, by what its manifest calls them."""
         proof: Proof | None = self._session.chain.read(proofs.PROOFS, name)
         if proof is None:
             return None
         try:
-            manifest = decode_manifest(self._session.chain.get_blob(proof.manifest, MAX_MANIFEST_BYTES))
+            manifest = decode_manifest(blobs_of(self._session, name).get_blob(proof.manifest, MAX_MANIFEST_BYTES))
         except (BlobFailed, BadAnswer, ArtifactError):  # looked for again in the next turn, which has other duties, too
             return None
         folder = self._session.folder / name.hex()
         return {state.blob: folder / checkpoint_name(state.step, state.root) for state in manifest.states}
 
-    def _hand_over(self, root: bytes, path: Path) -> bool:
+    def _hand_over(self, root: bytes, name: bytes, path: Path) -> bool:
         try:
-            self._session.chain.put_blob(path, self._session.seed, root)
-        except (BlobFailed, OSError) as error:
+            blobs = blobs_of(self._session, name)
+            hand_over = blobs.bring if isinstance(blobs, SealedBlobs) else blobs.put_blob
+            hand_over(path, self._session.seed, root)
+        except (BlobFailed, ArtifactError, OSError) as error:
             raise NotBrought(f"{path} was asked for, and the node does not take it: {error}") from None
         self._session.journal.event("state_brought", file=path.name, bytes=path.stat().st_size)
         return True

@@ -13,7 +13,7 @@ import numpy as np
 from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.beginning import find_untouched
 from solvent.ml.training.proof import checkpoint_steps
-from solvent.ml.training.replay import Runner, replay
+from solvent.ml.training.replay import Runner, keep_unchanged, replay
 from solvent.ml.training.saving import Saver
 from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.materials import Materials
@@ -41,7 +41,8 @@ class Trainer:
 
     def train(self) -> bool:
         """Bring the checkpoints on disk up to the last step; False when told to stop before. Resumable at any time."""
-        with Saver(self.materials.store, find_untouched(self.materials.program)) as saver:
+        materials = self.materials
+        with Saver(materials.store, find_untouched(materials.program), materials.left_out) as saver:
             return self._advance(saver, self._begin(saver))
 
     def _begin(self, saver: Saver) -> int:
@@ -92,7 +93,8 @@ def initial_state(materials: Materials) -> Tensors:
     start = materials.start()
     if materials.init_program is None:
         return start
-    return replay(materials.initializer, segment_job(materials.spec, (), 0), start)
+    room = keep_unchanged(materials.init_program, start, 1)
+    return replay(materials.initializer, segment_job(materials.spec, (), 0), start, room)
 
 
 def loss_of(metrics: dict[str, np.ndarray]) -> float:

@@ -21,7 +21,7 @@ CLOSED_SINCE = 2
 
 class SubmitFor(Record):
     """A task for those accounts that have its ``keys``, the submitter among them. They belong to a ``group`` if that is
-    named. ``start`` is the encrypted blob of the state that the task starts from, if it has one, and ``public`` the key
+    named. ``start`` has the encrypted blobs of the state that the task starts from, if any, and ``public`` is the key
     by which states are sealed that holders keep."""
 
     counted: SubmitCounted

@@ -61,8 +61,9 @@ def test_one_trainer_begins_and_the_same_command_goes_on(
         tasks = find_tasks(me.client)
         assert len(tasks) == 1 + 4 + 4 + 1
         calls = BALANCE - stage.market.wealth(SUBMITTER) - sum(paid_for(task) for _, task in tasks)
-        (foretold,) = re.findall(r"come on top: about ([\d.]+) SOLV", said)
-        assert float(foretold) == pytest.approx(calls / TOKEN, rel=0.2)
+        (foretold,) = re.findall(r"costs up to ([\d.]+) SOLV in fees", said)
+        assert calls <= float(foretold) * TOKEN < 1.5 * calls
+        assert f"and {format_amount(calls)} in fees" in said
         first, task = tasks[-1]
         with TaskBars(["shard 1"], 40, is_quiet=True) as bars:
             bars.show("shard 1", take_snapshot(me.client, first))
@@ -92,7 +93,7 @@ def test_who_goes_on_without_the_options_keeps_readers_division_and_bound(tmp_pa
         bare = replace(REQUEST, start=Start(continues=find_tasks(me.client)[0][0]))
         assert continues_shards(bare)
         with open_workload(me, file, Division(), bare) as found:
-            assert found.most == 50 * TOKEN
+            assert found.purse.most == 50 * TOKEN
         with pytest.raises(WrongRequest, match="began with 2 rounds, and cannot go on with 3"):
             train_together(me, file, Division(rounds=3), request=bare)
         trained = train_together(me, file, request=bare)

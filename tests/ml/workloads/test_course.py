@@ -14,7 +14,6 @@ from solvent.ml.training.artifacts import (
     Tensors,
     compute_state_root,
     hash_tensors,
-    join_roots,
     layout_of,
     parse_tensors,
 )
@@ -22,7 +21,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.local import run_locally
 from solvent.ml.workloads.course import Course, Scheme
-from solvent.ml.workloads.merging import Base, Mix, start_roots, trace_ends
+from solvent.ml.workloads.merging import Base, Mix, trace_ends
 from solvent.ml.workloads.plan import plan_course, suited_merging
 from solvent.ml.workloads.sweep import combine, require_different
 from solvent.runtime.commitments import state_leaf
@@ -87,7 +86,6 @@ def test_what_a_merge_reads_is_shown_to_lie_in_the_ends(trained: tuple[Course, d
     course, ends = trained
     bundle, roots = course.bundle(1, 1, ends), {number: compute_state_root(end) for number, end in ends.items()}
     bases = [Base(bytes([number]) * 32, ends[number], hash_tensors(ends[number])) for number in sorted(ends)]
-    assert join_roots(bundle.start, start_roots(course.layout, bases, Mix(2, own=1))) == bundle.start_root
     calls = trace_ends(bytes(32), course.layout, bases, Mix(2, own=1))
     assert sum(len(call.tensors) for call in calls) == len(bundle.start_layout)
     for number, call in enumerate(calls):

@@ -1,0 +1,105 @@
+"""The state that a task for chosen accounts starts from, in blobs that other tasks can name, too.
+
+Each task has a key of its own, so that nothing sealed under it is of use to another one. What several tasks start from
+alike, frozen weights or the models that a round's shards merge, lies in a *pack* instead: tensors in a row, sealed
+under a key that follows from their roots and the submitter's secret. The task's own start is a lean file
+(`solvent.ml.training.lean`), whose listing has that key. It opens nothing but what the task's readers may read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from hashlib import blake2b
+
+from solvent.client import BlobFailed
+from solvent.ml.privacy.blobs import PlainBlobs
+from solvent.ml.privacy.sealing import seal, sealed_size, unseal
+from solvent.ml.training.artifacts import (
+    ArtifactError,
+    Tensors,
+    encode_tensors,
+    hash_tensors,
+    layout_of,
+    tensor_content,
+)
+from solvent.ml.training.beginning import find_sources, find_untouched
+from solvent.ml.training.lean import Elsewhere, cut_tensor, note_roots, pack_listing
+from solvent.runtime.pallets.blobs import Item
+from solvent.runtime.pallets.groups.storage import KEY_BYTES
+from solvent.runtime.vm.check import CheckedProgram
+
+TOO_LARGE = 413
+"""What is answered to who asks for a blob that is there, and takes no byte of it."""
+_SEALED: dict[bytes, bytes] = {}
+"""Key -> root of the blob, of the packs that this program has sealed."""
+
+
+def choose_packs(train: CheckedProgram, init: CheckedProgram | None) -> list[list[str]]:
+    """Which tensors of a task's start lie together: those that stay frozen, and those that its init program computes
+    with. The others are the task's own, such as its optimizer."""
+    untouched = find_untouched(train)
+    if init is None:
+        return [sorted(untouched)] if untouched else []
+    sources = find_sources(init)
+    frozen = {sources[name] for name in untouched if name in sources}
+    computed = {name for name, _, _ in init.start_state} - set(sources.values())
+    return [sorted(names) for names in (frozen, computed) if names]
+
+
+def store_start(
+    blobs: PlainBlobs, seed: bytes, key: bytes, state: Tensors, packs: Sequence[Sequence[str]]
+) -> tuple[Item, ...]:
+    """Upload the start of a task under its ``key``, and those of its ``packs`` that the node does not have. Returns
+    their blobs, the task's own first."""
+    left_out = [one for names in packs for one in _store_pack(blobs, seed, {name: state[name] for name in names})]
+    names = {one.name for one in left_out}
+    own = encode_tensors({name: array for name, array in state.items() if name not in names} | pack_listing(left_out))
+    first = Item(blobs.put_blob(b"".join(seal(key, own)), seed), sealed_size(len(own)))
+    return (first, *(Item(*blob) for blob in dict.fromkeys((one.blob, one.size) for one in left_out)))
+
+
+def open_blob(data: bytes, key: bytes) -> bytes:
+    """The plain content of a blob in which tensors lie. Raises `ArtifactError`."""
+    if len(key) not in (0, KEY_BYTES):
+        raise ArtifactError(f"a key of {len(key)} bytes is given for a pack; one has {KEY_BYTES}")
+    return b"".join(unseal((key,), data)) if key else data
+
+
+def fetch_elsewhere(blobs: PlainBlobs, have: Callable[[], Tensors], wanted: Sequence[Elsewhere]) -> Tensors:
+    """Tensors that a state file leaves out, for who fetches a result: of those that one may ``have``, whatever they are
+    called there, else from their blobs. Raises `ArtifactError` or `BlobFailed`."""
+    mine = note_roots(have())
+    roots, layout = hash_tensors(mine), layout_of(mine)
+    here = {(roots[name], *layout[name]): array for name, array in mine.items()}
+    found, missing = Tensors(), dict[tuple[bytes, int, bytes], list[Elsewhere]]()
+    for one in wanted:
+        if (one.root, one.dtype, one.shape) in here:
+            found[one.name] = here[one.root, one.dtype, one.shape]
+        else:
+            missing.setdefault((one.blob, one.size, one.key), []).append(one)
+    for (blob, size, key), tensors in missing.items():
+        content = open_blob(blobs.get_blob(blob, size), key)
+        found |= {one.name: cut_tensor(content, one) for one in tensors}
+    return found
+
+
+def _store_pack(blobs: PlainBlobs, seed: bytes, tensors: Tensors) -> list[Elsewhere]:
+    """Tensors lie in the order of their roots: what a task calls them makes no difference."""
+    roots, layout = hash_tensors(tensors), layout_of(tensors)
+    arrays = {roots[name]: tensors[name] for name in sorted(tensors, key=roots.__getitem__)}
+    key = blake2b(b"".join(arrays), key=seed, digest_size=KEY_BYTES, person=b"solvent:pack").digest()
+    if key not in _SEALED or not _is_there(blobs, _SEALED[key]):
+        _SEALED[key] = blobs.put_blob(b"".join(seal(key, b"".join(map(tensor_content, arrays.values())))), seed)
+    offsets, end = dict[bytes, int](), 0
+    for root, array in arrays.items():
+        offsets[root], end = end, end + array.nbytes
+    blob, size = _SEALED[key], sealed_size(end)
+    return [Elsewhere(name, *layout[name], root, blob, size, offsets[root], key) for name, root in roots.items()]
+
+
+def _is_there(blobs: PlainBlobs, root: bytes) -> bool:
+    try:
+        blobs.get_blob(root, 0)
+    except BlobFailed as error:
+        return error.status == TOO_LARGE
+    return True

@@ -1,0 +1,163 @@
+"""The state that a task starts from, for a worker.
+
+Its tensors lie in blobs that other tasks name, too: each in one of its own, or in packs where not everybody may read
+them (`solvent.ml.privacy.packs`). A worker keeps these blobs among its downloads, packs as sealed as they came, and
+hashes each tensor once for as long as it runs. Checkpoints name the frozen ones instead of holding them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from functools import cached_property, lru_cache
+from pathlib import Path
+
+from solvent.client import BlobFailed
+from solvent.ml.privacy.packs import open_blob
+from solvent.ml.privacy.sealing import sealed_size, unseal
+from solvent.ml.training.artifacts import (
+    ArtifactError,
+    Tensors,
+    check_state,
+    file_limit,
+    parse_tensors,
+    require_layout,
+    tensor_content,
+    write_atomically,
+)
+from solvent.ml.training.lean import Elsewhere, cut_tensor, split_listing
+from solvent.ml.training.proof import Blobs
+from solvent.ml.workers.common.closed import find_keys, find_readers
+from solvent.ml.workers.common.hosted import HostedBlobs
+from solvent.ml.workers.common.limits import BLOBS
+from solvent.ml.workers.common.session import Session
+from solvent.runtime.codec import replace
+from solvent.runtime.commitments import tensor_root
+from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.blobs import Item
+from solvent.runtime.pallets.tasks import TaskSpec, task_id
+from solvent.runtime.vm.check import CheckedProgram
+
+REMEMBERED = 2**16
+"""Downloads of which a worker remembers that it has checked them."""
+
+
+class StartState:
+    """What one task starts from: ``items`` are its tensors as the chain has them, and ``first`` is the program that
+    reads them. Every method may raise `ArtifactError`, `BlobFailed` or `FetchFailed`."""
+
+    def __init__(self, session: Session, spec: TaskSpec, items: Sequence[Item], first: CheckedProgram) -> None:
+        self._session, self._spec, self._items = session, spec, items
+        self._layout = {name: (kind.dtype, tuple(kind.shape)) for name, _, kind in first.start_state}
+        readers = find_readers(session, task_id(spec))
+        self.sealed: Sequence[Item] = readers.start if readers is not None else ()
+        """Its blobs where not everybody may read it: the task's own, then packs."""
+
+    def read(self) -> Tensors:
+        """All of it, checked against the root in the spec."""
+        own, _ = self._read_own() if self.sealed else ({}, ())
+        state = dict(sorted((own | self.find(self.places)).items()))
+        return check_state(require_layout(state, self._layout), self._spec.start)
+
+    @cached_property
+    def places(self) -> Sequence[Elsewhere]:
+        """Where those of its tensors lie that are in blobs for other tasks, too."""
+        if not self.sealed:
+            named = zip(self._layout.items(), self._items, strict=True)
+            return [Elsewhere(name, *kind, item.root, item.root, item.size, 0, b"") for (name, kind), item in named]
+        most, (_, listed) = sealed_size(file_limit(self._layout)), self._read_own()
+        for one in listed:
+            is_named = one.key and one.size <= most and Item(one.blob, one.size) in self.sealed
+            if not is_named or self._layout.get(one.name) != (one.dtype, one.shape):
+                raise ArtifactError(f"the start lists a tensor {one.name!r} in a blob that the task does not name")
+        return listed
+
+    def find(self, wanted: Sequence[Elsewhere]) -> Tensors:
+        """Some of these tensors, by their roots. Where a file says that they lie does not count: who wrote it could
+        have a worker fetch anything."""
+        known, by_blob = {_identity(one): one for one in self.places}, dict[tuple[bytes, bytes], list[Elsewhere]]()
+        for one in wanted:
+            place = known.get(_identity(one))
+            if place is None:
+                raise ArtifactError(f"tensor {one.name!r} is left out, and is none that the task starts from")
+            by_blob.setdefault((place.blob, place.key), []).append(replace(place, name=one.name))
+        return {name: array for together in by_blob.values() for name, array in self._read_blob(together).items()}
+
+    def share(self, wanted: Sequence[Elsewhere]) -> None:
+        """See to it that the node keeps the blobs of some of these tensors. What it has is not sent."""
+        for one in {one.blob: one for one in wanted}.values():
+            if not self._path(one.blob).exists():
+                self.find([one])
+            self._session.chain.put_blob(self._path(one.blob), self._session.seed, one.blob)
+
+    def _read_own(self) -> tuple[Tensors, tuple[Elsewhere, ...]]:
+        root, limit = self.sealed[0].root, sealed_size(file_limit(self._layout))
+        data = fetch_cached(self._session.chain, root, limit, self._session.folder / BLOBS)
+        return split_listing(parse_tensors(b"".join(unseal(find_keys(self._session, task_id(self._spec)), data))))
+
+    def _path(self, blob: bytes) -> Path:
+        return self._session.folder / BLOBS / blob.hex()
+
+    def _read_blob(self, tensors: Sequence[Elsewhere]) -> Tensors:
+        """Tensors of one blob, which is fetched unless it is here and undamaged."""
+        first, path = tensors[0], self._path(tensors[0].blob)
+        try:
+            return _cut(path, tensors)
+        except (FileNotFoundError, ArtifactError):
+            self._download(first, path)
+        if not first.key:  # the blob is the tensor, and was checked on its way
+            _checked_in(path).add(_spot(first))
+        return _cut(path, tensors)
+
+    def _download(self, one: Elsewhere, path: Path) -> None:
+        """From nodes, else with all other tensors from a URL."""
+        try:
+            self._session.chain.save_blob(one.blob, path, one.size)
+        except BlobFailed:
+            hosted = HostedBlobs(self._session, self._session.chain.read(tasks.LOCATIONS, task_id(self._spec)) or ())
+            if self.sealed or not hosted.urls(self._spec.start):
+                raise
+            state = hosted.get_state(self._spec.start, self._layout)
+            for place in self.places:
+                write_atomically(self._path(place.blob), tensor_content(state[place.name]))
+
+
+def fetch_cached(blobs: Blobs, root: bytes, limit: int, cache: Path) -> bytes:
+    """A blob from the cache folder or the node, checked against its root."""
+    path = cache / root.hex()
+    if path.exists() and path.stat().st_size <= limit:
+        data = path.read_bytes()
+        if tensor_root(data) == root:
+            return data
+    data = blobs.get_blob(root, max_bytes=limit)
+    if tensor_root(data) != root:
+        raise ArtifactError(f"the node sent other bytes than blob {root.hex()}")
+    write_atomically(path, data)
+    return data
+
+
+def _cut(path: Path, tensors: Sequence[Elsewhere]) -> Tensors:
+    checked = _checked_in(path)
+    content = open_blob(path.read_bytes(), tensors[0].key)
+    found = {one.name: cut_tensor(content, one, _spot(one) in checked) for one in tensors}
+    checked.update(map(_spot, tensors))
+    return found
+
+
+def _identity(one: Elsewhere) -> tuple[bytes, str, tuple[int, ...]]:
+    return one.root, one.dtype, one.shape
+
+
+def _spot(one: Elsewhere) -> tuple[object, ...]:
+    """What a check of a tensor in its blob has shown."""
+    return *_identity(one), one.offset, one.key
+
+
+def _checked_in(path: Path) -> set[tuple[object, ...]]:
+    """What has been checked of a file since it was written last; the caller adds to it."""
+    status = path.stat()
+    return _remember(path, status.st_ino, status.st_size, status.st_ctime_ns)
+
+
+@lru_cache(maxsize=REMEMBERED)
+def _remember(*_: object) -> set[tuple[object, ...]]:
+    return set()

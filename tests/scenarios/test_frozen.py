@@ -1,0 +1,220 @@
+"""Adapters on a frozen model: a state costs what is trained, and is audited, disputed and demanded as any other."""
+
+from __future__ import annotations
+
+from collections import Counter
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, cast
+
+import numpy as np
+import pytest
+
+from solvent.bench.market.shards import HONEST, REQUEST, TALES, make_workload
+from solvent.client import Client
+from solvent.ml.submitter.chosen import change_keys, find_chosen, readable_blobs
+from solvent.ml.submitter.files import capture, keep_bundle
+from solvent.ml.submitter.parts import Rule
+from solvent.ml.submitter.results import fetch_final_state
+from solvent.ml.submitter.submission import prepare, submit_bundle
+from solvent.ml.training import artifacts, lean, saving
+from solvent.ml.training.artifacts import ArtifactError, compute_state_root, decode_manifest, decode_state
+from solvent.ml.training.bundle import Bundle
+from solvent.ml.workers.common.computing import SolverStrategy
+from solvent.ml.workers.common.limits import BLOBS as DOWNLOADS
+from solvent.ml.workers.common.training import initial_state
+from solvent.runtime import codec
+from solvent.runtime.commitments import tensor_root
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import disputes, groups, proofs
+from tests.scenarios.market import SUBMITTER, Market
+from tests.scenarios.test_closed import CHOSEN, Stranger, market_with_holders
+from tests.scenarios.test_workloads import DirectStage
+from tests.support.chain import account, seed
+
+SOURCE = """
+import numpy as np, torch
+from torch import nn, optim
+def DATA():
+    x = np.sin(np.arange(40 * 128, dtype="float32")).reshape(40, 128)
+    y = (x[:, 0] > 0).astype("int32")
+    return {"x": x, "y": y}, {"x": x[::2], "y": y[::2]}
+BATCH_SIZE, STEPS = 8, 6
+def build():
+    model = nn.Sequential(nn.Linear(128, 256, bias=False), nn.Tanh(), nn.Linear(256, 2))
+    model[0].weight.data = torch.cos(torch.arange(256 * 128.0)).reshape(256, 128) / 16
+    model[0].requires_grad_(False)
+    return model, nn.CrossEntropyLoss(), optim.Adam(model[2].parameters(), lr=0.05)
+"""
+FROZEN, FROZEN_BYTES = "model.0.weight", 4 * 256 * 128
+FOR_ALL, FOR_SOME = (), tuple(to_ss58(account(who)) for who in (*CHOSEN, "//Solver2"))
+EITHER = pytest.mark.parametrize("readers", [FOR_ALL, FOR_SOME], ids=["for everybody", "for chosen workers"])
+
+
+@pytest.fixture(scope="module")
+def bundle(tmp_path_factory: pytest.TempPathFactory) -> Bundle:
+    folder = tmp_path_factory.mktemp("frozen")
+    (folder / "model.py").write_text(SOURCE)
+    return capture(folder / "model.py", folder / "out")
+
+
+@pytest.fixture
+def market(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
+    return Market(tmp_path)
+
+
+def submit(market: Market, given: Bundle, readers: tuple[str, ...] = FOR_ALL, audits: int = 3) -> bytes:
+    client = cast(Client, market.chain)
+    offer, _, state = prepare(client, given, replace(REQUEST, audits=audits, seed=1))
+    return submit_bundle(client, seed(SUBMITTER), offer.bundle, offer.spec, (), state, find_chosen(client, readers))
+
+
+def count_moved(market: Market, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
+    """How often something as large as the frozen weights is sent to a node that lacks it, fetched, and hashed by others
+    than the node."""
+    moved, chain = Counter[str](), market.chain
+    put, get = chain.put_blob, chain.get_blob
+
+    def put_blob(data: Any, seed32: bytes, root: bytes | None = None) -> bytes:
+        had = set(chain.blobs)
+        root = put(data, seed32, root)
+        moved["sent"] += root not in had and len(chain.blobs[root]) >= FROZEN_BYTES
+        return root
+
+    def get_blob(root: bytes, max_bytes: int = 2**40) -> bytes:
+        data = get(root, max_bytes)
+        moved["fetched"] += len(data) >= FROZEN_BYTES
+        return data
+
+    def hash_tensor(content: Any) -> bytes:
+        moved["hashed"] += len(content) >= FROZEN_BYTES and any(content[:64])  # prices are asked with zeros
+        return tensor_root(content)
+
+    monkeypatch.setattr(chain, "put_blob", put_blob)
+    monkeypatch.setattr(chain, "get_blob", get_blob)
+    for module in (artifacts, lean, saving):
+        monkeypatch.setattr(module, "tensor_root", hash_tensor)
+    return moved
+
+
+@EITHER
+def test_frozen_weights_go_to_the_node_once_and_to_each_worker_once_in_a_whole_workload(
+    readers: tuple[str, ...], bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stage = DirectStage(market.folder / "people")
+    for name in HONEST:
+        stage.enter(name, SolverStrategy(), 4)
+    chain, moved = stage.market.chain, count_moved(stage.market, monkeypatch)
+    workload = make_workload(chain, seed(SUBMITTER), bundle, market.folder / "rounds", TALES["a cheat in a merge"])
+    workload.request, workload.rest = replace(workload.request, readers=readers), stage.turn
+    list(workload.run(Rule()))
+    merged = workload.finish()
+    assert workload.holds(merged)
+    state = workload.result(merged).state
+
+    workers = [path for path in (market.folder / "people").iterdir() if (path / DOWNLOADS).exists()]
+    opened = len(workers) if readers else 0  # what comes in the open is checked as a blob
+    assert moved == {"sent": 1, "fetched": len(workers), "hashed": 1 + opened}
+    assert max(path.stat().st_size for path in market.folder.rglob("step-*")) < FROZEN_BYTES / 8
+    assert sum(path.stat().st_size for path in (market.folder / "rounds/ends").iterdir()) < 1.5 * FROZEN_BYTES
+    assert (
+        compute_state_root({name: array.copy() for name, array in state.items()})
+        == stage.market.task(merged).final_root
+    )
+    assert np.array_equal(state[FROZEN], bundle.start[FROZEN])
+    assert (Stranger(stage.market).finds_weights({FROZEN: state[FROZEN]}) == []) == bool(readers)
+
+
+@EITHER
+def test_a_cheat_is_refuted_and_the_model_is_fetched_with_or_without_what_was_brought(
+    readers: tuple[str, ...], bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    market.verifier("//Verifier1")
+    market.solver("//Mallory", "corrupt")
+    name, client = submit(market, bundle, readers), cast(Client, market.chain)
+    market.run_until(name, "training", "proved")
+    market.verifier("//Verifier2")
+    market.solver("//Solver1")
+    task = market.run_until(name, "settled")
+    assert market.chain.read(disputes.VERDICTS, 0).reason == "wrong_result"
+    assert market.slashes(name).keys() == {account("//Mallory")}
+
+    moved = count_moved(market, monkeypatch)
+    elsewhere = fetch_final_state(client, name)
+    keep_bundle(bundle, name)
+    at_home = fetch_final_state(client, name)
+    assert moved["fetched"] == 1
+    for state in (elsewhere, at_home):
+        assert compute_state_root({name: array.copy() for name, array in state.items()}) == task.final_root
+
+
+@EITHER
+def test_a_demanded_state_is_placed_whole_by_a_solver_whose_download_was_damaged(
+    readers: tuple[str, ...], bundle: Bundle, market: Market
+) -> None:
+    market = market_with_holders(market)
+    solver = market.solver("//Solver1")
+    name = submit(market, bundle, readers)
+    market.run_until(name, "proved")
+    del market.chain.blobs[market.chain.read(proofs.PROOFS, name).manifest]
+    download = max((solver.session.folder / DOWNLOADS).iterdir(), key=lambda path: path.stat().st_size)
+    artifacts.write_atomically(download, download.read_bytes()[:-1] + b"?")
+
+    assert not market.run_until(name, "settled").slashes
+    assert "state_placed" in solver.session.journal.names()
+
+
+def test_sealed_states_stay_with_their_solver_until_they_are_needed_also_when_the_keys_change(
+    bundle: Bundle, market: Market
+) -> None:
+    solver, client = market.solver("//Solver1"), cast(Client, market.chain)
+    solver.shelf.at_once = 0
+    market.verifier("//Verifier1").demander.grace = 60.0
+    name = submit(market, bundle, FOR_SOME, audits=1)
+    market.run_until(name, "proved")
+    listed = decode_manifest(readable_blobs(client, name).get_blob(market.chain.read(proofs.PROOFS, name).manifest))
+    assert [one.blob in market.chain.blobs for one in listed.states] == [False, False, False, True]
+    change_keys(client, seed(SUBMITTER), name, [account("//Mallory")])
+
+    task = market.run_until(name, "settled")
+
+    assert sum(one.blob in market.chain.blobs for one in listed.states) == 2, "the model, and where the audit began"
+    store = solver.materials(name, task).store
+    stranger = Stranger(market)
+    for step, root in store.roots().items():
+        weights = {name: array for name, array in store.load(step, root).items() if name.endswith("weight")}
+        assert stranger.finds_weights({name: array for name, array in weights.items() if array.any()}) == []
+
+
+def test_a_solver_goes_on_from_whole_checkpoints_and_these_are_what_release_one_reads(
+    bundle: Bundle, market: Market
+) -> None:
+    market.verifier("//Verifier1")
+    solver = market.solver("//Solver1")
+    name = submit(market, bundle)
+    task = market.run_until(name, "training")
+    materials = solver.materials(name, task)
+    assert [one.name for one in materials.left_out] == [FROZEN]
+    assert not replace(materials, may_be_lean=False).left_out
+    first = materials.store.save(0, initial_state(materials))
+
+    assert not market.run_until(name, "settled").slashes
+
+    whole, *others = (materials.store.read(*one) for one in materials.store.roots().items())
+    assert decode_state(whole, materials.layout, first)
+    assert max(map(len, others)) < FROZEN_BYTES / 8
+
+
+def test_a_worker_fetches_nothing_for_a_file_but_what_the_task_starts_from(bundle: Bundle, market: Market) -> None:
+    solver = market.solver("//Solver1")
+    market.verifier("//Verifier1")
+    closed, other = submit(market, bundle, FOR_SOME), market.chain.put_blob(bytes(FROZEN_BYTES), b"")
+    materials = solver.materials(closed, market.run_until(closed, "training"))
+    (frozen,) = materials.left_out
+    with pytest.raises(ArtifactError, match="none that the task starts from"):
+        materials.find([codec.replace(frozen, root=other, blob=other, key=b"")])
+    assert frozen.blob in {one.root for one in market.chain.read(groups.READERS, closed).start}, "holders keep it"
+    plain = bundle.start[FROZEN].tobytes()[:64]
+    downloads = (solver.session.folder / DOWNLOADS).iterdir()
+    assert not any(plain in path.read_bytes() for path in downloads), "an open task could name its root otherwise"
