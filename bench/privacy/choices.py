@@ -33,6 +33,8 @@ STUDENT = {2: 12.706, PAIRS: 2.093}
 KNOWN = (0, 10, 100)
 CHOICES = {"features": ("SGD",), "mapped": ("SGD", "Adam")}
 """With the optimizers that each is tried with."""
+CHOSEN = "chosen workers"
+"""These open the very same bytes, so that their accuracy is that of plain training."""
 OPTIMIZERS: dict[str, Callable[[nn.Module], torch.optim.Optimizer]] = {
     "SGD": lambda model: torch.optim.SGD(model.parameters(), lr=0.05, momentum=0.9),
     "Adam": lambda model: torch.optim.Adam(model.parameters(), lr=0.003),
@@ -95,29 +97,27 @@ def read(kind: Kind, public: nn.Sequential) -> Guesses:
             return np.asarray(public[:2](torch.from_numpy(samples)).numpy())
 
     own, guesses = kind.share_out(0)[0].fields["x"], {}
-    for choice in CHOICES:
-        uploaded, classes = upload(kind, choice, 0, public).train.fields.values()
+    for choice in (*CHOICES, CHOSEN):
+        uploaded, classes = (
+            see_sealed(kind) if choice == CHOSEN else upload(kind, choice, 0, public).train.fields.values()
+        )
         for known in KNOWN:
             seen = Seen(uploaded, classes, *kind.similar, own[:known])
-            guess = read_mapped(seen) if choice == "mapped" else read_features(seen, first_part)
+            guess = read_features(seen, first_part) if choice == "features" else read_mapped(seen)
             guesses[choice, known] = guess[max(KNOWN) :]
     return Guesses(kind, own[max(KNOWN) :], guesses)
 
 
-def measure_sealed(kind: Kind, accuracy: float) -> dict[str, Any]:
-    """The figures of samples for chosen workers. These open the very same bytes, so that the ``accuracy`` is that of
-    plain training. Strangers try on the sealed bytes what reads mapped samples; the classes are sealed, too."""
+def see_sealed(kind: Kind) -> tuple[np.ndarray, np.ndarray]:
+    """What strangers have of samples for chosen workers, in the form of mapped ones, so that the same reader can try:
+    a byte of ciphertext for each number, and any classes, since these are sealed, too."""
     own, classes = kind.share_out(0)[0].fields.values()
     key = make_key()
     sealed = b"".join(seal(key, own.tobytes()))
     assert b"".join(unseal((key,), sealed)) == own.tobytes()
     ends = np.frombuffer(sealed, np.uint8, own.nbytes, HEADER_BYTES).reshape(*own.shape, -1)[..., -1]
     seen = (ends - ends.mean()) / ends.std() * kind.similar[0].std()
-    shares, classes = {}, np.random.default_rng(0).permutation(classes)
-    for known in KNOWN:
-        guess = read_mapped(Seen(seen.astype(np.float32), classes, *kind.similar, own[:known]))
-        shares[str(known)] = recovered(own[max(KNOWN) :], guess[max(KNOWN) :], kind.similar[0])
-    return {"accuracy": accuracy, "beside_plain": 0.0, "interval": 0.0, "recovered": shares}
+    return seen.astype(np.float32), np.random.default_rng(0).permutation(classes)
 
 
 def run(quick: bool, progress: Progress, pictures: Path | None = None, only: str = "") -> Report:
@@ -126,8 +126,8 @@ def run(quick: bool, progress: Progress, pictures: Path | None = None, only: str
     pairs, remarks, figures, rows = 2 if quick else PAIRS, list[str](), dict[str, Any](), list[tuple[str, ...]]()
     for kind in open_kinds(only, remarks):
         progress(f"{kind.name}: {pairs} pairs of trainings")
-        public = build(kind, pairs)
-        train(public, "SGD", Dataset(dict(zip(("x", "y"), kind.similar, strict=True))), pairs)
+        public = build(kind, PAIRS)
+        train(public, "SGD", Dataset(dict(zip(("x", "y"), kind.similar, strict=True))), PAIRS)
         scores = defaultdict[tuple[str, str], list[float]](list)
         for seed in range(pairs):
             for way, accuracy in compare(kind, seed, public).items():
@@ -136,8 +136,6 @@ def run(quick: bool, progress: Progress, pictures: Path | None = None, only: str
         guesses = read(kind, public)
         figures[kind.name] = found = summarise(scores, guesses)
         rows += [describe(kind, name, one) for name, one in found.items()]
-        found["chosen workers"] = sealed = measure_sealed(kind, found["plain, SGD"]["accuracy"])
-        rows.append(describe(kind, "chosen workers", sealed))
         if pictures is not None:
             from solvent.bench.privacy.picture import draw
 
@@ -155,17 +153,20 @@ def summarise(scores: dict[tuple[str, str], list[float]], read: Guesses) -> dict
     for (choice, optimizer), accuracies in scores.items():
         apart = np.subtract(accuracies, scores["plain", optimizer])
         error = apart.std(ddof=1) / len(apart) ** 0.5 * STUDENT[len(apart)]
-        known = [
-            1.0 if choice == "plain" else recovered(read.samples, read.guesses[choice, one], read.kind.similar[0])
-            for one in KNOWN
-        ]
         found[f"{choice}, {optimizer}"] = {
             "accuracy": float(np.mean(accuracies)),
             "beside_plain": float(apart.mean()),
             "interval": float(error),
-            "recovered": dict(zip(map(str, KNOWN), known, strict=True)),
+            "recovered": _shares(read, choice),
         }
-    return found
+    return found | {CHOSEN: found["plain, SGD"] | {"recovered": _shares(read, CHOSEN)}}
+
+
+def _shares(read: Guesses, choice: str) -> dict[str, float]:
+    """How much is recovered, by the number of known samples."""
+    if choice == "plain":
+        return dict.fromkeys(map(str, KNOWN), 1.0)
+    return {str(one): recovered(read.samples, read.guesses[choice, one], read.kind.similar[0]) for one in KNOWN}
 
 
 def describe(kind: Kind, name: str, one: dict[str, Any]) -> tuple[str, ...]:

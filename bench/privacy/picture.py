@@ -18,8 +18,8 @@ def draw(read: Guesses, path: Path) -> None:
     names = ["yours", *(f"{choice}, {known} known" for choice, known in read.guesses)]
     rows = [read.samples[:SHOWN], *(guess[:SHOWN] for guess in read.guesses.values())]
     low, high = np.quantile(rows[0], (0.02, 0.98))
-    figure, ((panel,),) = open_picture(1, 1, 5.8, 3.6)
-    figure.get_layout_engine().set(w_pad=0.2)  # a reader's letters may be wider
+    figure, ((panel,),) = open_picture(1, 1, 6.6, 0.48 * len(rows))
+    figure.get_layout_engine().set(w_pad=0.45)  # a reader's letters may be wider
     with style():
         for row, samples in enumerate(rows):
             for column, sample in enumerate(samples):

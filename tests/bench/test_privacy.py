@@ -43,7 +43,9 @@ def test_each_choice_has_its_cost_and_what_strangers_recover(tmp_path: Path, mon
     assert mapped["100"] > 0.99, "more known samples than a sample has numbers give the map away"
     assert mapped["100"] > mapped["10"] > mapped["0"]
     assert report.remarks[1] == "none here"
-    assert "<image" in (tmp_path / "privacy-made up.svg").read_text(encoding="utf-8")
+    picture = (tmp_path / "privacy-made up.svg").read_text(encoding="utf-8")
+    assert "<image" in picture
+    assert all(f"{choice}, 100 known" in picture for choice in ("features", "mapped", "chosen workers"))
 
 
 def test_the_command_needs_no_option() -> None:
