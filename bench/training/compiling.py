@@ -9,9 +9,13 @@ for a compiled task.
 from __future__ import annotations
 
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from importlib import import_module
+from importlib.util import find_spec
 from typing import Any
 
+import numpy as np
 import torch
 from torch import Tensor, nn
 
@@ -22,6 +26,7 @@ from solvent.ml.capture.comparison import compare_training
 from solvent.ml.capture.objective import find_objective
 from solvent.ml.capture.plain import Training
 from solvent.ml.capture.task import capture_task
+from solvent.ml.training.data import Dataset
 
 QUICK = 2
 """Models of a quick run."""
@@ -48,6 +53,33 @@ RECURRENT = Architecture(
     16,
     1,
 )
+
+
+class Translator(nn.Module):
+    """A T5 of six and six narrow layers, which reads a padded text and writes it again."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        library = import_module("transformers")
+        sizes = library.T5Config(vocab_size=96, d_model=64, d_kv=8, d_ff=128, use_cache=False)
+        self.inner = library.T5ForConditionalGeneration(sizes)
+
+    def forward(self, tokens: Tensor) -> Tensor:
+        scores: Tensor = self.inner(tokens, attention_mask=tokens > 0, decoder_input_ids=tokens).logits
+        return scores.transpose(1, 2)
+
+
+def _public() -> Iterator[Architecture]:
+    """Those whose libraries are installed."""
+    generator = np.random.default_rng(0)
+    tokens = generator.integers(0, 96, (64, 16), dtype=np.int32)
+    images = {"image": generator.random((64, 3, 32, 32), np.float32), "label": tokens[:, 0].copy()}
+    if find_spec("torchvision"):
+        build = import_module("torchvision").models.mobilenet_v2
+        yield replace(RECURRENT, name="MobileNetV2", build=build, data=lambda: Dataset(images), batch=8)
+    if find_spec("transformers"):
+        texts = Dataset({"tokens": tokens, "next": tokens})
+        yield replace(RECURRENT, name="T5 6+6x64", build=Translator, data=lambda: texts, batch=4)
 
 
 def measure(architecture: Architecture) -> dict[str, float]:
@@ -77,7 +109,7 @@ def _timed(work: Callable[[], Any]) -> tuple[float, Any]:
 def run(quick: bool = False, progress: Progress = silent) -> Report:
     """Each model once, after one that warms PyTorch up."""
     torch.set_num_threads(1)
-    chosen = (RECURRENT, *ARCHITECTURES)[: QUICK if quick else None]
+    chosen = (RECURRENT, *ARCHITECTURES)[:QUICK] if quick else (RECURRENT, *ARCHITECTURES, *_public())
     progress("warming up")
     measure(ARCHITECTURES[0])
     figures = {}

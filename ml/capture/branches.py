@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from unittest import mock
 
 import torch
 from torch import Tensor, nn
+from torch._subclasses.fake_tensor import is_fake
 from torch.nn import functional
 from torch.nn.modules import transformer
 from torch.nn.modules.batchnorm import _BatchNorm
@@ -31,6 +33,10 @@ def without_branches() -> Iterator[None]:
         stack.enter_context(mock.patch.object(transformer, "_detect_is_causal_mask", lambda _, hint, __: hint is True))
         stack.callback(torch.backends.mha.set_fastpath_enabled, torch.backends.mha.get_fastpath_enabled())
         torch.backends.mha.set_fastpath_enabled(False)
+        # `transformers` leaves masks unread while it is traced, but does not know a fake tensor inside of another.
+        library = sys.modules.get("transformers.utils.import_utils")
+        if hasattr(library, "is_fake_tensor"):
+            stack.enter_context(mock.patch.object(library, "is_fake_tensor", is_fake))
         yield
 
 

@@ -7,6 +7,7 @@ in ``solvent.ml.capture.lowering``; what has none is refused, with the user's li
 from __future__ import annotations
 
 import copy
+import gc
 import logging
 import operator
 import warnings
@@ -118,7 +119,7 @@ def _trace_quickly(
             written = any(has_data_mutation(one) for one, flag in zip(wrapped, flags, strict=False) if flag)
             return [from_fun(one) for one in results]
 
-    graph = _trace(model, functional, examples, is_located=False)
+    graph = _trace(model, functional, examples, is_quick=True)
     if written:
         raise UnsupportedOperator("the training step", "an unknown line", "it writes into a parameter")
     return graph
@@ -151,19 +152,22 @@ def _example(tensor: Tensor) -> Tensor:
 
 
 def _trace(
-    model: nn.Module, function: Callable[..., Any], examples: list[Tensor], is_located: bool = True
+    model: nn.Module, function: Callable[..., Any], examples: list[Tensor], is_quick: bool = False
 ) -> torch.fx.GraphModule:
+    decompositions = find_decompositions(*RULES, *WHY)
+    if is_quick:  # gradients are traced above it, and a third of a recurrent layer's operations are this one
+        decompositions = decompositions | {torch.ops.aten.detach.default: lambda tensor: tensor}
     # mkldnn has recurrent layers of its own; without it they are traced step by step.
     with (
-        _quiet(), keeping_whole_stacks(), asking_every_expert(), without_branches(), by_definition(),
-        torch.backends.mkldnn.flags(enabled=False),
+        _quiet(), _keeping_garbage(), keeping_whole_stacks(), asking_every_expert(), without_branches(),
+        by_definition(), torch.backends.mkldnn.flags(enabled=False),
     ):  # fmt: skip
         try:
             tracer = make_fx(
                 function,
-                find_decompositions(*RULES, *WHY),
+                decompositions,
                 "fake",
-                record_stack_traces=is_located,
+                record_stack_traces=not is_quick,
                 _allow_non_fake_inputs=True,
             )
             return tracer(*examples)
@@ -178,6 +182,18 @@ def _trace(
             if isinstance(error, OPEN):
                 raise UnsupportedOperator("a branch or shape", source, DEPENDS_ON_DATA) from error
             raise UnsupportedOperator("the training step", source, f"it cannot be traced: {reason}") from error
+
+
+@contextmanager
+def _keeping_garbage() -> Iterator[None]:
+    """Nearly all that a trace makes stays, so that looking through it again and again frees nothing."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 @contextmanager
@@ -206,6 +222,7 @@ DECOMPOSES = (
     "matrices are taken apart by Cholesky only: do it in build if the matrix never changes, or use solve() for a "
     "pseudo-inverse and spectral_norm for the largest singular value"
 )
+DENSE = "tensors are dense in a program; use to_dense() in build, or index_add over the edges"
 WHY = {
     **dict.fromkeys(
         (
@@ -221,6 +238,7 @@ WHY = {
         ),
         (DECOMPOSES,),
     ),
+    "aten._sparse_addmm.default": (DENSE,),
 }  # fmt: skip
 """Explanations of operators that no program can have."""
 SAYS_WHY = ("aten.index.Tensor", "aten.index_put.default")
