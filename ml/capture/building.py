@@ -24,8 +24,14 @@ def run_build(build: Callable[[], Any]) -> Any:
     """What ``build`` returns, with notes of how it came to be."""
     with noting_birthplaces(), noting_origins():
         built = build()
-    if any(torch.nn.parameter.is_lazy(one) for model in find_all(built, torch.nn.Module) for one in model.parameters()):
+    models = list(find_all(built, torch.nn.Module))
+    if any(torch.nn.parameter.is_lazy(one) for model in models for one in model.parameters()):
         raise TaskFileError("the model has lazy layers, whose sizes are open: call it once on a batch beforehand")
+    if any(isinstance(one, torch.jit.ScriptModule) and _has_weights(one) for one in models):
+        raise TaskFileError(
+            "the model is TorchScript, which cannot be traced: build it of its own classes, and give it the weights by "
+            "model.load_state_dict(scripted.state_dict())"
+        )
     for optimizer in find_all(built, torch.optim.Optimizer):
         if any(kept.get("step", kept.get("momentum_buffer") is not None) for kept in optimizer.state.values()):
             raise TaskFileError(
@@ -35,13 +41,19 @@ def run_build(build: Callable[[], Any]) -> Any:
     return built
 
 
+def _has_weights(model: torch.nn.Module) -> bool:
+    return any(True for _ in model.parameters())
+
+
 def build_parts(build: Callable[[], Any]) -> tuple[Any, ...]:
     """What the task file's ``build`` returns: a module, a loss, an optimizer over the module's parameters, and maybe a
     scheduler. The loss is None, or left out, where the model returns its own."""
     built = run_build(build)
     parts = tuple(built) if isinstance(built, Iterable) and not isinstance(built, torch.nn.Module) else (built,)
-    if len(parts) in (2, 3) and isinstance(parts[1], torch.optim.Optimizer):
+    if len(parts) > 1 and isinstance(parts[1], torch.optim.Optimizer):
         parts = (parts[0], None, *parts[1:])
+    if len(parts) > 3 and parts[1] is None and callable(parts[3]):  # the loss after the optimizer
+        parts = (parts[0], parts[3], parts[2], *parts[4:])
     parts = (unwrap(parts[0]), *parts[1:])
     is_one = all(hasattr(part, "step") and not isinstance(part, torch.optim.Optimizer) for part in parts[3:])
     has_loss = is_one and len(parts) >= 3 and (parts[1] is None or callable(parts[1]))
@@ -53,13 +65,13 @@ def build_parts(build: Callable[[], Any]) -> tuple[Any, ...]:
 
 def _describe_parts(parts: tuple[Any, ...]) -> str:
     """What is wrong with them, and what to do."""
-    models = [one for one in find_all(parts, torch.nn.Module) if any(True for _ in one.parameters())]
+    models = [one for one in find_all(parts, torch.nn.Module) if _has_weights(one)]
     if len(models) > 1 or len(list(find_all(parts, torch.optim.Optimizer))) > 1:
         return (
             "several models or optimizers are trained by a function step beside build(): the body of your training "
             "loop, called with what build() returns and a batch of data, as in examples/gan.py"
         )
-    found = ", ".join(type(part).__name__ for part in parts)
+    found = ", ".join(type(part).__name__ for part in parts if part is not None)
     return f"build() returned ({found}); it must return (model, loss, optimizer[, schedulers])"
 
 

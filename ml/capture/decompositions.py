@@ -26,7 +26,14 @@ def matrix_exponential(matrix: Tensor) -> Tensor:
     return found
 
 
-OWN: dict[Any, Callable[..., Tensor]] = {
+def fake_quantize(source: Tensor, scale: float, zero: int, least: int, most: int) -> tuple[Tensor, Tensor]:
+    """The nearest numbers that a quantised tensor holds, and where they are not cut off: there the gradient passes."""
+    levels = torch.round(source * (1 / scale)) + zero
+    return (levels.clamp(least, most) - zero) * scale, (levels >= least) & (levels <= most)
+
+
+OWN: dict[Any, Callable[..., Any]] = {
+    torch.ops.aten.fake_quantize_per_tensor_affine_cachemask.default: fake_quantize,
     torch.ops.aten.lgamma.default: log_gamma,
     torch.ops.aten.digamma.default: digamma,
     torch.ops.aten.polygamma.default: polygamma,

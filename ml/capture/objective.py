@@ -1,7 +1,8 @@
 """What a training minimises: the loss of a batch, whatever the number of its fields.
 
 ``forward`` gets the fields that it names, the loss the others. Where names tell nothing, order does: first those that
-``forward`` needs, then the loss's. Without a loss, the model returns its own, as those of Hugging Face do.
+``forward`` needs, then the loss's. Without a loss, the model returns its own, as those of Hugging Face do. A
+``forward(batch)`` that has to take several fields gets them in a dictionary.
 """
 
 from __future__ import annotations
@@ -9,7 +10,7 @@ from __future__ import annotations
 import inspect
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any
 
 import torch
@@ -49,6 +50,8 @@ class Objective:
     types: Mapping[str, torch.dtype] = field(default_factory=dict)
     hints: frozenset[str] = frozenset()
     """Inputs from which the model computes its own loss, and without which it predicts."""
+    is_batch: bool = False
+    """Whether the model gets its fields as one dictionary."""
 
     @property
     def fields(self) -> frozenset[str]:
@@ -64,6 +67,8 @@ class Objective:
         """What the model makes of the fields that it is given; ``batch`` may lack those that it can do without."""
         inputs = [one for one in self.inputs if one.field in batch]
         values = {one: self._input(one.field, batch[one.field], one is self.inputs[0]) for one in inputs}
+        if self.is_batch:
+            return model({one.field: value for one, value in values.items()})
         places = [value for one, value in values.items() if not one.parameter]
         return model(*places, **{one.parameter: value for one, value in values.items() if one.parameter})
 
@@ -191,6 +196,22 @@ def find_objective(
     if isinstance(loss, type):
         raise ObjectiveError(f"the loss is the class {loss.__name__}: make one of it, {loss.__name__}()")
     takes = _Taker.of(_told(model).forward)
+    try:
+        return _find_objective(takes, loss, names, prepare, types)
+    except ObjectiveError:
+        given = tuple(name for name in names if loss is None or name not in TARGETS)
+        if takes.names != ("batch",) or (loss is not None and len(given) in (0, len(names))):
+            raise
+    return replace(_find_objective(_Taker(given, given, len(given)), loss, names, prepare, types), is_batch=True)
+
+
+def _find_objective(
+    takes: _Taker,
+    loss: Loss | None,
+    names: Sequence[str],
+    prepare: Preprocess | None,
+    types: Mapping[str, torch.dtype] | None,
+) -> Objective:
     if loss is not None:
         return Objective(loss, *_share(takes, loss, names), prepare, types or {})
     inputs = _inputs_alone(takes, names)
@@ -241,9 +262,10 @@ def _share(takes: _Taker, loss: Loss, names: Sequence[str]) -> tuple[tuple[Argum
         if not len(takes.needed) <= count <= takes.most:
             given = ()
     if not given or len(rest) != len(open_places):
+        way = "name the fields alike, and leave out others" if names[1:] else "DATA = (x, x) for an autoencoder"
         raise ObjectiveError(
             f"the data have the fields {', '.join(names)}, forward takes {', '.join(takes.names) or 'any'}, and the "
-            f"loss {', '.join(wants.names) or 'any'} beside the output: name the fields alike, and leave out others"
+            f"loss {', '.join(wants.names) or 'any'} beside the output: {way}"
         )
     named = [Argument(name, name) for name in asked]
     return given, (*named, *(Argument(name, place) for name, place in zip(rest, open_places, strict=True)))

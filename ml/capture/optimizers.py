@@ -134,7 +134,7 @@ def read_groups(
     if type(optimizer) not in DEFINITIONS:
         name = type(optimizer).__name__
         known = ", ".join(known.__name__ for known in DEFINITIONS)
-        other = f"it has no exact definition, but its update can be written in a function step; there are {known}"
+        other = f"it has no exact definition, but its update can be written in a function step; torch.optim has {known}"
         raise UnsupportedOptimizer(f"{name}: {WITHOUT_DEFINITION.get(name, other)}")
     for place, (options, course) in enumerate(
         zip(optimizer.param_groups, _courses(optimizer, updates[0], rates), strict=True)

@@ -241,7 +241,7 @@ def _prediction_program(
     batch = [batch_input(field, batch_size) for field in fields if field.name in objective.evidence]
 
     def forward(state: dict[str, Tensor], *values: Tensor) -> list[Tensor]:
-        with torch.no_grad():
+        with torch.enable_grad():  # no weight asks for one, but a model may predict by a gradient of its input
             output = objective.output(with_tensors(model, state), _named(batch, values))
             logits = find_logits(output)
             return [own_loss(output) if logits is None else logits]

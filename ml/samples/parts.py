@@ -41,4 +41,12 @@ def parts_of(sample: Any) -> dict[str, Array]:
         return {field_names(1)[0]: as_array(sample)}
     if not isinstance(sample, Sequence) or len(sample) < 1:
         raise DataMalformed(f"a sample is {type(sample).__name__}; it must be a tuple (input, target) or a mapping")
-    return dict(zip(field_names(len(sample)), map(as_array, sample), strict=True))
+    if len(sample) == 2 and isinstance(sample[0], Mapping) and not isinstance(sample[1], Mapping):
+        return {**parts_of(sample[0]), "target": as_array(sample[1])}
+    flat = [one for part in sample for one in (part if _is_several(part) else [part])]
+    return dict(zip(field_names(len(flat)), map(as_array, flat), strict=True))
+
+
+def _is_several(part: Any) -> bool:
+    """Whether a part of a sample is a tuple of inputs, as in ((picture, age), label), which a loader keeps apart."""
+    return isinstance(part, tuple) and any(isinstance(one, torch.Tensor | Array) and one.ndim for one in part)

@@ -54,6 +54,24 @@ def load_data(source: Any, beside: Path, target: str | None = None) -> tuple[Dat
     return _agreeing(as_dataset(train), None if lacks_test else as_dataset(test))
 
 
+def _as_pair(source: Any) -> Any:
+    """(train, test) of three data sets, whose last one stays unseen, and of the four arrays of ``train_test_split``, in
+    either order. One array is one field."""
+    if isinstance(source, np.ndarray | torch.Tensor):
+        return (source,)
+    if not isinstance(source, tuple | list):
+        return source
+    if len(source) == 3 and all(isinstance(one, TorchDataset | DataLoader) for one in source):
+        return tuple(source[:2])
+    if len(source) == 4 and all(_is_array(one) and np.ndim(one) for one in source):
+        first, second, third, fourth = map(len, source)
+        if first == third != second == fourth:
+            return tuple(source[::2]), tuple(source[1::2])
+        if first == second != third == fourth:
+            return tuple(source[:2]), tuple(source[2:])
+    return source
+
+
 def _as_columns(source: Any) -> Any:
     """Inputs and targets as a tuple of arrays, where they could be taken for (train, test) or for two samples."""
     if not isinstance(source, tuple | list) or len(source) != 2:
@@ -78,11 +96,12 @@ def _as_table(part: Any) -> Any:
 
 def call_source(source: Any) -> Any:
     """The data that a function gives; anything else is data already."""
-    return source() if callable(source) and not isinstance(source, TorchDataset) else source
+    return _as_pair(source() if callable(source) and not isinstance(source, TorchDataset) else source)
 
 
 def find_batch_size(source: Any) -> int | None:
     """That of a `DataLoader`, alone or before the one of the test samples."""
+    source = _as_pair(source)
     loader = _split(source)[0] if _is_pair(source) or isinstance(source, Mapping) else source
     return loader.batch_size if isinstance(loader, DataLoader) else None
 

@@ -194,7 +194,7 @@ def as_strided_scatter(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.cat.default")
 def cat(builder: Builder, node: Application) -> Ref:
-    parts = [part for part in node.args[0] if 0 not in builder.shape(part)]
+    parts = [_as_result(builder, node, part) for part in node.args[0] if 0 not in builder.shape(part)]
     return join(builder, parts, node.argument(1, "dim", 0) % len(node.shape))
 
 
@@ -202,7 +202,7 @@ def cat(builder: Builder, node: Application) -> Ref:
 def stack(builder: Builder, node: Application) -> Ref:
     axis = node.argument(1, "dim", 0) % len(node.shape)
     shape = (*node.shape[:axis], 1, *node.shape[axis + 1 :])
-    return join(builder, [builder.reshape(part, shape) for part in node.args[0]], axis)
+    return join(builder, [builder.reshape(_as_result(builder, node, part), shape) for part in node.args[0]], axis)
 
 
 def pad(builder: Builder, source: Ref, amounts: list[tuple[int, int, int]], value: float = 0) -> Ref:
@@ -300,13 +300,19 @@ _CODES = {"f32": 0, "i32": 1}
 
 @lowers("aten._to_copy.default")
 def convert(builder: Builder, node: Application) -> Ref:
-    source, target = first(node), node.dtype
-    require(target in OF_DTYPE, f"no tensors of {target}")
-    assert target is not None
-    if target == torch.bool and not builder.is_bool(source):
+    source = first(node)
+    if node.dtype == torch.bool and not builder.is_bool(source):
         zero = tensor(builder, 0, builder.dtype(source))
         unequal = builder.step(Opcode.SUB_I32, integer(builder, 1), builder.emit("equal", [source, zero]))
         return builder.note_bool(unequal)
+    return _as_result(builder, node, source)
+
+
+def _as_result(builder: Builder, node: Application, source: Ref) -> Ref:
+    """In the type of what the node gives, as whole numbers that are joined with fractions."""
+    target = node.dtype
+    require(target in OF_DTYPE, f"no tensors of {target}")
+    assert target is not None
     wanted = OF_DTYPE[target]
     if wanted == builder.dtype(source):
         return source

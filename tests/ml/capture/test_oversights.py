@@ -54,11 +54,41 @@ class Scaling(nn.Linear):
         ((BYTES, Y), Scaling(3, 2), nn.CrossEntropyLoss(), "input holds bytes, which come as fractions of 255"),
         ((X, Y[:, None] * 2 - 1), nn.Linear(3, 1), nn.BCEWithLogitsLoss(), r"target\[0, 0\] is -1: .* from 0 to 1"),
         ((X, Y), nn.LazyLinear(2), nn.CrossEntropyLoss(), "lazy layers"),
+        (X, nn.Linear(3, 3), nn.MSELoss(), r"DATA = \(x, x\) for an autoencoder"),
     ],
 )
 def test_an_accident_is_refused(data: Any, model: nn.Module, loss: Any, words: str, tmp_path: Path) -> None:
     with pytest.raises(SolventError, match=words):
         compiled(tmp_path, data, model, loss)
+
+
+@pytest.mark.filterwarnings("ignore:.*torch.jit")
+def test_torchscript_is_refused_with_the_way_round(tmp_path: Path) -> None:
+    with pytest.raises(SolventError, match=r"is TorchScript, .* model\.load_state_dict"):
+        compiled(tmp_path, (X, Y), torch.jit.script(nn.Linear(3, 2)), nn.CrossEntropyLoss())
+
+
+class Joining(nn.Linear):
+    """Gets a dictionary, joins whole numbers with fractions, and is trained for quantisation."""
+
+    def forward(self, batch: Any) -> torch.Tensor:
+        scores = super().forward(torch.cat([batch["x"], batch["kind"]], 1))
+        return torch.fake_quantize_per_tensor_affine(scores, 0.05, 3, -8, 7)
+
+
+class Slope(nn.Linear):
+    """Predicts a gradient by its input, as models of physics do."""
+
+    def forward(self, x: torch.Tensor) -> torch.Tensor:
+        return torch.autograd.grad(super().forward(x.requires_grad_()).tanh().sum(), x, create_graph=True)[0]
+
+
+@pytest.mark.parametrize(
+    ("data", "model"), [({"x": X, "label": Y, "kind": Y[:, None]}, Joining(4, 2)), ((X, Y), Slope(3, 2))]
+)
+def test_other_habits_train_as_in_pytorch(data: Any, model: nn.Module, tmp_path: Path) -> None:
+    loss_last = (optim.SGD(model.parameters(), lr=0.1), nn.CrossEntropyLoss())
+    assert compiled(tmp_path, data, model, None, build=lambda: (model, *loss_last)).compared_steps == 5
 
 
 def test_an_optimizer_with_a_past_is_refused(tmp_path: Path) -> None:

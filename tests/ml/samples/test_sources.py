@@ -63,6 +63,10 @@ class Samples(torch.utils.data.Dataset[Any]):
         lambda: (TensorDataset(*PAIR), TensorDataset(PAIR[0][:2], PAIR[1][:2])),
         lambda: ({"input": X, "target": Y}, None),
         lambda: ({"input": X, "target": Y}, {"target": Y, "input": X}),
+        (TensorDataset(*PAIR), TensorDataset(*PAIR), TensorDataset(PAIR[0][:2], PAIR[1][:2])),
+        [X, X[:2], Y, Y[:2]],
+        (X, Y, X[:2], Y[:2]),
+        Samples(lambda row: ({"input": X[row]}, Y[row])),
         {"train": TensorDataset(*PAIR), "validation": TensorDataset(*PAIR)},
     ],
 )
@@ -111,6 +115,13 @@ def test_a_loader_pads_texts_to_the_longest_of_all(tmp_path: Path) -> None:
 def test_a_sample_may_be_one_tensor(tmp_path: Path) -> None:
     train, _ = load_data(Samples(lambda row: PAIR[0][row]), tmp_path)
     assert list(train.fields) == ["input"]
+    assert load_data(X, tmp_path)[0].root == train.root
+
+
+def test_a_tuple_of_inputs_stays_apart_as_in_a_loader(tmp_path: Path) -> None:
+    train, _ = load_data(Samples(lambda row: ((X[row], -X[row]), Y[row])), tmp_path)
+    assert list(train.fields) == ["input1", "input2", "target"]
+    assert np.array_equal(train.fields["input2"], -X)
 
 
 class Noisy(TensorDataset):
