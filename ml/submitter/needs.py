@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.amounts import format_amount
 from solvent.ml.submitter.prices import going_price
 from solvent.runtime.pallets import system, tasks, workers
+from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks import Estimate, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import NO_RESERVES, Reserves, compute_reservation, compute_reserves
@@ -37,6 +38,9 @@ def needs_of(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate)
     rules = tasks.newest_part(spec, program, init, derived).since
     solvers, verifiers = (count_knowing(client, role, rules) for role in workers.ROLES)
     obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate))
+    programs = [one for one in (program, init, *(derived.checked if derived else ())) if one is not None]
+    start = [Item(bytes(32), kind.bytes) for _, _, kind in (init or program).start_state]
+    obstacle = obstacle or find_lack_of_room(client, spec, tasks.compute_footprint(spec, programs, start))
     return Needs(rules, solvers, verifiers, obstacle, going_price(client))
 
 
@@ -67,6 +71,22 @@ def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate, reserves: 
             return (
                 f"It would wait for a {role}: it locks {format_amount(lock)} of a bond, and theirs have at most "
                 f"{format_amount(bond)}. A lower price limit locks less."
+            )
+    return ""
+
+
+def find_lack_of_room(client: Client, spec: TaskSpec, footprint: tasks.Footprint) -> str:
+    """Why a task would wait that is larger than the limits which workers have stated."""
+    there = {key for key, worker in client.items(workers.WORKERS) if worker.bond and worker.capacity}
+    stated = dict(client.items(workers.LIMITS))
+    for role, wanted in ((workers.SOLVER, 1), (workers.VERIFIER, spec.verifiers)):
+        needed = footprint.of(role)
+        able = sum(key[1] == role and stated.get(key, needed).covers(needed) for key in there)
+        if able < wanted:
+            memory, disk = (-(-size // 2**20) for size in (needed.memory, needed.disk))
+            return (
+                f"It would wait for a {role}: it needs {memory:,} MiB of memory and {disk:,} MiB of disk, and {able} "
+                "allow that much. Smaller batches take less memory, fewer checkpoints less disk."
             )
     return ""
 

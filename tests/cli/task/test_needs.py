@@ -61,6 +61,9 @@ def test_a_submitter_hears_who_can_do_a_task_before_it_pays_and_while_it_waits(
         for limit, obstacle in (("1000000", "^$"), ("1000000000000", "It would wait for a solver: it locks")):
             priced = json.loads(ask("estimate", str(bundle.folder), "--json", "--price-limit", limit, *url))
             assert re.search(obstacle, priced["obstacle"])
+        assert client.submit_and_wait(seed("//Bob"), "workers", workers.SetLimits("verifier", 2**30, 2**20)).ok
+        priced = json.loads(ask("estimate", str(bundle.folder), "--json", "--price-limit", "1000000", *url))
+        assert "wait for a verifier: it needs 3 MiB of memory and 2 MiB of disk, and 0 allow" in priced["obstacle"]
         said = ask("submit", str(bundle.folder), "--suri", "//Alice", "--yes", *url)
         words = f"workers who know version {NOW} of the rules can do it; on this network 1 solve and 0 verify."
         assert words in " ".join(said.split())
