@@ -190,10 +190,10 @@ def test_the_runtime_never_walks_a_set() -> None:
 
 
 def test_commands_and_workers_send_by_the_one_way_that_tries_a_call_out_first() -> None:
-    wrong = []
+    wrong, exempt = [], ("cli/demo/", "ml/workloads/purse.py")  # a purse is itself a line that calls are sent by
     for path, tree in (*sources("cli"), *sources("ml")):
         for node in ast.walk(tree):
-            if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and not path.startswith("cli/demo/"):
+            if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and not path.startswith(exempt):
                 is_line = ast.unparse(node.func.value).endswith(("client", "chain"))
                 if node.func.attr == "submit_and_wait" or (node.func.attr == "submit" and is_line):
                     wrong.append(f"{path}:{node.lineno}: use solvent.sending")

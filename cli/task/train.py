@@ -80,8 +80,8 @@ class Report:
 
         training = self.training
         steps = describe_steps(take_snapshot(training.client, name).task.spec)
-        last = watch_task(training.client, name, steps, is_quiet=self.is_quiet, seed=training.seed)
-        part = training.settle(name, last)
+        ended = watch_task(training.client, name, steps, is_quiet=self.is_quiet, seed=training.seed)
+        part = training.settle(name, ended)
         write_atomically(self.out, encode_tensors(training.given.export(part.trained.state)))
         score = self.rule.measure(training.given, part.trained.state, self.threads)
         self.done.append(Done(name, part.task, score))

@@ -25,6 +25,7 @@ from solvent.errors import NodeUnreachable
 from solvent.ml.submitter.chosen import Chosen, describe_readers, find_chosen, kept_keys, stays_at_home
 from solvent.ml.submitter.errors import ChainRefused, NoResult, TooDear, WrongRequest
 from solvent.ml.submitter.files import keep_bundle, kept_bundle
+from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.names import Note, free_name, is_public, publish_name, read_note, read_notes, write_note
 from solvent.ml.submitter.progress import ProgressLine
 from solvent.ml.submitter.results import fetch_trained
@@ -69,6 +70,7 @@ class Variables(TypedDict, total=False):
     initial: Mapping[str, Any]
     features: int | str
     mapped: bool
+    quick_gelu: bool
 
 
 def in_one_sentence(function: Callable[Given, Result]) -> Callable[Given, Result]:
@@ -127,8 +129,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param account: a `Submitter`, or the secret of the account that pays. A development chain has one to begin with.
         The node is that at the address in ``SOLVENT_URL``, or the one on this machine.
     :param request: audits, verifiers, the mode: see `solvent.ml.submitter.Request`.
-    :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess`` and ``initial``, which are what
-        they are in a task file (docs/models.md), and ``features`` and ``mapped`` (docs/private-data.md).
+    :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
+        in a task file (docs/models.md), and ``features`` and ``mapped`` (docs/private-data.md).
     :raises SolventError: with what is wrong and what to do. Nothing was paid unless it says so.
     """
     from solvent.ml.submitter.live import Setup, choose_batch_size, count_steps, digest_of, read_samples, stand_ins
@@ -155,7 +157,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
             print(given.comparison_note)
         wanted = Wanted(me, given, request, name or type(model).__name__, name is not None)
         task, label = wanted.find() or wanted.submit(most)
-        snapshot = _follow(me.client, task, label)
+        snapshot = _follow(me.client, task, label, KeyWatch.of_task(me.client, task, me.seed))
         paid = format_amount(paid_for(snapshot.task))
         if snapshot.task.status != "settled":
             reason = snapshot.failure and f": {snapshot.failure}"
@@ -308,7 +310,7 @@ def _agree(offer: Offer, most: int | None, chosen: Chosen | None) -> None:
         raise TooDear("nothing was submitted")
 
 
-def _follow(client: Client, task: bytes, label: str) -> Snapshot:
+def _follow(client: Client, task: bytes, label: str, keys: KeyWatch) -> Snapshot:
     """Show how a task goes on until it is over; returns the last snapshot."""
     snapshot = take_snapshot(client, task)
     if snapshot.task.status == "settled" and snapshot.task == client.read(tasks.TASKS, task, client.finalized_hash()):
@@ -316,7 +318,7 @@ def _follow(client: Client, task: bytes, label: str) -> Snapshot:
     try:
         with ProgressLine(label) as line:
             while True:
-                for snapshot in follow(client, task, TICK):
+                for snapshot in follow(client, task, TICK, keys):
                     line.show(snapshot)
                 if snapshot.over:
                     return snapshot
