@@ -23,7 +23,7 @@ from solvent.ml.capture.draws import Draw as Draw
 from solvent.ml.capture.draws import Normal as Normal
 from solvent.ml.capture.draws import Uniform as Uniform
 from solvent.ml.capture.draws import normal_of as normal_of
-from solvent.ml.capture.origins import Origin, origin_of
+from solvent.ml.capture.origins import Origin, origin_of, was_zeroed
 from solvent.ml.capture.replaying import Wanted, find_replayed
 from solvent.runtime.commitments import element_count
 from solvent.runtime.errors import SolventError
@@ -104,11 +104,8 @@ def _may_redraw(tensor: Tensor, origin: Origin) -> bool:
     if tensor.dtype != torch.float32 or origin.draw is None:
         return False
     rows, others = _split_rows(tensor)
-    return (
-        len(rows) <= MOST_ZERO_ROWS
-        and int((others == 0).sum()) <= others.numel() // 100_000
-        and (origin.draw.fits(others))
-    )
+    has_holes = was_zeroed(origin) and int((others == 0).sum()) > others.numel() // 100_000
+    return len(rows) <= MOST_ZERO_ROWS and not has_holes and origin.draw.fits(others)
 
 
 def _split_rows(tensor: Tensor) -> tuple[list[int], Tensor]:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import Any
+from weakref import WeakSet
 
 import torch
 from torch import Tensor
@@ -32,6 +33,8 @@ class Origin:
 _NOTED: dict[int, tuple[StorageWeakRef, Origin]] = {}
 """Address of a storage -> what was last written there. Mutable: filled by `noting_origins`. As long as there is a weak
 reference to a storage, no other one gets its address."""
+_ZEROED: WeakSet[Origin] = WeakSet()
+"""Mutable: those of which a part was set to zero later."""
 MOST_NOTED = 20_000
 """Entries after which those of tensors that are gone are dropped."""
 
@@ -40,6 +43,11 @@ def origin_of(tensor: Tensor) -> Origin | None:
     """Where a tensor's numbers come from; None where nobody saw it."""
     found = _NOTED.get(tensor.untyped_storage()._cdata) if tensor.layout == torch.strided else None
     return None if found is None else found[1]
+
+
+def was_zeroed(origin: Origin) -> bool:
+    """Whether zeros among a draw's numbers may have been written, and not drawn."""
+    return any(one in _ZEROED for one in (origin, *origin.made_of))
 
 
 @contextmanager
@@ -70,11 +78,13 @@ class _Noting(TorchDispatchMode):  # type: ignore[no-untyped-call]
         written = list(_written(func, name, args, kwargs)) if name != "set_" else []  # a tensor gets another storage
         origin = _find_origin(name, args, known)
         for tensor in written:
+            before = origin_of(tensor)
             if _is_whole(tensor):
                 _note(tensor, origin)
-            elif not _writes_zeros(name, args):  # as into the padding row of an embedding, which `initial` sees to
-                before = origin_of(tensor)
+            elif not _writes_zeros(name, args):
                 _note(tensor, Origin(None, _draws_in([*known, *([before] if before else [])])))
+            elif before is not None:  # as into the padding row of an embedding, which `initial` sees to
+                _ZEROED.add(before)
         if name == "set_" and origin_of(result) is None:  # as torch.load makes its tensors
             _note(result, Origin())
         if written or name == "set_":

@@ -68,6 +68,7 @@ OWN: dict[str, Build] = {
     "numbers from NumPy": changed(lambda weight: weight.set_(torch.from_numpy(np.linspace(-9, 9, 1200, dtype="<f4")))),
     "a pretrained row": changed(lambda weight: weight[7].copy_(torch.ones(40))),
     "a zeroed column": changed(lambda weight: weight[:, 7].zero_()),
+    "a zero, and then a factor": changed(lambda weight: (weight[3, 7].zero_(), weight.mul_(0.5))),
     "gates that are drawn one by one": changed(
         lambda weight: [nn.init.xavier_uniform_(one) for one in weight.chunk(3)]
     ),
@@ -85,6 +86,14 @@ def test_one_draw_of_a_whole_tensor_is_drawn_anew(name: str) -> None:
 @pytest.mark.parametrize("name", OWN)
 def test_whatever_else_was_written_last_stays(name: str) -> None:
     assert brought(built(OWN[name])) == {"weight"}
+
+
+@pytest.mark.parametrize("notes", [built, lambda build: build()], ids=["seen", "built before"])
+def test_a_zero_that_was_drawn_is_no_write(notes: Callable[[Build], nn.Module]) -> None:
+    torch.manual_seed(1965)
+    model = notes(lambda: nn.Linear(40, 30))
+    assert (model.weight == 0).any()
+    assert brought(model) == set()
 
 
 def test_a_draw_stays_too_where_other_weights_were_made_of_it() -> None:
