@@ -5,13 +5,17 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 import click
+from rich.markup import escape
 
 from solvent.cli.options import NODE_URL, Decorator, combine
 from solvent.cli.output import print_json, print_table, say
 from solvent.cli.task.options import JSON, TASK_ARGUMENT, TaskType, in_options
 from solvent.cli.task.report import task_document
 from solvent.client import Client
+from solvent.ml.submitter.names import list_names
 from solvent.ml.submitter.stacking import drawn_anew, trace_lineage
+from solvent.runtime.commitments import EMPTY_STATE_ROOT
+from solvent.runtime.pallets import proofs
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.storage import OVER, SETTLED
 
@@ -54,15 +58,19 @@ def stacking_options(start: TaskType) -> Decorator:
 def lineage(name: bytes, url: str, as_json: bool) -> None:
     """Show the tasks that TASK descends from, itself first."""
     with Client(url) as client:
-        found = trace_lineage(client, name)
+        found, names = trace_lineage(client, name), list_names(client)
+        firsts = [(one, task.spec) for one, task in found if not task.spec.base and task.spec.start != EMPTY_STATE_ROOT]
+        brought = [(one, spec.start) for one, spec in firsts if not client.read(proofs.ORIGINS, one)]  # no merge
     if as_json:
         print_json([task_document(one, task) for one, task in found])
         return
     rows = []
     for one, task in found:
         steps = f"{task.spec.first_step:,} to {task.spec.first_step + task.spec.steps:,}"
-        rows.append(["0x" + one.hex(), task.status, task.spec.mode, steps])
-    print_table("", ["task", "status", "mode", ">steps"], rows)
+        rows.append(["0x" + one.hex(), task.status, task.spec.mode, steps, escape(names.get(one, ""))])
+    print_table("", ["task", "status", "mode", ">steps", "name"], rows)
+    for one, root in brought:
+        say(f"Task 0x{one.hex()} began with weights that its submitter brought: state 0x{root.hex()}.")
     for one, task in found[1:]:
         if task.status in OVER and task.status != SETTLED:
             say(f"Task 0x{one.hex()} has {task.status}, and so nothing that was made of it is proven.")

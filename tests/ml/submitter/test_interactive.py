@@ -11,10 +11,12 @@ from unittest.mock import Mock
 
 import pytest
 import torch
+from click.testing import CliRunner
 from torch import nn
 from torch.utils.data import DataLoader, TensorDataset
 
 import solvent
+from solvent.cli.task.main import command
 from solvent.errors import NodeUnreachable
 from solvent.ml.submitter import Request, Submitter, interactive
 from solvent.ml.submitter.errors import TooDear, WrongRequest
@@ -99,7 +101,7 @@ def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
 
 @pytest.mark.story
 def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
-    me: Submitter, monkeypatch: pytest.MonkeyPatch
+    me: Submitter, url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def call(model: nn.Module | None = None) -> nn.Module:
         if model is None:
@@ -117,6 +119,9 @@ def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
     with pytest.raises(WrongRequest, match="from other first weights: name='Linear' loads what it learned"):
         call()
     assert len(me.tasks()) == before + 1
+    lineage = CliRunner().invoke(command, ["lineage", "Linear", "--url", url]).output
+    assert "Linear" in lineage
+    assert "began with weights that its submitter brought" in " ".join(lineage.split())
 
 
 def test_the_guides_first_program_trains_a_table(
