@@ -25,7 +25,7 @@ def bench_options(function: Any) -> Any:
 
 def measure(name: str, quick: bool, as_json: bool, **options: Any) -> Report:
     """Run ``bench.<name>`` and print its report. The module is imported only now: some need PyTorch."""
-    progress: Progress = silent if as_json else lambda line: console.print(line, style="dim")
+    progress: Progress = silent if as_json else lambda line: console.print(line, style="dim", markup=False)
     report = importlib.import_module(f"solvent.bench.{name}").run(quick, progress, **options)
     assert isinstance(report, Report)
     if as_json:

@@ -67,7 +67,7 @@ class Wanted(NamedTuple):
 def find_replayed(wanted: Mapping[str, Wanted]) -> set[str]:
     """The names of those that the generator has drawn. One without marks, as a single bias, is looked for right after
     others."""
-    marks = {name: found for name, one in wanted.items() if (found := one.marks) is not None}
+    marks = {name: own for name, one in wanted.items() if (own := one.marks) is not None}
     unmarked, found = [name for name in wanted if name not in marks], set[str]()
     for name, generator in _find_places(marks):
         if name not in found and wanted[name].is_next(generator):
