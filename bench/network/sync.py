@@ -5,7 +5,8 @@ inherents, the bookkeeping of sessions and eras, and every change of the authori
 node gets them over the messages of the network, without sockets: it decodes and checks everything, and commits each
 block with ``sync=True`` to LevelDB. Only its own time counts, not that of the peer who serves. One such node takes
 blocks high on the chain and another one blocks low on it, in turns, so that a busy machine slows both alike. What
-libsodium verifies in a second is measured in between, for comparison.
+libsodium verifies in a second is measured in between, for comparison. A third node has a database as large as that of
+a far longer chain, for what LevelDB then spends on merging its files.
 """
 
 from __future__ import annotations
@@ -30,7 +31,7 @@ from solvent.chain.messages import STATUS, encode_message
 from solvent.chain.network_node import ChainNode, NodeEffect
 from solvent.chain.pool import Pool
 from solvent.chain.serve import answer, build_status
-from solvent.chain.store import changes_authorities
+from solvent.chain.store import BLOCK, changes_authorities
 from solvent.chain.warp import WarpOptions
 from solvent.node.keystore import SeedSigner, development_signer
 from solvent.node.networks import Validator, build_network_genesis
@@ -55,6 +56,10 @@ MEMORY_PERIOD = 500
 """Blocks from one look at the memory to the next."""
 FINALITY_PERIOD = 32
 """Of so many blocks one gets a justification, besides those that change the authorities."""
+BLOCK_BYTES = 700
+"""What an empty block leaves in the database."""
+LONGER = 16
+"""How many times longer the chain is whose database is stood in for."""
 
 
 @dataclass
@@ -236,6 +241,17 @@ def take_turns(high: Newcomer, first_high: int, low: Newcomer, first_low: int, s
         low.reach(first_low + turn * sample // TURNS)
 
 
+def merging_share(genesis: dict[str, Any], producer: Producer, now: float, stored: int) -> float:
+    """LevelDB's time in the background by that of the import, where it holds so many blocks already."""
+    with fresh_ledger(genesis) as (database, ledger):
+        keys = sorted(BLOCK + os.urandom(32) for _ in range(stored))  # in order, so that nothing is left to merge
+        for first in range(0, stored, 1_000):
+            database.write({key: bytes(BLOCK_BYTES) for key in keys[first : first + 1_000]}, sync=False)
+        newcomer = Newcomer(ChainNode(ledger, Pool(ledger.validate)), database, producer, now)
+        newcomer.reach(producer.ledger.head_number)
+    return newcomer.cpu / newcomer.own - 1
+
+
 def run(quick: bool = False, progress: Progress = silent, blocks: int = 0) -> Report:
     """``blocks`` is the height of the chain."""
     blocks = blocks or (1_500 if quick else 6_000)
@@ -261,6 +277,9 @@ def run(quick: bool = False, progress: Progress = silent, blocks: int = 0) -> Re
             newcomer.run(lambda: fresh.finalized_number >= height)
             assert fresh.finalized == ledger.finalized
         verifications.append(verifications_per_second())
+        progress("importing them into a large database")
+        figures["large_blocks"] = LONGER * blocks
+        figures["large_merging_share"] = round(merging_share(genesis, producer, now, LONGER * blocks), 3)
         progress("warping")
         with fresh_ledger(genesis) as (other, fresh):
             chain = ChainNode(fresh, Pool(fresh.validate), warp=WarpOptions(least_gap=0))
@@ -311,6 +330,7 @@ def _tables(figures: dict[str, Any]) -> tuple[Table, ...]:
         (f"{height - sample:,} to {height:,}", f"{figures['high_blocks_per_second']:,}", f"{TARGET:,}"),
         ("the first, without LevelDB's background work", f"{figures['own_low_blocks_per_second']:,}", ""),
         ("the second, without it", f"{figures['own_high_blocks_per_second']:,}", ""),
+        (f"that work, with {figures['large_blocks']:,} blocks stored", f"+{figures['large_merging_share']:.0%}", ""),
         ("all, wall time with the disk", f"{figures['wall_blocks_per_second']:,}", ""),
         ("verifications of libsodium", f"{figures['verifications_per_second']:,}", ""),
         ("in the time of one block", f"{figures['verifications_per_block']:.1f}", ""),
