@@ -2,7 +2,8 @@
 
 A *lean* file is safetensors like any other state file. In place of some tensors it has a *listing*, which says of each
 what its root is and in which blob it lies: one that the task's submitter has stored with its start. A state's root does
-not depend on that, so that proofs, demands and disputes know nothing of it. Release 0.1.0 reads whole files only.
+not depend on that, so that proofs, demands and disputes know nothing of it. For release 0.1.0 there is
+`solvent.ml.training.whole`.
 """
 
 from __future__ import annotations
@@ -114,12 +115,13 @@ class LeanStore(CheckpointStore):
 
     def load(self, step: int, root: bytes) -> Tensors:
         """One checkpoint, checked against its root."""
-        if not _is_lean(self.path(step, root)):
+        if not is_lean(self.path(step, root)):
             return super().load(step, root)
         return check_state(read_state(self.read(step, root), self._find, self.layout), root)
 
 
-def _is_lean(path: Path) -> bool:
+def is_lean(path: Path) -> bool:
+    """Whether a state file leaves something out."""
     try:
         with safetensors.safe_open(path, framework="np") as file:
             return LISTING in set(file.keys())

@@ -6,12 +6,15 @@ the manifest, checks it against the posted roots, and fetches only the start sta
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from types import MappingProxyType
 from typing import Protocol
 
 from solvent.blobs import root_of_file
+from solvent.errors import BlobFailed
 from solvent.ml.training.artifacts import (
     MAX_MANIFEST_BYTES,
     ArtifactError,
@@ -39,6 +42,10 @@ class Blobs(Protocol):
     def get_blob(self, root: bytes, max_bytes: int = ...) -> bytes: ...
 
 
+LEAN = "lean:"
+"""Stands in a manifest's ``url`` before the root of another one, which lists the same states in lean files."""
+INTERIM = b"interim:"
+"""How the salt of a task begins whose end is no result: only its submitter goes on from it, who reads lean files."""
 Name = Callable[[Path, bytes | None], bytes]
 """name(a file, its root if that is known): the root of the blob that it would be."""
 
@@ -86,9 +93,21 @@ def upload_manifest(blobs: Blobs, seed: bytes, manifest: Manifest) -> bytes:
     return blobs.put_blob(encode_manifest(manifest), seed)
 
 
+def read_manifest(blobs: Blobs, root: bytes) -> Manifest:
+    """The manifest of that root, unchecked."""
+    return decode_manifest(blobs.get_blob(root, max_bytes=MAX_MANIFEST_BYTES))
+
+
+def find_lean(blobs: Blobs, manifest: Manifest) -> Manifest:
+    """The manifest of lean files that another one names; that one itself, if it names none."""
+    named = re.fullmatch(f"{LEAN}([0-9a-f]{{64}})", manifest.url)
+    return read_manifest(blobs, bytes.fromhex(named[1])) if named else manifest
+
+
 def fetch_manifest(blobs: Blobs, root: bytes, task: bytes, spec: TaskSpec, checkpoints: Sequence[bytes]) -> Manifest:
-    """Read a proof's manifest and check that it lists exactly the registered checkpoints."""
-    manifest = decode_manifest(blobs.get_blob(root, max_bytes=MAX_MANIFEST_BYTES))
+    """Read a proof's manifest, of lean files if there is one, and check that it lists exactly the registered
+    checkpoints."""
+    manifest = find_lean(blobs, read_manifest(blobs, root))
     listed = [(state.step, state.root) for state in manifest.states]
     registered = list(zip(checkpoint_steps(spec), checkpoints, strict=True))
     if manifest.task != task or listed != registered:
@@ -106,13 +125,21 @@ def fetch_hashed(
     blobs: Blobs, root: bytes, task: bytes, final: bytes, find: Find = find_nothing
 ) -> tuple[Tensors, dict[str, bytes]]:
     """The state in which a task ended, which a manifest lists last, and the root of each of its tensors. That it is
-    this very one follows from the ``final`` root, so that it takes no program to tell what tensors there are."""
-    manifest = decode_manifest(blobs.get_blob(root, max_bytes=MAX_MANIFEST_BYTES))
+    this very one follows from the ``final`` root, so that it takes no program to tell what tensors there are. Where
+    a lean file or what it leaves out is gone, the whole one is asked for."""
+    manifest = read_manifest(blobs, root)
+    if manifest.url.startswith(LEAN):
+        with suppress(BlobFailed, ArtifactError):
+            return _fetch_last(blobs, find_lean(blobs, manifest), task, final, find)
+    return _fetch_last(blobs, manifest, task, final, find)
+
+
+def _fetch_last(
+    blobs: Blobs, manifest: Manifest, task: bytes, final: bytes, find: Find
+) -> tuple[Tensors, dict[str, bytes]]:
     last = manifest.states[-1] if manifest.states else None
     if manifest.task != task or last is None or last.root != final:
-        raise ArtifactError(
-            f"manifest {root.hex()} does not end in {final.hex()}, which task {task.hex()} settled with"
-        )
+        raise ArtifactError(f"the manifest does not end in {final.hex()}, which task {task.hex()} settled with")
     state = read_state(blobs.get_blob(last.blob, max_bytes=last.size), find)
     roots = hash_tensors(state)
     if join_roots(state, roots) != final:

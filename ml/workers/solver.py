@@ -6,7 +6,7 @@ and does what is due, so it does not matter where an earlier run of the same wor
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 from itertools import count
@@ -17,7 +17,10 @@ from solvent.client import ClientError
 from solvent.ml.dispute import Defender
 from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.tolerant.magnitudes import Ruler, measure_path, to_float
-from solvent.ml.training.proof import Blobs, checkpoint_steps, upload_manifest, upload_proof
+from solvent.ml.training.artifacts import Manifest, Tensors
+from solvent.ml.training.lean import Elsewhere
+from solvent.ml.training.proof import INTERIM, Blobs, checkpoint_steps, upload_manifest, upload_proof
+from solvent.ml.training.whole import list_whole, put_whole
 from solvent.ml.workers.audit.answering import answer_reports
 from solvent.ml.workers.audit.auditing import Auditor
 from solvent.ml.workers.audit.disputing import Player, play_disputes
@@ -36,7 +39,7 @@ from solvent.ml.workers.common.training import Trainer
 from solvent.ml.workers.registration import Offer, attend, pause
 from solvent.runtime.codec import replace as change
 from solvent.runtime.dispute.records import Game
-from solvent.runtime.pallets import disputes, proofs, tasks, workers
+from solvent.runtime.pallets import disputes, proofs, system, tasks, workers
 from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import Task, segment_job
@@ -70,7 +73,7 @@ class Solver:
         self.states_url = states_url.rstrip("/")
         self.offer = offer
         self.strategy = strategy or SolverStrategy()
-        self.shelf = Shelf(session)
+        self.shelf = Shelf(session, self._find_frozen)
         self._materials: dict[bytes, Materials] = {}
         self._players: dict[tuple[bytes, int, int], Defender] = {}
         self.auditor = Auditor(session)
@@ -112,9 +115,14 @@ class Solver:
                     f"only chosen accounts may read task {name.hex()}, and this solver serves its folder at "
                     f"{self.states_url}: leave out --states-url to work on such tasks"
                 )
-            self._materials[name] = fetch_materials(self.session, name, task.spec, trains=True, is_taken=is_taken)
+            found = fetch_materials(self.session, name, task.spec, trains=True, is_taken=is_taken)
+            # Verifiers of release 0.1.0 read whole files, which are made when they ask: where states can stay here.
+            self._materials[name] = replace(found, may_be_lean=found.may_be_lean or self.shelf.takes(found))
             self.auditor.adopt(self._materials[name])
         return self._materials[name]
+
+    def _find_frozen(self, name: bytes, wanted: Sequence[Elsewhere]) -> Tensors:
+        return self.materials(name, self.session.chain.read(tasks.TASKS, name)).find(wanted)
 
     def _accept(self, name: bytes, task: Task) -> bool:
         fetch, decline = partial(self.materials, name, task), tasks.Decline(name)
@@ -203,10 +211,24 @@ class Solver:
         if self._serves(name):
             manifest = change(manifest, url=f"{self.states_url}/{name.hex()}")
         blob = upload_manifest(shared, session.seed, manifest)
+        if materials.program.newest.since == system.FIRST_RULES and find_readers(session, name) is None:
+            blob = self._list_whole(materials, manifest, blob)
         roots = tuple(state.root for state in manifest.states)
         moved = self._measure(materials) if spec.mode == tasks.TOLERANT else ()
         session.call("proofs", proofs.RegisterProof(name, roots, moved, blob))
         session.journal.event("proof_registered", task=name.hex(), checkpoints=len(roots), manifest=blob.hex())
+
+    def _list_whole(self, materials: Materials, lean: Manifest, root: bytes) -> bytes:
+        """Store what programs of release 0.1.0 expect of a task that they can read: a manifest of whole files, whose
+        root is returned, and the last of these if it is a result, which outlives the task."""
+        shared, seed = self._shared(materials.task), self.session.seed
+        whole = list_whole(lean, root, materials.folder, materials.find)
+        if whole.states == lean.states:
+            return root
+        last = whole.states[-1]
+        if last != lean.states[-1] and not materials.spec.salt.startswith(INTERIM):
+            put_whole(shared, seed, materials.store.path(last.step, last.root), materials.find, last.blob)
+        return upload_manifest(shared, seed, whole)
 
     def _measure(self, materials: Materials) -> tuple[int, ...]:
         """How far each segment has moved the state, which a tolerant proof says."""

@@ -36,12 +36,14 @@ from solvent.ml.submitter.terms import Offer, Request, with_limit
 from solvent.ml.submitter.training import paid_for
 from solvent.ml.training.artifacts import write_atomically
 from solvent.ml.training.known import note_root
+from solvent.ml.training.proof import INTERIM
 from solvent.ml.workloads.course import Course, layout_of_state
 from solvent.ml.workloads.kept import KeptEnds
 from solvent.ml.workloads.merging import Base, trace_ends
 from solvent.ml.workloads.prices import last_request, most_of_calls, price_rounds
 from solvent.ml.workloads.purse import Purse
 from solvent.ml.workloads.shards import make_room
+from solvent.runtime import codec
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets.proofs import ORIGINS
@@ -248,6 +250,8 @@ class Workload:
         submits the very same again, which the chain takes only once."""
         client, seed, (part, key) = self._line, self.me.seed, place
         offer, locations, state = prepare(client, bundle, request)
+        if part != MERGED:
+            offer = offer._replace(spec=codec.replace(offer.spec, salt=INTERIM + offer.spec.salt[len(INTERIM) :]))
         spec, chosen = self._choose_readers(offer, request, self.notes.get(part, {}).get(key))
         task = task_id(spec)
         if client.read(TASKS, task) is None:

@@ -16,17 +16,19 @@ from solvent.ml.submitter.chosen import change_keys, find_chosen, readable_blobs
 from solvent.ml.submitter.files import capture, keep_bundle
 from solvent.ml.submitter.parts import Rule
 from solvent.ml.submitter.results import fetch_final_state
+from solvent.ml.submitter.stacking import Start
 from solvent.ml.submitter.submission import prepare, submit_bundle
 from solvent.ml.training import artifacts, lean, saving
 from solvent.ml.training.artifacts import ArtifactError, compute_state_root, decode_manifest, decode_state
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.proof import read_manifest
 from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workers.common.limits import BLOBS as DOWNLOADS
 from solvent.ml.workers.common.training import initial_state
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import disputes, groups, proofs
+from solvent.runtime.pallets import disputes, groups, proofs, tasks
 from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.test_closed import CHOSEN, Stranger, market_with_holders
 from tests.scenarios.test_workloads import DirectStage
@@ -115,7 +117,8 @@ def test_frozen_weights_go_to_the_node_once_and_to_each_worker_once_in_a_whole_w
 
     workers = [path for path in (market.folder / "people").iterdir() if (path / DOWNLOADS).exists()]
     opened = len(workers) if readers else 0  # what comes in the open is checked as a blob
-    assert moved == {"sent": 1, "fetched": len(workers), "hashed": 1 + opened}
+    result = 0 if readers else 1  # the last merge in a whole file, which release 0.1.0 can fetch
+    assert moved == {"sent": 1 + result, "fetched": len(workers), "hashed": 1 + opened}
     assert max(path.stat().st_size for path in market.folder.rglob("step-*")) < FROZEN_BYTES / 8
     assert sum(path.stat().st_size for path in (market.folder / "rounds/ends").iterdir()) < 1.5 * FROZEN_BYTES
     assert (
@@ -187,16 +190,13 @@ def test_sealed_states_stay_with_their_solver_until_they_are_needed_also_when_th
         assert stranger.finds_weights({name: array for name, array in weights.items() if array.any()}) == []
 
 
-def test_a_solver_goes_on_from_whole_checkpoints_and_these_are_what_release_one_reads(
-    bundle: Bundle, market: Market
-) -> None:
+def test_a_solver_goes_on_from_whole_checkpoints(bundle: Bundle, market: Market) -> None:
     market.verifier("//Verifier1")
     solver = market.solver("//Solver1")
     name = submit(market, bundle)
     task = market.run_until(name, "training")
     materials = solver.materials(name, task)
     assert [one.name for one in materials.left_out] == [FROZEN]
-    assert not replace(materials, may_be_lean=False).left_out
     first = materials.store.save(0, initial_state(materials))
 
     assert not market.run_until(name, "settled").slashes
@@ -204,6 +204,33 @@ def test_a_solver_goes_on_from_whole_checkpoints_and_these_are_what_release_one_
     whole, *others = (materials.store.read(*one) for one in materials.store.roots().items())
     assert decode_state(whole, materials.layout, first)
     assert max(map(len, others)) < FROZEN_BYTES / 8
+
+
+@pytest.mark.parametrize("at_once", [0, 2**30])
+def test_who_reads_whole_files_only_gets_every_state_of_a_task_that_goes_on_with_frozen_weights(
+    at_once: int, bundle: Bundle, market: Market
+) -> None:
+    """As a verifier of release 0.1.0 does, which can be drawn for it. Files are whole where none stays with its
+    solver."""
+    solver, client = market.solver("//Solver1"), cast(Client, market.chain)
+    market.verifier("//Verifier1").demander.grace = 60.0
+    first = submit(market, bundle)
+    market.run_until(first, "settled")
+    solver.shelf.at_once = at_once
+    offer, _, state = prepare(client, bundle, replace(REQUEST, start=Start(continues=first)))
+    name = submit_bundle(client, seed(SUBMITTER), offer.bundle, offer.spec, (), state)
+    materials = solver.materials(name, market.run_until(name, "proved"))
+    assert (client.read(tasks.NEEDS, name), bool(materials.left_out)) == (None, at_once == 0)
+
+    *others, last = read_manifest(client, client.read(proofs.PROOFS, name).manifest).states
+    assert last.blob in market.chain.blobs, "the result is there, whoever asks and whenever"
+    market.chain.missed |= {one.blob for one in others}
+    market.run(lambda: not market.chain.wanted_blobs(market.chain.missed))
+    for one in (*others, last):
+        assert decode_state(client.get_blob(one.blob, one.size), materials.layout, one.root)
+    task = market.run_until(name, "settled")
+    del market.chain.blobs[bundle.start_roots[FROZEN]]
+    assert compute_state_root(fetch_final_state(client, name)) == task.final_root, "from the whole file"
 
 
 def test_a_worker_fetches_nothing_for_a_file_but_what_the_task_starts_from(bundle: Bundle, market: Market) -> None:

@@ -53,7 +53,7 @@ class Materials:
     """One task, ready to be computed. ``folder`` is where its checkpoints go, ``replays`` how many noisy ones an audit
     of a tolerant task takes. There is a ``start_state`` if the task continues another one or its submitter brings
     weights. A task that continues another may have no init program; then only who trains it needs its start at any
-    rate. Its checkpoints ``may_be_lean`` unless workers of release 0.1.0 can be drawn for it."""
+    rate. Its checkpoints ``may_be_lean`` at any rate where no worker of release 0.1.0 can be drawn for it."""
 
     task: bytes
     spec: TaskSpec

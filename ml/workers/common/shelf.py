@@ -9,19 +9,22 @@ the blobs that they are once sealed, and sealed again when they are brought.
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Sequence
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 from solvent.client import BadAnswer, BlobFailed, RpcFailed
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.training.artifacts import (
-    MAX_MANIFEST_BYTES,
     ArtifactError,
+    StoredState,
+    Tensors,
     checkpoint_name,
-    decode_manifest,
 )
-from solvent.ml.training.proof import checkpoint_steps
+from solvent.ml.training.lean import Elsewhere
+from solvent.ml.training.proof import checkpoint_steps, find_lean, read_manifest
+from solvent.ml.training.whole import put_whole
 from solvent.ml.workers.common.closed import blobs_of
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session
@@ -38,12 +41,23 @@ class NotBrought(SolventError):
     """The node asked for a state, and did not take it."""
 
 
+class Kept(NamedTuple):
+    """The file behind a blob of a task. One that is lean ``is_made_whole`` for programs of release 0.1.0."""
+
+    task: bytes
+    path: Path
+    is_made_whole: bool
+
+
 class Shelf:
     """The states that one solver keeps. Mutable: it remembers where each lies."""
 
-    def __init__(self, session: Session, at_once: int = AT_ONCE) -> None:
-        self._session, self.at_once = session, at_once
-        self._kept: dict[bytes, dict[bytes, Path] | None] = {}
+    def __init__(
+        self, session: Session, find_frozen: Callable[[bytes, Sequence[Elsewhere]], Tensors], at_once: int = AT_ONCE
+    ) -> None:
+        """``find_frozen`` gives what the files of a task leave out."""
+        self._session, self._find_frozen, self.at_once = session, find_frozen, at_once
+        self._kept: dict[bytes, dict[bytes, Kept] | None] = {}
         """Task -> blob -> file; None where that is not known yet."""
 
     def takes(self, materials: Materials) -> bool:
@@ -66,13 +80,13 @@ class Shelf:
         """Begin to hand over what the node was asked for of the states of these tasks, whose proofs stand."""
         known = self._kept
         self._kept = {name: self._find(name) if known.get(name) is None else known[name] for name in names}
-        places = {root: (name, path) for name, files in self._kept.items() for root, path in (files or {}).items()}
+        places = {root: kept for files in self._kept.values() for root, kept in (files or {}).items()}
         if not places:
             return
         if self._session.news is not None:
             self._session.news.keep(places)
         for root in self._find_wanted(places):
-            self._session.jobs.run(root, partial(self._hand_over, root, *places[root]))
+            self._session.jobs.run(root, partial(self._hand_over, root, places[root]))
 
     def _find_wanted(self, roots: Collection[bytes]) -> list[bytes]:
         try:
@@ -80,24 +94,38 @@ class Shelf:
         except RpcFailed:  # a node of release 0.1.0, which has got everything
             return []
 
-    def _find(self, name: bytes) -> dict[bytes, Path] | None:
-        """Where the states of a task's proof lie, by what its manifest calls them."""
+    def _find(self, name: bytes) -> dict[bytes, Kept] | None:
+        """Where the states of a task's proof lie, by what its manifests call them."""
         proof: Proof | None = self._session.chain.read(proofs.PROOFS, name)
         if proof is None:
             return None
         try:
-            manifest = decode_manifest(blobs_of(self._session, name).get_blob(proof.manifest, MAX_MANIFEST_BYTES))
+            blobs = blobs_of(self._session, name)
+            named = read_manifest(blobs, proof.manifest)
+            on_disk = find_lean(blobs, named)
         except (BlobFailed, BadAnswer, ArtifactError):  # looked for again in the next turn, which has other duties, too
             return None
-        folder = self._session.folder / name.hex()
-        return {state.blob: folder / checkpoint_name(state.step, state.root) for state in manifest.states}
+        return {
+            state.blob: Kept(name, self._path(name, state), manifest is not on_disk)
+            for manifest in (named, on_disk)
+            for state in manifest.states
+        }
 
-    def _hand_over(self, root: bytes, name: bytes, path: Path) -> bool:
+    def _path(self, name: bytes, state: StoredState) -> Path:
+        return self._session.folder / name.hex() / checkpoint_name(state.step, state.root)
+
+    def _hand_over(self, root: bytes, kept: Kept) -> bool:
         try:
-            blobs = blobs_of(self._session, name)
-            hand_over = blobs.bring if isinstance(blobs, SealedBlobs) else blobs.put_blob
-            hand_over(path, self._session.seed, root)
+            size = self._put(root, kept)
         except (BlobFailed, ArtifactError, OSError) as error:
-            raise NotBrought(f"{path} was asked for, and the node does not take it: {error}") from None
-        self._session.journal.event("state_brought", file=path.name, bytes=path.stat().st_size)
+            raise NotBrought(f"{kept.path} was asked for, and the node does not take it: {error}") from None
+        self._session.journal.event("state_brought", file=kept.path.name, bytes=size)
         return True
+
+    def _put(self, root: bytes, kept: Kept) -> int:
+        """Give a blob to the node; returns the bytes of its file."""
+        blobs, seed = blobs_of(self._session, kept.task), self._session.seed
+        if kept.is_made_whole:
+            return put_whole(blobs, seed, kept.path, partial(self._find_frozen, kept.task), root)
+        (blobs.bring if isinstance(blobs, SealedBlobs) else blobs.put_blob)(kept.path, seed, root)
+        return kept.path.stat().st_size

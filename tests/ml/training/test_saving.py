@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from threading import Event
 
@@ -11,8 +11,19 @@ import pytest
 
 from solvent.blobs import root_of_file
 from solvent.ml.training import saving
-from solvent.ml.training.artifacts import CheckpointStore, Tensors, compute_state_root, layout_of, write_pieces
+from solvent.ml.training.artifacts import (
+    CheckpointStore,
+    Tensors,
+    compute_state_root,
+    decode_state,
+    hash_tensors,
+    layout_of,
+    parse_tensors,
+    write_pieces,
+)
+from solvent.ml.training.lean import Elsewhere, LeanStore
 from solvent.ml.training.saving import Saver
+from solvent.ml.training.whole import WholeFile
 
 SHAPES = {
     "table": ("f4", (1031, 17)), "whole": ("f4", (2, 1024)), "frozen": ("f4", (3, 1024)), "odd": ("f4", (1025,)),
@@ -117,3 +128,25 @@ def test_a_file_that_cannot_be_written_leaves_nothing_on_the_disk(tmp_path: Path
         write_pieces(tmp_path / "file", pieces())
     assert [path.name for path in tmp_path.iterdir()] == ["file"]
     assert (tmp_path / "file").read_bytes() == b"before"
+
+
+@pytest.mark.parametrize("names", [list(SHAPES), ["bytes", "count"]], ids=["of every kind", "less than a chunk"])
+def test_a_lean_file_has_the_root_of_its_state_and_can_be_made_whole(names: list[str], tmp_path: Path) -> None:
+    state = {name: array for name, array in next(states(1)).items() if name in names}
+    frozen = {name: state[name] for name in (*FROZEN, "bytes") if name in state}
+    layout, roots = layout_of(state), hash_tensors(frozen)
+    left_out = [Elsewhere(name, *layout[name], root, root, 0, 0, b"") for name, root in roots.items()]
+
+    def find(wanted: Sequence[Elsewhere]) -> Tensors:
+        return {one.name: frozen[one.name] for one in wanted}
+
+    store, root = LeanStore(tmp_path, layout, find), compute_state_root(state)
+    with Saver(store, frozen, left_out) as saver:
+        saver.begin(state)
+        saver.save(0, lambda *_: None)
+    assert frozen.keys().isdisjoint(parse_tensors(store.read(0, root)))
+    assert store.load(0, root).keys() == state.keys()
+    whole, path = WholeFile(store.path(0, root), find), tmp_path / "whole"
+    whole.write(path)
+    assert (whole.compute_root(), whole.size) == (root_of_file(path), path.stat().st_size)
+    assert decode_state(path.read_bytes(), layout, root).keys() == state.keys()
