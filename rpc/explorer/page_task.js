@@ -56,18 +56,23 @@ function watch(visit, id) {
   });
 }
 
-function figures(task) {
+const trainingFigures = (task) => [
+  [
+    "Steps",
+    [p.number(task.step), h("span", { class: "dim" }, ` / ${f.grouped(task.steps)}`)],
+    f.percent(progressOf(task), 1, 0),
+  ],
+  ["Loss", h("span", { class: "num" }, f.float(task.loss)), task.loss === null ? "not reported yet" : "last reported"],
+];
+
+const mergeFigures = (task, [{ madeOf }]) => [
+  ["Merge", f.count(madeOf.length, "model"), Number(task.step) ? "merged" : "to be merged"],
+  ["Loss", h("span", { class: "num" }, f.float(null)), "a merge trains nothing"],
+];
+
+function figures(task, origins) {
   return p.figures([
-    [
-      "Steps",
-      [p.number(task.step), h("span", { class: "dim" }, ` / ${f.grouped(task.steps)}`)],
-      f.percent(progressOf(task), 1, 0),
-    ],
-    [
-      "Loss",
-      h("span", { class: "num" }, f.float(task.loss)),
-      task.loss === null ? "not reported yet" : "last reported",
-    ],
+    ...(onlyMerges(task, origins) ? mergeFigures(task, origins) : trainingFigures(task)),
     ["Solver", p.account(task.solver), task.attempt > 1 ? `attempt ${task.attempt}` : null],
     [
       "Price",
@@ -260,6 +265,10 @@ const demandPanel = (demands) =>
 const isMerged = ({ brought }, [merge]) =>
   merge !== undefined && merge.madeOf.reduce((sum, one) => sum + one.tensors, 0) === brought?.tensors;
 
+/** Whether it is the last merge of a training, after which one empty step follows. */
+const onlyMerges = (task, origins) =>
+  isMerged(task, origins) && Number(task.steps) === 1 && Number(task.spec.data.sample_count) === 1 && task.loss === null;
+
 function view({ task, points, entries, data, demands, reports, origins }) {
   return [
     p.heading(
@@ -268,18 +277,20 @@ function view({ task, points, entries, data, demands, reports, origins }) {
       p.wordBadge(TASK_STATUS, task.status),
     ),
     h("section", { class: "panel life", "aria-label": "The task's way" }, lifeOf(task, entries, data)),
-    figures(task),
+    figures(task, origins),
     h(
       "div",
       { class: "split" },
       h(
         "div",
         {},
-        p.section(
-          "Loss",
-          "as the solver reports it; the proof is what counts",
-          points === null ? p.noIndex("The loss curve") : lossCurve(points, task.steps),
-        ),
+        onlyMerges(task, origins)
+          ? weavePanel(origins, true)
+          : p.section(
+              "Loss",
+              "as the solver reports it; the proof is what counts",
+              points === null ? p.noIndex("The loss curve") : lossCurve(points, task.steps),
+            ),
         isWaiting(task) ? dataPanel(data) : null,
         proofPanel(task),
         distancePanel(reports),
@@ -299,7 +310,7 @@ function view({ task, points, entries, data, demands, reports, origins }) {
           : null,
         costPanel(task, isOver(task)),
         money(task),
-        weavePanel(origins),
+        onlyMerges(task, origins) ? null : weavePanel(origins, false),
         lineagePanel({ ...task, brought: isMerged(task, origins) ? null : task.brought }),
         isWaiting(task) ? null : dataPanel(data),
         programPanel(task),

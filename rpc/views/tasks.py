@@ -34,10 +34,14 @@ from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.draw import find_largest, find_standstill
 from solvent.runtime.pallets.tasks import Task, first_segment, segment_count, segment_steps
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED, SETTLED
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram
 
 MOST_ANCESTORS, MOST_SUCCESSORS = 32, 25
+
+TRAINED = (PROVED, AUDITING, DISPUTED, SETTLED)
+"""Statuses in which all steps are done, whatever heartbeats have told: a merge sends none, as it has no loss."""
 
 
 def row_of(node: NodeView, name: bytes) -> TaskRow | None:
@@ -60,7 +64,7 @@ def summarize(node: NodeView, state: State, name: bytes, task: Task) -> TaskSumm
         "priceLimit": str(task.spec.price_limit),
         "escrow": str(task.escrow),
         "submitted": None if row is None else {"block": hex(row.height), "time": row.time or None},
-        "step": progress.step if progress else 0,
+        "step": task.spec.steps if task.status in TRAINED else progress.step if progress else 0,
         "loss": f32_number(progress.loss_bits) if progress else None,
         "finalRoot": hex_of(task.final_root) if task.final_root else None,
     }

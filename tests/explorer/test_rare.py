@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import copy
+from itertools import pairwise
 from typing import Any
 
 import pytest
 from selenium.webdriver.common.keys import Keys
 
-from tests.explorer.browser import NO_SOCKET, PHONE, Browser
+from tests.explorer.browser import DESKTOP, NO_SOCKET, PHONE, Browser
 from tests.explorer.recorded import RecordedNode, Refused
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
@@ -446,6 +447,45 @@ def test_a_model_that_many_have_trained_shows_who_trained_what(recorded: Recorde
     )  # fmt: skip
     assert len(window.all(".weave a")) == 4
     assert "its submitter brought" not in window.one("main").text
+    assert window.errors(*EXPECTED) == []
+
+
+def as_last_merge(recorded: RecordedNode, rounds: int) -> str:
+    """Make the recorded task the last merge of a start and so many rounds of four, with momentum; returns its id."""
+    task = recorded.answers["tasks_get"]
+    task |= {"lineage": [], "steps": 1, "step": 1, "loss": None}
+    task["brought"] = {"task": task["task"], "root": "0x" + "c" * 64, "tensors": 8, "bytes": "64"}
+    task["spec"]["data"]["sample_count"] = "1"
+    names = [[f"0x{number:060x}{shard:04x}" for shard in range(4 if number else 1)] for number in range(rounds + 1)]
+    common = {"name": None, "status": "settled", "solver": task["solver"], "steps": 20, "footing": "proven"}
+
+    def made_of(*read: list[str]) -> list[dict[str, Any]]:
+        return [{"task": base, "tensors": 2} for bases in read for base in bases]
+
+    recorded.answers["tasks_origins"] = [
+        {**common, "task": task["task"], "distance": 0, "madeOf": made_of(names[-1])}
+    ] + [
+        {**common, "task": one, "distance": rounds + 1 - number, "madeOf": made_of(*names[max(number - 2, 0) : number])}
+        for number in reversed(range(rounds + 1))
+        for one in names[number]
+    ]
+    return str(task["task"])
+
+
+def test_the_last_merge_of_forty_rounds_is_called_one_and_no_task_covers_another(
+    recorded: RecordedNode, window: Browser
+) -> None:
+    window.open(f"task/{as_last_merge(recorded, 40)}")
+    window.wait_for("4 models", "a merge trains nothing", "162 tasks")
+    for size in (DESKTOP, PHONE):
+        window.resize(size)
+        boxes = window.script(
+            "return [...document.querySelectorAll('.weave-node')].map((one) => one.getBoundingClientRect())"
+        )
+        lefts, width = sorted({box["left"] for box in boxes}), boxes[0]["width"]
+        assert len(lefts) == 42
+        assert min(right - left for left, right in pairwise(lefts)) > width > 6
+        assert window.overflow() <= 0
     assert window.errors(*EXPECTED) == []
 
 
