@@ -8,6 +8,8 @@ from torch import Tensor, nn, optim
 DATA = "mnist"
 BATCH_SIZE = 64
 STEPS = 600
+CHANNELS = 6
+MORE_CHANNELS = 16
 
 
 def PREPROCESS(pixels: Tensor) -> Tensor:
@@ -18,15 +20,15 @@ def PREPROCESS(pixels: Tensor) -> Tensor:
 def build() -> tuple[nn.Module, nn.Module, optim.Optimizer]:
     """The model, its loss and its optimizer."""
     model = nn.Sequential(
-        nn.Conv2d(1, 6, 5, padding=2),
-        nn.BatchNorm2d(6),
+        nn.Conv2d(1, CHANNELS, 5, padding=2),
+        nn.BatchNorm2d(CHANNELS),
         nn.ReLU(),
         nn.MaxPool2d(2),
-        nn.Conv2d(6, 16, 5),
+        nn.Conv2d(CHANNELS, MORE_CHANNELS, 5),
         nn.ReLU(),
         nn.MaxPool2d(2),
         nn.Flatten(),
-        nn.Linear(400, 84),
+        nn.Linear(MORE_CHANNELS * 5 * 5, 84),
         nn.ReLU(),
         nn.Dropout(0.1),
         nn.Linear(84, 10),

@@ -5,7 +5,7 @@ One state of each size is really written, hashed, sent to a node, and fetched an
 verifiers do. A training of ten segments has eleven such states. A verifier replays three segments, and the submitter
 takes the last state. Everybody is on one machine, so that a network's seconds come on top. Those of the processor have
 the node's in them, and hardly depend on who else runs. What a checkpoint takes its solver is in
-`solvent.bench.training.checkpoints`.
+`solvent.bench.training.checkpoints`, and states of which most is frozen are in `solvent.bench.training.frozen`.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ import numpy as np
 from solvent.bench.processor import Spent, timing
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.checkpoints import gpt2_layout, measure_parts, tabulate
+from solvent.bench.training.frozen import measure_frozen
 from solvent.blobs import root_of_file
 from solvent.cli.processes import Family, free_port
 from solvent.client import Client
@@ -62,7 +63,7 @@ class Way(NamedTuple):
     processor: float
 
     def __str__(self) -> str:
-        return f"{self.bytes / 1e9:,.2f} GB, {self.waited:,.0f} s, {self.processor:,.0f} s"
+        return f"{self.bytes / 1e6:,.1f} MB, {self.waited:,.1f} s, {self.processor:,.1f} s"
 
 
 def compare(size: int, one: dict[str, Spent]) -> dict[str, Way]:
@@ -81,12 +82,26 @@ def compare(size: int, one: dict[str, Spent]) -> dict[str, Way]:
             states * one["name"].processor + sum(one[part].processor for part in parts),
         )
         for name, (moved, parts) in uses.items()
+        if one.keys() >= set(parts)
     }
+
+
+def compare_frozen(found: dict[str, tuple[int, dict[str, Spent]]]) -> dict[str, Way]:
+    """What a task takes of which most is frozen, by `measure_frozen`. The processor's seconds have the saving in them,
+    which lean files make less of, too. A result that release 0.1.0 can read is handed over in a whole file besides."""
+    ways = {}
+    for kind, (size, one) in found.items():
+        way, saving = compare(size, one)["all" if kind == "whole, sealed" else "needed"], one["save"]
+        ways[kind] = Way(way.bytes, way.waited + saving.seconds, way.processor + (SEGMENTS + 1) * saving.processor)
+    (size, one), lean = found["whole"], ways["lean"]
+    once = [one["save"], one["send"]]
+    waited, processor = (sum(figures) for figures in zip(*once, strict=True))
+    return ways | {"lean, the result whole": Way(lean.bytes + size, lean.waited + waited, lean.processor + processor)}
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
     """Every size, on a development chain."""
-    figures, rows = dict[str, Any](), []
+    figures, rows, adapters = dict[str, Any](), [], []
     with tempfile.TemporaryDirectory() as made, Family(Path(made) / "logs") as family:
         folder, port = Path(made), free_port()
         places = ("--base-path", str(folder / "chain"), "--rpc-port", str(port))
@@ -103,10 +118,18 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
                     "task": {name: way._asdict() for name, way in ways.items()},
                 }
                 rows.append((label, f"{size / 1e6:,.0f} MB", *map(str, ways.values())))
+                progress(f"{label} frozen parameters")
+                found = measure_frozen(client, node, parameters, folder / label / "frozen")
+                ways = compare_frozen(found)
+                figures[label]["frozen"] = {name: way._asdict() for name, way in ways.items()}
+                sizes = " or ".join(f"{found[kind][0] / 1e6:,.2f}" for kind in ("whole", "lean"))
+                adapters.append((label, f"{sizes} MB", *map(str, ways.values())))
             progress("a checkpoint, part by part")
             whole, parts = measure_parts(client, node, folder, gpt2_layout(1, ROWS) if quick else gpt2_layout())
     figures["checkpoint"] = {"bytes": whole, **{name: one._asdict() for name, one in parts.items()}}
     columns = ("parameters", ">a state", ">all handed over", ">what is needed", ">on one disk")
     title = "States of a task of ten segments, three of them audited: moved, waited for, and of the processor"
     table = Table(title, columns, tuple(rows))
-    return Report("states", figures, (table, tabulate(whole, parts)))
+    kinds = (">whole files", ">lean", ">sealed, all whole", ">sealed, lean", ">lean, the result whole")
+    frozen = Table("The same for adapters on a frozen model", ("frozen", ">a state", *kinds), tuple(adapters))
+    return Report("states", figures, (table, frozen, tabulate(whole, parts)))

@@ -13,7 +13,6 @@ import math
 import tempfile
 import time
 from collections.abc import Sequence
-from itertools import accumulate
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -30,7 +29,7 @@ from solvent.ml.workloads.course import Course, Scheme
 from solvent.ml.workloads.outlook import seconds_of_round, seconds_waited
 from solvent.ml.workloads.plan import ALONE, plan_course
 from solvent.runtime.pallets.tasks import enough_audits
-from solvent.runtime.parameters import TESTNET
+from solvent.runtime.parameters import DEV, TESTNET
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SEED = 1
@@ -40,16 +39,25 @@ AIMS = {"faster": (1, 0.0), "3 x, by mean": (3, 0.0), "3 x, with momentum": (3, 
 """How many times as fast as one trainer they are to be, and which part of the steps one trainer does first."""
 PUBLISHED = {2: 0.007, 4: 0.02, 8: 0.039}
 """By how much so many trainers of 35 million parameters end above the loss of one (arXiv 2503.09799, table 4)."""
+WAITS = {"dev_waited_s": DEV, "waited_s": TESTNET}
+"""The presets whose waiting times are counted, by the name of that figure."""
 UNDISTURBED = 0.1
 """The quantile of all steps' processor times that counts as a step's: neighbours on a core make them longer only."""
 
 
 class Case(NamedTuple):
-    """A task file, the steps that are trained, and how often shards are merged."""
+    """A task file, the steps that are trained, how often shards are merged, how many there are, and ``figures`` that
+    take the place of the file's own."""
 
     file: str
     steps: int
     rounds: int
+    shards: tuple[int, ...] = (1, 2, 4, 8)
+    figures: tuple[str, ...] = ()
+
+    @property
+    def title(self) -> str:
+        return " ".join((self.file, *self.figures))
 
 
 class Timed(NamedTuple):
@@ -70,8 +78,10 @@ class Times(NamedTuple):
     workers_s: float
 
 
-CASES = (Case("cnn.py", 2000, 5), Case("gpt.py", 1600, 40))
-QUICK = (Case("mnist.py", 200, 2),)
+LONG = Case("cnn.py", 1280, 4, (1, SHARDS), ("CHANNELS=96", "MORE_CHANNELS=64", "BATCH_SIZE=128"))
+"""Its rounds are as long as is recommended for a development chain. It takes twelve minutes."""
+CASES = (Case("cnn.py", 2000, 5), Case("gpt.py", 1600, 40), LONG)
+QUICK = (Case("mnist.py", 200, 2, (1, 2)),)
 SIZES = ((64, 2), (256, 4), (512, 4))
 """Width and blocks of a GPT."""
 
@@ -80,18 +90,19 @@ def measure(case: Case, shards: int, scorer: Bundle | None, folder: Path) -> tup
     """Train in so many shards; ``scorer`` has the test set as one trainer's batches cut it."""
 
     def compile_for(target: Path, count: int) -> Bundle:
-        return capture(EXAMPLES / case.file, target, case.steps, shards=count)
+        return capture(EXAMPLES / case.file, target, case.steps, shards=count, figures=case.figures)
 
     if shards == 1:
         scorer = compile_for(folder, 1)
         state, timed = _train(scorer, SEED)
-        rounds, waited = [[timed]], seconds_of_round(TESTNET)
+        rounds, waited = [[timed]], {name: seconds_of_round(network) for name, network in WAITS.items()}
     else:
         course = plan_course(compile_for, folder, shards, case.rounds)
         state, rounds = train_in_turn(course)
-        scorer, waited = scorer or course.whole, seconds_waited(TESTNET, course.scheme)
+        scorer = scorer or course.whole
+        waited = {name: seconds_waited(network, course.scheme) for name, network in WAITS.items()}
     figures = {"loss": scorer.held_out_loss(state) or 0.0, "accuracy": scorer.accuracy(state) or 0.0}
-    return figures | add_up(rounds)._asdict() | {"waited_s": waited}, scorer
+    return figures | add_up(rounds)._asdict() | waited, scorer
 
 
 def train_in_turn(course: Course) -> tuple[Tensors, list[list[Timed]]]:
@@ -130,10 +141,15 @@ def add_up(rounds: Sequence[Sequence[Timed]]) -> Times:
     return Times(steps, added, workers)
 
 
+def paths_of(times: dict[str, float]) -> list[float]:
+    """Seconds on the path: of steps, with what tasks add, and with the waits of each preset, too."""
+    computed = times["steps_s"] + times["added_s"]
+    return [times["steps_s"], computed, *(computed + times[name] for name in WAITS)]
+
+
 def speeds_of(alone: dict[str, float], shared: dict[str, float]) -> list[float]:
-    """How many times as fast shards are: by their steps, with what tasks add, and with a testnet's waits, too."""
-    paths = [accumulate((one["steps_s"], one["added_s"], one["waited_s"])) for one in (alone, shared)]
-    return [theirs / ours for theirs, ours in zip(*paths, strict=True)]
+    """How many times as fast shards are on each of these paths."""
+    return [theirs / ours for theirs, ours in zip(paths_of(alone), paths_of(shared), strict=True)]
 
 
 def length_for(speed: float, alone: dict[str, float], shared: dict[str, float]) -> float | None:
@@ -175,17 +191,22 @@ def steps_for(speed: float, times: dict[str, float], alone: float = 0.0) -> int 
     return math.ceil(speed * (times["round_s"] + seconds_of_round(TESTNET, SHARDS)) / gained)
 
 
+def compare(case: Case, progress: Progress = silent) -> dict[int, dict[str, float]]:
+    """The figures of a case, by the number of shards."""
+    found, scorer = dict[int, dict[str, float]](), None
+    with tempfile.TemporaryDirectory() as folder:
+        for shards in case.shards:
+            progress(f"{case.title}, {shards} shard{'s' if shards > 1 else ''}")
+            found[shards], scorer = measure(case, shards, scorer, Path(folder) / str(shards))
+    return found
+
+
 def run(quick: bool = False, progress: Progress = silent) -> Report:
-    """Each example with 1, 2, 4 and 8 shards, and rounds by the size of a model."""
+    """Each example with 1, 2, 4 and 8 shards, one with long rounds, and rounds by the size of a model."""
     figures, tables = dict[str, Any](), []
     for case in QUICK if quick else CASES:
-        found = dict[int, dict[str, float]]()
-        with tempfile.TemporaryDirectory() as folder:
-            scorer = None
-            for shards in (1, 2) if quick else (1, 2, 4, 8):
-                progress(f"{case.file}, {shards} shard{'s' if shards > 1 else ''}")
-                found[shards], scorer = measure(case, shards, scorer, Path(folder) / str(shards))
-        figures[case.file] = {str(shards): one for shards, one in found.items()}
+        found = compare(case, progress)
+        figures[case.title] = {str(shards): one for shards, one in found.items()}
         tables += [_table_of_losses(case, found), _table_of_times(case, found)]
     times = []
     for width, blocks in SIZES[:1] if quick else SIZES:
@@ -234,15 +255,17 @@ def _table_of_losses(case: Case, found: dict[int, dict[str, float]]) -> Table:
         for shards, one in found.items()
     ]
     columns = ("shards", ">held-out loss", ">beside one", ">published", ">accuracy")
-    return Table(f"{case.file}, {case.steps:,} steps, merged {case.rounds} times", columns, tuple(rows))
+    return Table(f"{case.title}, {case.steps:,} steps, merged {case.rounds} times", columns, tuple(rows))
 
 
 def _table_of_times(case: Case, found: dict[int, dict[str, float]]) -> Table:
     alone, rows = found[1], []
     for shards, one in found.items():
-        speeds = [f"{speed:.2f}" for speed in speeds_of(alone, one)]
+        paths = [
+            f"{path:.1f} s, {speed:.2f} x" for path, speed in zip(paths_of(one), speeds_of(alone, one), strict=True)
+        ]
         lengths = [f"{s / 3600:.1f} h" if (s := length_for(speed, alone, one)) else "-" for speed in (1, 3)]
-        rows.append((str(shards), f"{one['workers_s']:.1f}", f"{one['steps_s']:.1f}", *speeds, *lengths))
-    speed_columns = (">times as fast", ">with merges", ">on a testnet", ">faster from", ">3 x from")
-    title = f"{case.file}: processor time, speed, and how long one trainer must take for shards to gain on a testnet"
-    return Table(title, ("shards", ">all workers, s", ">steps on the path, s", *speed_columns), tuple(rows))
+        rows.append((str(shards), f"{one['workers_s']:.1f}", *paths, *lengths))
+    path_columns = (">steps", ">with merges", ">on a development chain", ">on a testnet", ">faster from", ">3 x from")
+    title = f"{case.title}: the path with its waits, and how long one trainer must take for shards to gain on a testnet"
+    return Table(title, ("shards", ">all workers, s", *path_columns), tuple(rows))

@@ -2,8 +2,15 @@
 
 from __future__ import annotations
 
+import os
+from pathlib import Path
+from typing import cast
+
 from solvent.bench.processor import Spent
-from solvent.bench.training.states import DRAWN, SEGMENTS, compare
+from solvent.bench.training.frozen import measure_frozen
+from solvent.bench.training.states import DRAWN, SEGMENTS, compare, compare_frozen
+from solvent.client import Client
+from tests.scenarios.market import BlobsInMemory
 
 
 def test_who_waits_for_states_waits_for_those_that_are_moved_after_the_last_step() -> None:
@@ -15,3 +22,14 @@ def test_who_waits_for_states_waits_for_those_that_are_moved_after_the_last_step
     assert ways["shared disk"].waited == 1 + 10 + DRAWN * 2
     assert [way.bytes for way in ways.values()] == [1400, 700, 100]
     assert ways["needed"].processor == 0.5 * (states + 1 + 2 * DRAWN), "all are named while the task is trained"
+
+
+def test_of_adapters_on_a_frozen_model_lean_files_move_a_small_part(tmp_path: Path) -> None:
+    node = BlobsInMemory()
+    found = measure_frozen(cast(Client, node), os.getpid(), 10**6, tmp_path)
+    ways = compare_frozen(found)
+    assert len(node.blobs) == len(found) == 4
+    assert ways["whole"].bytes == (1 + 2 * DRAWN) * found["whole"][0] > 50 * ways["lean"].bytes
+    assert ways["whole, sealed"].bytes == 2 * ways["whole"].bytes
+    assert ways["lean, the result whole"].bytes == ways["lean"].bytes + found["whole"][0]
+    assert ways["lean, sealed"].bytes == ways["lean"].bytes

@@ -32,7 +32,8 @@ def test_the_path_has_one_shard_of_each_round_and_the_workers_have_all_with_thei
 
 def test_a_training_is_long_enough_when_its_steps_outweigh_the_waits() -> None:
     alone, shared = {"steps_s": 8, "added_s": 0.0, "waited_s": 30}, {"steps_s": 2, "added_s": 10.0, "waited_s": 290}
-    assert speeds_of(alone, shared) == [8 / 2, 8 / 12, 38 / 302]
+    alone["dev_waited_s"], shared["dev_waited_s"] = 5, 20
+    assert speeds_of(alone, shared) == [8 / 2, 8 / 12, 13 / 32, 38 / 302]
     length = length_for(3, alone, shared)
     assert length is not None
     assert length + 30 == 3 * (length / 4 + 300)

@@ -1,0 +1,75 @@
+"""States of adapters on a frozen model: in whole files and in lean ones, open and sealed for chosen workers.
+
+One state of each kind is really hashed, written, sent to a node, and fetched and checked again, by what solvers and
+verifiers use. It is not the first of its training, and the verifier has the task's start, which it needs at any rate.
+That lies open on its disk here; a sealed one is opened besides, for each state.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from pathlib import Path
+
+import numpy as np
+
+from solvent.bench.processor import Spent, timing
+from solvent.client import Client
+from solvent.ml.privacy.blobs import SealedBlobs
+from solvent.ml.privacy.keys import make_key
+from solvent.ml.training.artifacts import StoredState, Tensors, hash_tensors, layout_of, tensor_content
+from solvent.ml.training.lean import Elsewhere, cut_tensor
+from solvent.ml.training.proof import fetch_state
+from solvent.ml.training.saving import Picture
+from solvent.runtime.crypto import derive_seed
+
+TENSORS, ROWS = 50, 100
+TRAINED = 420
+"""Frozen parameters for each that is trained: as with adapters of rank 8 on the attention of GPT-2 small."""
+KEPT = ("model.adapter", "mean.adapter", "square.adapter")
+KINDS = {"whole": (False, False), "lean": (True, False), "whole, sealed": (False, True), "lean, sealed": (True, True)}
+"""Name -> whether files are lean, and whether they are sealed."""
+
+
+def measure_frozen(client: Client, node: int, parameters: int, folder: Path) -> dict[str, tuple[int, dict[str, Spent]]]:
+    """For each of `KINDS`, the bytes of a state with so many frozen parameters, and what it takes to save it, to
+    compute its blob's name, to send it to a node, and to fetch it with all checks. ``node`` is the node's process."""
+    draw, seed, keys = np.random.default_rng(parameters), derive_seed("//Solver"), (make_key(),)
+    shape = ROWS, max(1, parameters // TENSORS // ROWS)
+    frozen = {f"model.{number}": draw.random(shape, np.float32) for number in range(TENSORS)}
+    places = _download(frozen, folder)
+
+    def find(wanted: Sequence[Elsewhere]) -> Tensors:
+        return {one.name: cut_tensor((folder / one.blob.hex()).read_bytes(), one, is_checked=True) for one in wanted}
+
+    found = {}
+    for kind, (is_lean, is_sealed) in KINDS.items():
+        state = frozen | {name: draw.random(parameters // TRAINED, np.float32) for name in KEPT}
+        picture, parts = Picture(layout_of(state), frozen, places if is_lean else ()), dict[str, Spent]()
+        path, sealed = folder / "state", SealedBlobs(client, lambda: keys)
+        picture.take(state)
+        picture.hash()
+        with timing(parts, "save", node):
+            picture.take(state)
+            root, blob = picture.hash()
+            picture.write(path)
+        with timing(parts, "name", node):
+            blob = sealed.name(path, blob) if is_sealed else blob
+        with timing(parts, "send", node):
+            (sealed.bring if is_sealed else client.put_blob)(path, seed, blob)
+        with timing(parts, "fetch", node):
+            stored = StoredState(0, root, blob, path.stat().st_size)
+            fetch_state(sealed if is_sealed else client, stored, layout_of(state), find)
+        found[kind] = stored.size, parts
+    return found
+
+
+def _download(frozen: Tensors, folder: Path) -> list[Elsewhere]:
+    """Have the tensors on the disk as a worker has its task's start."""
+    folder.mkdir(parents=True, exist_ok=True)
+    roots = hash_tensors(frozen)
+    for name, array in frozen.items():
+        (folder / roots[name].hex()).write_bytes(tensor_content(array))
+    return [
+        Elsewhere(name, "f32", array.shape, roots[name], roots[name], array.nbytes, 0, b"")
+        for name, array in frozen.items()
+    ]
