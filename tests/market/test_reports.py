@@ -87,7 +87,7 @@ def test_an_accusation_that_nobody_refutes_voids_the_proof_and_costs_the_solver_
 def test_a_solver_refutes_a_lying_verifier_and_another_one_audits_that_segment() -> None:
     market = Tolerant().to_drawn()
     solver, (liar, honest) = market.solver, market.auditors()
-    segment, lock = market.accuse(liar), market.worker(liar).locked
+    segment, lock = market.accuse(liar), market.stake(liar)
     market.report_all(honest)
     market.give_verdict(honest)
     market.submit(solver, market.contest(liar, segment))
@@ -147,7 +147,7 @@ def revelation(market: Tolerant, verifier: str, segment: int, part: int, number:
 def test_a_whistleblower_refutes_a_false_pass_and_the_proof_is_audited_again() -> None:
     market = Tolerant(challenge_blocks=12).to_window()
     liar = market.auditors()[0]
-    segment, lock = market.segments(liar)[1], market.worker(liar).locked
+    segment, lock = market.segments(liar)[1], market.stake(liar)
     market.submit(ANNA, challenge(market, ANNA, liar, segment, 3))
     market.reject(ANNA, revelation(market, liar, segment, 3), "NotHeardYet")
     market.to_exposed()
@@ -174,7 +174,7 @@ def test_all_who_refute_a_verifier_share_whichever_report_and_claim_they_are_abo
     market.to_exposed()
     for number, (who, segment, part) in enumerate(challenges):
         market.submit(who, revelation(market, liar, segment, part, number))
-    lock, before = market.worker(liar).locked, market.owned(ANNA)
+    lock, before = market.stake(liar), market.owned(ANNA)
     while not (refuted := market.events(proofs.VerifierRefuted)):
         market.skip(1)
     assert refuted[0].challengers == tuple(account(who) for who in (friend, ANNA, BERT))
@@ -186,7 +186,7 @@ def test_all_who_refute_a_verifier_share_whichever_report_and_claim_they_are_abo
 def test_a_cheat_that_lets_a_puppet_accuse_it_falsely_pays_for_another_audit_of_the_same_segment() -> None:
     market = Tolerant().to_drawn()
     solver, puppet = market.solver, market.auditors()[0]
-    segment, lock = market.accuse(puppet), market.worker(puppet).locked
+    segment, lock = market.accuse(puppet), market.stake(puppet)
     market.submit(solver, market.contest(puppet, segment))
     together = market.owned(solver) + market.owned(puppet)
     market.until_decided()

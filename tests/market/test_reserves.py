@@ -30,10 +30,12 @@ def test_verifiers_of_an_exact_task_reserve_a_dispute_until_it_is_settled() -> N
     assert not list(workers.RESERVED.items(market.state))
 
 
-def test_the_solver_of_a_tolerant_task_reserves_one_against_each_verifier() -> None:
+def test_in_a_tolerant_task_the_solver_reserves_one_against_each_verifier_and_these_one_for_the_start() -> None:
     market = Tolerant()
     market.to_drawn()
-    assert [reserve(market, one) for one in (market.solver, *market.auditors())] == [2 * dearest_dispute(market), 0, 0]
+    first = disputes.compute_bond(market.state, market.spec.price_limit)  # the initialisation is one unit of gas
+    assert reserve(market, market.solver) == 2 * dearest_dispute(market)
+    assert [reserve(market, one) for one in market.auditors()] == [first, first]
 
 
 def test_where_states_can_be_demanded_the_solver_reserves_the_pay_of_their_holders() -> None:

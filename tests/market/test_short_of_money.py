@@ -73,6 +73,19 @@ def test_one_that_is_wrong_pays_the_whole_dispute_though_other_jobs_lock_the_res
     assert market.owned(market.solver) - before == bond - disputes.parameters(market.state).bond // 2
 
 
+def test_so_does_one_that_wrongly_fails_the_initialisation_of_a_tolerant_task() -> None:
+    market = Tolerant()
+    market.to_opened()
+    verifier = market.auditors()[0]
+    spend(market, verifier)
+    commit_bond(market, verifier)
+    market.submit(verifier, market.verdict(verifier, 0))
+    market.submit(verifier, disputes.Open(market.task, 0))
+    bond, before = disputes.require_open(market.state, 0)[0].bond, market.owned(market.solver)
+    market.submit(SUBMITTER, referee.Decide(0, "defender", "silence"))
+    assert market.owned(market.solver) - before == bond - disputes.parameters(market.state).bond // 2
+
+
 @pytest.mark.parametrize("spare", [50 * TOKEN, 1_000, 0])
 def test_in_a_job_without_a_reserve_it_pays_as_far_as_its_bond_backs_no_job(spare: int) -> None:
     """As in jobs that were given under version 1 of the rules."""

@@ -59,13 +59,14 @@ def longest_replay(spec: TaskSpec, estimate: Estimate) -> int:
 
 
 def compute_reserves(spec: TaskSpec, estimate: Estimate, program: CheckedProgram, network: Parameters) -> Reserves:
-    """A verifier of an exact task disputes a segment that it fails. The solver of a tolerant one disputes each verifier
-    that accuses it; and any solver places each state once."""
+    """A verifier disputes a segment that it fails, which in a tolerant task can be the initialisation only. The solver
+    of that disputes each verifier that accuses it; and any solver places each state once."""
     dispute = dispute_bond(network, spec.price_limit * longest_replay(spec, estimate))
     state = blobs.pot_for(network.blobs, sum(sealed_sizes(program))) if network.blobs.receipts else 0
     is_tolerant, states = spec.mode == TOLERANT, segment_count(spec)
     drawn = min(spec.verifiers * count_audited(spec, network.market) * (2 if is_tolerant else 1), states)
-    solver, verifier = (spec.verifiers * dispute, 0) if is_tolerant else (0, dispute)
+    first = dispute_bond(network, spec.price_limit * replayed_gas(spec, estimate, (0,))) if spec.init_program else 0
+    solver, verifier = (spec.verifiers * dispute, first) if is_tolerant else (0, dispute)
     return Reserves(*(min(amount, MAXIMUM_AMOUNT) for amount in (solver + states * state, verifier, drawn * state)))
 
 

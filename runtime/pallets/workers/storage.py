@@ -87,9 +87,9 @@ WORKERS: Map[tuple[bytes, str], Worker] = PALLET.map("workers", tuple[AccountId,
 ROSTER: Map[str, tuple[bytes, ...]] = PALLET.map("roster", str, tuple[AccountId, ...])
 """The accounts with a bond in each role: what a draw goes through."""
 LOCKS: Map[tuple[bytes, bytes], Lock] = PALLET.map("locks", tuple[AccountId, Hash], Lock)
+"""(account, job) -> lock. A key never has two roles on the same job."""
 RESERVED: Map[tuple[bytes, bytes], int] = PALLET.map("reserved", tuple[AccountId, Hash], U63)
 """(account, job) -> what the job locks besides its `Lock`, for what its duties can cost; it is never slashed."""
-"""(account, job) -> lock. A key never has two roles on the same job."""
 UNBONDING: Map[tuple[bytes, str], tuple[Chunk, ...]] = PALLET.map("unbonding", tuple[AccountId, str], tuple[Chunk, ...])
 KNOWLEDGE: Map[tuple[bytes, str], Knowledge] = PALLET.map("knowledge", tuple[AccountId, str], Knowledge)
 """What workers have said that they know. Those without an entry know the first version of the rules."""
