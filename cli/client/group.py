@@ -60,11 +60,12 @@ def admit(group: str, account: bytes, sending: Sending) -> None:
 def remove(group: str, account: bytes, sending: Sending) -> None:
     """Take ACCOUNT off the list of a GROUP of your own, or turn down its request.
 
-    Your open tasks for GROUP get other keys. Those of other submitters do when these follow or submit one.
+    Your open tasks for GROUP get other keys, but for those that ACCOUNT is auditing. Those of other submitters do when
+    these follow or submit one.
     """
     sending.send("groups", groups.Remove(group, account), f"the removal from {group!r}")
     if sending.wait:
-        _rekey(group, sending.seed, sending.url, sending.as_json)
+        _rekey(group, sending.seed, sending.url, sending.as_json, spares_audits=True)
 
 
 @command.command()
@@ -77,17 +78,21 @@ def rekey(group: str, suri: str, url: str) -> None:
         say(f"None of your open tasks for {group!r} is to be kept from somebody who has left.")
 
 
-def _rekey(group: str, seed: bytes, url: str, is_quiet: bool = False) -> int:
-    """Returns how many tasks have got another key."""
+def _rekey(group: str, seed: bytes, url: str, is_quiet: bool = False, spares_audits: bool = False) -> int:
+    """Returns how many tasks a leaver could read."""
     from solvent.ml.submitter.chosen import change_keys
-    from solvent.ml.submitter.leavers import find_exposed
+    from solvent.ml.submitter.leavers import find_exposed, is_audited_by
 
     with Client(url, patience=2.0) as client:
         found = list(find_exposed(client, group, public_key(seed)))
         for task, leavers in found:
-            change_keys(client, seed, task, leavers)
+            if spares_audits and is_audited_by(client, task, leavers):
+                told = f"keeps its keys while a leaver audits it: run `solvent group rekey {group}` when that is over"
+            else:
+                change_keys(client, seed, task, leavers)
+                told = "has another key, for those who stay"
             if not is_quiet:
-                say(f"Task 0x{task.hex()} has another key, for those who stay.")
+                say(f"Task 0x{task.hex()} {told}.")
     return len(found)
 
 

@@ -7,7 +7,7 @@ be, goes to the log, which is the terminal unless a program has set up another.
 from __future__ import annotations
 
 import logging
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from solvent.client import Client, NodeUnreachable
 from solvent.ml.submitter.chosen import change_keys, find_leavers
@@ -25,6 +25,13 @@ def find_exposed(client: Client, group: str, submitter: bytes) -> Iterator[tuple
             task = client.read(tasks.TASKS, name)
             if task is not None and task.status not in tasks.OVER:
                 yield name, leavers
+
+
+def is_audited_by(client: Client, task: bytes, leavers: Collection[bytes]) -> bool:
+    """Whether one of these audits a task. It keeps its keys until that is over: it would lose its stake else, and the
+    states that it is about are stored already."""
+    locks = (client.read(workers.LOCKS, (who, task)) for who in leavers)
+    return any(lock is not None and lock.role == workers.VERIFIER for lock in locks)
 
 
 class KeyWatch:
@@ -51,19 +58,14 @@ class KeyWatch:
         return cls(client, readers.group, readers.submitter, seed if is_submitter else b"")
 
     def look(self) -> None:
-        """Change the keys of the tasks that a leaver can read. One that audits a task keeps them until that is over: it
-        would lose its stake else, and the states that it is about are stored already."""
+        """Change the keys of the tasks that a leaver can read, as soon as none audits them."""
         listed = self._client.read(groups.GROUPS, self._group) if self._group else None
         if listed is not None and listed.members != self._members:
             self._due, self._members = dict(find_exposed(self._client, self._group, self._submitter)), listed.members
         for task, leavers in list(self._due.items()):
-            if not any(self._audits(who, task) for who in leavers):
+            if not is_audited_by(self._client, task, leavers):
                 self._shut_out(task, leavers)
                 del self._due[task]
-
-    def _audits(self, who: bytes, task: bytes) -> bool:
-        lock: workers.Lock | None = self._client.read(workers.LOCKS, (who, task))
-        return lock is not None and lock.role == workers.VERIFIER
 
     def _shut_out(self, task: bytes, leavers: set[bytes]) -> None:
         found = self._client.read(tasks.TASKS, task)

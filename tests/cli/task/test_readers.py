@@ -103,3 +103,26 @@ def test_keys_change_when_somebody_is_removed_or_has_left(
         before = client.read(balances.ACCOUNTS, account("//Bob"))
         assert "no fee paid" in ask(task, "cancel", name, "--suri", "//Bob", *url)
         assert client.read(balances.ACCOUNTS, account("//Bob")) == before
+
+
+def test_a_verifier_that_is_removed_keeps_its_key_to_a_task_that_it_is_at_work_on(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It has a stake in that, which it could not defend without."""
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    (tmp_path / "model.py").write_text(SOURCE)
+    with running_node(tmp_path / "node") as (_, client):
+        owner = ("--from", "//Alice", "--url", client.url)
+        for call in (workers.Register("verifier", 10**13, 1, 4), workers.Declare("verifier", system.RULES_VERSION)):
+            assert client.submit_and_wait(seed("//Bob"), "workers", call).ok
+        ask(group, "create", "friends", *owner)
+        for who in ("//Bob", "//Dave"):
+            ask(group, "admit", "friends", who, *owner)
+        terms = ("--for", "friends", "--mode", "tolerant", "--suri", "//Alice", "--yes", "--json", *owner[2:])
+        name = json.loads(ask(task, "submit", str(tmp_path / "model.py"), *terms))["task"]
+        for _ in range(3):  # blocks for the draw of who profiles it
+            client.submit_and_wait(seed("//Eve"), "system", system.Remark(b""))
+        assert client.read(workers.LOCKS, (account("//Bob"), bytes.fromhex(name[2:]))) is not None
+        assert "run `solvent group rekey friends` when that is over" in ask(group, "remove", "friends", "//Bob", *owner)
+        assert len(client.call("tasks_get", name)["readers"]["accounts"]) == 2
+        assert "has another key" in ask(group, "rekey", "friends", *owner)
