@@ -19,8 +19,9 @@ WINDOW_BLOCKS = 32
 def renew(parameters: Parameters) -> Parameters:
     """The figures of a network under these rules.
 
-    Who is asked for a state or a chunk, or has to reveal a challenge, has as long as a dispute gives for its moves: to
-    say nothing costs as much. Minutes were too few for anybody who sleeps through an outage.
+    Who is asked for a state, or has to reveal a challenge, has as long as a dispute gives for its moves: to say nothing
+    costs as much. Minutes were too few for anybody who sleeps through an outage. A holder has for a chunk half of the
+    time of those who wait for it, verifiers and challengers: in the other half they can demand the state anew.
 
     Where one author makes a block for whatever arrives, windows for challenges have enough blocks that nobody can make
     them short by sending one thing after the other. The author does not wait long between them (`solvent.node`).
@@ -29,7 +30,8 @@ def renew(parameters: Parameters) -> Parameters:
     if blobs.answer_blocks in (NO_AVAILABILITY.answer_blocks, LIVE_AVAILABILITY.answer_blocks):
         blobs = replace(blobs, answer_blocks=max(blobs.answer_blocks, clock))
     if blobs.challenge_blocks in (NO_AVAILABILITY.challenge_blocks, LIVE_AVAILABILITY.challenge_blocks):
-        blobs = replace(blobs, challenge_blocks=max(blobs.challenge_blocks, clock))
+        waiting = min(parameters.market.verdict_blocks, parameters.market.challenge_blocks)
+        blobs = replace(blobs, challenge_blocks=max(blobs.challenge_blocks, waiting // 2))
     if disputes.reveal_blocks in (DEV_DISPUTES.reveal_blocks, LIVE_DISPUTES.reveal_blocks):
         disputes = replace(disputes, reveal_blocks=max(disputes.reveal_blocks, clock))
     market = parameters.market

@@ -236,7 +236,7 @@ def test_on_a_live_network_a_state_is_due_as_soon_as_a_move_in_a_dispute() -> No
     live = renew(MAINNET)
     assert live.blobs.answer_blocks == live.disputes.clock_blocks == 1_800
     assert live.disputes.reveal_blocks == live.disputes.clock_blocks
-    assert live.blobs.challenge_blocks == live.disputes.clock_blocks
+    assert 2 * live.blobs.challenge_blocks == live.market.verdict_blocks, "verifiers outlast silent holders"
     own = replace(MAINNET.blobs, answer_blocks=77, challenge_blocks=78)
     chosen = replace(MAINNET, blobs=own, disputes=replace(MAINNET.disputes, reveal_blocks=7))
     assert renew(chosen) == chosen
