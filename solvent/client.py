@@ -348,9 +348,12 @@ class Client:
         submitted = self._sign(seed, pallet, args, tip)
         return int(self.call("payment_queryInfo", _hex(submitted.raw))["partialFee"])
 
-    def foresee(self, seed: bytes, pallet: str, args: Record, tip: int = 0) -> Failure | None:
-        """Why the chain would refuse the call now; asking costs nothing. None also where the node cannot tell."""
-        return foresee_failure(self.call, self._sign(seed, pallet, args, tip).raw)
+    def foresee(
+        self, seed: bytes, pallet: str, args: Record, tip: int = 0, anchor: Header | None = None
+    ) -> Failure | None:
+        """Why the chain would refuse the call now; asking costs nothing. None also where the node cannot tell. The node
+        sees it signed, so it takes the same ``anchor`` as `submit`."""
+        return foresee_failure(self.call, self._sign(seed, pallet, args, tip, anchor).raw)
 
     # --- blobs
 

@@ -19,7 +19,7 @@ from solvent.runtime.executive import Failure
 class Line(Protocol):
     """What signs and hands in, such as ``solvent.Client``."""
 
-    def foresee(self, seed: bytes, pallet: str, args: Record) -> Failure | None: ...
+    def foresee(self, seed: bytes, pallet: str, args: Record, *, anchor: Header | None = ...) -> Failure | None: ...
     def submit(self, seed: bytes, pallet: str, args: Record, *, anchor: Header | None = ...) -> Any: ...
     def wait(self, submitted: Any, timeout: float = ...) -> Outcome: ...
 
@@ -31,7 +31,7 @@ def send(
     """Hand in a call, and return what `Line.wait` takes. Raises `WouldFail` instead where the chain would refuse it;
     one that ``is_routine`` is not tried."""
     tipped = {"tip": tip} if tip else {}
-    refusal = None if is_routine else line.foresee(seed, pallet, args, **tipped)
+    refusal = None if is_routine else line.foresee(seed, pallet, args, anchor=anchor, **tipped)
     if refusal is not None:
         raise WouldFail(refusal, describe_failure(refusal))
     return line.submit(seed, pallet, args, anchor=anchor, **tipped)

@@ -90,7 +90,7 @@ class NodeLine:
     def submit_and_wait(self, seed32: bytes, pallet: str, args: Record) -> Outcome:
         return self.wait(self.submit(seed32, pallet, args))
 
-    def foresee(self, seed32: bytes, pallet: str, args: Record) -> None:
+    def foresee(self, seed32: bytes, pallet: str, args: Record, anchor: Header | None = None) -> None:
         """Whoever asks is to find out: adversaries pay for what they try."""
 
     def wait(self, sent: Sent, timeout: float = 60.0) -> Outcome:

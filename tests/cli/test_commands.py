@@ -77,7 +77,7 @@ def test_what_is_missing_is_said_in_tokens_also_where_no_node_tries_calls_out(
     empty = send("remark", "--from", "//Nobody", "hello")
     assert "has 0 SOLV, too little for fees: send it 0.05 SOLV" in empty
     assert empty.endswith(f" 1 --url {url})")
-    monkeypatch.setattr(Client, "foresee", lambda *_: None)
+    monkeypatch.setattr(Client, "foresee", lambda *_, **__: None)
     assert "no fee paid" in send("transfer", "--from", "//Alice", "--to", "//Bob", "5000000")
 
 

@@ -75,7 +75,7 @@ class LedgerChain(BlobsInMemory):
         error = None if receipt.ok else receipt.error
         return Outcome(self.ledger.head_number, self.ledger.head, 1, receipt.ok, error, receipt.fee, [])
 
-    def foresee(self, seed32: bytes, pallet: str, args: Record) -> None:
+    def foresee(self, seed32: bytes, pallet: str, args: Record, anchor: object = None) -> None:
         """Whoever asks is to find out."""
 
     def wait(self, submitted: Outcome, timeout: float = 60.0) -> Outcome:

@@ -121,7 +121,7 @@ class DirectChain(BlobsInMemory):
         """What the command line does."""
         return self.submit(seed32, pallet, args)
 
-    def foresee(self, seed32: bytes, pallet: str, args: Record) -> None:
+    def foresee(self, seed32: bytes, pallet: str, args: Record, anchor: object = None) -> None:
         """Whoever asks is to find out."""
 
     def wait(self, submitted: Outcome, timeout: float = 60.0) -> Outcome:

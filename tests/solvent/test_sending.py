@@ -16,7 +16,7 @@ from solvent.rpc.transport.rations import Rations, Share
 from solvent.rpc.transport.settings import RpcSettings
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, groups, system, tasks
-from solvent.sending import describe_refusal, send_all, send_and_wait
+from solvent.sending import describe_refusal, send, send_all, send_and_wait
 from tests.support.node import running_node
 
 ALICE = derive_seed("//Alice")
@@ -92,3 +92,13 @@ def test_a_node_without_time_left_says_so_and_takes_the_call(client: Client, mon
     with pytest.raises(RpcFailed, match="ask again in"):
         client.call("author_tryExtrinsic", "0x" + signed.raw.hex())
     assert send_and_wait(client, ALICE, "system", system.Remark(b"")).ok
+
+
+def test_a_node_that_tries_a_call_out_gets_none_that_holds_on_other_forks(
+    client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    anchor, shown = client.header(send_and_wait(client, ALICE, "system", system.Remark(b"first")).block_hash), []
+    send_and_wait(client, ALICE, "system", system.Remark(b"later"))
+    monkeypatch.setattr("solvent.client.foresee_failure", lambda _, raw: shown.append(raw))
+    sent = send(client, ALICE, "system", system.Remark(b"on this fork"), anchor=anchor)
+    assert shown == [sent.raw]

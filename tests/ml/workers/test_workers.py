@@ -143,7 +143,7 @@ def test_no_fee_is_paid_for_an_offer_that_has_no_place(tmp_path: Path, offer: Of
 class Foreseeing(DirectChain):
     """A chain whose node says what would become of a call."""
 
-    def foresee(self, seed32: bytes, pallet: str, args: Record) -> Failure | None:  # type: ignore[override]
+    def foresee(self, seed32: bytes, pallet: str, args: Record, anchor: object = None) -> Failure | None:  # type: ignore[override]
         return Failure("tasks", "UnknownTask", "there is none") if isinstance(args, tasks.Accept) else None
 
 
