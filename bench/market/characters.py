@@ -106,7 +106,8 @@ CASES = (
     Case(VERIFIER, "acquit", friends=((SOLVER, "corrupt"),)),
     Case(VERIFIER, "false-witness"),
     Case(VERIFIER, "false-alarm"),
-    *(Case(VERIFIER, SILENT, stage) for stage in STAGES[VERIFIER][:4]),
+    *(Case(VERIFIER, SILENT, stage) for stage in STAGES[VERIFIER][:3]),
+    Case(VERIFIER, "false-witness", "expose"),  # only one against whose witness somebody bets is asked for that
     *(Case(VERIFIER, SILENT, stage, ((SOLVER, "corrupt"),)) for stage in STAGES[VERIFIER][4:7]),
     Case(VERIFIER, "accuse", "select-operand"),
     Case(WHISTLEBLOWER, "accuse"),

@@ -55,7 +55,8 @@ CLOCK, NOBODY = "the clock", "nobody"
 TOLERANCES = {"fp32": 10_000_000, "tf32": 100_000_000, "bf16": 300_000_000}
 """The usual ones, in parts per 10^9 (docs/tolerance.md)."""
 TELLINGS = 5
-"""How often a story is told at most whose adversary a verifier may draw by chance: one in `STEPS` does."""
+"""How often a story is told at most that a lot can spoil: a verifier draws what an adversary hides, as one in
+`STEPS` does, or is forced to the error that it meant to feign."""
 
 
 @dataclass(frozen=True)
@@ -154,16 +155,17 @@ def prepare(folder: Path, setting: Setting = EXACT) -> Stage:
 
 
 def play(stage: Stage, case: Case) -> Outcome:
-    """Let one adversary try; again, from the same morning, where it hides and a verifier has drawn what it did."""
+    """Let one adversary try; again, from the same morning, where a lot has made another story of it."""
     for number in range(TELLINGS):
         outcome = tell(stage, case, case.title + " again" * number)
-        if not case.hides or outcome.caught_by not in HONEST_PEOPLE[VERIFIER]:
+        if outcome is not None and not (case.hides and outcome.caught_by in HONEST_PEOPLE[VERIFIER]):
             return outcome
-    raise AssertionError(f"{case.title}: drawn {TELLINGS} times, though one in {STEPS} segments is")
+    raise AssertionError(f"{case.title}: a rare lot fell {TELLINGS} times in a row")
 
 
-def tell(stage: Stage, case: Case, title: str) -> Outcome:
-    """One story. The honest come at once where the adversary does not want their place, else when it has it."""
+def tell(stage: Stage, case: Case, title: str) -> Outcome | None:
+    """One story; None where a false alarm happened to be forced, and so was none. The honest come at once where the
+    adversary does not want their place, else when it has it."""
     market = Market(stage.folder / title.replace(" ", "-"), stage.morning)
     before = {one: market.wealth(one) for one in PEOPLE}
     for one in HOLDERS if case.setting.holders else ():
@@ -184,6 +186,11 @@ def tell(stage: Stage, case: Case, title: str) -> Outcome:
         for one in names:
             market.join(one, role)
     market.run(lambda: is_over(market, name))
+    exposed = (event for _, event in market.history() if isinstance(event, jackpot.WitnessExposed))
+    if case.strategy == "false-alarm" and any(
+        one.forced and one.verifier == account(FAMILY[VERIFIER]) for one in exposed
+    ):
+        return None
     return judge(market, case, name, {one: market.wealth(one) - before[one] for one in PEOPLE})
 
 
