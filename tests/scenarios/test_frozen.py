@@ -69,7 +69,9 @@ def market(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
 def submit(market: Market, given: Bundle, readers: tuple[str, ...] = FOR_ALL, audits: int = 3) -> bytes:
     client = cast(Client, market.chain)
     offer, _, state = prepare(client, given, replace(REQUEST, audits=audits, seed=1))
-    return submit_bundle(client, seed(SUBMITTER), offer.bundle, offer.spec, (), state, find_chosen(client, readers))
+    # In some orders of the samples a cheat's error is rounded away.
+    spec = codec.replace(offer.spec, salt=bytes(32), data=codec.replace(offer.spec.data, order_seed=bytes(32)))
+    return submit_bundle(client, seed(SUBMITTER), offer.bundle, spec, (), state, find_chosen(client, readers))
 
 
 def count_moved(market: Market, monkeypatch: pytest.MonkeyPatch) -> Counter[str]:
@@ -188,6 +190,17 @@ def test_sealed_states_stay_with_their_solver_until_they_are_needed_also_when_th
     for step, root in store.roots().items():
         weights = {name: array for name, array in store.load(step, root).items() if name.endswith("weight")}
         assert stranger.finds_weights({name: array for name, array in weights.items() if array.any()}) == []
+
+
+def test_a_solver_with_ordinary_kernels_leaves_frozen_weights_out_too(bundle: Bundle, market: Market) -> None:
+    for who in ("//Verifier1", "//Verifier2"):
+        market.verifier(who)
+    solver, client = market.solver("//Solver1"), cast(Client, market.chain)
+    offer, _, state = prepare(client, bundle, replace(REQUEST, mode=tasks.TOLERANT, precision="fp32", seed=1))
+    name = submit_bundle(client, seed(SUBMITTER), offer.bundle, offer.spec, (), state)
+    task = market.run_until(name, "settled", "failed")
+    assert (task.status, task.slashes) == ("settled", ())
+    assert max(path.stat().st_size for path in solver.session.folder.rglob("step-*")) < FROZEN_BYTES / 8
 
 
 def test_a_solver_goes_on_from_whole_checkpoints(bundle: Bundle, market: Market) -> None:
