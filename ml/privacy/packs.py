@@ -24,6 +24,8 @@ from solvent.ml.training.artifacts import (
 )
 from solvent.ml.training.beginning import find_sources, find_untouched
 from solvent.ml.training.lean import Elsewhere, cut_tensor, note_roots, pack_listing
+from solvent.runtime.codec import replace
+from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.groups.storage import KEY_BYTES
 from solvent.runtime.vm.check import CheckedProgram
@@ -65,9 +67,12 @@ def open_blob(data: bytes, key: bytes) -> bytes:
     return b"".join(unseal((key,), data)) if key else data
 
 
-def fetch_elsewhere(blobs: PlainBlobs, have: Callable[[], Tensors], wanted: Sequence[Elsewhere]) -> Tensors:
+def fetch_elsewhere(
+    blobs: PlainBlobs, sealed: Sequence[Item], have: Callable[[], Tensors], wanted: Sequence[Elsewhere]
+) -> Tensors:
     """Tensors that a state file leaves out, for who fetches a result: of those that one may ``have``, whatever they are
-    called there, else from their blobs. Raises `ArtifactError` or `BlobFailed`."""
+    called there, else from their blobs. These are among the ``sealed`` ones that the task starts from; without such,
+    each tensor is the blob of its root, whatever the file says. Raises `ArtifactError` or `BlobFailed`."""
     mine = note_roots(have())
     roots, layout = hash_tensors(mine), layout_of(mine)
     here = {(roots[name], *layout[name]): array for name, array in mine.items()}
@@ -75,8 +80,12 @@ def fetch_elsewhere(blobs: PlainBlobs, have: Callable[[], Tensors], wanted: Sequ
     for one in wanted:
         if (one.root, one.dtype, one.shape) in here:
             found[one.name] = here[one.root, one.dtype, one.shape]
-        else:
+        elif not sealed:
+            missing.setdefault((one.root, tensor_bytes(one.dtype, one.shape), b""), []).append(replace(one, offset=0))
+        elif Item(one.blob, one.size) in sealed:
             missing.setdefault((one.blob, one.size, one.key), []).append(one)
+        else:
+            raise ArtifactError(f"the file lists tensor {one.name!r} in a blob that the task does not name")
     for (blob, size, key), tensors in missing.items():
         content = open_blob(blobs.get_blob(blob, size), key)
         found |= {one.name: cut_tensor(content, one) for one in tensors}

@@ -12,14 +12,14 @@ from solvent.ml.submitter.chosen import readable_blobs
 from solvent.ml.submitter.errors import DoesNotFit, NoResult
 from solvent.ml.submitter.files import kept_bundle
 from solvent.ml.submitter.snapshots import take_snapshot
-from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED, SETTLED
 
 if TYPE_CHECKING:
     import torch
 
-    from solvent.ml.training.artifacts import Tensors
+    from solvent.ml.training.artifacts import Layout, Tensors
     from solvent.ml.training.bundle import Bundle
 
 Module = TypeVar("Module", bound="torch.nn.Module")
@@ -147,15 +147,19 @@ def find_end(client: Client, name: bytes) -> End | None:
     return End(kept.manifest, record.final_root or proof.checkpoints[-1], record.status == SETTLED)
 
 
-def fetch_end(client: Client, name: bytes, end: End, have: Tensors | None = None) -> tuple[Tensors, dict[str, bytes]]:
+def fetch_end(
+    client: Client, name: bytes, end: End, have: Tensors | None = None, layout: Layout | None = None
+) -> tuple[Tensors, dict[str, bytes]]:
     """The state in which a task ended by a proof, settled or not, and the roots of its tensors. Frozen ones are read
     only, and not fetched where one does ``have`` them, by default among those that the task brought from this machine.
-    Raises `SolventError`."""
+    Only the ``layout`` tells that an end which is not settled is a state of this task. Raises `SolventError`."""
     from solvent.ml.privacy.packs import fetch_elsewhere
     from solvent.ml.training.proof import fetch_hashed
 
-    find = partial(fetch_elsewhere, client, lambda: _read_brought(name) if have is None else have)
-    return fetch_hashed(readable_blobs(client, name), end.manifest, name, end.root, find)
+    readers: groups.Readers | None = client.read(groups.READERS, name)
+    sealed = readers.start if readers is not None else ()
+    find = partial(fetch_elsewhere, client, sealed, lambda: _read_brought(name) if have is None else have)
+    return fetch_hashed(readable_blobs(client, name), end.manifest, name, end.root, find, layout)
 
 
 def _read_brought(name: bytes) -> Tensors:

@@ -254,14 +254,19 @@ def decode_tensors(data: bytes, layout: Layout) -> Tensors:
 
 def require_layout(found: Tensors, layout: Layout) -> Tensors:
     """The tensors, if they are exactly those of ``layout``. Raises `ArtifactError`."""
+    require_kinds(layout_of(found), layout)
+    return found
+
+
+def require_kinds(found: Layout, layout: Layout) -> None:
+    """Raises `ArtifactError` unless these are the same names, dtypes and shapes."""
     if set(found) != set(layout):
         raise ArtifactError(f"tensors {sorted(set(found) ^ set(layout))} are missing or not expected")
     for name, (dtype, shape) in layout.items():
-        if found[name].dtype != DTYPES[dtype] or found[name].shape != tuple(shape):
+        if found[name] != (dtype, tuple(shape)):
             raise ArtifactError(
-                f"tensor {name} is {found[name].dtype}{list(found[name].shape)}, expected {dtype}{list(shape)}"
+                f"tensor {name} is {found[name][0]}{list(found[name][1])}, expected {dtype}{list(shape)}"
             )
-    return found
 
 
 def parse_tensors(data: bytes) -> Tensors:
@@ -280,10 +285,14 @@ def decode_state(data: bytes, layout: Layout, root: bytes) -> Tensors:
 
 def check_state(state: Tensors, root: bytes) -> Tensors:
     """The state, if it has that root. Raises `ArtifactError`."""
-    found = compute_state_root(state)
+    require_root(compute_state_root(state), root)
+    return state
+
+
+def require_root(found: bytes, root: bytes) -> None:
+    """Raises `ArtifactError` where a file holds another state than that with the ``root``."""
     if found != root:
         raise ArtifactError(f"the file holds state {found.hex()}, expected {root.hex()}: ask another holder for it")
-    return state
 
 
 def encode_manifest(manifest: Manifest) -> bytes:

@@ -21,18 +21,23 @@ from solvent.ml.training.artifacts import (
     CheckpointStore,
     Layout,
     Tensors,
-    check_state,
     hash_tensors,
+    layout_of,
     parse_tensors,
-    require_layout,
+    require_kinds,
+    require_root,
 )
 from solvent.ml.training.known import note_root
 from solvent.runtime.codec import U63, Hash, Record, decode, encode
-from solvent.runtime.commitments import element_count, tensor_bytes, tensor_root
+from solvent.runtime.commitments import element_count, state_tree, tensor_bytes, tensor_root
 from solvent.runtime.errors import CodecError
+from solvent.runtime.vm.check import MAX_STEP_BYTES
+from solvent.runtime.vm.operator_base import MAX_RANK
 
 LISTING = "\u00a7elsewhere"
 """The tensor of a file that holds its listing. No program can have one of that name, which is not ASCII."""
+MAX_LISTING_BYTES = 2 * HEADER_ALLOWANCE
+"""Enough for as many tensors as a program may read, with the longest names and shapes."""
 
 
 class Elsewhere(Record):
@@ -69,30 +74,51 @@ def pack_listing(left_out: Sequence[Elsewhere]) -> Tensors:
     return {LISTING: np.frombuffer(encode(Listing(tuple(left_out))), np.uint8)} if left_out else {}
 
 
+def is_worth_listing(one: Elsewhere) -> bool:
+    """Whether a file is the smaller without that tensor. Readers take none that is larger than a whole one may be."""
+    return len(encode(one)) < tensor_bytes(one.dtype, one.shape)
+
+
 def split_listing(stored: Tensors) -> tuple[Tensors, tuple[Elsewhere, ...]]:
-    """The tensors that a file has, and those that it leaves out. Raises `ArtifactError`."""
+    """The tensors that a file has, and those that it leaves out; no name comes twice. Raises `ArtifactError`."""
     if LISTING not in stored:
         return stored, ()
     try:
-        listing: Listing = decode(stored[LISTING].tobytes(), Listing, HEADER_ALLOWANCE)
+        listing: Listing = decode(stored[LISTING].tobytes(), Listing, MAX_LISTING_BYTES)
     except CodecError as error:
         raise ArtifactError(f"the file does not say which tensors it leaves out: {error}") from None
+    names = set(stored)
+    for one in listing.tensors:
+        if one.name in names:
+            raise ArtifactError(f"the file has tensor {one.name!r} twice")
+        names.add(one.name)
+        is_possible = one.dtype in DTYPES and len(one.shape) <= MAX_RANK
+        if not is_possible or element_count([size or 1 for size in one.shape]) > MAX_STEP_BYTES:
+            raise ArtifactError(f"the file lists tensor {one.name!r} with a dtype or a shape that no program has")
     return {name: array for name, array in stored.items() if name != LISTING}, listing.tensors
 
 
-def read_state(data: bytes, find: Find, layout: Layout | None = None) -> Tensors:
-    """All tensors of a state file, whole or lean, sorted by name. They must be those of ``layout``, where that is
-    known. Raises `ArtifactError`, and what ``find`` does."""
+def read_hashed(data: bytes, root: bytes, find: Find, layout: Layout | None) -> tuple[Tensors, dict[str, bytes]]:
+    """All tensors of a file, whole or lean, sorted by name, and the root of each. Nothing is asked of ``find`` before
+    the file is known to be of the state with that ``root``, and of that ``layout`` where one is given. Raises
+    `ArtifactError`, and what ``find`` does."""
     own, left_out = split_listing(parse_tensors(data))
-    state = dict(sorted((own | find(left_out)).items())) if left_out else own
-    return state if layout is None else require_layout(state, layout)
+    kinds = layout_of(own) | {one.name: (one.dtype, one.shape) for one in left_out}
+    if layout is not None:
+        require_kinds(kinds, layout)
+    roots = hash_tensors(own) | {one.name: one.root for one in left_out}
+    require_root(state_tree((name, *kinds[name], roots[name]) for name in sorted(kinds)).root, root)
+    return dict(sorted((own | find(left_out)).items())) if left_out else own, roots
+
+
+def read_state(data: bytes, root: bytes, find: Find, layout: Layout) -> Tensors:
+    """The same without the roots."""
+    return read_hashed(data, root, find, layout)[0]
 
 
 def cut_tensor(content: bytes, one: Elsewhere, is_checked: bool = False) -> np.ndarray:
     """A tensor out of the plain ``content`` of its blob, read only. It is hashed, unless it ``is_checked`` already.
     Raises `ArtifactError`."""
-    if one.dtype not in DTYPES:
-        raise ArtifactError(f"tensor {one.name!r} is of {one.dtype!r}; tensors are of {', '.join(DTYPES)}")
     size = tensor_bytes(one.dtype, one.shape)
     part = memoryview(content)[one.offset : one.offset + size]
     if len(part) != size or not (is_checked or tensor_root(part) == one.root):
@@ -117,7 +143,7 @@ class LeanStore(CheckpointStore):
         """One checkpoint, checked against its root."""
         if not is_lean(self.path(step, root)):
             return super().load(step, root)
-        return check_state(read_state(self.read(step, root), self._find, self.layout), root)
+        return read_state(self.read(step, root), root, self._find, self.layout)
 
 
 def is_lean(path: Path) -> bool:

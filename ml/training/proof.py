@@ -23,14 +23,11 @@ from solvent.ml.training.artifacts import (
     Manifest,
     StoredState,
     Tensors,
-    check_state,
     decode_manifest,
     encode_manifest,
     file_limit,
-    hash_tensors,
-    join_roots,
 )
-from solvent.ml.training.lean import Find, find_nothing, read_state
+from solvent.ml.training.lean import Find, find_nothing, read_hashed, read_state
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.vm.check import CheckedProgram
 
@@ -118,30 +115,28 @@ def fetch_manifest(blobs: Blobs, root: bytes, task: bytes, spec: TaskSpec, check
 def fetch_state(blobs: Blobs, stored: StoredState, layout: Layout, find: Find = find_nothing) -> Tensors:
     """Fetch one checkpoint's state and check it against its root. ``find`` gives what its file leaves out."""
     data = blobs.get_blob(stored.blob, max_bytes=file_limit(layout))
-    return check_state(read_state(data, find, layout), stored.root)
+    return read_state(data, stored.root, find, layout)
 
 
 def fetch_hashed(
-    blobs: Blobs, root: bytes, task: bytes, final: bytes, find: Find = find_nothing
+    blobs: Blobs, root: bytes, task: bytes, final: bytes, find: Find = find_nothing, layout: Layout | None = None
 ) -> tuple[Tensors, dict[str, bytes]]:
     """The state in which a task ended, which a manifest lists last, and the root of each of its tensors. That it is
-    this very one follows from the ``final`` root, so that it takes no program to tell what tensors there are. Where
-    a lean file or what it leaves out is gone, the whole one is asked for."""
+    this very one follows from the ``final`` root, so that it takes no program to tell what tensors there are; a
+    root that nobody has audited yet wants a ``layout``. Where a lean file or what it leaves out is gone, the whole one
+    is asked for."""
     manifest = read_manifest(blobs, root)
     if manifest.url.startswith(LEAN):
         with suppress(BlobFailed, ArtifactError):
-            return _fetch_last(blobs, find_lean(blobs, manifest), task, final, find)
-    return _fetch_last(blobs, manifest, task, final, find)
+            return _fetch_last(blobs, find_lean(blobs, manifest), task, final, find, layout)
+    return _fetch_last(blobs, manifest, task, final, find, layout)
 
 
 def _fetch_last(
-    blobs: Blobs, manifest: Manifest, task: bytes, final: bytes, find: Find
+    blobs: Blobs, manifest: Manifest, task: bytes, final: bytes, find: Find, layout: Layout | None
 ) -> tuple[Tensors, dict[str, bytes]]:
     last = manifest.states[-1] if manifest.states else None
     if manifest.task != task or last is None or last.root != final:
         raise ArtifactError(f"the manifest does not end in {final.hex()}, which task {task.hex()} settled with")
-    state = read_state(blobs.get_blob(last.blob, max_bytes=last.size), find)
-    roots = hash_tensors(state)
-    if join_roots(state, roots) != final:
-        raise ArtifactError(f"blob {last.blob.hex()} does not hold the state {final.hex()}")
-    return state, roots
+    most = last.size if layout is None else file_limit(layout)
+    return read_hashed(blobs.get_blob(last.blob, max_bytes=most), final, find, layout)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from dataclasses import replace
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any, cast
 
 import numpy as np
@@ -12,6 +13,7 @@ import pytest
 
 from solvent.bench.market.shards import HONEST, REQUEST, TALES, make_workload
 from solvent.client import Client
+from solvent.ml.privacy import packs
 from solvent.ml.submitter.chosen import change_keys, find_chosen, readable_blobs
 from solvent.ml.submitter.files import capture, keep_bundle
 from solvent.ml.submitter.parts import Rule
@@ -22,8 +24,11 @@ from solvent.ml.training import artifacts, lean, saving
 from solvent.ml.training.artifacts import ArtifactError, compute_state_root, decode_manifest, decode_state
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.proof import read_manifest
+from solvent.ml.workers import solver as solving
+from solvent.ml.workers.audit.withheld import StateMissing, fetch_start
 from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workers.common.limits import BLOBS as DOWNLOADS
+from solvent.ml.workers.common.materials import Materials, fetch_materials
 from solvent.ml.workers.common.training import initial_state
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
@@ -258,3 +263,80 @@ def test_a_worker_fetches_nothing_for_a_file_but_what_the_task_starts_from(bundl
     plain = bundle.start[FROZEN].tobytes()[:64]
     downloads = (solver.session.folder / DOWNLOADS).iterdir()
     assert not any(plain in path.read_bytes() for path in downloads), "an open task could name its root otherwise"
+
+
+def test_a_solver_declines_a_start_that_lists_a_tensor_twice(
+    bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """It could train with the one and name the other in its checkpoints, for which it would be slashed."""
+    store = packs._store_pack
+
+    def store_twice(blobs: Any, secret: bytes, tensors: artifacts.Tensors) -> list[lean.Elsewhere]:
+        false = store(blobs, secret, {name: -array for name, array in tensors.items()})
+        return [*false, *store(blobs, secret, tensors), *false]
+
+    monkeypatch.setattr(packs, "_store_pack", store_twice)
+    solver = market.solver("//Solver1")
+    market.verifier("//Verifier1")
+    name = submit(market, bundle, FOR_SOME)
+    with pytest.raises(ArtifactError, match="twice"):
+        fetch_materials(solver.session, name, market.task(name).spec, trains=True)
+
+
+def test_a_solver_hands_over_the_pack_that_it_has_read_where_a_start_names_two(bundle: Bundle, market: Market) -> None:
+    solver = market.solver("//Solver1")
+    market.verifier("//Verifier1")
+    name = submit(market, bundle, FOR_SOME)
+    materials = solver.materials(name, market.run_until(name, "training"))
+    (frozen,) = materials.left_out
+    assert materials.start_state is not None
+    del market.chain.blobs[frozen.blob]
+    materials.start_state.share([codec.replace(frozen, name="alike", blob=bytes(32))])
+    assert frozen.blob in market.chain.blobs
+
+
+def test_a_submitter_looks_for_frozen_weights_in_the_packs_of_its_task_only(bundle: Bundle, market: Market) -> None:
+    solver, client = market.solver("//Solver1"), cast(Client, market.chain)
+    market.verifier("//Verifier1")
+    name, other = submit(market, bundle, FOR_SOME), b"o" * 32
+    materials = solver.materials(name, market.run_until(name, "assigned", "training"))
+    vars(materials)["left_out"] = [codec.replace(one, blob=other, size=2**40) for one in materials.left_out]
+    market.run_until(name, "settled")
+    with pytest.raises(ArtifactError, match="does not name"):
+        fetch_final_state(client, name)
+    assert other not in market.chain.missed
+
+
+def test_a_solver_cannot_put_off_the_demand_for_a_state_by_calling_it_large(
+    bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A verifier waits the longer for a state the larger it is."""
+    upload = solving.upload_manifest
+
+    def boast(blobs: Any, secret: bytes, manifest: artifacts.Manifest) -> bytes:
+        states = tuple(codec.replace(one, blob=bytes(32), size=2**62) for one in manifest.states)
+        return upload(blobs, secret, codec.replace(manifest, states=states, url=""))
+
+    monkeypatch.setattr(solving, "upload_manifest", boast)
+    solver = market.solver("//Solver1")
+    market.verifier("//Verifier1")
+    name = submit(market, bundle)
+    materials = solver.materials(name, market.run_until(name, "proved"))
+    with pytest.raises(StateMissing) as missing:
+        fetch_start(solver.session, materials, market.chain.read(proofs.PROOFS, name), 2)
+    assert missing.value.size == artifacts.file_limit(materials.layout)
+
+
+@pytest.mark.parametrize("length", [1, 128])
+def test_a_lean_file_can_be_read_with_as_many_and_as_long_names_as_a_program_may_have(length: int) -> None:
+    state = {f"{number:0128}": np.zeros((1,) * 7 + (length,), np.float32) for number in range(4096)}
+    layout, root = artifacts.layout_of(state), tensor_root(bytes(4 * length))
+    tensors = [(name, value, None) for value, name in enumerate(state)]
+    places = [lean.Elsewhere(name, *layout[name], root, root, 2**40, 2**40, bytes(32)) for name in state]
+    program, start = SimpleNamespace(state=tensors, start_state=tensors), SimpleNamespace(places=places)
+    given: Any = SimpleNamespace(start_state=start, may_be_lean=True, program=program, init_program=None)
+    picture = saving.Picture(layout, state, Materials.left_out.func(given))
+    picture.take(state)
+    data = bytes(picture.content)
+    assert len(data) <= artifacts.file_limit(layout)
+    assert lean.read_state(data, compute_state_root(state), lambda _: state, layout).keys() == state.keys()

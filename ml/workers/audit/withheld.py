@@ -27,7 +27,6 @@ from solvent.ml.training.artifacts import (
     Layout,
     StoredState,
     Tensors,
-    check_state,
     checkpoint_name,
     compute_state_root,
     file_limit,
@@ -90,7 +89,7 @@ def fetch_start(session: Session, materials: Materials, proof: Proof, segment: i
         shared = blobs_of(session, name)
         manifest = fetch_manifest(shared, proof.manifest, name, spec, proof.checkpoints)
         stored = manifest.states[segment - 1]
-        size = stored.size
+        size = min(stored.size, file_limit(layout))  # else its solver would choose how long it is waited for
         return _fetch_served(session, manifest.url, stored, materials) or fetch_state(
             shared, stored, layout, materials.find
         )
@@ -122,7 +121,7 @@ def _fetch_served(session: Session, url: str, stored: StoredState, materials: Ma
     place = f"{url}/{checkpoint_name(stored.step, stored.root)}"
 
     def check(data: bytes) -> Tensors:
-        return check_state(read_state(data, materials.find, materials.layout), stored.root)
+        return read_state(data, stored.root, materials.find, materials.layout)
 
     try:
         return fetch_checked([place], file_limit(materials.layout), session.reach, check)

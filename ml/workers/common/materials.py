@@ -30,7 +30,7 @@ from solvent.ml.training.artifacts import (
 )
 from solvent.ml.training.beginning import find_sources, find_untouched
 from solvent.ml.training.data import data_root_of
-from solvent.ml.training.lean import Elsewhere, LeanStore, find_nothing
+from solvent.ml.training.lean import Elsewhere, LeanStore, find_nothing, is_worth_listing
 from solvent.ml.training.proof import Blobs, state_layout
 from solvent.ml.training.replay import Inputs, Runner, StepRunner
 from solvent.ml.workers.common.closed import blobs_of
@@ -83,7 +83,8 @@ class Materials:
         places, untouched = {one.name: one for one in self.start_state.places}, find_untouched(self.program)
         sources = find_sources(self.init_program or self.program)
         frozen = {name: sources[name] for name in sorted(untouched) if sources.get(name) in places}
-        return [codec.replace(places[source], name=name) for name, source in frozen.items()]
+        listed = (codec.replace(places[source], name=name) for name, source in frozen.items())
+        return list(filter(is_worth_listing, listed))
 
     @property
     def layout(self) -> dict[str, tuple[str, tuple[int, ...]]]:

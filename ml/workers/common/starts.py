@@ -7,7 +7,7 @@ hashes each tensor once for as long as it runs. Checkpoints name the frozen ones
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import cached_property, lru_cache
 from pathlib import Path
 
@@ -72,22 +72,31 @@ class StartState:
         return listed
 
     def find(self, wanted: Sequence[Elsewhere]) -> Tensors:
-        """Some of these tensors, by their roots. Where a file says that they lie does not count: who wrote it could
-        have a worker fetch anything."""
-        known, by_blob = {_identity(one): one for one in self.places}, dict[tuple[bytes, bytes], list[Elsewhere]]()
-        for one in wanted:
-            place = known.get(_identity(one))
-            if place is None:
-                raise ArtifactError(f"tensor {one.name!r} is left out, and is none that the task starts from")
-            by_blob.setdefault((place.blob, place.key), []).append(replace(place, name=one.name))
+        """Some of these tensors, by their roots."""
+        by_blob = dict[tuple[bytes, bytes], list[Elsewhere]]()
+        for one in self._locate(wanted):
+            by_blob.setdefault((one.blob, one.key), []).append(one)
         return {name: array for together in by_blob.values() for name, array in self._read_blob(together).items()}
 
     def share(self, wanted: Sequence[Elsewhere]) -> None:
         """See to it that the node keeps the blobs of some of these tensors. What it has is not sent."""
-        for one in {one.blob: one for one in wanted}.values():
+        for one in {one.blob: one for one in self._locate(wanted)}.values():
             if not self._path(one.blob).exists():
                 self.find([one])
             self._session.chain.put_blob(self._path(one.blob), self._session.seed, one.blob)
+
+    def _locate(self, wanted: Sequence[Elsewhere]) -> Iterator[Elsewhere]:
+        """Where tensors are read from. Where a file says that they lie does not count: who wrote it could have a worker
+        fetch anything."""
+        for one in wanted:
+            place = self._by_identity.get(_identity(one))
+            if place is None:
+                raise ArtifactError(f"tensor {one.name!r} is left out, and is none that the task starts from")
+            yield replace(place, name=one.name)
+
+    @cached_property
+    def _by_identity(self) -> dict[tuple[bytes, str, tuple[int, ...]], Elsewhere]:
+        return {_identity(one): one for one in self.places}
 
     def _read_own(self) -> tuple[Tensors, tuple[Elsewhere, ...]]:
         root, limit = self.sealed[0].root, sealed_size(file_limit(self._layout))
