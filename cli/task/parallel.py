@@ -88,8 +88,8 @@ def _ask(workload: Workload, wishes: Wishes) -> int:
     """Say what it costs at most and what to expect, and go on only if that is wanted; returns the most."""
     from solvent.ml.workloads.outlook import look_ahead
 
-    prices, scheme = workload.price(), workload.course.scheme
-    fees, calls = workload.highest_fees(prices)
+    offers, scheme = workload.offers(), workload.course.scheme
+    fees, calls = workload.highest_fees([one.estimate for one in offers])
     total = sum(fees) + calls
     require_affordable(total, wishes.max_fee)
     if wishes.as_json:
@@ -109,7 +109,7 @@ def _ask(workload: Workload, wishes: Wishes) -> int:
     )
     chosen = tell_readers(workload.me.client, workload.me.seed, workload.request, workload.course.whole)
     among = chosen.accounts if chosen else None
-    say(_describe(look_ahead(workload.me.client, workload.course, prices, among), scheme.shards))
+    say(_describe(look_ahead(workload.me.client, workload.course, offers, among), scheme.shards))
     say(
         f"Submitting all these tasks costs up to {format_amount(calls)} in fees. "
         f"Together that is at most {format_amount(total)}."

@@ -62,6 +62,7 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
                 given[figures] = capture(file, Path(folder) / str(number), steps, batch_size, figures=figures)
             trial = Sweep(me, given, request)
             require_affordable(trial.most(), max_fee)
+            trial.purse.most = trial.most() if max_fee is None else max_fee
             if not as_json:
                 tell_readers(me.client, seed, request, next(iter(given.values())))
             question = f"Spend up to {format_amount(trial.most())} on {len(given)} variants?"
@@ -101,7 +102,7 @@ def _tell_end(trial: Sweep, best: Variant, out: Path, as_json: bool) -> None:
     if as_json:
         print_json({
             "best": list(best.figures), "model": str(out), "picture": str(picture),
-            "paid": str(sum(one.training.paid for one in trial.variants)),
+            "paid": str(sum(one.training.paid for one in trial.variants)), "fees": str(trial.purse.fees),
             "variants": [
                 {"figures": list(one.figures), "scores": [score._asdict() for score in one.scores],
                  "paid": str(one.training.paid)}
@@ -111,4 +112,5 @@ def _tell_end(trial: Sweep, best: Variant, out: Path, as_json: bool) -> None:
         return
     rows = [[one.label, str(len(one.scores)), str(one.scores[-1]), format_amount(one.training.paid)] for one in ranked]
     print_table("", ["figures", ">stretches", "in the end", ">paid"], rows)
+    say(f"Submitting these tasks cost {format_amount(trial.purse.fees)} in fees.")
     say(f"Wrote the model of {best.label} to {out}, and a picture of all losses to {picture}.")

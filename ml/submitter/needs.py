@@ -12,6 +12,7 @@ from solvent.runtime.pallets.tasks import Estimate, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import NO_RESERVES, Reserves, compute_reservation, compute_reserves
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
+from solvent.runtime.pallets.workers.draws import Ask
 
 if TYPE_CHECKING:
     from solvent.client import Client
@@ -32,16 +33,40 @@ class Needs(NamedTuple):
 
 def needs_of(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> Needs:
     """What a submission would need, and who is there for it."""
+    rules, footprint = _measure(client, bundle, spec)
+    solvers, verifiers = (len(find_knowing(client, role, rules)) for role in workers.ROLES)
+    obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate))
+    obstacle = obstacle or find_lack_of_room(client, spec, footprint)
+    return Needs(rules, solvers, verifiers, obstacle, going_price(client))
+
+
+def _measure(client: Client, bundle: Bundle, spec: TaskSpec) -> tuple[int, tasks.Footprint]:
+    """The version of the rules that a task needs, and the room."""
     record = bundle.record
     program, init = check_bytes(record.train), check_bytes(record.init) if record.init else None
     derived = derive_programs(spec, program, client.read(system.PARAMETERS).market.noise_replays)
-    rules = tasks.newest_part(spec, program, init, derived).since
-    solvers, verifiers = (count_knowing(client, role, rules) for role in workers.ROLES)
-    obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate))
     programs = [one for one in (program, init, *(derived.checked if derived else ())) if one is not None]
     start = [Item(bytes(32), kind.bytes) for _, _, kind in (init or program).start_state]
-    obstacle = obstacle or find_lack_of_room(client, spec, tasks.compute_footprint(spec, programs, start))
-    return Needs(rules, solvers, verifiers, obstacle, going_price(client))
+    return tasks.newest_part(spec, program, init, derived).since, tasks.compute_footprint(spec, programs, start)
+
+
+def find_solvers(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> list[Ask]:
+    """The asks of those who could be drawn to train a task now: by their price, their free bond and places, the rules
+    that they know and the limits that they have stated."""
+    rules, footprint = _measure(client, bundle, spec)
+    lock = compute_reservation(estimate, reserves_for(client, bundle, spec, estimate), workers.SOLVER).total
+    least, needed = client.read(system.PARAMETERS).market.minimum_bond, footprint.of(workers.SOLVER)
+    knowing, stated = find_knowing(client, workers.SOLVER, rules), dict(client.items(workers.LIMITS))
+    return [
+        Ask(worker.price, worker.account, worker.bond)
+        for key, worker in client.items(workers.WORKERS)
+        if worker.role == workers.SOLVER
+        and worker.account in knowing
+        and worker.price <= spec.price_limit
+        and worker.bond >= max(least, worker.locked + lock)
+        and len(worker.jobs) < worker.capacity
+        and stated.get(key, needed).covers(needed)
+    ]
 
 
 def reserves_for(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> Reserves:
@@ -91,10 +116,10 @@ def find_lack_of_room(client: Client, spec: TaskSpec, footprint: tasks.Footprint
     return ""
 
 
-def count_knowing(client: Client, role: str, rules: int) -> int:
-    """How many workers of a role know a version of the rules."""
+def find_knowing(client: Client, role: str, rules: int) -> frozenset[bytes]:
+    """The workers of a role who know a version of the rules."""
     members = frozenset(client.read(workers.ROSTER, role) or ())
     if rules == system.FIRST_RULES:
-        return len(members)
+        return members
     known = client.items(workers.KNOWLEDGE)
-    return sum(who in members for (who, where), said in known if where == role and said.rules >= rules)
+    return members.intersection(who for (who, where), said in known if where == role and said.rules >= rules)

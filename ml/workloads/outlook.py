@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
+from solvent.ml.submitter.needs import find_solvers
 from solvent.ml.submitter.parts import most_of
 from solvent.ml.training.local import programs, time_step
-from solvent.runtime.pallets import system, workers
+from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Estimate
 from solvent.runtime.pallets.workers.draws import Ask, choose_solver
 from solvent.runtime.parameters import Parameters
@@ -15,6 +16,7 @@ from solvent.runtime.trees import hash_tagged
 
 if TYPE_CHECKING:
     from solvent.client import Client
+    from solvent.ml.submitter.terms import Offer
     from solvent.ml.workloads.course import Course, Scheme
 
 LATENCY_BLOCKS = 5
@@ -50,16 +52,11 @@ def seconds_waited(network: Parameters, scheme: Scheme) -> float:
     )
 
 
-def standing_asks(client: Client, estimate: Estimate, limit: int) -> list[Ask]:
-    """What solvers ask for who could take a task now."""
-    members = [worker for _, worker in client.items(workers.WORKERS) if worker.role == workers.SOLVER]
-    return [
-        Ask(worker.price, worker.account, worker.bond)
-        for worker in members
-        if worker.price <= limit
-        and worker.bond - worker.locked >= estimate.solver_lock
-        and len(worker.jobs) < worker.capacity
-    ]
+def standing_asks(client: Client, offers: Sequence[Offer]) -> list[Ask]:
+    """What solvers ask for who could take any of these tasks now, whichever it is."""
+    kinds = {one.spec: one for one in offers}.values()
+    first, *others = (find_solvers(client, one.bundle, one.spec, one.estimate) for one in kinds)
+    return [ask for ask in first if all(ask in asks for asks in others)]
 
 
 def expected_fee(estimate: Estimate, asks: list[Ask], limit: int) -> int:
@@ -70,16 +67,15 @@ def expected_fee(estimate: Estimate, asks: list[Ask], limit: int) -> int:
 
 
 def look_ahead(
-    client: Client, course: Course, estimates: list[Estimate], among: Collection[bytes] | None = None
+    client: Client, course: Course, offers: Sequence[Offer], among: Collection[bytes] | None = None
 ) -> Outlook:
-    """What to expect of a workload whose shards have these prices, round by round, and last the last merge, of all
+    """What to expect of a workload whose shards are these tasks, round by round, and last the last merge, of all
     solvers or those ``among`` some accounts. Shards that find no solver of their own wait for each other. A step is
     timed here, as on a solver's core."""
     network: Parameters = client.read(system.PARAMETERS)
-    *rounds, last = estimates
+    *rounds, last = (one.estimate for one in offers)
     limit = rounds[0].solver_fee // rounds[0].gas
-    asks = standing_asks(client, max(estimates, key=lambda one: one.solver_lock), limit)
-    asks = [ask for ask in asks if among is None or ask.account in among]
+    asks = [ask for ask in standing_asks(client, offers[:-1]) if among is None or ask.account in among]
     if not asks:
         return Outlook(0)
     scheme, shard, steps = course.scheme, course.whole, course.whole.record.steps

@@ -1,4 +1,4 @@
-"""What a training in shards spends, so that its bound is true.
+"""What a training in shards or a sweep spends, so that its bound is true.
 
 Money leaves a submitter in three ways: a task's escrow, of which what is not needed comes back; the chain's fee for
 each call; and the pay of holders, where a network has them. Every call of a workload goes through its `Purse`, which

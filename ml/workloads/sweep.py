@@ -13,15 +13,18 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
-from solvent.client import RpcFailed
+from solvent.client import Client, RpcFailed
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.parts import Rule, Score, make_plan, price_parts
 from solvent.ml.submitter.snapshots import follow_to_end, take_snapshot
-from solvent.ml.submitter.terms import with_limit
-from solvent.ml.submitter.training import Training
+from solvent.ml.submitter.terms import market_of, with_limit
+from solvent.ml.submitter.training import Training, paid_for
+from solvent.ml.workloads.prices import most_of_submission
+from solvent.ml.workloads.purse import Purse
+from solvent.runtime.pallets.tasks.programs import check_bytes
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.snapshots import Snapshot
@@ -73,6 +76,10 @@ class Variant:
     scores: list[Score] = field(default_factory=list)
     """After every stretch that it has done, on the test set."""
     state: Tensors = field(default_factory=dict)
+    calls: int = 0
+    """The most that the chain and its holders take for the submission of one of its stretches."""
+    costs: list[int] = field(default_factory=list)
+    """Of the stretches that were submitted: what each has cost, or its whole escrow while it is open."""
 
     @property
     def label(self) -> str:
@@ -112,16 +119,21 @@ class Sweep:
             request = replace(request, seed=secrets.randbits(62))
         self.stretches = 1 + math.ceil(math.log2(len(given)))
         self.variants, self.fees = list[Variant](), list[list[int]]()
+        self.purse = Purse(me.client, 0, lambda _: None, lambda: sum(sum(one.costs) for one in self.variants))
+        self._listing: int = market_of(me.client).listing_fee
         for figures, bundle in given.items():
             part = -(-bundle.record.steps // self.stretches)
             plan = make_plan(me.client, bundle, request.start, part)
             fees = price_parts(me.client, bundle, plan, request)
-            self.fees.append(fees)
-            self.variants.append(Variant(figures, Training(me.client, me.seed, bundle, plan, fees, request)))
+            calls = most_of_submission(me.client, request, bundle, bundle.record.init, check_bytes(bundle.record.train))
+            self.fees.append([fee + calls for fee in fees])
+            training = Training(cast(Client, self.purse), me.seed, bundle, plan, fees, request)
+            self.variants.append(Variant(figures, training, calls=calls))
 
     def most(self) -> int:
-        """What it costs at most: in every stretch, the dearest of those that may be left."""
-        left, total = len(self.variants), 0
+        """What it costs at most, with the fees for calls: in every stretch, the dearest of those that may be left.
+        Each has one task open at a time, whose listing fee comes back if it settles."""
+        left, total = len(self.variants), len(self.variants) * self._listing
         for stretch in range(self.stretches):
             fees = sorted((fees[stretch] for fees in self.fees if stretch < len(fees)), reverse=True)
             total += sum(fees[:left])
@@ -129,13 +141,17 @@ class Sweep:
         return total
 
     def run(self, watch: Watch = lambda _: None) -> Iterator[list[Variant]]:
-        """After every stretch, those that took part in it, the best first."""
+        """After every stretch, those that took part in it, the best first. Raises `TooDear` where the purse has a
+        bound that a task could pass."""
         left = self.variants
         for stretch in range(self.stretches):
             going = [one for one in left if one.training.ahead]
             if not going:
                 return
             for one in going:
+                escrow = one.training.ahead[0][1] + self._listing
+                self.purse.require(escrow + one.calls, "the next task")  # so that none is left half submitted
+                one.costs.append(escrow)
                 one.training.submit_next()
             self._settle(going, watch)
             left = sorted(left, key=lambda one: one.merit, reverse=True)
@@ -156,6 +172,7 @@ class Sweep:
                 one.note(snapshot)
                 if snapshot.over:
                     part = one.training.settle(latest, follow_to_end(self.me.client, latest))
+                    one.costs[-1] = paid_for(part.task)
                     one.complete(latest, part.task)
                     one.state = part.trained.state
                     one.scores.append(Rule().measure(one.training.given, one.state))

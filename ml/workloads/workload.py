@@ -40,7 +40,7 @@ from solvent.ml.training.proof import INTERIM
 from solvent.ml.workloads.course import Course, layout_of_state
 from solvent.ml.workloads.kept import KeptEnds
 from solvent.ml.workloads.merging import Base, trace_ends
-from solvent.ml.workloads.prices import last_request, most_of_calls, price_rounds
+from solvent.ml.workloads.prices import last_request, most_of_calls, offer_rounds
 from solvent.ml.workloads.purse import Purse
 from solvent.ml.workloads.shards import make_room
 from solvent.runtime import codec
@@ -143,9 +143,13 @@ class Workload:
             self._note(SEED, "first", str(first))
         return self.course.scheme.seed(int(self.notes[SEED]["first"]), number, shard)
 
+    def offers(self) -> list[Offer]:
+        """See `offer_rounds`."""
+        return offer_rounds(self.me.client, self.course, self.request)
+
     def price(self) -> list[Estimate]:
-        """See `price_rounds`."""
-        return price_rounds(self.me.client, self.course, self.request)
+        """What each of these costs."""
+        return [one.estimate for one in self.offers()]
 
     @cached_property
     def _calls(self) -> list[int]:
@@ -343,7 +347,7 @@ class Workload:
         end = find_end(self.me.client, task)
         if end is None or noted not in (None, end.root.hex()):
             raise Fallen(number)
-        state, roots = fetch_end(self.me.client, task, end, self.kept.common or self.course.brought)
+        state, roots = fetch_end(self.me.client, task, end, self.kept.common or self.course.brought, self.course.layout)
         base = Base(task, {name: note_root(array, roots[name]) for name, array in state.items()}, roots)
         self.kept.keep(base, end.root.hex())
         self._note(ENDS + str(number), str(shard), end.root.hex())

@@ -31,13 +31,15 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
+from solvent.ml.workloads import sweep as sweeps
 from solvent.ml.workloads import workload as workloads
 from solvent.ml.workloads.outlook import look_ahead
 from solvent.ml.workloads.plan import plan_course
+from solvent.ml.workloads.sweep import Sweep
 from solvent.ml.workloads.workload import Patience, Workload
 from solvent.rpc.views.origins import origins_of
-from solvent.runtime.codec import Record, encode
-from solvent.runtime.pallets import balances, proofs, tasks
+from solvent.runtime.codec import Record, encode, replace
+from solvent.runtime.pallets import balances, proofs, tasks, workers
 from solvent.runtime.state import State
 from tests.scenarios.market import BALANCE, BOND, HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.test_withholding import BLOBS
@@ -93,18 +95,37 @@ def test_what_to_expect_follows_from_the_solvers_that_ask_for_work(tmp_path: Pat
     stage = DirectStage(tmp_path / "people")
     client = cast(Client, stage.market.chain)
     workload = make_workload(client, seed(SUBMITTER), whole, tmp_path / "rounds", TALES["a solver vanishes"])
-    prices = workload.price()
-    assert look_ahead(client, workload.course, prices) == (0, None, None, None)
+    prices, offers = workload.price(), workload.offers()
+    assert look_ahead(client, workload.course, offers) == (0, None, None, None)
     stage.enter("Solver1", SolverStrategy(), 4)
-    alone = look_ahead(client, workload.course, prices)
+    assert look_ahead(client, workload.course, offers).solvers == 0, "it has not said yet that it knows of merges"
+    stage.turn()
+    alone = look_ahead(client, workload.course, offers)
     stage.enter("Solver2", SolverStrategy(), 4)
-    both = look_ahead(client, workload.course, prices)
+    stage.turn()
+    both = look_ahead(client, workload.course, offers)
     assert (alone.solvers, both.solvers) == (1, 2)
     assert alone.fee is not None
     assert 0 < alone.fee <= sum(4 * most_of(price) for price in prices[:-1]) + most_of(prices[-1])
     assert alone.seconds is not None
     assert alone.alone is not None
     assert alone.seconds > alone.alone > 0, "rounds of two steps are not worth their waits"
+
+
+@pytest.mark.parametrize("lack", ["memory", "reserve"])
+def test_a_solver_that_cannot_be_drawn_is_not_counted_on(lack: str, tmp_path: Path, whole: Bundle) -> None:
+    market = Market(tmp_path, DirectChain({"blobs": BLOBS}))
+    client = cast(Client, market.chain)
+    workload = make_workload(client, seed(SUBMITTER), whole, tmp_path / "rounds", TALES["a solver vanishes"])
+    offers = workload.offers()
+    market.solver("//Solver1", price=1).turn()
+    market.solver("//Solver2", price=1).turn()
+    assert look_ahead(client, workload.course, offers).solvers == 2
+    if lack == "memory":
+        market.chain.chain.submit("//Solver2", workers.SetLimits(workers.SOLVER, 2**20, 2**40))
+    else:  # its bond has just the stake
+        offers = [one._replace(estimate=replace(one.estimate, solver_lock=BOND)) for one in offers]
+    assert look_ahead(client, workload.course, offers).solvers == (1 if lack == "memory" else 0)
 
 
 def test_one_trainer_begins_and_merges_have_momentum_also_after_an_interruption(
@@ -270,3 +291,26 @@ def test_no_more_leaves_the_submitter_than_the_bound_whatever_it_is_paid_for(
     counted = workload.paid() + workload.purse.fees
     assert count_gone() <= counted <= workload.purse.most
     assert has_holders or counted == count_gone(), "what holders have not earned comes back"
+
+
+def test_no_more_leaves_the_submitter_of_a_sweep_than_was_said(
+    tmp_path: Path, whole: Bundle, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stage = DirectStage(tmp_path / "people")
+    stage.enter("Solver1", SolverStrategy(), 4)
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
+    monkeypatch.setattr(sweeps, "POLL_SECONDS", 0)
+    monkeypatch.setattr(sweeps, "require_different", lambda given: None)  # another figure takes seconds to compile
+    monkeypatch.setattr(sweeps.Variant, "complete", lambda *_: None)  # this chain has no index
+    me = cast(Any, SimpleNamespace(client=stage.market.chain, seed=seed(SUBMITTER)))
+    trial = Sweep(me, {("one",): whole, ("other",): whole}, REQUEST)
+    trial.purse.most = trial.variants[0].training.ahead[0][1]
+    with pytest.raises(TooDear, match="the next task may cost"):
+        next(trial.run())
+    assert not stage.market.chain.items(tasks.TASKS)
+
+    trial.purse.most = trial.most()
+    assert [len(left) for left in trial.run(lambda _: stage.turn())] == [2, 1]
+    gone = BALANCE - balances.account(stage.state, account(SUBMITTER)).free
+    assert trial.purse.fees > 0
+    assert gone == sum(one.training.paid for one in trial.variants) + trial.purse.fees <= trial.most()
