@@ -18,10 +18,9 @@ from solvent.cli.demo.story import cheated_act, findings, make_terms, submit
 from solvent.cli.processes import NODE, Family
 from solvent.client import Client
 from solvent.ml.submitter.files import capture
-from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.ml.training.bundle import Bundle, Terms
 from solvent.runtime.pallets.tasks import Estimate, TaskSpec
-from solvent.runtime.pallets.tasks.storage import LIVE, PROFILING
+from solvent.runtime.pallets.tasks.storage import LIVE, PROFILING, TASKS
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "mnist.py"
 BATCH = 64
@@ -116,19 +115,26 @@ def _measure_task(
 
     def is_done() -> bool:
         nonlocal profiling
-        status = take_snapshot(client, name).task.status
+        status = _read_status(client, name)
         if status == PROFILING:
             now, waited = spent(stage), time.monotonic() - began
             profiling = sum(now[role] - before[role] - idle[role] * waited for role in PROFILERS)
         return status not in LIVE and bool(findings(stage, name))
 
     wait_long(stage, is_done)
-    status = take_snapshot(client, name).task.status
+    status = _read_status(client, name)
     if status != "settled":
         raise StoryFailed(f"the task is {status}", stage.family.children["solver"])
     after, wall = spent(stage), time.monotonic() - began
     cpu = {role: after[role] - before[role] for role in ROLES}
     return MarketRun(spec, estimate, cpu, idle, wall, _phases(stage), _count_replayed(stage, name), profiling)
+
+
+def _read_status(client: Client, name: bytes) -> str:
+    """By one call, since what the node spends on this onlooker counts as the chain's time."""
+    task = client.read(TASKS, name)
+    assert task is not None, "the task was submitted"
+    return task.status
 
 
 def wait_long(stage: Stage, happened: Callable[[], bool]) -> None:
