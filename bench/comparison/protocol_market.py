@@ -19,7 +19,7 @@ from solvent.cli.processes import NODE, Family
 from solvent.client import Client
 from solvent.ml.submitter.files import capture
 from solvent.ml.training.bundle import Bundle, Terms
-from solvent.runtime.pallets.tasks import Estimate, TaskSpec
+from solvent.runtime.pallets.tasks import Estimate, Task, TaskSpec
 from solvent.runtime.pallets.tasks.storage import LIVE, PROFILING, TASKS
 
 EXAMPLE = Path(__file__).resolve().parents[2] / "examples" / "mnist.py"
@@ -132,7 +132,7 @@ def _measure_task(
 
 def _read_status(client: Client, name: bytes) -> str:
     """By one call, since what the node spends on this onlooker counts as the chain's time."""
-    task = client.read(TASKS, name)
+    task: Task | None = client.read(TASKS, name)
     assert task is not None, "the task was submitted"
     return task.status
 

@@ -349,7 +349,7 @@ def _work(
 
 
 def _report(counts: dict[str, Count], seconds: float) -> Report:
-    rows, figures, remarks = [], {}, []
+    rows, figures, remarks = [], dict[str, dict[str, Any]](), []
     for name, count in counts.items():
         program, bounded = FUNCTIONS[name].program is not None, FUNCTIONS[name].unit is not None
         figures[name] = {

@@ -227,7 +227,8 @@ def _normal(x: Array) -> tuple[Array, Array]:
 
 def gelu_quickly(x: Array) -> Array:
     a = np.minimum(absolute(x), _QUICK_REACH)
-    return np.where(x > 0, x, f32(0)) - a * _quick_tail(quick_gelu.TAIL, a)
+    result: Array = np.where(x > 0, x, f32(0)) - a * _quick_tail(quick_gelu.TAIL, a)
+    return result
 
 
 def gelu_slope_quickly(x: Array) -> Array:
