@@ -275,7 +275,8 @@ def test_an_opening_is_refused_to_those_who_may_not() -> None:
 
 
 def test_a_challenger_without_the_bond_is_refused() -> None:
-    court = Court(bond=2_000 * TOKEN)
+    court = Court(bond=50 * TOKEN)
+    court.submit(ALICE, balances.Transfer(account(SUBMITTER), court.owned(ALICE) - 49 * TOKEN))
     court.reject(ALICE, court.commitment(), "InsufficientBalance")
 
 

@@ -408,8 +408,8 @@ export interface CallTypes {
   "tasks.cancel": { task: Bytes };
   /**
    * A task for those accounts that have its `keys`, the submitter among them. They belong to a `group` if that is
-   * named. `start` has the encrypted blobs of the state that the task starts from, if any, and `public` is the key
-   * by which states are sealed that holders keep.
+   * named. `start` has the encrypted blobs of the state that the task starts from, if any, and `public` is the key by
+   * which states are sealed that holders keep.
    */
   "tasks.submit_for": { counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes };
   /**

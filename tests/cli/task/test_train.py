@@ -71,7 +71,7 @@ def market(shared: Market, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> M
 def wait_by(monkeypatch: pytest.MonkeyPatch, market: Market, wait: Callable[[bytes], object]) -> None:
     """What happens while the command follows a task."""
 
-    def watch(client: Client, name: bytes, label: str, is_quiet: bool) -> Snapshot:
+    def watch(client: Client, name: bytes, label: str, is_quiet: bool, seed: bytes) -> Snapshot:
         if market.task(name).status != "settled":
             wait(name)
         return take_snapshot(client, name)
