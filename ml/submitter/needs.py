@@ -9,6 +9,7 @@ from solvent.ml.submitter.prices import going_price
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks import Estimate, TaskSpec
+from solvent.runtime.pallets.tasks.needs import list_programs
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import NO_RESERVES, Reserves, compute_reservation, compute_reserves
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
@@ -45,7 +46,7 @@ def _measure(client: Client, bundle: Bundle, spec: TaskSpec) -> tuple[int, tasks
     record = bundle.record
     program, init = check_bytes(record.train), check_bytes(record.init) if record.init else None
     derived = derive_programs(spec, program, client.read(system.PARAMETERS).market.noise_replays)
-    programs = [one for one in (program, init, *(derived.checked if derived else ())) if one is not None]
+    programs = list_programs(program, init, derived)
     start = [Item(bytes(32), kind.bytes) for _, _, kind in (init or program).start_state]
     return tasks.newest_part(spec, program, init, derived).since, tasks.compute_footprint(spec, programs, start)
 

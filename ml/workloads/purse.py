@@ -15,6 +15,7 @@ from solvent.client import Client, Outcome
 from solvent.ml.submitter.errors import TooDear
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import blobs, groups, system, tasks
+from solvent.runtime.pallets.tasks.pricing import scalar_bytes
 
 RISE = 8
 """A fee may rise by one part in so many until its call is in a block: twice what full blocks make of it in an era."""
@@ -76,5 +77,5 @@ class Purse:
         read = self._client.read
         spec, readers = read(tasks.TASKS, call.task).spec, read(groups.READERS, call.task)
         start = readers.start if readers is not None else read(tasks.STARTS, call.task) or ()
-        size = call.data_size + 4 * spec.scalar_rows * len(spec.scalar_names) + sum(item.size for item in start)
+        size = call.data_size + scalar_bytes(spec) + sum(item.size for item in start)
         return blobs.pot_for(read(system.PARAMETERS).blobs, size)

@@ -43,6 +43,7 @@ from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.reports.claims import count_replays
 from solvent.runtime.pallets.tasks import TaskSpec, segment_job
+from solvent.runtime.pallets.tasks.pricing import scalar_bytes
 from solvent.runtime.trees import PADDING
 from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
 from solvent.runtime.vm.job import Job
@@ -149,7 +150,7 @@ def fetch_inputs(blobs: FileBlobs, spec: TaskSpec, cache: Path) -> Inputs:
     fields = map_tensors(fetch_file(blobs, spec.data_blob, file_limit(layout), cache), layout)
     if data_root_of(fields, spec.data.fields) != spec.data.root:
         raise ArtifactError(f"the data blob does not hold the samples of root {spec.data.root.hex()}")
-    size = 4 * spec.scalar_rows * len(spec.scalar_names)
+    size = scalar_bytes(spec)
     table = fetch_cached(blobs, spec.scalars_blob, size, cache) if size else b""
     if len(table) != size or tensor_root(table) != spec.scalars_root:
         raise ArtifactError(f"the scalars blob does not hold the table of root {spec.scalars_root.hex()}")

@@ -25,7 +25,7 @@ from solvent.runtime.pallets.tasks.forgetting import use_programs
 from solvent.runtime.pallets.tasks.keeping import require_keepable
 from solvent.runtime.pallets.tasks.money import escrow_reason, fee_of, pay
 from solvent.runtime.pallets.tasks.needs import newest_part, note_needs, require_rules
-from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate
+from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate, scalar_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes, check_weight, put_program
 from solvent.runtime.pallets.tasks.reserves import note_reserves
 from solvent.runtime.pallets.tasks.spec import TOLERANT, TaskSpec, task_id, validate_bounds, validate_programs
@@ -243,7 +243,7 @@ def place_data(ctx: Context, origin: AccountId, args: PlaceData) -> None:
     if origin != task.submitter:
         raise NotTheSubmitter(f"task {args.task.hex()} is another account's")
     require_status(task, PROFILING, POOLED)
-    table = 4 * task.spec.scalar_rows * len(task.spec.scalar_names)
+    table = scalar_bytes(task.spec)
     given = (blobs.Item(task.spec.data_blob, args.data_size), blobs.Item(task.spec.scalars_blob, table))
     items = (*given, *start_items(ctx.state, args.task))
     blobs.open_placement(ctx, args.task, origin, tuple(item for item in items if item.size))

@@ -9,10 +9,9 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from solvent.runtime.codec import U63, Hash, Record
-from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.blobs import Item
-from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT, state_bytes
+from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT, field_bytes, scalar_bytes, state_bytes
 from solvent.runtime.pallets.tasks.spec import TaskSpec, segment_count
 from solvent.runtime.pallets.tasks.storage import PALLET
 from solvent.runtime.state import Map, State
@@ -44,12 +43,11 @@ FOOTPRINTS: Map[bytes, Footprint] = PALLET.map("footprints", Hash, Footprint)
 def compute_footprint(spec: TaskSpec, programs: Sequence[CheckedProgram], start: Sequence[Item] = ()) -> Footprint:
     """What a task takes that runs these ``programs``, the training first, and ``start``s from these tensors. Samples
     stay on the disk; there is one checkpoint more than there are segments of training."""
-    sample = sum(tensor_bytes(field.dtype, field.shape) for field in spec.data.fields)
-    table = 4 * spec.scalar_rows * len(spec.scalar_names)
+    table = scalar_bytes(spec)
     step = max(sum(value.bytes for value in program.values) for program in programs)
     states = [state_bytes(program) + FILE_HEADER for program in programs]
     memory = 2 * (table + max(states)) + STEP_COPIES * step
-    disk = sample * spec.data.sample_count + FILE_HEADER + table + sum(item.size for item in start)
+    disk = sum(field_bytes(spec)) + FILE_HEADER + table + sum(item.size for item in start)
     return Footprint(*(min(size, MAXIMUM_AMOUNT) for size in (memory, disk, segment_count(spec) * states[0])))
 
 

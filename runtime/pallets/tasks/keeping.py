@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from solvent.runtime.blob_parameters import BlobParameters
-from solvent.runtime.commitments import tensor_bytes
+from solvent.runtime.pallets.tasks.pricing import field_bytes
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.pallets.tasks.storage import InvalidSpec
 from solvent.runtime.sealed_tensors import sealed_tensor_bytes
@@ -22,8 +22,7 @@ def require_keepable(spec: TaskSpec, program: CheckedProgram, figures: BlobParam
     if not figures.receipts:
         return
     _require_room("a state of the training, optimizer included, takes", sealed_sizes(program), figures)
-    samples = [spec.data.sample_count * tensor_bytes(field.dtype, field.shape) for field in spec.data.fields]
-    _require_room("the samples take", samples, figures)
+    _require_room("the samples take", field_bytes(spec), figures)
 
 
 def sealed_sizes(program: CheckedProgram) -> list[int]:

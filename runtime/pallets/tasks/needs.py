@@ -39,13 +39,14 @@ def newest_part(
     spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None = None
 ) -> Part:
     """Of all that a task uses, what came with the latest version of the rules."""
-    parts: list[Part] = [one.newest for one in _list_programs(program, init, derived)]
+    parts: list[Part] = [one.newest for one in list_programs(program, init, derived)]
     return max(parts + [form.part for form in FORMS if form.is_used(spec)])
 
 
-def _list_programs(
+def list_programs(
     program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None
 ) -> list[CheckedProgram]:
+    """All programs that a task runs, the training first."""
     return [one for one in (program, init, *(derived.checked if derived else ())) if one is not None]
 
 
@@ -65,7 +66,7 @@ def note_needs(
     name, needed = task_id(spec), newest_part(spec, program, init, derived).since
     if needed > system.FIRST_RULES:
         NEEDS.put(state, name, needed)
-    programs = _list_programs(program, init, derived)
+    programs = list_programs(program, init, derived)
     FOOTPRINTS.put(state, name, compute_footprint(spec, programs, STARTS.get(state, name) or ()))
 
 

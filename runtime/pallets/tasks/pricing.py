@@ -161,11 +161,20 @@ def state_bytes(program: CheckedProgram) -> int:
     return sum(kind.bytes for _, _, kind in program.state)
 
 
+def field_bytes(spec: TaskSpec) -> list[int]:
+    """Bytes of all samples, field by field."""
+    return [spec.data.sample_count * tensor_bytes(field.dtype, field.shape) for field in spec.data.fields]
+
+
+def scalar_bytes(spec: TaskSpec) -> int:
+    """Bytes of the table of step scalars, which are f32."""
+    return 4 * spec.scalar_rows * len(spec.scalar_names)
+
+
 def data_blocks(spec: TaskSpec, start: int, carried: int = FETCHED_BYTES) -> int:
     """Blocks that it takes to fetch a task's samples and scalars, and the ``start`` bytes of the state that it starts
     from, where workers move ``carried`` bytes in one."""
-    sample = sum(tensor_bytes(field.dtype, field.shape) for field in spec.data.fields)
-    return (sample * spec.data.sample_count + 4 * spec.scalar_rows * len(spec.scalar_names) + start) // carried
+    return (sum(field_bytes(spec)) + scalar_bytes(spec) + start) // carried
 
 
 def estimate(
