@@ -14,6 +14,10 @@ settings.register_profile("solvent", deadline=None, suppress_health_check=[Healt
 settings.load_profile("solvent")  # how fast a machine is decides about no test
 
 
+def pytest_configure(config: pytest.Config) -> None:
+    config.addinivalue_line("markers", "extended: over a second of CPU time; run by `make test-extended`")
+
+
 @pytest.fixture(scope="session", autouse=True)
 def _no_traces(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
     """What Solvent keeps of a user lies elsewhere meanwhile."""
