@@ -1,28 +1,34 @@
-"""What programs may rely on, read from the Solvent that Python finds, and as JSON when this file is run.
+"""What programs may rely on, read from the Solvent that Python finds.
+
+``python -m tests.compat.surface`` prints it as JSON. With ``--record VERSION`` it is written to
+``data/VERSION/surface.json.xz``, and `test_surface.py` holds every later commit to it.
 
 A surface has five parts, each a table by name, and `breaks.py` has a rule for each:
 
 - ``python``: what `solvent` and the documented modules offer. A callable is its parameters, an exception its ancestors.
-- ``methods``: the parameters of each RPC method, in order.
+- ``methods``: the parameters of each RPC method and of each function of the JavaScript package, in order.
 - ``takes``: what commands, RPC methods and genesis files accept, as JSON schemas.
 - ``gives``: what RPC methods answer, as JSON schemas.
-- ``exact``: what is written to disks and wires or asked for by name: records, calls, events, storage, metrics.
-
-Modules have the names of release 0.1.0 here, which still import: so this file reads that release as well.
+- ``exact``: what is written to disks and wires or asked for by name: records, calls, events, storage, metrics,
+  the settings of task files, and the names of the JavaScript package.
 """
 
 from __future__ import annotations
 
+import argparse
 import enum
 import inspect
 import json
+import lzma
 import pkgutil
+import re
 import sys
 import typing
 import warnings
 from collections.abc import Iterable, Iterator
 from importlib import import_module
 from itertools import count
+from pathlib import Path
 from symtable import symtable
 from types import ModuleType, UnionType
 from typing import Any, get_args, get_origin
@@ -30,12 +36,25 @@ from unittest.mock import MagicMock
 
 import click
 
+from tests.compat.sources import find_javascript, find_settings
+
 Surface = dict[str, dict[str, Any]]
 Fact = tuple[str, str, Any]
 """Part, name, and what there is to say."""
 
+DATA = Path(__file__).parent / "data"
+"""A folder for each release, named by its version."""
+SURFACE_FILE = "surface.json.xz"
 DOCUMENTED = ("block", "codec", "crypto", "errors", "genesis", "merkle", "pallets", "parameters", "state", "trees")
-OURS = ("solvent", "runtime")
+FOR_SUBMITTERS = {
+    "solvent.ml.submitter": (),
+    "solvent.ml.submitter.errors": (),
+    "solvent.ml.capture.initial": ("Normal", "Uniform"),
+    "solvent.ml.workloads.together": ("Division", "train_together"),
+    "solvent.ml.workloads.workload": ("Round",),
+    "solvent.examples.mnist": ("build",),
+}
+"""Modules that the guides use, and which of their names; all that they offer where none is listed."""
 ENCODING = ("runtime.registry", "runtime.vm.program", "chain.messages", "chain.store", "chain.warp", "ml.bundle")
 """Modules that bring all records with them."""
 OF_THE_MACHINE = "solvent simulate --jobs"
@@ -47,7 +66,7 @@ def read_surface(python: Iterable[str] = ()) -> Surface:
     surface: Surface = {part: {} for part in ("python", "methods", "takes", "gives", "exact")}
     with warnings.catch_warnings():
         warnings.simplefilter("ignore", DeprecationWarning)  # for modules that have moved
-        for read in (read_commands, read_methods, read_genesis, read_records, read_pallets, read_metrics):
+        for read in READERS:
             for part, name, said in read():
                 surface[part][name] = said
         for name in python or public_names():
@@ -62,19 +81,20 @@ def read_surface(python: Iterable[str] = ()) -> Surface:
 
 
 def public_names() -> Iterator[str]:
-    """``runtime.crypto:derive_seed``, ``solvent.client:Client.call``: what the documented modules define or export."""
+    """What the documented modules define or export, such as ``solvent.client:Client.call``."""
     sdk = import_module("solvent")
     names = ["solvent", *(f"solvent.{one.name}" for one in pkgutil.iter_modules(sdk.__path__) if not one.ispkg)]
-    for module in (import_module(f"runtime.{name}") for name in DOCUMENTED):
+    names.remove("solvent.moved")  # tests/test_moved.py checks what it is for
+    for module in (import_module(f"solvent.runtime.{name}") for name in DOCUMENTED):
         names.append(module.__name__)
         if hasattr(module, "__path__"):
             names += [one.name for one in pkgutil.walk_packages(module.__path__, module.__name__ + ".")]
-    for module in map(import_module, names):
-        for name in offered_by(module):
+    for module in map(import_module, [*names, *FOR_SUBMITTERS]):
+        for name in FOR_SUBMITTERS.get(module.__name__) or offered_by(module):
             yield f"{module.__name__}:{name}"
             value = getattr(module, name)
             if inspect.isclass(value):
-                own = {each for base in value.__mro__ if base.__module__.startswith(OURS) for each in vars(base)}
+                own = {each for base in value.__mro__ if base.__module__.startswith("solvent") for each in vars(base)}
                 yield from (f"{module.__name__}:{name}.{each}" for each in sorted(own) if not each.startswith("_"))
 
 
@@ -97,7 +117,16 @@ def describe(value: Any) -> str | list[str] | None:
         parameters = inspect.signature(value).parameters.values()
     except (TypeError, ValueError):
         return None
-    return signature((one.name, one.kind, one.default is not one.empty) for one in parameters)
+    return signature(each for one in parameters for each in spell_out(one, value))
+
+
+def spell_out(parameter: inspect.Parameter, function: Any) -> list[tuple[str, Any, bool]]:
+    """A parameter as `signature` takes it; for ``**keywords: Unpack[Table]``, each key of that table."""
+    unpacked = re.fullmatch(r"Unpack\[(\w+)]", str(parameter.annotation))
+    if unpacked is None:
+        return [(parameter.name, parameter.kind, parameter.default is not parameter.empty)]
+    table = getattr(import_module(function.__module__), unpacked[1])
+    return [(name, parameter.KEYWORD_ONLY, name in table.__optional_keys__) for name in table.__annotations__]
 
 
 def signature(parameters: Iterable[tuple[str, Any, bool]]) -> str:
@@ -254,5 +283,56 @@ def read_metrics() -> Iterator[Fact]:
             yield "exact", f"metric {sample.name}", sorted(sample.labels)
 
 
+# --- task files and the JavaScript package
+
+
+def read_task_files() -> Iterator[Fact]:
+    for name in find_settings(Path(import_module("solvent.ml.capture").__path__[0])):
+        yield "exact", f"task file setting {name}", None
+
+
+def read_javascript() -> Iterator[Fact]:
+    folder = Path(import_module("solvent.rpc").__path__[0]) / "explorer" / "client"
+    for name, said in find_javascript(folder):
+        if isinstance(said, list):
+            yield "methods", f"JavaScript {name}", signature(said)
+        else:
+            yield "exact", f"JavaScript {name}", said
+
+
+READERS = (
+    read_commands, read_methods, read_genesis, read_records, read_pallets, read_metrics, read_task_files,
+    read_javascript,
+)  # fmt: skip
+
+
+# --- recorded surfaces
+
+
+def find_releases(file: str) -> list[str]:
+    """The versions whose folder has this file."""
+    return sorted(path.parent.name for path in DATA.glob(f"*/{file}"))
+
+
+def load_surface(version: str) -> Surface:
+    return json.loads(lzma.decompress((DATA / version / SURFACE_FILE).read_bytes()))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description="Print the public surface of this Solvent, or record it.")
+    parser.add_argument("--record", metavar="VERSION", help=f"write it to tests/compat/data/VERSION/{SURFACE_FILE}")
+    version = parser.parse_args().record
+    if version is not None and not re.fullmatch(r"\d+\.\d+\.\d+", version):
+        parser.error(f"{version!r} is not a version such as 0.3.0")
+    if version in find_releases(SURFACE_FILE):
+        parser.error(f"the surface of {version} is recorded already, and a release does not change")
+    text = json.dumps(read_surface(), indent=1, sort_keys=True)
+    if version is None:
+        sys.stdout.write(text)
+        return
+    (DATA / version).mkdir(exist_ok=True)
+    (DATA / version / SURFACE_FILE).write_bytes(lzma.compress(text.encode()))
+
+
 if __name__ == "__main__":
-    json.dump(read_surface(), sys.stdout, indent=1, sort_keys=True)
+    main()

@@ -1,30 +1,51 @@
-"""Whatever programs could rely on in release 0.1.0, they can rely on in today's Solvent."""
+"""Whatever programs could rely on in a release, they can rely on in today's Solvent."""
 
 from __future__ import annotations
 
-import json
-import lzma
 import re
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from tests.compat import surface as surfaces
 from tests.compat.breaks import find_breaks
-from tests.compat.surface import Surface, read_surface
+from tests.compat.sources import read_declaration
+from tests.compat.surface import SURFACE_FILE, Surface, find_releases, load_surface, read_surface, signature
 
-RELEASED = Path(__file__).parent / "data" / "0.1.0" / "surface.json.xz"
-
-MEANT: dict[str, str] = {}
-"""Breaks that are meant: the name, as the test prints it, and the reason. Each costs somebody an evening."""
+MEANT: dict[str, dict[str, str]] = {}
+"""Intended breaks, by release: the name, as the test prints it, and the reason. Each costs somebody an evening."""
 
 
-def test_everything_released_is_still_there() -> None:
-    released = json.loads(lzma.decompress(RELEASED.read_bytes()))
+@pytest.mark.parametrize("version", find_releases(SURFACE_FILE))
+def test_everything_released_is_still_there(version: str) -> None:
+    released, meant = load_surface(version), MEANT.get(version, {})
     breaks = dict(find_breaks(released, read_surface(released["python"])))
-    unmeant = [f"{name}: {met}" for name, met in breaks.items() if name not in MEANT]
-    assert not unmeant, "programs written for 0.1.0 break (CONTRIBUTING.md, Both promises):\n" + "\n".join(unmeant)
-    assert breaks.keys() == MEANT.keys(), "MEANT names breaks that there are not"
+    unmeant = [f"{name}: {met}" for name, met in breaks.items() if name not in meant]
+    assert not unmeant, f"programs for {version} break (CONTRIBUTING.md, Both promises):\n" + "\n".join(unmeant)
+    assert breaks.keys() == meant.keys(), "MEANT names breaks that there are not"
+
+
+@pytest.mark.extended
+def test_a_release_records_its_whole_surface_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(surfaces, "DATA", tmp_path)
+    monkeypatch.setattr("sys.argv", ["surface", "--record", "9.0.0"])
+    surfaces.main()
+    recorded = load_surface("9.0.0")
+    assert "clip_norm=None" in recorded["python"]["solvent:train"]
+    assert {"task file setting EPOCHS", "JavaScript export Client"} <= recorded["exact"].keys()
+    with pytest.raises(SystemExit, match="2"):
+        surfaces.main()
+
+
+def test_typescript_members_are_read_with_their_parameters() -> None:
+    declared = """class Client extends EventTarget {
+      readonly blocks?: { first: number; last: number } | null;
+      watch<Name extends keyof T>(name: Name, on: (a: X<Y>, b: Z) => void, options?: { tip?: number }): () => void;
+    }"""
+    found = dict(read_declaration(declared))
+    assert found.keys() == {"Client.blocks", "Client.watch"}
+    assert signature(found["Client.watch"]) == "(name, on, options=None, /)"
 
 
 def surface(part: str, said: Any, name: str = "it") -> Surface:
