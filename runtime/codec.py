@@ -8,6 +8,7 @@ second encoding of a signed message exists.
 
 from __future__ import annotations
 
+from threading import Lock
 from typing import Annotated, Any, TypeVar, dataclass_transform
 
 import msgspec
@@ -40,6 +41,9 @@ T = TypeVar("T")
 R = TypeVar("R", bound=Record)
 _encoder = msgspec.msgpack.Encoder()
 _decoders: dict[Any, msgspec.msgpack.Decoder[Any]] = {}
+_building = Lock()
+"""Held while a decoder is built. msgspec 0.22 and older attach a record's type information to its class before filling
+it in, so a decoder that another thread builds meanwhile follows null pointers. Finished decoders need no lock."""
 
 
 def encode(value: Any) -> bytes:
@@ -56,7 +60,8 @@ def decode(data: bytes, kind: type[T] | Any, max_bytes: int = MAX_BYTES) -> T:
         raise CodecError(f"{len(data)} bytes where at most {max_bytes} are allowed")
     decoder = _decoders.get(kind)
     if decoder is None:
-        decoder = _decoders[kind] = msgspec.msgpack.Decoder(kind)
+        with _building:
+            decoder = _decoders[kind] = msgspec.msgpack.Decoder(kind)
     try:
         value = decoder.decode(data)
         again = _encoder.encode(value)

@@ -13,7 +13,7 @@
     ├── BadAnswer            the answer is not what the protocol says, or a proof does not hold
     │   └── StaleHead            what the node proves to be final is old
     ├── ExtrinsicExpired     the extrinsic can no longer be included; sign a new one
-    ├── SubscriptionEnded    the node closed the WebSocket
+    ├── SubscriptionEnded    the node or this program closed the WebSocket
     ├── WaitTimedOut         it was not included in time, but still may be
     ├── UnknownTask          the chain has no task of that id
     ├── BlobFailed           a blob cannot be stored or read
@@ -98,7 +98,8 @@ class UnknownTask(ClientError):
 
 
 class SubscriptionEnded(ClientError):
-    """The node closed the WebSocket, or stopped: subscribe again, and ask for what was missed."""
+    """The node closed the WebSocket, or stopped: subscribe again, and ask for what was missed. Also raised when a
+    subscription is read after its ``close``."""
 
 
 class BlobFailed(ClientError):

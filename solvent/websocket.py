@@ -17,6 +17,7 @@ import ssl
 import time
 from collections import deque
 from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 from urllib.parse import urlsplit
@@ -120,7 +121,9 @@ class WebSocket:
             raise BadAnswer(f"{self._url} does not speak WebSocket: {error}") from None
 
     def close(self) -> None:
-        """Close the connection without waiting for the other side."""
+        """Close the connection without waiting for the other side; a thread that waits in `receive` wakes up."""
+        with suppress(OSError):  # it is closed or broken already
+            self._socket.shutdown(socket.SHUT_RDWR)
         self._socket.close()
 
     def __enter__(self) -> WebSocket:
@@ -142,7 +145,8 @@ class Missed:
 class Subscription:
     """What a node tells about one thing, as it happens. Mutable; iterate over it, or take one with `next_within`.
 
-    ``missed`` says what was left out before the newest result, None when nothing was.
+    ``missed`` says what was left out before the newest result, None when nothing was. One thread reads it; any thread
+    may `close` it.
     """
 
     def __init__(
@@ -155,11 +159,13 @@ class Subscription:
         self._patience = patience
         self._lost_at: float | None = None
         self._height: int | None = None
+        self._is_closed = False
         self._subscribe()
 
     def _subscribe(self) -> None:
         self._socket = WebSocket(self._url, self._timeout)
         try:
+            self._require_open()  # another thread may have closed the socket that this one replaces
             request = {"jsonrpc": "2.0", "id": 1, "method": self._method, "params": list(self._params)}
             self._socket.send(json.dumps(request))
             answer = _parse(self._socket.receive(self._timeout))
@@ -175,19 +181,24 @@ class Subscription:
             yield self.next_within(None)
 
     def next_within(self, seconds: float | None) -> Any:
-        """The next result. Raises `WaitTimedOut`, or `SubscriptionEnded` when the node closes the connection; one that
-        reconnects raises `NodeUnreachable` instead, when its patience is at its end."""
+        """The next result. Raises `WaitTimedOut`, or `SubscriptionEnded` after `close`, and when the node closes the
+        connection; one that reconnects then raises `NodeUnreachable`, when its patience is at its end."""
         deadline = None if seconds is None else time.monotonic() + seconds
         while True:
             try:
                 params = _parse(self._socket.receive(_left(deadline))).get("params")
             except (SubscriptionEnded, NodeUnreachable):
+                self._require_open()
                 if self._patience is None:
                     raise
                 self._reconnect(self._patience, deadline)
                 continue
             if isinstance(params, dict) and params.get("subscription") == self.identity:
                 return self._note(params.get("result"))
+
+    def _require_open(self) -> None:
+        if self._is_closed:
+            raise SubscriptionEnded(f"the subscription {self._method} was closed by this program") from None
 
     def _reconnect(self, patience: float, deadline: float | None) -> None:
         self._socket.close()
@@ -197,6 +208,7 @@ class Subscription:
             try:
                 self._subscribe()
             except (SubscriptionEnded, NodeUnreachable) as error:
+                self._require_open()
                 if time.monotonic() >= now + patience:
                     raise NodeUnreachable(f"{error}; it was away for {patience:g} seconds") from None
                 if deadline is not None and time.monotonic() >= deadline:
@@ -217,6 +229,7 @@ class Subscription:
 
     def close(self) -> None:
         """End the subscription with its connection."""
+        self._is_closed = True
         self._socket.close()
 
     def __enter__(self) -> Subscription:
