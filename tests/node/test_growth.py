@@ -94,8 +94,10 @@ def test_a_node_does_not_grow_with_what_strangers_send() -> None:
 
 
 def test_every_memory_of_a_function_is_bounded() -> None:
+    gc.unfreeze()  # `get_objects` leaves out what was frozen after collection, which is all that modules define
     gc.collect()
     memories = [item for item in gc.get_objects() if type(item) is functools._lru_cache_wrapper]
+    gc.freeze()
     ours = [
         item
         for item in memories

@@ -12,6 +12,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from solvent.runtime.codec import U63
 from solvent.runtime.errors import CodecError
 from solvent.runtime.state import Map, MemoryBackend, State, Value
+from tests.support.backend import SortedBackend
 
 KEYS = st.sampled_from([prefix * 16 + suffix for prefix in (b"a", b"b") for suffix in (b"", b"1", b"2", b"33")])
 
@@ -148,3 +149,17 @@ def test_damaged_storage_is_a_typed_error() -> None:
     state = State(MemoryBackend({COUNTS.key("x"): b"\xc1"}))
     with pytest.raises(CodecError):
         COUNTS.get(state, "x")
+
+
+@given(st.lists(st.dictionaries(KEYS, st.none() | st.just(b"value")), max_size=4), KEYS, KEYS | st.just(b""))
+def test_the_backend_of_test_chains_lists_the_same_keys_as_the_plain_one(
+    blocks: list[dict[bytes, bytes | None]], key: bytes, after: bytes
+) -> None:
+    plain, indexed = MemoryBackend(), SortedBackend()
+    for changes in blocks:
+        plain.apply(changes)
+        indexed.apply(changes)
+        for prefix in (b"", key[:16], key):
+            assert list(indexed.keys(prefix, after)) == list(plain.keys(prefix, after))
+    indexed.entries = {key: b"restored"}
+    assert list(indexed.keys(b"")) == [key]
