@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import gc
+import os
 from collections.abc import Generator, Iterator
+from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, settings
@@ -16,7 +18,27 @@ settings.load_profile("solvent")  # how fast a machine is decides about no test
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    config.addinivalue_line("markers", "extended: over a second of CPU time; run by `make test-extended`")
+    config.addinivalue_line(
+        "markers",
+        "extended(except_cases=()): too expensive for `make test`; run by `make test-extended`. "
+        "The cases of a parametrized test whose ids are listed stay in `make test`.",
+    )
+    if config.getoption("numprocesses"):
+        os.environ.setdefault("OMP_NUM_THREADS", "1")  # idle threads of PyTorch spin on the cores of other workers
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_pycollect_makeitem() -> Generator[None, Any, Any]:
+    """Take the mark ``extended`` off the cases that it excepts."""
+    made = yield
+    cases = [item for item in made if isinstance(item, pytest.Function)] if isinstance(made, list) else []
+    mark = cases[0].get_closest_marker("extended") if cases else None
+    for name in mark.kwargs.get("except_cases", ()) if mark else ():
+        found = [case for case in cases if case.name == f"{case.originalname}[{name}]"]
+        if not found:
+            pytest.fail(f"{cases[0].originalname} has no case {name!r}: update its `except_cases`", pytrace=False)
+        found[0].own_markers.remove(mark)
+    return made
 
 
 @pytest.hookimpl(wrapper=True)
