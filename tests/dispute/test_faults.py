@@ -8,7 +8,7 @@ import pytest
 from hypothesis import assume, given, settings
 from hypothesis import strategies as st
 
-from solvent.ml.dispute.reference import Fault, WrongOperand, WrongPack, WrongResult
+from solvent.ml.dispute.reference import Fault, ReferenceTracer, WrongOperand, WrongPack, WrongResult
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.dispute.bounds import maximum_moves
 from solvent.runtime.dispute.moves import MAX_MOVE_BYTES, Party
@@ -28,6 +28,16 @@ def evidence_of(played: Played, reason: Reason) -> Evidence:
 def flip_of(toy: Toy, value: int) -> int:
     """Bits whose inversion changes any element of the value noticeably."""
     return {"f32": 1 << 22, "u8": 1 << 1, "i32": 1, "u32": 1 << 9}[toy.checked.values[value].dtype]
+
+
+@pytest.mark.parametrize(
+    "fault", [WrongResult(2, 9, 1, 1 << 22), WrongOperand(1, 0, 3, 0, 1 << 30), WrongPack(1, 2, 2)]
+)
+def test_the_toys_shortcut_gives_the_same_runs_as_a_full_faulty_replay(fault: Fault) -> None:
+    toy = mlp()
+    short, full = toy.tracer(fault), ReferenceTracer(toy.checked, toy.job, toy.inputs, fault)
+    assert short.state_roots() == full.state_roots() != toy.tracer().state_roots()
+    assert short._runs == full._runs
 
 
 @pytest.mark.parametrize("value", range(MENAGERIE_VALUES))

@@ -8,7 +8,8 @@ from functools import cache
 from struct import pack, unpack
 
 from solvent.ml.dispute import Challenger, Defender
-from solvent.ml.dispute.reference import Fault, Inputs, ReferenceTracer
+from solvent.ml.dispute.reference import Fault, Inputs, ReferenceTracer, WrongPack
+from solvent.ml.dispute.tracer import ElementRun
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, data_tree, state_tree, tensor_root
 from solvent.runtime.dispute.game import apply_move, open_game, turn
 from solvent.runtime.dispute.moves import Move, Party
@@ -40,7 +41,7 @@ class Toy:
     inputs: Inputs
 
     def tracer(self, fault: Fault | None = None) -> ReferenceTracer:
-        return _tracer(self, fault) if fault is None else ReferenceTracer(self.checked, self.job, self.inputs, fault)
+        return _honest_tracer(self) if fault is None else _FaultyTracer(_honest_tracer(self), fault)
 
     def claim_of(self, tracer: ReferenceTracer) -> Claim:
         return Claim(self.job, tracer.state_roots()[-1])
@@ -50,8 +51,25 @@ class Toy:
 
 
 @cache
-def _tracer(toy: Toy, fault: Fault | None) -> ReferenceTracer:
-    return ReferenceTracer(toy.checked, toy.job, toy.inputs, fault)
+def _honest_tracer(toy: Toy) -> ReferenceTracer:
+    return ReferenceTracer(toy.checked, toy.job, toy.inputs)
+
+
+class _FaultyTracer(ReferenceTracer):
+    """Interprets only the nodes that the fault reaches; the others have the honest runs."""
+
+    def __init__(self, honest: ReferenceTracer, fault: Fault) -> None:
+        self._honest = honest
+        self._faulty = None if isinstance(fault, WrongPack) else (fault.step, honest.checked.producer(fault.value)[0])
+        super().__init__(honest.checked, honest.job, honest.inputs, fault)
+
+    def run_element(self, step: int, value: int, element: int) -> ElementRun:
+        node, _ = self.checked.producer(value)
+        if node >= 0 and (step, node) != self._faulty:
+            ours, honest = self._values.get(step, self._current), self._honest.step_values(step)
+            if all(ours[read] == honest[read] for read in self.checked.program.nodes[node].inputs):
+                return self._honest._run(step, value, element)
+        return super().run_element(step, value, element)
 
 
 class Builder:
