@@ -48,10 +48,10 @@ def first_cells(heading: str) -> list[str]:
     return re.findall(r"^\| `([\w/]+)`", section, flags=re.MULTILINE)
 
 
-def test_every_room_has_its_row() -> None:
-    rooms = {path.parent.relative_to(ROOT).as_posix() + "/" for path in ROOT.glob("[!.st]*/*/__init__.py")}
-    rows = first_cells("Folders")
-    assert rooms <= set(rows)
+def test_every_subpackage_has_its_row() -> None:
+    packages = {path.parent.relative_to(ROOT).as_posix() + "/" for path in ROOT.glob("[!.st]*/*/__init__.py")}
+    rows = first_cells("Packages")
+    assert packages <= set(rows)
     assert all((ROOT / row).exists() for row in rows)
 
 
