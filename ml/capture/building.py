@@ -48,7 +48,11 @@ def _has_weights(model: torch.nn.Module) -> bool:
 def build_parts(build: Callable[[], Any]) -> tuple[Any, ...]:
     """What the task file's ``build`` returns: a module, a loss, an optimizer over the module's parameters, and maybe a
     scheduler. The loss is None, or left out, where the model returns its own."""
-    built = run_build(build)
+    return split_parts(run_build(build))
+
+
+def split_parts(built: Any) -> tuple[Any, ...]:
+    """As `build_parts`, of what `run_build` returned."""
     parts = tuple(built) if isinstance(built, Iterable) and not isinstance(built, torch.nn.Module) else (built,)
     if len(parts) > 1 and isinstance(parts[1], torch.optim.Optimizer):
         parts = (parts[0], None, *parts[1:])

@@ -53,13 +53,19 @@ def keep_at_home(
     return Rest(model, rest, train, test, home, note, parts)
 
 
-def _find(model: nn.Module, first: Any) -> list[str]:
-    """The modules of the first part, the last one last."""
+def find_first_part(model: nn.Module, first: Any) -> list[str]:
+    """The modules that ``first`` counts or names, the last one last; none where it does neither."""
     modules = dict(model.named_modules())
     if isinstance(first, str) and first in modules and first:
         return [first]
     if isinstance(first, int) and isinstance(model, nn.Sequential) and 0 < first < len(model):
         return [name for name, _ in list(model.named_children())[:first]]
+    return []
+
+
+def _find(model: nn.Module, first: Any) -> list[str]:
+    if names := find_first_part(model, first):
+        return names
     known = ", ".join(name for name, _ in model.named_children())
     length = f"a number from 1 to {len(model) - 1}, or " if isinstance(model, nn.Sequential) else ""
     raise TaskFileError(f"FEATURES is {first!r}; it is {length}the name of a module: {known}")

@@ -15,7 +15,7 @@ has a function ``build`` that returns (model, loss, optimizer) and the variables
 
 ``build`` may return schedulers of ``torch.optim.lr_scheduler`` after the optimizer; they are run through in advance,
 stepped after every step, or every epoch if ``SCHEDULE_INTERVAL`` is "epoch". A file may have a ``step`` of its own; see
-`solvent.ml.capture.parts`.
+`solvent.ml.capture.parts`. `solvent.ml.capture.settings` tells these names from the user's own.
 See ``examples/mnist.py``, and `solvent.ml.capture.objective` for which field is whose.
 """
 
@@ -26,8 +26,8 @@ import json
 import runpy
 import sys
 import traceback
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
@@ -36,7 +36,7 @@ from typing import Any
 from solvent.ml.capture.archives import SUFFIXES, Settings, open_archive
 from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.building import build_parts as build_parts
-from solvent.ml.capture.building import find_surprises, run_build
+from solvent.ml.capture.building import find_surprises, run_build, split_parts
 from solvent.ml.capture.compared import comparing_once
 from solvent.ml.capture.comparison import compare_training
 from solvent.ml.capture.features import keep_at_home
@@ -52,10 +52,11 @@ from solvent.ml.capture.schedules import Interval, read_interval
 from solvent.ml.capture.schedules import learning_rates as learning_rates
 from solvent.ml.capture.schedules import read_schedule as read_schedule
 from solvent.ml.capture.schedules import scheduled_rates as scheduled_rates
+from solvent.ml.capture.settings import TaskFile
 from solvent.ml.capture.staying import Rest
 from solvent.ml.capture.stepping import capture_loop
 from solvent.ml.capture.task import CapturedTask, capture_task
-from solvent.ml.capture.telling import fail
+from solvent.ml.capture.telling import fail, warn, warn_parent
 from solvent.ml.capture.threads import leaving_room
 from solvent.ml.capture.variants import choosing_options, read_figures, run_with
 from solvent.ml.capture.wrappers import seeing_through
@@ -89,34 +90,37 @@ INSTEAD = (
 """What a file with a step function cannot say, and why, or what it does instead."""
 
 
-def capture_file(
+def capture_file(  # noqa: PLR0913 - one for each option of the program
     path: Path, folder: Path, steps: int | None = None, batch_size: int | None = None, settings: Settings | None = None,
-    shards: int = 1, figures: Mapping[str, Any] | None = None,
+    shards: int = 1, figures: Mapping[str, Any] | None = None, on_warning: Callable[[str], None] | None = None,
 ) -> None:  # fmt: skip
     """Run a task file, capture its model, and write the bundle: that of one of so many ``shards``, which share each
     batch. ``figures`` take the place of the file's own (`solvent.ml.capture.variants`), and so do ``steps``, which a
-    schedule may follow from. Raises `TaskFileError` or the capture's errors."""
+    schedule may follow from. Warnings are logged, or go to ``on_warning``. Raises `TaskFileError` or the capture's
+    errors."""
     constants = {name: value for name, value in (figures or {}).items() if name.isupper()}
     constants |= {"STEPS": steps} if steps else {}
     options = {name: value for name, value in (figures or {}).items() if not name.isupper()}
     with seeing_through(), choosing_options(options):
         if path.suffix in SUFFIXES:
-            names = open_archive(path).names(path, settings or Settings(), steps, batch_size)
+            found = open_archive(path).names(path, settings or Settings(), steps, batch_size)
         elif settings is not None:
             raise TaskFileError(f"{path} says its loss, optimizer and data itself; the options are for archives")
         else:
-            names = run_with(path, constants) if constants else runpy.run_path(str(path))
+            found = run_with(path, constants) if constants else runpy.run_path(str(path))
+        file = TaskFile(found, on_warning or partial(warn, str(path)), has_steps=bool(steps))
+        names = file.names
         if not callable(names.get("build")):
             raise TaskFileError(f"{path} has no function build() -> (model, loss, optimizer); see examples/mnist.py")
-        capture_names(names, path.parent, folder, steps, batch_size, shards)
+        capture_names(names, path.parent, folder, steps, batch_size, shards, file.read_built)
 
 
 def capture_names(
     names: Mapping[str, Any], beside: Path, folder: Path, steps: int | None = None, batch_size: int | None = None,
-    shards: int = 1,
+    shards: int = 1, read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None,
 ) -> None:  # fmt: skip
-    """Write the bundle of what a task file defines; ``beside`` is the folder from which its paths are taken. Raises as
-    `capture_file` does."""
+    """Write the bundle of a task's settings; ``beside`` is the folder from which paths are taken. ``read_built`` gives
+    the settings once more, from what ``build`` returns and the fields of the data. Raises as `capture_file` does."""
     source = call_source(names.get("DATA", "mnist"))
     batch_size = batch_size or whole_number(names, "BATCH_SIZE", find_batch_size(source) or 64)
     train, test = load_data(source, beside, names.get("TARGET"))
@@ -131,8 +135,11 @@ def capture_names(
     batch_size = -(-batch_size // shards)
     interval = read_interval(names, steps, epoch)
     scored = names.get("EVALUATION_BATCH") or min(batch_size, len(test) or batch_size)
-    given = _Given(names, steps, batch_size, scored, interval)
-    with seeing_through() as seen, given.putting_back(), leaving_room():
+    with seeing_through() as seen, ExitStack() as stack, leaving_room():
+        built = run_build(names["build"])
+        names = read_built(built, list(train.fields)) if read_built else names
+        given = _Given(names, built, steps, batch_size, scored, interval)
+        stack.enter_context(given.putting_back())
         training, captured, train, test = (_capture_loop if "step" in names else _capture_loss)(given, train, test)
         captured = with_quick_gelu(captured) if is_set(names, "QUICK_GELU") else captured
         _, init, _ = captured.check()
@@ -153,9 +160,10 @@ def capture_names(
 
 @dataclass(frozen=True)
 class _Given:
-    """What a task file says, and how large its programs are to be."""
+    """What a task file says and has built, and how large its programs are to be."""
 
     names: Mapping[str, Any]
+    built: Any
     steps: int
     batch_size: int
     evaluation_batch: int
@@ -185,7 +193,7 @@ Captured = tuple[Trainable, CapturedTask, Dataset, Dataset]
 def _capture_loss(given: _Given, train: Dataset, test: Dataset) -> Captured:
     """The usual training, which is loss(model(x), y)."""
     names = given.names
-    model, loss, optimizer, *schedulers = build_parts(names["build"])
+    model, loss, optimizer, *schedulers = split_parts(given.built)
 
     def begin(data: Dataset) -> Training:
         objective = find_objective(model, loss, list(data.fields), names.get("PREPROCESS"), types_of(data))
@@ -248,8 +256,7 @@ def _capture_loop(given: _Given, train: Dataset, test: Dataset) -> Captured:
     for name, instead in INSTEAD:
         if not (names.get(name) is None or names[name] is False):
             raise TaskFileError(f"{name} is for files without a step function; {instead}")
-    built = run_build(names["build"])
-    parts = find_parts(built, names["step"], list(train.fields), names.get("PREPROCESS"), types)
+    parts = find_parts(given.built, names["step"], list(train.fields), names.get("PREPROCESS"), types)
     train, test = train.select(parts.fields), test.select(parts.fields)
     first = {name: array[: given.batch_size] for name, array in train.fields.items()}
     try:
@@ -343,7 +350,8 @@ def main() -> None:
     try:
         settings = Settings(**json.loads(given.archive)) if given.archive else None
         figures = read_figures(given.figures)
-        capture_file(given.file, given.folder, given.steps, given.batch_size, settings, given.shards, figures)
+        sizes = given.steps, given.batch_size
+        capture_file(given.file, given.folder, *sizes, settings, given.shards, figures, warn_parent)
     except SolventError as error:
         fail(str(error))
     except SystemExit as error:

@@ -74,17 +74,7 @@ def find_parts(
 ) -> Parts:
     """What ``build`` returned, and who gets which of the fields ``data``. Raises `ObjectiveError`."""
     given = tuple(map(unwrap, built)) if isinstance(built, tuple | list) else (unwrap(built),)
-    taken = [one for one in inspect.signature(step).parameters.values() if one.kind in KINDS]
-    places = [one.name for one in taken]
-    needed = [one.name for one in taken[len(given) :] if one.default is inspect.Parameter.empty]
-    open_fields = [name for name in data if name not in places]
-    if len(places) < len(given) or len([name for name in needed if name not in (*data, ALL_FIELDS)]) > len(open_fields):
-        raise ObjectiveError(
-            f"step takes {', '.join(places) or 'nothing'}; it is called with what build returns, in that order, which "
-            f"is {len(given)}, and then with fields of the data, which are {', '.join(data)}"
-        )
-    names = {name: name for name in places[len(given) :] if name in (*data, ALL_FIELDS)}
-    names |= dict(zip([name for name in needed if name not in names], open_fields, strict=False))
+    places, names = bind_step(step, len(given), data)
     models = {name: found for name, part in zip(places, given, strict=False) if (found := _as_model(part)) is not None}
     optimizers = tuple(find_all(given, torch.optim.Optimizer))
     if not models:
@@ -103,6 +93,21 @@ def find_parts(
         types or {},
         prepare,
     )
+
+
+def bind_step(step: Step, built: int, data: Sequence[str]) -> tuple[list[str], dict[str, str]]:
+    """The parameters of ``step``, and the field that each gets after the ``built`` first. Raises `ObjectiveError`."""
+    taken = [one for one in inspect.signature(step).parameters.values() if one.kind in KINDS]
+    places = [one.name for one in taken]
+    needed = [one.name for one in taken[built:] if one.default is inspect.Parameter.empty]
+    open_fields = [name for name in data if name not in places]
+    if len(places) < built or len([name for name in needed if name not in (*data, ALL_FIELDS)]) > len(open_fields):
+        raise ObjectiveError(
+            f"step takes {', '.join(places) or 'nothing'}; it is called with what build returns, in that order, which "
+            f"is {built}, and then with fields of the data, which are {', '.join(data)}"
+        )
+    names = {name: name for name in places[built:] if name in (*data, ALL_FIELDS)}
+    return places, names | dict(zip([name for name in needed if name not in names], open_fields, strict=False))
 
 
 def _as_model(part: Any) -> nn.Module | None:

@@ -1,4 +1,5 @@
-"""What a capture tells whoever waits for it: how far it is, in one line that is written anew, and why it failed.
+"""What a capture tells whoever waits for it: how far it is, in one line that is written anew, warnings, and why it
+failed.
 
 A task file is captured in a process of its own, whose output is kept for its errors. So its parent hands it the
 terminal, as a file descriptor that the variable `TERMINAL` names.
@@ -6,13 +7,15 @@ terminal, as a file descriptor that the variable `TERMINAL` names.
 
 from __future__ import annotations
 
+import logging
 import os
+import re
 import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
-from functools import partial
+from functools import cache, partial
 from typing import NoReturn
 
 TERMINAL = "SOLVENT_TERMINAL"
@@ -20,6 +23,29 @@ PATIENCE = 1.0
 """Seconds before the first line, and between two."""
 REASON = "\x1e"
 """Stands before the error that ends a capture, since libraries write to the same place."""
+WARNING = "\x1f"
+"""Stands before a warning, which is one line."""
+logger = logging.getLogger("solvent.capture")
+
+
+@cache
+def warn(file: str, text: str) -> None:
+    """Log a warning about a task file, once in a process. Unless logging is configured, it appears on stderr."""
+    logger.warning("Warning: %s: %s", file, text)
+
+
+def warn_parent(text: str) -> None:
+    """Hand a warning out of the capture's process; `relay_warnings` reads it. The user's file may have replaced
+    ``sys.stderr``."""
+    os.write(2, f"{WARNING}{text}\n".encode())
+
+
+def relay_warnings(file: str, printed: str) -> str:
+    """Log the warnings in what a capture's process wrote to stderr; returns the rest."""
+    pattern = re.compile(f"{WARNING}(.*)\n")
+    for text in pattern.findall(printed):
+        warn(file, text)
+    return pattern.sub("", printed)
 
 
 def fail(reason: str) -> NoReturn:

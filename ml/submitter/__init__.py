@@ -13,6 +13,7 @@
 
 `Submitter` is made of functions that take a `Client`: for programs that want to do it in another order, or with many
 tasks at once. Nothing here prints, asks or ends the program; what goes wrong is a `SubmitterError` or a `ClientError`.
+Warnings about a task file go to the logger ``solvent.capture``.
 """
 
 from solvent.ml.submitter.errors import SubmitterError

@@ -13,7 +13,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from solvent.ml.capture.telling import find_reason, lending_terminal
+from solvent.ml.capture.telling import find_reason, lending_terminal, relay_warnings
 from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed
 from solvent.ml.submitter.hosted import fetch_bundle
 from solvent.places import data_path
@@ -56,8 +56,9 @@ def capture(
     with lending_terminal() as (terminal, variables):
         environment |= variables
         done = subprocess.run(command, env=environment, pass_fds=terminal, capture_output=True, text=True, check=False)
+    printed = relay_warnings(str(file), done.stderr)
     if done.returncode:
-        raise CaptureFailed(find_reason(done.returncode, done.stderr))
+        raise CaptureFailed(find_reason(done.returncode, printed))
     from solvent.ml.training.bundle import Bundle
 
     return Bundle.open(folder)

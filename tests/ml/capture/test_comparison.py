@@ -267,7 +267,7 @@ def test_schedulers_may_count_epochs_and_be_several(tmp_path: Path) -> None:
 
 def test_another_interval_is_refused(tmp_path: Path) -> None:
     with pytest.raises(TaskFileError, match='SCHEDULE_INTERVAL is 3; it must be "step" or "epoch"'):
-        compared(tmp_path, "SCHEDULE_INTERVAL = 3\n")
+        compared(tmp_path, "SOLVENT_SCHEDULE_INTERVAL = 3\n")
 
 
 @pytest.mark.parametrize("schedule", ["CosineAnnealingLR(optimizer, 1000)", "ExponentialLR(optimizer, 0.99)"])

@@ -87,8 +87,9 @@ def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path:
 @pytest.mark.parametrize(
     ("what", "before", "said"),
     [
-        ('"tail"', "", "FEATURES is 'tail'; it is the name of a module: backbone, head"),
-        ("9", "", "FEATURES is 9; it is a number from 1 to 3, or the name of a module"),
+        ('"bakbone"', "", "FEATURES is 'bakbone'; it is the name of a module: backbone, head"),
+        ('"tail"\nSOLVENT_FEATURES = FEATURES', "", "FEATURES is 'tail'; it is the name of a module: backbone, head"),
+        ("9\nSOLVENT_FEATURES = 9", "", "FEATURES is 9; it is a number from 1 to 3, or the name of a module"),
         ('"backbone"', "+ x[:, :2]", "forward does more with its input than to give it to 'backbone'"),
     ],
 )
