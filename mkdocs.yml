@@ -50,7 +50,7 @@ nav:
   - Home: README.md
   - Tutorials:
       - docs/first-task.md
-      - docs/running-a-network.md
+      - docs/join-a-network.md
       - docs/running-a-worker.md
   - How-to guides:
       - Train:
@@ -61,6 +61,7 @@ nav:
           - docs/private-data.md
       - Operate:
           - docs/running-a-validator.md
+          - docs/running-a-network.md
           - docs/syncing.md
           - docs/moving.md
           - docs/upgrading.md

@@ -6,14 +6,17 @@ same layout, every relative link works both in the repository and on the site.
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 from mkdocs.config.defaults import MkDocsConfig
-from mkdocs.plugins import event_priority
+from mkdocs.plugins import event_priority, get_plugin_logger
 from mkdocs.structure.files import File, Files
+from mkdocs.structure.pages import Page
 
 ROOT = Path(__file__).resolve().parent.parent
 INCLUDED = ("*.md", "LICENSE", "examples/*.py", "docs/**/*.*")
+EXTERNAL = re.compile(r'<(?:script|link|img|iframe)\b[^>]*\b(?:src|href)="((?:https?:)?//[^"]*)"')
 
 
 @event_priority(100)
@@ -27,3 +30,9 @@ def on_files(files: Files, config: MkDocsConfig) -> Files:
 def on_page_content(html: str, **_: object) -> str:
     """Drop the ``::`` that starts a literal block in a docstring; Markdown needs only the indentation."""
     return html.replace("<p>::</p>", "")
+
+
+def on_post_page(output: str, page: Page, **_: object) -> None:
+    """Warn, and so fail a strict build, if a page loads anything from another host."""
+    for url in EXTERNAL.findall(output):
+        get_plugin_logger("docs_site").warning(f"{page.file.src_uri} loads {url}; put a copy into docs/")

@@ -72,7 +72,9 @@ def test_the_readme_leads_to_every_page() -> None:
 
 
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
-SOURCES = ("bench", "chain", "cli", "deploy", "examples", "ml", "node", "p2p", "rpc", "runtime", "solvent", "tests")
+PACKAGES = ("chain", "cli", "ml", "node", "p2p", "rpc", "runtime", "solvent")
+SOURCES = (*PACKAGES, "bench", "deploy", "examples", "tests")
+C_MACROS = {"SOLVENT_SOURCES"}
 SUFFIXES = {".c", ".cu", ".cuh", ".h", ".html", ".js", ".py", ".sh"}
 
 
@@ -134,6 +136,13 @@ def test_every_command_in_the_pages_exists() -> None:
                 elif isinstance(meant, click.Option) and not meant.is_flag and "=" not in word:
                     next(words, None)  # its value
     assert not wrong, "\n".join(wrong)
+
+
+def test_every_environment_variable_is_documented() -> None:
+    sources = [ROOT / "setup.py", *(path for folder in PACKAGES for path in (ROOT / folder).rglob("*.py"))]
+    used = {name for path in sources for name in re.findall(r'"((?:SOLVENT|XDG)_[A-Z_]+)"', path.read_text("utf-8"))}
+    text = (ROOT / "docs" / "environment.md").read_text(encoding="utf-8")
+    assert set(re.findall(r"`((?:SOLVENT|XDG)_[A-Z_]+)`", text)) == used - C_MACROS
 
 
 def test_every_target_in_the_pages_exists() -> None:

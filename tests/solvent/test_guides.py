@@ -1,24 +1,40 @@
-"""The programs in the guides run as they are written, against a node that has just been started."""
+"""The examples in the README, the tutorials and the guides run as they are written, against a new chain."""
 
 from __future__ import annotations
 
+import contextlib
+import os
 import re
+import shlex
+import socket
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import pytest
 
+from solvent.cli.processes import Family, free_port
 from solvent.client import Client
 from solvent.errors import BadArgument, UnknownTask
 from solvent.following import follow_loss
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
-from solvent.runtime.pallets import balances
+from solvent.runtime.pallets import balances, workers
+from tests.scenarios.test_processes import answers, wait
 from tests.support.node import running_node
 
-GUIDE = Path(__file__).resolve().parents[2] / "docs" / "following.md"
-PROGRAMS = re.findall(r"```python\n(.*?)```", GUIDE.read_text("utf-8"), flags=re.DOTALL)
+ROOT = Path(__file__).resolve().parents[2]
+GUIDE = ROOT / "docs" / "following.md"
+TUTORIAL = ROOT / "docs" / "first-task.md"
 USUAL = "http://127.0.0.1:9944"
+
+
+def blocks(page: Path, language: str) -> list[str]:
+    return re.findall(rf"```{language}\n(.*?)```", page.read_text("utf-8"), flags=re.DOTALL)
+
+
+PROGRAMS = blocks(GUIDE, "python")
 
 
 @pytest.fixture(scope="module")
@@ -74,3 +90,118 @@ def test_a_key_of_the_wrong_type_is_no_missing_entry_and_a_name_is_no_seed(clien
 def test_whoever_follows_a_task_that_is_not_there_is_told_so(client: Client) -> None:
     with pytest.raises(UnknownTask, match="no task 0x7777"):
         list(follow_loss(client, "77" * 32))
+
+
+def free_pair() -> int:
+    """A free port whose successor is free too, for a test network of two nodes."""
+    while True:
+        port = free_port()
+        with contextlib.suppress(OSError), socket.create_server(("127.0.0.1", port + 1)):
+            return port
+
+
+class Terminals:
+    """Runs a page's shell blocks. Nodes and workers keep running, as if each had its own terminal, on free ports."""
+
+    def __init__(self, family: Family, client: Client, patches: pytest.MonkeyPatch) -> None:
+        self.family, self.client, self.patches = family, client, patches
+
+    def run(self, block: str) -> str:
+        """Run each line of a block, and return what the commands that end have printed."""
+        printed = ""
+        for line in block.replace("\\\n", " ").splitlines():
+            arguments = shlex.split(os.path.expandvars(line))[1:]
+            if variable := re.match(r"(?:export )?([A-Z_]+)=", line):
+                self.patches.setenv(variable[1], shell(f'{line} && printf %s "${variable[1]}"'))
+            elif re.match(r"solvent (dev|testnet|node) ", line):
+                self.start_node(arguments)
+            elif re.match(r"solvent worker (solver|verifier) ", line):
+                self.start_worker(arguments)
+            else:
+                printed += shell(line)
+        return printed
+
+    def start_node(self, arguments: list[str]) -> None:
+        if "--rpc-port" not in arguments:
+            arguments += ["--rpc-port", self.client.url.rpartition(":")[2]]
+        if arguments[0] == "testnet":
+            arguments += ["--port", str(free_pair()), "--prometheus-port", str(free_pair())]
+        node = self.family.start(arguments[0], *arguments)
+        with Client(f"http://127.0.0.1:{arguments[arguments.index('--rpc-port') + 1]}", patience=0.5) as client:
+            wait(lambda: answers(client) and client.finalized_number() > 0, log=node.tail)
+
+    def start_worker(self, arguments: list[str]) -> None:
+        before = self.count_workers()
+        worker = self.family.start(f"worker-{before}", *arguments)
+        wait(lambda: self.count_workers() > before, log=worker.tail)
+
+    def count_workers(self) -> int:
+        return len(list(self.client.items(workers.WORKERS)))
+
+
+def shell(line: str) -> str:
+    done = subprocess.run(["bash", "-c", line], capture_output=True, text=True, check=False)
+    assert done.returncode == 0, f"{line}\n{done.stdout}{done.stderr}"
+    return done.stdout
+
+
+@pytest.fixture
+def terminals(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Terminals]:
+    """A directory with the tutorial's own listing of ``examples/mnist.py``, and a free port for the chain."""
+    [task_file] = [block for block in blocks(TUTORIAL, "python") if "def build" in block]
+    (tmp_path / "examples").mkdir()
+    (tmp_path / "examples" / "mnist.py").write_text(task_file, "utf-8")
+    port = free_pair()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("PATH", str(Path(sys.executable).parent), prepend=os.pathsep)
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
+    monkeypatch.setenv("SOLVENT_URL", f"http://127.0.0.1:{port}")
+    with Family(tmp_path / "logs") as family, Client(f"http://127.0.0.1:{port}", patience=0.5) as client:
+        yield Terminals(family, client, monkeypatch)
+
+
+@pytest.mark.story
+def test_the_readmes_program_trains_its_model(terminals: Terminals, capsys: pytest.CaptureFixture[str]) -> None:
+    readme = ROOT / "README.md"
+    [program] = blocks(readme, "python")
+    assert len(program.splitlines()) <= 10
+    terminals.run(re.findall(r"solvent dev [^`\n]*", readme.read_text("utf-8"))[0])
+    exec(compile(program, str(readme), "exec"), {})
+    assert int(re.findall(r"^accuracy (\d+)%$", capsys.readouterr().out, flags=re.MULTILINE)[0]) > 90
+
+
+@pytest.mark.story
+def test_the_tutorials_commands_train_a_model(terminals: Terminals) -> None:
+    """The page's two Python programs are run by the tests of ``ml/submitter``."""
+    chain, train = blocks(TUTORIAL, "sh")[:2]
+    terminals.run(chain)
+    printed = terminals.run(train)
+    assert float(re.findall(r"accuracy ([\d.]+)", printed)[-1]) > 90
+    assert Path("model.safetensors").is_file()
+
+
+@pytest.mark.story
+def test_the_tutorials_commands_catch_a_cheat(terminals: Terminals) -> None:
+    chain, submit, finish = blocks(TUTORIAL, "sh")[2:]
+    terminals.run(chain)
+    terminals.run(submit)
+    wait(lambda: bool(terminals.client.call("disputes_list")["items"]), seconds=120)
+    terminals.run(finish)
+    [task], [dispute] = (terminals.client.call(method)["items"] for method in ("tasks_list", "disputes_list"))
+    assert (task["status"], task["attempt"], task["segments"]) == ("settled", 2, 11)  # with the initialisation
+    assert (dispute["status"], dispute["defender"]) == ("challenger_won", to_ss58(public_key(derive_seed("//Eve"))))
+
+
+@pytest.mark.story
+def test_the_tutorials_node_joins_a_network(terminals: Terminals) -> None:
+    commands = "".join(blocks(ROOT / "docs" / "join-a-network.md", "sh"))
+    ports = {"9950": str(free_port()), "30400": str(free_port())}
+    assert "1,000,005 SOLV" in terminals.run(re.sub("|".join(ports), lambda port: ports[port[0]], commands))
+    assert os.environ["SOLVENT_URL"].endswith(ports["9950"])
+
+
+def test_the_pallet_of_the_substrate_page_declares_its_call() -> None:
+    [program] = blocks(ROOT / "docs" / "substrate.md", "python")
+    names: dict[str, Any] = {"__name__": __name__}
+    exec(compile(program, "substrate.md", "exec", dont_inherit=True), names)
+    assert list(names["PALLET"].calls) == ["add"]
