@@ -15,6 +15,7 @@ from torch.nn import functional
 
 from solvent.ml.capture.builder import Refused
 from solvent.ml.capture.gammas import draw_dirichlet, draw_gamma
+from solvent.ml.capture.quantiles import Float32Quantiles
 from solvent.ml.capture.selections import Selection
 
 POOLS = "max_pool", "avg_pool", "adaptive_avg_pool", "adaptive_max_pool"
@@ -38,6 +39,7 @@ def by_definition() -> Iterator[None]:
     of_torch = {"_standard_gamma": draw_gamma, "_sample_dirichlet": draw_dirichlet, "istft": istft}
     with ExitStack() as stack:
         stack.enter_context(mock.patch.object(Distribution, "_validate_args", False))
+        stack.enter_context(Float32Quantiles())
         for name, function in of_torch.items():
             stack.enter_context(mock.patch.object(torch, name, function))
         for name, function in own.items():

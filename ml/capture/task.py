@@ -36,6 +36,7 @@ from solvent.ml.capture.tracing import SILENT_WRITES as SILENT_WRITES
 from solvent.ml.capture.tracing import STATE_DTYPES, lower_function
 from solvent.ml.capture.tracing import TORCH_DTYPES as TORCH_DTYPES
 from solvent.ml.capture.tracing import WHY as WHY
+from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.job import Field
 from solvent.runtime.vm.program import Input, Program
@@ -87,6 +88,7 @@ def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
     ``clip_norm`` bounds the norm of all gradients together. Raises `UnsupportedOperator`, `UnsupportedOptimizer` or
     `UnsupportedInitialiser`, naming what and where, or `ObjectiveError`.
     """
+    warn_if_torch_is_untested()
     settings = read_optimizer(optimizer, model, clip_norm, steps, learning_rates, momenta)
     objective = find_objective(model, loss, [field.name for field in fields], preprocess, types)
     tensors = {**dict(model.named_parameters()), **dict(model.named_buffers())}

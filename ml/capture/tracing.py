@@ -155,8 +155,9 @@ def _trace(
     model: nn.Module, function: Callable[..., Any], examples: list[Tensor], is_quick: bool = False
 ) -> torch.fx.GraphModule:
     decompositions = find_decompositions(*RULES, *WHY)
-    if is_quick:  # gradients are traced above it, and a third of a recurrent layer's operations are this one
-        decompositions = decompositions | {torch.ops.aten.detach.default: lambda tensor: tensor}
+    if is_quick:  # gradients are traced above it, and a third of a recurrent layer's operations are one of these
+        unchanged = torch.ops.aten.detach.default, torch.ops.aten.alias.default
+        decompositions = decompositions | dict.fromkeys(unchanged, lambda tensor: tensor)
     # mkldnn has recurrent layers of its own; without it they are traced step by step.
     with (
         _quiet(), _keeping_garbage(), keeping_whole_stacks(), asking_every_expert(), without_branches(),

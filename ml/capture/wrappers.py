@@ -23,6 +23,8 @@ from solvent.ml.capture.origins import noting_origins
 
 NARROW = {torch.bfloat16, torch.float16}
 NARROWING = {Tensor.bfloat16, Tensor.half}
+RECOMPUTATION = "_checkpoint_without_reentrant_generator" + ("_impl" if torch.__version__ >= "2.14.0.dev0" else "")
+"""The generator in ``torch.utils.checkpoint`` that sets up non-reentrant checkpointing."""
 
 
 @dataclass
@@ -91,7 +93,7 @@ def seeing_through() -> Iterator[Seen]:
         (torch, "set_default_dtype", set_wider_default),
         (autocast, "__enter__", enter_disabled),
         (checkpoint.CheckpointFunction, "apply", lambda function, _, *given: function(*given)),
-        (checkpoint, "_checkpoint_without_reentrant_generator", lambda *_, **__: iter((None,))),
+        (checkpoint, RECOMPUTATION, lambda *_, **__: iter((None,))),
         (GradScaler, "is_enabled", lambda _: False),
         (GradScaler, "scale", lambda _, outputs: outputs),
         (GradScaler, "unscale_", lambda *_: None),

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from solvent.ml.capture.telling import find_reason, lending_terminal, relay_warnings
 from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed
 from solvent.ml.submitter.hosted import fetch_bundle
+from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.places import data_path
 from solvent.reach import PUBLIC_ONLY, Reach
 
@@ -44,6 +45,7 @@ def capture(
     for library in ("torch", "numpy"):
         if importlib.util.find_spec(library) is None:
             raise ModuleNotFoundError(f"no {library}", name=library)
+    warn_if_torch_is_untested()  # here, because the child's output is shown only when it fails
     command = [sys.executable, "-m", "solvent.ml.capture.file", str(file), str(folder)]
     command += ["--steps", str(steps)] if steps else []
     command += ["--batch-size", str(batch_size)] if batch_size else []

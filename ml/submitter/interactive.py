@@ -35,6 +35,7 @@ from solvent.ml.submitter.submission import prepare, seal_samples, submit_bundle
 from solvent.ml.submitter.submitter import Submitter
 from solvent.ml.submitter.terms import USUAL, Offer, Request
 from solvent.ml.submitter.training import paid_for
+from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
@@ -133,6 +134,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         in a task file (docs/models.md), and ``features`` and ``mapped`` (docs/private-data.md).
     :raises SolventError: with what is wrong and what to do. Nothing was paid unless it says so.
     """
+    warn_if_torch_is_untested()
     from solvent.ml.submitter.live import Setup, choose_batch_size, count_steps, digest_of, read_samples, stand_ins
 
     most = None if limit is None else _units(limit)

@@ -20,6 +20,7 @@ from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.exact.executor import ExecutorError
 from solvent.ml.tolerant.operators import OPERATORS, PRODUCTS
 from solvent.ml.tolerant.places import Function, uniform
+from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.job import JobInputs
 from solvent.ml.training.replay import Inputs, State
@@ -57,6 +58,7 @@ class TorchRunner:
     """
 
     def __init__(self, checked: CheckedProgram, job: Job, inputs: Inputs, precision: str, device: str = "cpu") -> None:
+        warn_if_torch_is_untested()
         if precision not in PRECISIONS:
             raise ExecutorError(f"precision {precision!r} is not one of {', '.join(PRECISIONS)}")
         if device == "cuda":

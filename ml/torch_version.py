@@ -1,0 +1,28 @@
+"""Which releases of PyTorch Solvent is tested with: capture relies on internals that any release may change."""
+
+from __future__ import annotations
+
+import logging
+import re
+from functools import cache
+from importlib import metadata
+
+NEWEST_TESTED = (2, 14)
+"""Raise it when ``make test-newest-torch`` passes with a newer release."""
+
+
+@cache
+def warn_if_torch_is_untested() -> None:
+    """Log one line, once in a process, if the installed PyTorch is newer. It goes to stderr unless the program has
+    configured logging. PyTorch is not imported."""
+    try:
+        installed = metadata.version("torch")
+    except metadata.PackageNotFoundError:
+        return
+    if tuple(map(int, re.findall(r"\d+", installed)[:2])) > NEWEST_TESTED:
+        tested = ".".join(map(str, NEWEST_TESTED))
+        logging.getLogger(__name__).warning(
+            "Warning: Solvent is tested with PyTorch up to %s, and this is %s; "
+            "if a model is refused, try `pip install 'torch==%s.*'`.",
+            tested, installed, tested,
+        )  # fmt: skip
