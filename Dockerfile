@@ -19,8 +19,7 @@ RUN pip install --constraint constraints.txt .
 # worker uses: name an index with wheels for the CPU with --build-arg PIP_EXTRA_INDEX_URL=... to leave it out.
 FROM tools AS build-worker
 ARG PIP_EXTRA_INDEX_URL
-RUN pip install --constraint constraints.txt torch \
-    && pip install --no-deps --constraint constraints.txt mlxtend
+RUN pip install --constraint constraints.txt torch
 COPY . .
 RUN pip install --constraint constraints.txt '.[ml]'
 
