@@ -8,7 +8,9 @@ out on purpose, for a wheel that any platform can install.
 from __future__ import annotations
 
 import os
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import Any
 
 from setuptools import Extension, setup
 from setuptools.command.build_ext import build_ext
@@ -27,6 +29,20 @@ class BuildKernels(build_ext):
         super().run()
         if not all(path.exists() for path in self._outputs()):
             self.warn(ADVICE)
+
+    def build_extensions(self) -> None:
+        """Compile the sources in parallel, and without the debug information that Python's own flags ask for: it takes
+        a third of the time. ``build_ext --debug`` keeps it."""
+        compile_serially = self.compiler.compile
+
+        def compile_in_parallel(sources: list[str], **options: Any) -> list[str]:
+            with ThreadPoolExecutor(os.cpu_count()) as threads:
+                return list(threads.map(lambda source: compile_serially([source], **options)[0], sources))
+
+        self.compiler.compile = compile_in_parallel
+        for extension in self.extensions:
+            extension.extra_compile_args += [] if self.debug else ["-g0"]
+        super().build_extensions()
 
     def _outputs(self) -> list[Path]:
         return [Path(self.get_ext_fullpath(extension.name)) for extension in self.extensions]
