@@ -22,6 +22,7 @@ FAMILIES = {
     "node": ("node.main", "Run one node of a network with several validators."),
     "testnet": ("node.testnet", "Make a network of one's own, and run it on this machine."),
     "demo": ("demo.main", "The whole story on this machine: train, prove, cheat, get caught."),
+    "examples": ("examples", "Copy the files that the guides use to a folder."),
     "validator": ("client.validator", "Stake, announce a session key, stand for election."),
     "task": ("task.main", "Estimate, submit and follow training tasks."),
     "worker": ("worker.main", "Earn by training, checking, or checking the checkers."),
@@ -110,9 +111,14 @@ def solvent(keystore: str | None) -> None:
 ML_LIBRARIES = {"torch", "numpy", "safetensors", "cffi", "_cffi_backend"}
 """What ``pip install .`` leaves out and ``pip install '.[ml]'`` brings."""
 ML_ADVICE = (
-    "needs the machine-learning part of Solvent: run `pip install '.[ml]'` in a clone of it. "
-    "Without it, solvent dev, node, testnet, tx, query and key work."
+    "needs the machine-learning part of Solvent: run `pip install '.[ml]'` in a clone of it, or install its wheel "
+    "or URL again with the extra [ml]. Without it, solvent dev, node, testnet, tx, query and key work."
 )
+ADVICE = {
+    **dict.fromkeys(ML_LIBRARIES, ML_ADVICE),
+    **dict.fromkeys(("pytest", "tests", "matplotlib"), "runs only in a clone of Solvent, after `./run install`."),
+}
+"""Missing module -> what a command that imports it needs."""
 
 
 def run() -> None:
@@ -126,7 +132,8 @@ def run() -> None:
         click.echo(f"Error: {error}", err=True)
         sys.exit(1)
     except ModuleNotFoundError as error:
-        if (error.name or "").partition(".")[0] not in ML_LIBRARIES:
+        advice = ADVICE.get((error.name or "").partition(".")[0])
+        if advice is None:
             raise
-        click.echo(f"Error: this command {ML_ADVICE} (There is no {error.name} here.)", err=True)
+        click.echo(f"Error: this command {advice} (There is no {error.name} here.)", err=True)
         sys.exit(1)

@@ -38,8 +38,9 @@ def interrupt(number: int, frame: FrameType | None) -> None:
 
 
 def solvent_command(*arguments: str) -> list[str]:
-    """The command line that runs ``solvent`` with this interpreter and this source tree."""
-    return [sys.executable, "-c", "from solvent.cli.main import main; main()", *arguments]
+    """The command line that runs ``solvent`` with this interpreter and this source tree. With -P, modules in the
+    working directory, such as a checkout without compiled kernels, do not take the place of installed ones."""
+    return [sys.executable, "-P", "-c", "from solvent.cli.main import main; main()", *arguments]
 
 
 def free_port() -> int:

@@ -1,6 +1,7 @@
 #!/usr/bin/env bash
 # Build the source distribution, a wheel with compiled kernels and one without, into dist/; then install each wheel into an
 # environment of its own, away from the checkout, and let both train the same steps: the state roots must be equal.
+# The compiled one also runs the demo.
 #
 #   deploy/wheels.sh PYTHON     a Python that has build, auditwheel and patchelf (make wheel)
 set -euo pipefail
@@ -37,8 +38,9 @@ backend = open_backend()
 selftest.check(backend)
 print("kernels:", backend.name, "- the self-test gives", selftest.DIGEST)
 PY
-  "$work/venv/bin/python" -c "import solvent.examples.gpt as e; print(e.__file__)" >"$work/example"
-  "$work/venv/bin/solvent" task run "$(cat "$work/example")" --steps 3 --batch-size 4 --seed 7 --json >"$work/run.json"
+  "$work/venv/bin/solvent" examples
+  [[ $wheel != *manylinux* ]] || "$work/venv/bin/solvent" demo | tail -1
+  "$work/venv/bin/solvent" task run examples/gpt.py --steps 3 --batch-size 4 --seed 7 --json >"$work/run.json"
   roots+=("$("$work/venv/bin/python" -c "import json; print(json.load(open('$work/run.json'))['root'])")")
   echo "three steps of examples/gpt.py end in ${roots[-1]}"
   cd "$checkout"

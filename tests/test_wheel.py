@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 import subprocess
@@ -72,6 +73,25 @@ def wheel(tmp_path_factory: pytest.TempPathFactory) -> Path:
     return build(folder / archive.name.removesuffix(".tar.gz"), "build_wheel", folder)
 
 
+@pytest.fixture(scope="module")
+def site(wheel: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The wheel's files, with the checkout's compiled extensions, which take minutes to build."""
+    folder = tmp_path_factory.mktemp("site")
+    with zipfile.ZipFile(wheel) as files:
+        files.extractall(folder)
+    for compiled in (*ROOT.glob("ml/exact/*.so"), *ROOT.glob("runtime/*.so")):
+        shutil.copy(compiled, folder / "solvent" / compiled.relative_to(ROOT))
+    return folder
+
+
+def run(site: Path, folder: Path, *arguments: str) -> str:
+    """What Python prints in a folder, with the wheel's `solvent` before the checkout's."""
+    command, environment = [sys.executable, *arguments], {**os.environ, "PYTHONPATH": str(site)}
+    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stderr[-3000:]
+    return done.stdout
+
+
 def test_it_holds_every_file_of_the_packages_and_takes_one_name(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as files:
         held = {name.partition(".data/purelib/")[2] or name for name in files.namelist()}
@@ -86,9 +106,7 @@ def test_it_holds_every_file_of_the_packages_and_takes_one_name(wheel: Path) -> 
 
 
 @pytest.mark.story
-def test_it_works_in_a_folder_that_has_packages_of_the_same_names(wheel: Path, tmp_path: Path) -> None:
-    with zipfile.ZipFile(wheel) as files:
-        files.extractall(tmp_path / "site")
+def test_it_works_in_a_folder_that_has_packages_of_the_same_names(site: Path, tmp_path: Path) -> None:
     project = tmp_path / "project"
     for name, source in {
         "ml/__init__.py": "", "ml/model.py": MODEL, "runtime/__init__.py": "MINE = True", "cli.py": "MINE = True",
@@ -96,15 +114,17 @@ def test_it_works_in_a_folder_that_has_packages_of_the_same_names(wheel: Path, t
     }.items():  # fmt: skip
         (project / name).parent.mkdir(parents=True, exist_ok=True)
         (project / name).write_text(source)
-
-    def run(*arguments: str) -> str:
-        environment = {**os.environ, "PYTHONPATH": str(tmp_path / "site")}  # before the checkout's own `solvent`
-        command = [sys.executable, *arguments]
-        done = subprocess.run(command, cwd=project, env=environment, capture_output=True, text=True, check=False)
-        assert done.returncode == 0, done.stderr[-3000:]
-        return done.stdout
-
-    run("-m", "solvent.cli.main", "task", "compile", "task.py", "--out", "compiled")
+    run(site, project, "-m", "solvent.cli.main", "task", "compile", "task.py", "--out", "compiled")
     assert (project / "compiled" / "bundle.task").stat().st_size > 500
     with running_node(tmp_path / "node") as (_, client):
-        assert str(tmp_path / "site") in run("program.py", client.url)
+        assert str(site) in run(site, project, "program.py", client.url)
+
+
+@pytest.mark.story
+def test_it_copies_the_examples_and_runs_the_demo_in_an_empty_folder(site: Path, tmp_path: Path) -> None:
+    copied = json.loads(run(site, tmp_path, "-m", "solvent.cli.main", "examples", "--json"))["files"]
+    assert len(copied) == len([name for name in tracked_files() if name.startswith("examples/")])
+    assert all((tmp_path / file["path"]).read_bytes() == (ROOT / file["path"]).read_bytes() for file in copied)
+    told = json.loads(run(site, tmp_path, "-m", "solvent.cli.main", "demo", "--steps", "10", "--json"))
+    assert told["ok"]
+    assert [(tmp_path / task["model"]).is_file() for task in told["tasks"]] == [True, True]

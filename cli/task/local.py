@@ -16,7 +16,7 @@ from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, T
 
 from solvent.cli.options import NODE_URL, combine
 from solvent.cli.output import console, fail, print_json, print_table, say
-from solvent.cli.task.options import JSON, TaskOrStateType, take
+from solvent.cli.task.options import JSON, ExistingPath, TaskOrStateType, take
 from solvent.cli.task.stacking import stacking_options
 from solvent.ml.submitter.files import capture, open_task
 from solvent.ml.submitter.room import ADVICE, describe_refusals, load_of
@@ -48,7 +48,7 @@ capture_options = combine(
 
 
 @click.command("compile")
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("file", type=ExistingPath(dir_okay=False))
 @capture_options
 @click.option("--out", type=click.Path(file_okay=False, path_type=Path), help="Keep the bundle in this folder.")
 @JSON
@@ -165,7 +165,7 @@ class Run:
 
 
 @click.command("run")
-@click.argument("program", type=click.Path(exists=True, path_type=Path))
+@click.argument("program", type=ExistingPath())
 @capture_options
 @click.option("--device", type=click.Choice(["cpu", "cuda"]), default="cpu", show_default=True)
 @click.option("--threads", default=2, show_default=True, type=click.IntRange(1, 256))

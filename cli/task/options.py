@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 import click
 
+from solvent.cli.examples import EXAMPLES
 from solvent.cli.output import fail
 from solvent.client import Client
 from solvent.errors import ClientError
@@ -64,13 +65,23 @@ class TaskOrStateType(TaskType):
             self.fail(f"{value!r} is neither a file here, nor a task's name or id (0x and 64 hex digits)", param, ctx)
 
 
-class SourceType(click.Path):
+class ExistingPath(click.Path):
+    """A path that exists. For a missing example, the error says how to get it."""
+
+    def __init__(self, dir_okay: bool = True) -> None:
+        super().__init__(exists=True, dir_okay=dir_okay, path_type=Path)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        path = Path(value)
+        if path.parent == Path("examples") and path.name in EXAMPLES and not path.exists():
+            self.fail(f"{value} does not exist. `solvent examples` copies it here.", param, ctx)
+        return super().convert(value, param, ctx)
+
+
+class SourceType(ExistingPath):
     """A file or folder that exists, or the URL of a folder that ``task compile --out`` wrote."""
 
     name = "source"
-
-    def __init__(self) -> None:
-        super().__init__(exists=True, path_type=Path)
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         return value if "://" in str(value) else super().convert(value, param, ctx)

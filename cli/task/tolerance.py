@@ -9,7 +9,7 @@ import click
 
 from solvent.cli.output import print_json, print_table, say
 from solvent.cli.task.local import opened
-from solvent.cli.task.options import JSON, in_options
+from solvent.cli.task.options import JSON, ExistingPath, in_options
 from solvent.ml.submitter.terms import USUAL_STEPS, USUAL_TOLERANCE
 from solvent.runtime.market_parameters import DEV_MARKET, PARTS
 from solvent.runtime.vm.noise import is_fit
@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 
 @click.command("tolerance")
-@click.argument("program", type=click.Path(exists=True, path_type=Path))
+@click.argument("program", type=ExistingPath())
 @click.option("--segment", default=USUAL_STEPS, show_default=True, type=click.IntRange(1), help="Steps of a segment.")
 @click.option(
     "--after",

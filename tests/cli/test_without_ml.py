@@ -38,6 +38,15 @@ def test_what_needs_pytorch_says_what_to_install(arguments: tuple[str, ...], tmp
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.extended
+def test_what_needs_the_development_tools_says_so() -> None:
+    program = "import sys; sys.modules['pytest'] = None; from solvent.cli.main import main; main()"
+    command = [sys.executable, "-c", program, "bench", "sanitize"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, done.stderr.count("\n")) == (1, 1)
+    assert "runs only in a clone of Solvent, after `./run install`" in done.stderr
+
+
 @pytest.mark.parametrize("family", ["dev", "tx", "query", "key", "task", "worker", "demo"])
 def test_help_needs_no_pytorch(family: str) -> None:
     assert solvent_without_ml(family, "--help").returncode == 0
