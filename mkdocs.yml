@@ -42,6 +42,7 @@ plugins:
             members_order: source
             merge_init_into_class: true
             separate_signature: true
+            show_if_no_docstring: true # fields of named tuples
             show_root_heading: true
             show_signature_annotations: true
             show_source: false
