@@ -45,17 +45,20 @@ def run(folder: Path, code: str) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
 
 
+@pytest.mark.extended
 def test_every_old_name_leads_to_its_module(elsewhere: Path) -> None:
     done = run(elsewhere, EVERY_NAME)
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.extended
 def test_an_old_name_warns_and_runs_as_a_program(elsewhere: Path) -> None:
     assert "ml.artifacts is solvent.ml.training.artifacts now" in run(elsewhere, "import ml.artifacts").stderr
     program = "import runpy; sys.argv[1:] = ['--help']; runpy.run_module('ml.capture_file', run_name='__main__')"
     assert "solvent.ml.capture.file" in run(elsewhere, program).stdout
 
 
+@pytest.mark.extended
 def test_modules_of_a_user_come_first(elsewhere: Path) -> None:
     (elsewhere / "ml").mkdir()
     (elsewhere / "ml" / "__init__.py").write_text("MINE = True")
@@ -78,6 +81,7 @@ def test_in_a_checkout_an_old_name_gives_no_second_copy() -> None:
     assert done.returncode == 0, done.stderr
 
 
+@pytest.mark.extended
 def test_nothing_here_imports_an_old_name() -> None:
     wrong = []
     for path in sorted({*ROOT.glob("[!.]*/**/*.py")} - {RUN_BY_THE_FIRST_RELEASE}):

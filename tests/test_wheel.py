@@ -92,6 +92,7 @@ def run(site: Path, folder: Path, *arguments: str) -> str:
     return done.stdout
 
 
+@pytest.mark.extended
 def test_it_holds_every_file_of_the_packages_and_takes_one_name(wheel: Path) -> None:
     with zipfile.ZipFile(wheel) as files:
         held = {name.partition(".data/purelib/")[2] or name for name in files.namelist()}

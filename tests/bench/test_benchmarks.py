@@ -48,6 +48,7 @@ def test_exact_training_is_measured_with_one_thread_and_two(monkeypatch: pytest.
     assert all(model["proof"]["trace_us"] > model["proof"]["hash_us"] > 0 for model in models)
 
 
+@pytest.mark.extended
 def test_what_a_side_cannot_do_is_said_in_its_own_words() -> None:
     with SideProcess("eager", "no such model") as side, pytest.raises(SideError, match="StopIteration"):
         side.ask("use", 1)
@@ -59,6 +60,7 @@ def test_every_transfer_is_authored_and_imported_three_ways() -> None:
         assert figures[f"{way}_per_second"] > 0  # type: ignore[operator]
 
 
+@pytest.mark.extended
 def test_a_chain_is_imported_and_warped_to(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(solvent.bench.network.sync, "STEADY", 10)
     figures = require_document(solvent.bench.network.sync.run(quick=True, blocks=40), "sync")
@@ -86,6 +88,7 @@ def test_the_longest_game_of_every_model_is_within_the_target() -> None:
         )
 
 
+@pytest.mark.extended
 def test_every_call_has_a_case_that_measures_its_weight(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     for name, few in (("DISTINCT_NODES", 120), ("ALIKE_NODES", 400), ("TENSORS", 40)):
         monkeypatch.setattr(f"solvent.bench.weights.large_programs.{name}", few)
@@ -139,6 +142,7 @@ def test_the_command_prints_one_json_document(monkeypatch: pytest.MonkeyPatch) -
     assert json.loads(result.output) == report.to_document()
 
 
+@pytest.mark.extended
 def test_calls_are_measured_over_every_transport() -> None:
     figures = require_document(solvent.bench.network.rpc.run(quick=True, seconds=0.01), "rpc")
     rows = figures["rows"]

@@ -33,6 +33,7 @@ def test_every_kernel_is_compared() -> None:
     assert {case.kernel for case in card_cases.all_cases()} == set(KERNELS)
 
 
+@pytest.mark.extended
 def test_faults_of_a_card_are_told_kernel_by_kernel_and_kept(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(card, "CASE_SECONDS", 5.0)
     monkeypatch.setattr(card, "PRODUCTS", ((33, 65, 70),))
@@ -73,6 +74,7 @@ def test_a_product_is_measured_beside_cublas(tmp_path: Path, monkeypatch: pytest
     assert "pip install nvidia-cublas-cu12" in worker.multiply((7, 20, 33))["cublas"]
 
 
+@pytest.mark.extended
 def test_a_training_step_is_measured_and_compared(monkeypatch: pytest.MonkeyPatch) -> None:
     samples = {"x": np.ones((8, 5), np.float32), "label": np.zeros(8, np.int32)}
     small = Architecture(

@@ -69,6 +69,7 @@ def test_plain_proof_of_learning_accepts_the_attack(
     assert verify(proof, target.threshold, TOP_Q).accepted
 
 
+@pytest.mark.extended
 def test_solvent_finds_every_invented_segment_and_no_honest_one(digits: Dataset) -> None:
     task = solvent.bench.comparison.detection.ExactTask(digits)
     assert task.bad_segments(task.train(task.start())) == frozenset()
@@ -87,6 +88,7 @@ def test_one_bit_of_one_weight_is_a_bad_segment(digits: Dataset) -> None:
     assert task.bad_segments(states) == {9, 10}
 
 
+@pytest.mark.extended
 def test_the_benchmark_reports_attacks_and_chances(digits: Dataset) -> None:
     report = solvent.bench.comparison.detection.run(quick=True, load=lambda: (digits, digits))
     document = json.loads(json.dumps(report.to_document()))

@@ -56,6 +56,7 @@ def test_chances_of_counts_add_up() -> None:
     assert count_chances([0.5, 0.5]) == [0.25, 0.5, 0.25]
 
 
+@pytest.mark.extended
 def test_a_market_settles_in_honesty_and_tells_the_same_story_again() -> None:
     first, again = (settle(Job(LIVE_MARKET), 7, 1500) for _ in range(2))
     assert first.rounds == again.rounds
@@ -68,6 +69,7 @@ def test_posing_as_several_wins_no_more_draws() -> None:
     assert often == pytest.approx(once, abs=0.05)
 
 
+@pytest.mark.extended
 def test_the_report_survives_json(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(solvent.bench.market.economics, "FACTORS", (0.1, 1.0))
     report = solvent.bench.market.economics.run(quick=True, rounds=400)

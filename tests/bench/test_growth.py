@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from solvent.bench.market.growth import PERIOD, ROUND, Work, forgetting_after
 from solvent.bench.market.profit_chain import TOKEN, account
 from solvent.bench.market.profit_scene import SUBMITTER
@@ -26,6 +28,7 @@ class Visited(Work):
         balances.transfer(ctx, who, rich, TOKEN)
 
 
+@pytest.mark.extended
 def test_nothing_grows_with_the_tasks_that_have_ended_but_what_remains_of_settled_ones() -> None:
     with forgetting_after(system.RULES_VERSION, 300):
         work, seen = Visited(system.RULES_VERSION, seed=1), []

@@ -26,6 +26,7 @@ def build(layer: type[nn.Linear]) -> Built:
 OWN = [PublicModel("own", "plain", lambda: build(nn.Linear)), PublicModel("own", "strange", lambda: build(Strange))]
 
 
+@pytest.mark.extended
 def test_operators_are_listed_by_use_and_those_without_a_rule_first() -> None:
     lines: list[str] = []
     report = run(False, lines.append, models=OWN)

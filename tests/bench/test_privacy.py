@@ -30,6 +30,7 @@ def absent() -> Kind:
     raise DataMissing("none here")
 
 
+@pytest.mark.extended
 def test_each_choice_has_its_cost_and_what_strangers_recover(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     monkeypatch.setattr(people, "KINDS", {"made up": made_up, "others": absent})

@@ -48,6 +48,7 @@ OLD = {
 }
 
 
+@pytest.mark.extended(except_cases=["a submitter is refunded after the training"])
 @pytest.mark.parametrize("name", OLD)
 def test_what_paid_under_the_first_rules_does_not_under_todays(name: str) -> None:
     kind, line = OLD[name]
@@ -56,6 +57,7 @@ def test_what_paid_under_the_first_rules_does_not_under_todays(name: str) -> Non
     assert not any(replay(system.RULES_VERSION, line) for line in lines)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("friends", [(STRANGER,), (SUBMITTER, VERIFIERS[0]), (SUBMITTER, STRANGER)])
 def test_demands_in_a_task_for_chosen_workers_cost_an_honest_solver_nothing(friends: tuple[str, ...]) -> None:
     """Also if its submitter takes the keys from it before."""
@@ -87,6 +89,7 @@ def test_in_a_task_for_chosen_people_one_of_them_becomes_that_verifier() -> None
     assert not replay(system.RULES_VERSION, line)
 
 
+@pytest.mark.extended
 def test_a_short_search_finds_nothing_under_todays_rules() -> None:
     played, found = search(system.RULES_VERSION, seed=1, games=50, seconds=600, progress=silent)
     assert played == 50

@@ -26,6 +26,7 @@ RUN = MarketRun(
 )  # fmt: skip
 
 
+@pytest.mark.extended
 def test_overhead_and_gains_follow_from_processor_time(tmp_path: Path) -> None:
     figures = summarise(12, Baselines(plain=100.0, exact=40.0), RUN, DisputeRun(15, 16, 2.0), [Latency(6, 15, 17, 108)])
     dearer = dataclasses.replace(RUN, cpu={role: 3 * seconds for role, seconds in RUN.cpu.items()}, profiling=1.5)
@@ -51,6 +52,7 @@ def test_ethereum_charges_eight_gas_for_a_bare_multiply_add() -> None:
     assert on_ethereum(1000, STRAIGHT).gas == 26_000
 
 
+@pytest.mark.extended
 def test_a_dispute_takes_a_block_or_two_a_move_whatever_the_time_between_blocks(tmp_path: Path) -> None:
     found = measure_latency(tmp_path, 6)
     assert 10 < found.moves <= found.blocks <= 2 * found.moves + 2

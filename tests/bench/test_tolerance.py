@@ -14,6 +14,7 @@ from solvent.bench.report import silent
 from tests.bench.test_benchmarks import require_document
 
 
+@pytest.mark.extended
 def test_honest_ends_and_spoofs_lie_on_different_sides_of_the_limit(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

@@ -62,6 +62,7 @@ def test_only_readers_demand_a_state_and_a_silent_solver_loses_as_always(market:
     assert not list(disputes.SEALED.items(market.state))
 
 
+@pytest.mark.extended
 def test_holders_keep_the_state_sealed_and_nobody_can_reject_it(market: Chosen) -> None:
     market.submit(market.verifier, market.demand(market.verifier))
     market.reject(market.solver, market.answer_demand(market.segment), "NotForHolders")

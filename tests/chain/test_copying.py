@@ -15,6 +15,7 @@ BATCHES = 20
 """Enough for LevelDB to start another log and to merge tables."""
 
 
+@pytest.mark.extended
 def test_a_copy_holds_whole_batches_up_to_some_moment(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     written, disturbances = 0, 25
     copy_file = shutil.copyfile

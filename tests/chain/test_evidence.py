@@ -55,6 +55,7 @@ def offenders(node: PassiveNode) -> set[bytes]:
     return {offender.account for _, found in offences.OFFENDERS.items(state) for offender in found}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["votes", "headers"])
 def test_what_one_node_has_seen_is_punished_by_all_and_then_forgotten(network: PassiveNetwork, kind: str) -> None:
     node = network.nodes["Alice"]
@@ -70,6 +71,7 @@ def test_what_one_node_has_seen_is_punished_by_all_and_then_forgotten(network: P
         assert list(other.database.range(EVIDENCE)) == []
 
 
+@pytest.mark.extended
 def test_two_headers_of_one_slot_are_found_out_by_whoever_hears_of_both_final_or_not(network: PassiveNetwork) -> None:
     ledger = network.nodes["Alice"].chain.ledger
     block = ledger.block(ledger.head)
@@ -121,6 +123,7 @@ def test_evidence_of_a_session_that_has_not_begun_waits_and_of_a_stranger_is_dro
     assert book.build_inherent(state) is None
 
 
+@pytest.mark.extended
 def test_a_vote_of_an_old_set_is_punished_though_its_state_is_pruned_and_the_node_was_restarted(tmp_path: Path) -> None:
     genesis = network_genesis()
     genesis["parameters"] = {"consensus": {"epoch_slots": 4, "era_sessions": 2}}
@@ -143,6 +146,7 @@ def test_a_vote_of_an_old_set_is_punished_though_its_state_is_pruned_and_the_nod
             assert offenders(other) == {DAVE}
 
 
+@pytest.mark.extended
 def test_the_members_of_a_set_are_forgotten_when_nobody_in_it_can_be_slashed(tmp_path: Path) -> None:
     genesis = network_genesis()
     genesis["parameters"] = {"consensus": {"epoch_slots": 4, "era_sessions": 2, "unbonding_eras": 3}}

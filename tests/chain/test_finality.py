@@ -61,6 +61,7 @@ def test_a_restarted_voter_remembers_its_votes_and_its_round(network: PassiveNet
     assert again.finalized == node.chain.ledger.finalized
 
 
+@pytest.mark.extended
 def test_votes_of_rounds_long_past_are_forgotten(network: PassiveNetwork) -> None:
     network.run(60)
     for node in network.nodes.values():
@@ -92,6 +93,7 @@ def test_a_malformed_or_forged_justification_costs_points(network: PassiveNetwor
     assert isinstance(effect, Punish)
 
 
+@pytest.mark.extended
 def test_a_repeated_vote_is_relayed_once_for_each_slot(network: PassiveNetwork) -> None:
     said: list[Votes] = []
     gossip = network.gossip
@@ -135,6 +137,7 @@ def test_a_node_that_hears_voters_of_a_later_set_asks_how_its_own_ended(network:
     assert asked == ["Bob", "Charlie", "Bob"]
 
 
+@pytest.mark.extended
 def test_a_node_without_a_key_follows_without_a_vote(network: PassiveNetwork) -> None:
     network.add("Observer")
     network.run(20)

@@ -127,6 +127,7 @@ def assert_it_works_with(network: PassiveNetwork, ear: Ear, key: SeedSigner) -> 
         assert len(node.chain.evidence) == 0
 
 
+@pytest.mark.extended
 def test_a_new_key_takes_over_while_the_node_runs(network: PassiveNetwork) -> None:
     ear = Ear(network)
     network.nodes["Alice"].chain.keys.add(NEW)
@@ -139,6 +140,7 @@ def test_a_new_key_takes_over_while_the_node_runs(network: PassiveNetwork) -> No
     assert {OLD.public, NEW.public} == set.union(*ear.voters.values())
 
 
+@pytest.mark.extended
 def test_crashes_before_and_after_the_new_key_comes_into_office_change_nothing(network: PassiveNetwork) -> None:
     ear, alice = Ear(network), network.nodes["Alice"]
     alice.signers.append(NEW)  # it is on the disk
@@ -165,6 +167,7 @@ def test_a_key_that_was_never_announced_signs_nothing(network: PassiveNetwork) -
     assert not any(author == NEW.public for blocks in ear.blocks.values() for author, _ in blocks)
 
 
+@pytest.mark.extended
 def test_a_second_machine_with_the_same_key_hears_the_first_before_it_signs(network: PassiveNetwork) -> None:
     ear = Ear(network)
     twin = network.add("Twin", [OLD], quiet_slots=3)
@@ -176,6 +179,7 @@ def test_a_second_machine_with_the_same_key_hears_the_first_before_it_signs(netw
     assert twin.chain.ledger.finalized_number >= 10
 
 
+@pytest.mark.extended
 def test_a_validator_whose_key_signs_elsewhere_falls_silent(network: PassiveNetwork) -> None:
     alice = network.nodes["Alice"]
     network.add("Twin", [OLD])
@@ -187,6 +191,7 @@ def test_a_validator_whose_key_signs_elsewhere_falls_silent(network: PassiveNetw
     assert alice.chain.ledger.finalized_number >= 10
 
 
+@pytest.mark.extended
 def test_a_quiet_validator_signs_when_nobody_else_was_heard(network: PassiveNetwork) -> None:
     network.disconnect("Alice")
     network.run(4)
@@ -230,6 +235,7 @@ def test_a_block_under_an_own_key_is_foreign_if_it_is_sealed_and_newer_than_the_
     assert (KeyInUse(OLD.public, "block 9") in effects) == (kind == "foreign")
 
 
+@pytest.mark.extended
 def test_a_node_whose_blocks_were_purged_does_not_vote_again_on_its_way_back(
     network: PassiveNetwork, tmp_path: Path
 ) -> None:
@@ -261,6 +267,7 @@ def test_a_node_whose_blocks_were_purged_does_not_vote_again_on_its_way_back(
     assert min(set_id for set_id, *_ in ear.votes) >= reached
 
 
+@pytest.mark.extended
 def test_memory_that_moves_with_the_keys_is_neither_contradicted_nor_loosened(
     network: PassiveNetwork, tmp_path: Path
 ) -> None:

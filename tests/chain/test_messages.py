@@ -90,6 +90,7 @@ def test_garbage_is_malformed_and_nothing_else(kind: type[Record], data: bytes) 
     assert encode_message(decode_message(kind, data)) == data
 
 
+@pytest.mark.extended
 @settings(max_examples=300)
 @given(all_messages, st.data())
 def test_a_damaged_message_is_malformed_or_another_canonical_one(message: Record, data: st.DataObject) -> None:

@@ -56,6 +56,7 @@ def final(network: PassiveNetwork, height: int) -> Callable[[], bool]:
     return lambda: min(network.finalized_numbers()) >= height
 
 
+@pytest.mark.extended
 def test_a_date_is_moved_before_it_is_reached(network: PassiveNetwork) -> None:
     run_until(network, final(network, 3))
     restart(network, LATER, *NAMES)
@@ -74,6 +75,7 @@ def test_a_node_that_missed_an_upgrade_follows_once_it_knows_it(network: Passive
     assert versions(network, "Dave")[: HEIGHT + 2] == [1] * HEIGHT + [2] * 2
 
 
+@pytest.mark.extended
 def test_an_upgrade_that_half_of_the_stake_missed_is_still_moved(network: PassiveNetwork) -> None:
     """The blocks under the new rules are not final: they are taken back, and the chain goes on under the old ones."""
     restart(network, None, "Charlie", "Dave")

@@ -224,6 +224,7 @@ def test_a_reorganisation_loses_nothing_that_came_out_of_order() -> None:
 Submission = tuple[str, int, int]
 
 
+@pytest.mark.extended
 @settings(max_examples=500)
 @given(st.lists(st.tuples(st.sampled_from("abc"), st.integers(0, 5), st.integers(0, 9)), max_size=40))
 def test_ready_extrinsics_always_form_gapless_nonce_runs_in_order(submissions: list[Submission]) -> None:

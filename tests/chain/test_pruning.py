@@ -53,6 +53,7 @@ def keys_of(node: PassiveNode) -> dict[str, int]:
     return found
 
 
+@pytest.mark.extended
 def test_the_database_stops_growing_but_for_the_proofs_of_the_authority_sets(network: PassiveNetwork) -> None:
     node = network.nodes["Alice"]
     network.run(150)
@@ -72,6 +73,7 @@ def test_the_database_stops_growing_but_for_the_proofs_of_the_authority_sets(net
     assert late["f"] <= sets + 4
 
 
+@pytest.mark.extended
 def test_the_state_and_its_places_are_whole_after_pruning(network: PassiveNetwork) -> None:
     network.run(120)
     ledger = network.nodes["Alice"].chain.ledger
@@ -89,6 +91,7 @@ def test_the_state_and_its_places_are_whole_after_pruning(network: PassiveNetwor
     assert len(places - past - {merkle.hash_place(key) for key in entries}) <= 4 * WINDOW
 
 
+@pytest.mark.extended
 def test_what_is_gone_is_called_gone(network: PassiveNetwork) -> None:
     network.run(120)
     ledger = network.nodes["Alice"].chain.ledger
@@ -111,6 +114,7 @@ def test_what_is_gone_is_called_gone(network: PassiveNetwork) -> None:
         ledger.state_at(bytes(32))
 
 
+@pytest.mark.extended
 def test_pruned_nodes_still_prove_every_set_and_let_newcomers_warp(network: PassiveNetwork) -> None:
     network.run(200)
     chain = network.nodes["Alice"].chain
@@ -126,6 +130,7 @@ def test_pruned_nodes_still_prove_every_set_and_let_newcomers_warp(network: Pass
     assert late.punished == []
 
 
+@pytest.mark.extended
 def test_nobody_is_blamed_for_having_pruned_and_a_newcomer_knows_why_it_cannot_go_on(network: PassiveNetwork) -> None:
     network.run(200)
     late = network.add("Late")

@@ -60,6 +60,7 @@ def hand_over(network: PassiveNetwork, name: str, *statements: RulesStatement) -
     assert chain is network.nodes[name].chain
 
 
+@pytest.mark.extended
 def test_everybody_hears_who_is_ready(network: PassiveNetwork) -> None:
     full = network.add("Full")
     network.run(5 * ASK_SECONDS)
@@ -94,6 +95,7 @@ def test_nothing_is_said_where_no_upgrade_is_to_come_or_the_chain_speaks_for_its
             assert chain.on_request("Bob", READINESS, encode_message(ReadinessRequest()), network.now) == (None, [])
 
 
+@pytest.mark.extended
 def test_a_peer_that_refuses_is_blamed_for_nothing_and_asked_again_an_hour_later(network: PassiveNetwork) -> None:
     network.answer = lambda peer, asker, protocol, data: None if protocol == READINESS else data
     network.run(10 * ASK_SECONDS)
@@ -107,6 +109,7 @@ def test_a_peer_that_refuses_is_blamed_for_nothing_and_asked_again_an_hour_later
     assert len(alice.on_time(later + ASK_SECONDS, ["Charlie"], may_sign=False)) == 1
 
 
+@pytest.mark.extended
 def test_what_was_heard_survives_a_restart_for_a_day(network: PassiveNetwork) -> None:
     network.run(5 * ASK_SECONDS)
     network.disconnect("Dave")

@@ -66,6 +66,7 @@ def blamed(network: PassiveNetwork) -> list[str]:
     return [effect.reason for node in network.nodes.values() for effect in node.punished]
 
 
+@pytest.mark.extended
 def test_validators_make_and_finalize_a_block_in_almost_every_slot(network: PassiveNetwork) -> None:
     network.run(60)
     assert min(network.finalized_numbers()) >= 25
@@ -92,6 +93,7 @@ def test_a_transfer_given_to_one_node_is_in_the_state_of_all(network: PassiveNet
         assert len(other.chain.pool) == 0
 
 
+@pytest.mark.extended
 def test_a_newcomer_downloads_history_from_several_peers_at_once(network: PassiveNetwork) -> None:
     network.run(280)
     height = network.nodes["Alice"].chain.ledger.finalized_number
@@ -106,6 +108,7 @@ def test_a_newcomer_downloads_history_from_several_peers_at_once(network: Passiv
     assert blamed(network) == []
 
 
+@pytest.mark.extended
 def test_when_a_peer_leaves_only_what_it_owed_is_asked_again(network: PassiveNetwork) -> None:
     network.run(280)
     late = network.add("Late")
@@ -149,6 +152,7 @@ def test_a_newcomer_that_is_only_a_little_behind_follows_too(network: PassiveNet
     assert agree(network)
 
 
+@pytest.mark.extended
 def test_a_node_that_was_away_catches_up_after_a_restart(network: PassiveNetwork) -> None:
     network.run(20)
     network.disconnect("Dave")
@@ -197,6 +201,7 @@ def test_a_restarted_author_never_seals_a_second_block_for_a_slot(network: Passi
     assert not any(isinstance(effect, Equivocation) for effect in seen)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("lie", ["garbage", "nothing", "shuffled", "forged", "silence", "other blocks"])
 def test_a_lying_peer_is_punished_a_useless_one_is_not_and_a_newcomer_syncs_all_the_same(
     network: PassiveNetwork, lie: str
@@ -323,6 +328,7 @@ def test_a_warp_answer_ends_with_the_latest_justification(network: PassiveNetwor
     assert proof.steps[-1].header.number == chain.ledger.finalized_number
 
 
+@pytest.mark.extended
 def test_a_newcomer_never_owes_one_peer_more_than_its_share(network: PassiveNetwork) -> None:
     network.run(200)
     late = network.add("Late")

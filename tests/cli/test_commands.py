@@ -47,6 +47,7 @@ def test_a_transfer_arrives(url: str) -> None:
     assert block["receipts"][sent["index"]]["ok"]
 
 
+@pytest.mark.extended
 def test_people_get_one_calm_line(url: str) -> None:
     done = solvent("tx", "transfer", "--from", "//Alice", "--to", "//Bob", "2", "--url", url)
     assert done.returncode == 0
@@ -137,6 +138,7 @@ def test_ctrl_c_stops_a_node_cleanly(tmp_path: Path) -> None:
             assert "Traceback" not in rest
 
 
+@pytest.mark.extended
 def test_what_is_in_a_nodes_way_is_named_with_exit_code_1(tmp_path: Path) -> None:
     genesis = tmp_path / "genesis.json"
     with dev_process("--base-path", str(tmp_path / "a")) as (_, url):

@@ -122,6 +122,7 @@ def market(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Mixed]:
         yield market
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("market", [1], indirect=True)
 def test_a_network_upgrades_in_the_middle_of_a_dispute_and_one_validator_stays_behind(
     market: Mixed, tmp_path: Path

@@ -199,6 +199,7 @@ def test_a_false_challenge_pays_its_bond_to_the_solver_and_clears_nothing() -> N
     assert court.dispute(1).status == "open"
 
 
+@pytest.mark.extended(except_cases=["5"])
 @pytest.mark.parametrize("moves", range(8))
 def test_whoever_falls_silent_after_any_move_loses_by_the_clock(moves: int) -> None:
     court = Court()
@@ -227,6 +228,7 @@ def test_thinking_uses_up_only_the_own_clock() -> None:
     assert after.challenger_blocks == before.challenger_blocks
 
 
+@pytest.mark.extended
 def test_all_who_are_right_play_to_the_end_and_share() -> None:
     court = Court(clock_blocks=200)
     others = ["//Verifier3", "//Verifier4"]
@@ -350,6 +352,7 @@ def test_no_clock_runs_until_the_replay_for_a_root_can_be_done() -> None:
     assert court.dispute().since == system.CLOCK.get(court.state) + 1
 
 
+@pytest.mark.extended
 def test_replays_that_several_disputes_ask_of_one_party_take_one_after_the_other() -> None:
     court = Court(HONEST, gas_per_block=1)
     court.open_all((ALICE, 2), ("//Verifier3", 1), (BOB, 2))
@@ -361,6 +364,7 @@ def test_replays_that_several_disputes_ask_of_one_party_take_one_after_the_other
     assert [court.dispute(number).status for number in range(3)] == ["challenger_won", "challenger_won", "open"]
 
 
+@pytest.mark.extended
 def test_nobody_loses_by_the_clock_while_somebody_else_fills_the_blocks() -> None:
     court = Court(HONEST, clock_blocks=20)
     court.open_all((ALICE, 2), (BOB, 2))

@@ -96,6 +96,7 @@ class Province(CountedChain, Network):
         quicken(self, **figures)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("kind", "seed"), [(Town, 1), (Town, 2), (Town, 3), (Province, 4), (Province, 6)])
 def test_whatever_is_voted_the_chain_goes_on(kind: type[Town | Province], seed: int) -> None:
     town = kind(launch_blocks=3, voting_blocks=5)

@@ -55,6 +55,7 @@ def test_a_network_of_value_knows_no_rehearsal() -> None:
         rules_of_block(state, 5, {system.REHEARSAL: 5})
 
 
+@pytest.mark.extended
 def test_validators_follow_a_vote_once_two_thirds_of_them_have_noted_its_rules(tmp_path: Path) -> None:
     with Authorities(tmp_path / "db") as network:
         ledger, slots = network.ledger, iter(range(FIRST_SLOT, FIRST_SLOT + 600))

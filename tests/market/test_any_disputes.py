@@ -5,6 +5,7 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -66,6 +67,7 @@ class Quarrel(Market):
             assert event.share == spoils_share(self.record.estimate.solver_lock, len(event.challengers))
 
 
+@pytest.mark.extended
 @settings(max_examples=4, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(st.lists(st.integers(0, 10_000), min_size=50, max_size=70))
 def test_whatever_is_disputed_invariants_hold_and_the_task_ends(kinds: list[int]) -> None:

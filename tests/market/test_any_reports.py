@@ -3,6 +3,7 @@ every block, no unit is lost, and the task ends."""
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
@@ -56,6 +57,7 @@ def odd_act(market: Tolerant, who: str, kind: int) -> tuple[str, Record] | None:
 steps = st.lists(st.tuples(st.integers(0, 3), st.integers(0, 10_000)), min_size=50, max_size=80)
 
 
+@pytest.mark.extended
 @settings(max_examples=5, deadline=None, derandomize=True, suppress_health_check=list(HealthCheck))
 @given(steps)
 def test_whatever_is_reported_invariants_hold_and_the_task_ends(acts: list[tuple[int, int]]) -> None:

@@ -85,6 +85,7 @@ def run(seed: int, blocks: int) -> Crowd:
     return crowd
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", [1, 2])
 def test_whatever_a_crowd_does_nobody_honest_loses_and_no_lie_that_somebody_looks_at_settles(seed: int) -> None:
     run(seed, 150)

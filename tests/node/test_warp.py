@@ -32,6 +32,7 @@ async def until(is_so: Callable[[], bool]) -> None:
             await trio.sleep(0.02)
 
 
+@pytest.mark.extended
 def test_a_node_takes_over_the_state_of_its_peers_on_real_sockets(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

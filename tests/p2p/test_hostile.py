@@ -373,6 +373,7 @@ async def test_nodes_find_their_boot_node_and_come_back_to_it() -> None:
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.extended
 @pytest.mark.trio
 async def test_of_peers_that_came_and_went_nothing_stays_but_what_is_bounded() -> None:
     """By count of all containers, the library's included. What is remembered of misdeeds has bounds of its own."""

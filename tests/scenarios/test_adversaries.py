@@ -69,6 +69,7 @@ def require_justice(stage: Stage, outcome: Outcome) -> None:
     assert outcome.gains[SUBMITTER] > stage.honest[SUBMITTER] - FEES, "the submitter paid for one training"
 
 
+@pytest.mark.extended(except_cases=["accuse verifier"])
 @pytest.mark.parametrize("case", QUICK, ids=lambda case: case.title)
 def test_an_adversary_is_found_out_and_everybody_else_is_whole(theatre: Theatre, case: Case) -> None:
     require_justice(theatre.stage(case), theatre.tell(case))

@@ -59,6 +59,7 @@ def test_one_wrong_multiplication_costs_the_solver_its_stake_and_the_task_is_tra
     assert document["leaf"]["op"] == "FMA_F32"
 
 
+@pytest.mark.extended
 def test_a_silent_solver_loses_by_the_clock(market: Market) -> None:
     market.verifier("//Verifier1")
     market.solver("//Mallory", "silent")
@@ -75,6 +76,7 @@ def test_a_silent_solver_loses_by_the_clock(market: Market) -> None:
     assert task.solver == SOLVER1
 
 
+@pytest.mark.extended
 def test_a_rubber_stamping_verifier_is_slashed_with_the_solver_it_passed(market: Market) -> None:
     market.verifier("//Verifier1", "rubber-stamp")
     market.solver("//Mallory", "corrupt")
@@ -95,6 +97,7 @@ def test_a_rubber_stamping_verifier_is_slashed_with_the_solver_it_passed(market:
     assert (VERIFIER2, "verifier") in market.payments(name)
 
 
+@pytest.mark.extended
 def test_a_whistleblower_that_is_killed_after_every_turn_still_commits_reveals_and_wins(tmp_path: Path) -> None:
     market = Mortal(tmp_path)
     market.verifier("//Verifier1", "rubber-stamp")
@@ -107,6 +110,7 @@ def test_a_whistleblower_that_is_killed_after_every_turn_still_commits_reveals_a
     assert market.payments(name)[WHISTLE, "challenger"] == market.slashes(name)[MALLORY] // 2
 
 
+@pytest.mark.extended
 def test_a_whistleblower_finds_what_no_audit_drew(tmp_path: Path) -> None:
     market = Market(tmp_path, DirectChain({"market": {"challenge_blocks": 60}}))
     market.verifier("//Verifier1")
@@ -118,6 +122,7 @@ def test_a_whistleblower_finds_what_no_audit_drew(tmp_path: Path) -> None:
     assert WHISTLE in challengers
 
 
+@pytest.mark.extended
 def test_a_verifier_that_accuses_an_honest_solver_loses_its_bond(market: Market) -> None:
     market.verifier("//Verifier1", "accuse")
     market.solver("//Solver1")
@@ -142,6 +147,7 @@ def test_a_verifier_that_accuses_an_honest_solver_loses_its_bond(market: Market)
     assert SOLVER1 not in market.slashes(name)
 
 
+@pytest.mark.extended
 def test_a_stale_proof_of_one_task_registered_for_another_is_caught_and_punished(market: Market) -> None:
     """The chain sees as many roots as the task needs; that they are another training's only a replay can tell."""
     first, second = tiny_task(1), tiny_task(2, seed=99)
@@ -166,6 +172,7 @@ def test_a_stale_proof_of_one_task_registered_for_another_is_caught_and_punished
     assert (MALLORY, "solver") not in market.payments(name)
 
 
+@pytest.mark.extended
 def test_an_honest_market_never_disputes(market: Market) -> None:
     market.verifier("//Verifier1")
     market.solver("//Solver1")

@@ -81,6 +81,7 @@ class Stranger:
         return [name for name, array in state.items() if array.tobytes()[:64] in self.everything]
 
 
+@pytest.mark.extended
 def test_chosen_workers_train_and_audit_and_nobody_else_reads_a_sample_or_a_weight(market: Market) -> None:
     for who in ("//Verifier1", "//Verifier2"):
         market.verifier(who)
@@ -116,6 +117,7 @@ def test_chosen_workers_train_and_audit_and_nobody_else_reads_a_sample_or_a_weig
     assert stranger.finds_weights(state) == sorted(state)
 
 
+@pytest.mark.extended
 def test_a_dispute_opens_the_numbers_that_it_is_about_and_no_other_sample(market: Market) -> None:
     market.verifier("//Verifier1")
     market.solver("//Mallory", "corrupt")
@@ -231,6 +233,7 @@ def test_a_solver_whose_folder_everybody_can_read_trains_no_such_task(market: Ma
         solver.materials(name, task)
 
 
+@pytest.mark.extended
 def test_what_was_trained_for_some_is_not_made_public_by_going_on_from_it(market: Market) -> None:
     market.verifier("//Verifier1")
     market.solver("//Solver1")
@@ -269,6 +272,7 @@ def market_with_holders(market: Market) -> Market:
     return found
 
 
+@pytest.mark.extended
 def test_a_solver_that_withholds_its_states_loses_and_an_honest_one_settles_the_task(market: Market) -> None:
     market = market_with_holders(market)
     market.solver("//Mallory", "withhold")
@@ -284,6 +288,7 @@ def test_a_solver_that_withholds_its_states_loses_and_an_honest_one_settles_the_
     assert market.slashes(name).keys() == {account("//Mallory")}
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("leaver", "key"), [("//Solver1", 0), ("//Mallory", 1)])
 def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_neither_holders_nor_leavers_read_it(
     market: Market, leaver: str, key: int

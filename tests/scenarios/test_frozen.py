@@ -107,6 +107,7 @@ def count_moved(market: Market, monkeypatch: pytest.MonkeyPatch) -> Counter[str]
     return moved
 
 
+@pytest.mark.extended
 @EITHER
 def test_frozen_weights_go_to_the_node_once_and_to_each_worker_once_in_a_whole_workload(
     readers: tuple[str, ...], bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
@@ -159,6 +160,7 @@ def test_a_cheat_is_refuted_and_the_model_is_fetched_with_or_without_what_was_br
         assert compute_state_root({name: array.copy() for name, array in state.items()}) == task.final_root
 
 
+@pytest.mark.extended
 @EITHER
 def test_a_demanded_state_is_placed_whole_by_a_solver_whose_download_was_damaged(
     readers: tuple[str, ...], bundle: Bundle, market: Market
@@ -224,6 +226,7 @@ def test_a_solver_goes_on_from_whole_checkpoints(bundle: Bundle, market: Market)
     assert max(map(len, others)) < FROZEN_BYTES / 8
 
 
+@pytest.mark.extended(except_cases=["0"])
 @pytest.mark.parametrize("at_once", [0, 2**30])
 def test_who_reads_whole_files_only_gets_every_state_of_a_task_that_goes_on_with_frozen_weights(
     at_once: int, bundle: Bundle, market: Market

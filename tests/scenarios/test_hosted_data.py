@@ -76,6 +76,7 @@ def test_a_solver_serves_its_checkpoints_itself_and_uploads_the_model_alone(tmp_
         assert len(site.seen) == 1, "the start of the audited segment"
 
 
+@pytest.mark.extended
 def test_a_state_leaves_its_solver_once_somebody_needs_it(tmp_path: Path) -> None:
     market = Market(tmp_path)
     solver = market.solver("//Solver1")
@@ -93,6 +94,7 @@ def test_a_state_leaves_its_solver_once_somebody_needs_it(tmp_path: Path) -> Non
     assert solver.turn() is False, "nothing else is wanted"
 
 
+@pytest.mark.extended
 def test_all_states_that_a_verifier_has_drawn_are_asked_for_at_once(tmp_path: Path) -> None:
     market = Market(tmp_path)
     solver = market.solver("//Solver1")
@@ -104,6 +106,7 @@ def test_all_states_that_a_verifier_has_drawn_are_asked_for_at_once(tmp_path: Pa
     assert market.run_until(name, "settled", "failed", "expired").status == "settled"
 
 
+@pytest.mark.extended
 def test_a_solver_knows_after_a_restart_what_it_keeps(tmp_path: Path) -> None:
     market = Market(tmp_path)
     market.solver("//Solver1").shelf.at_once = 0

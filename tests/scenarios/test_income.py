@@ -35,6 +35,7 @@ def test_the_more_proofs_stand_the_less_is_expected_and_every_false_one_raises_i
     assert Record(1000, 1).chance > Record(1000, 0).chance
 
 
+@pytest.mark.extended
 def test_in_a_tolerant_task_it_is_the_verifier_that_pays_and_its_record_that_counts(tmp_path: Path) -> None:
     market = Market(tmp_path)
     market.verifier("//Verifier1", "false-fit")
@@ -55,6 +56,7 @@ def test_in_a_tolerant_task_it_is_the_verifier_that_pays_and_its_record_that_cou
     )
 
 
+@pytest.mark.extended
 def test_a_whistleblower_leaves_where_nobody_cheats_and_comes_back_when_somebody_did(tmp_path: Path) -> None:
     market = Market(tmp_path)
     market.verifier("//Verifier1")

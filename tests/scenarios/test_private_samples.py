@@ -42,6 +42,7 @@ def compile_task(folder: Path, **choice: object) -> Bundle:
     return Bundle.open(folder)
 
 
+@pytest.mark.extended(except_cases=["features"])
 @pytest.mark.parametrize("choice", [{"MAPPED": True}, {"FEATURES": 2}], ids=("mapped", "features"))
 def test_such_a_task_survives_a_dispute_and_gives_a_plain_model(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, choice: dict[str, object]

@@ -44,6 +44,7 @@ def test_a_task_whose_noise_no_solver_could_help_ends_before_anybody_trains_it(m
     assert "accepted" not in solver.session.journal.names()
 
 
+@pytest.mark.extended
 def test_the_same_task_with_a_tolerance_that_fits_its_precision_is_trained_and_paid(market: Market) -> None:
     market.verifier("//Verifier1")
     market.solver("//Solver1")
@@ -68,6 +69,7 @@ def refuted(market: Market, strategy: str) -> tuple[bytes, Task]:
     return name, market.run_until(name, "settled")
 
 
+@pytest.mark.extended
 def test_a_verifier_that_calls_a_fit_task_unfit_is_refuted_down_to_one_multiplication(market: Market) -> None:
     name, task = refuted(market, "false-unfit")
     dispute, verdict = market.dispute(), market.chain.read(disputes.VERDICTS, 0)
@@ -81,6 +83,7 @@ def test_a_verifier_that_calls_a_fit_task_unfit_is_refuted_down_to_one_multiplic
     assert market.payments(name)[WHISTLE, "whistleblower"] == lock // 2
 
 
+@pytest.mark.extended
 def test_a_verifier_that_calls_tasks_fit_unseen_has_nothing_to_defend_that_with(market: Market) -> None:
     name, _ = refuted(market, "false-fit")
     assert finding(market, name, VERIFIER1).fit
@@ -89,6 +92,7 @@ def test_a_verifier_that_calls_tasks_fit_unseen_has_nothing_to_defend_that_with(
     assert (VERIFIER2, "verifier") in market.payments(name)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("part", [0, *(pytest.param(part, marks=pytest.mark.slow) for part in range(1, 5)), 5])
 def test_every_claim_of_a_profile_can_be_defended(market: Market, part: int) -> None:
     """A challenger without a case, which disputes one claim after the other and loses its bond each time."""

@@ -5,6 +5,8 @@ from __future__ import annotations
 from itertools import combinations
 from pathlib import Path
 
+import pytest
+
 from solvent.bench.market.characters import FAMILY, PEOPLE
 from solvent.bench.market.latency import begin_dispute
 from solvent.bench.market.simulated import Market, account, first_morning
@@ -43,6 +45,7 @@ class Torn(Market):
         return found
 
 
+@pytest.mark.extended
 def test_a_dispute_outlives_a_fork_with_moves_in_it_and_the_crash_of_a_node(tmp_path: Path) -> None:
     """The solver speaks to the validator that is alone for a while, the verifier to another one. Invariants and the
     money are checked after every block, those of the fork that is left included."""

@@ -67,6 +67,7 @@ def settle_first(market: Market) -> bytes:
     return name
 
 
+@pytest.mark.extended
 def test_two_stacked_halves_end_in_the_state_of_the_whole(market: Market) -> None:
     market.solver("//Solver1")
     base, whole = settle_first(market), market.submit(tiny_task())
@@ -81,6 +82,7 @@ def test_two_stacked_halves_end_in_the_state_of_the_whole(market: Market) -> Non
     assert audit.segments == (1,)
 
 
+@pytest.mark.extended
 def test_a_solver_that_starts_elsewhere_cannot_even_register_its_proof(market: Market) -> None:
     market.solver("//Solver1")
     base = settle_first(market)
@@ -96,6 +98,7 @@ def test_a_solver_that_starts_elsewhere_cannot_even_register_its_proof(market: M
     assert market.slashes(name).keys() == {account("//Mallory")}, "for the training that it never delivered"
 
 
+@pytest.mark.extended
 def test_a_cheat_in_the_first_segment_of_a_stacked_task_loses_at_an_opcode(market: Market) -> None:
     market.solver("//Solver1")
     base = settle_first(market)
@@ -113,6 +116,7 @@ def test_a_cheat_in_the_first_segment_of_a_stacked_task_loses_at_an_opcode(marke
     assert task.solver == account("//Solver1")
 
 
+@pytest.mark.extended
 def test_tasks_of_either_mode_continue_each_other(market: Market) -> None:
     """What a tolerant base has proven is all that is known of the start; from there on the exact task is exact."""
     market.solver("//Solver1")
@@ -140,6 +144,7 @@ def expect_a_false_beginning(market: Market, name: bytes) -> None:
     assert task.solver == account("//Solver1")
 
 
+@pytest.mark.extended
 def test_a_false_beginning_of_a_fine_tuned_model_is_disputed_like_any_other_segment(market: Market) -> None:
     """The init program takes over one layer of the base and draws the other; the cheat draws that from another seed."""
     market.solver("//Solver1")
@@ -161,6 +166,7 @@ def bringing(layer: Tensors) -> Tiny:
     return dataclasses.replace(tiny, spec=replace(tiny.spec, **named), init_program=init)
 
 
+@pytest.mark.extended
 def test_a_false_beginning_beside_weights_that_the_submitter_brings_is_disputed_too(market: Market) -> None:
     layer = {"w1": np.linspace(-1, 1, PIXELS * HIDDEN, dtype=np.float32).reshape(PIXELS, HIDDEN)}
     market.solver("//Mallory", "wrong-start")
@@ -186,6 +192,7 @@ def test_a_solver_that_changes_weights_which_the_submitter_brings_loses_at_a_chu
     assert (dispute.status, dispute.segment, dispute.defender) == (CHALLENGER_WON, 0, account("//Mallory"))
 
 
+@pytest.mark.extended
 def test_a_state_that_no_node_has_any_more_comes_from_a_url_past_servers_that_lie(tmp_path: Path) -> None:
     files: dict[str, bytes] = {}
     with serving(serve_files(files)) as site:
@@ -219,6 +226,7 @@ def test_a_state_that_no_node_has_any_more_comes_from_a_url_past_servers_that_li
         assert [path for path, _ in site.seen] == 2 * ["/noise", "/other", "/state"], "the solver, and the verifier"
 
 
+@pytest.mark.extended
 def test_holders_have_the_state_to_start_from_before_a_solver_is_drawn(tmp_path: Path) -> None:
     market = Market(tmp_path, DirectChain({"blobs": BLOBS}))
     market.verifier("//Verifier1")

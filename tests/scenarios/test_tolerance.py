@@ -31,6 +31,7 @@ def market(tmp_path: Path) -> Market:
     return Market(tmp_path)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("precision", "tau_max"), [("bf16", TENTH), ("tf32", TENTH), ("fp32", TENTHOUSANDTH)])
 def test_a_model_trained_with_ordinary_kernels_is_paid_though_no_replay_ends_in_its_bits(
     market: Market, precision: str, tau_max: int
@@ -54,6 +55,7 @@ def test_a_model_trained_with_ordinary_kernels_is_paid_though_no_replay_ends_in_
     assert ("finding", True) in [(event, one.get("confirmed")) for event, one in whistleblower.session.journal.recent]
 
 
+@pytest.mark.extended
 def test_a_solver_whose_kernels_would_be_taken_for_a_cheats_trains_exactly(tmp_path: Path) -> None:
     """Here on a network that lets every task be trained, however much noise it has."""
     market = Market(tmp_path, DirectChain({"market": {"profile_limit": 2**62}}))
@@ -64,6 +66,7 @@ def test_a_solver_whose_kernels_would_be_taken_for_a_cheats_trains_exactly(tmp_p
     assert solver.session.journal.names().count("training_exactly") == 1
 
 
+@pytest.mark.extended
 def test_a_solver_without_kernels_of_the_precision_says_so_trains_exactly_and_is_paid(
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -81,6 +84,7 @@ def test_a_solver_without_kernels_of_the_precision_says_so_trains_exactly_and_is
     assert report.replayed == market.chain.read(proofs.PROOFS, name).checkpoints[1]
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("precision", ["bf16", "tf32"])
 def test_a_segment_that_was_not_trained_costs_the_solver_its_stake_and_another_one_trains_the_task(
     market: Market, precision: str
@@ -101,6 +105,7 @@ def test_a_segment_that_was_not_trained_costs_the_solver_its_stake_and_another_o
     assert task.solver == SOLVER1
 
 
+@pytest.mark.extended
 def test_a_verifier_that_lies_about_an_honest_solver_is_refuted_down_to_one_multiplication(market: Market) -> None:
     market.verifier("//Verifier1", "accuse")
     market.solver("//Solver1")
@@ -120,6 +125,7 @@ def test_a_verifier_that_lies_about_an_honest_solver_is_refuted_down_to_one_mult
     assert (VERIFIER2, "verifier") in market.payments(name)
 
 
+@pytest.mark.extended
 def test_a_cheat_whose_friend_passes_it_unseen_is_found_through_a_whistleblower(market: Market) -> None:
     market.verifier("//Verifier1", "rubber-stamp")
     market.solver("//Mallory", "skip")
@@ -138,6 +144,7 @@ def test_a_cheat_whose_friend_passes_it_unseen_is_found_through_a_whistleblower(
     assert market.payments(name)[VERIFIER2, "challenger"] == task.estimate.solver_lock // 2
 
 
+@pytest.mark.extended
 def test_a_leap_in_one_segment_is_audited_though_nobody_drew_it(market: Market) -> None:
     market.verifier("//Verifier1")
     market.solver("//Mallory", "leap")
@@ -165,6 +172,7 @@ def understate_unseen(market: Market) -> tuple[bytes, int]:
     raise AssertionError("one in twelve is drawn, and that was always the leap, or what followed from it")
 
 
+@pytest.mark.extended
 def test_a_leap_that_its_solver_understates_is_refuted_without_a_replay(market: Market) -> None:
     name, number = understate_unseen(market)
     dispute, verdict = market.dispute(number), market.chain.read(disputes.VERDICTS, number)

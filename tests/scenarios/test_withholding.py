@@ -50,6 +50,7 @@ def join_solver(market: Market, suri: str, strategy: SolverStrategy) -> Solver:
     return market._join(suri, Solver(market.session(suri, "solver"), Offer(10, BOND), strategy))  # type: ignore[no-any-return]
 
 
+@pytest.mark.extended
 def test_a_solver_that_withholds_its_states_loses_and_an_honest_one_settles_the_task(market: Market) -> None:
     for suri in HOLDERS:
         market.holder(suri)
@@ -73,6 +74,7 @@ def test_a_solver_that_withholds_its_states_loses_and_an_honest_one_settles_the_
     assert market.slashes(name).keys() == {account("//Mallory")}
 
 
+@pytest.mark.extended
 def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_its_solver_pays_the_holders(market: Market) -> None:
     for suri in HOLDERS:
         market.holder(suri)
@@ -91,6 +93,7 @@ def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_its_solver_p
     assert all(holder.seats == 0 for _, holder in blobs.HOLDERS.items(market.chain.chain.state))
 
 
+@pytest.mark.extended
 def test_holders_that_sign_for_a_withholding_solver_are_slashed_and_do_not_save_it(market: Market) -> None:
     """Half of the holders lie for the solver: they sign for the states, and have no chunk to post."""
     for number, suri in enumerate(HOLDERS):

@@ -54,6 +54,7 @@ def test_a_forced_error_is_found_and_pays_the_jackpot_even_if_everybody_is_kille
     assert not market.chain.items(jackpot.ROUNDS)
 
 
+@pytest.mark.extended
 def test_a_verifier_that_replayed_nothing_is_caught_by_its_witness_though_the_solver_was_honest(tmp_path: Path) -> None:
     market = rich_pot(Market, tmp_path, rarity=2**31)
     market.verifier("//Verifier1", "rubber-stamp")

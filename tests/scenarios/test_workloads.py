@@ -91,6 +91,7 @@ def tell(title: str, whole: Bundle, folder: Path) -> Play:
     return play
 
 
+@pytest.mark.extended
 def test_what_to_expect_follows_from_the_solvers_that_ask_for_work(tmp_path: Path, whole: Bundle) -> None:
     stage = DirectStage(tmp_path / "people")
     client = cast(Client, stage.market.chain)
@@ -112,6 +113,7 @@ def test_what_to_expect_follows_from_the_solvers_that_ask_for_work(tmp_path: Pat
     assert alone.seconds > alone.alone > 0, "rounds of two steps are not worth their waits"
 
 
+@pytest.mark.extended(except_cases=["reserve"])
 @pytest.mark.parametrize("lack", ["memory", "reserve"])
 def test_a_solver_that_cannot_be_drawn_is_not_counted_on(lack: str, tmp_path: Path, whole: Bundle) -> None:
     market = Market(tmp_path, DirectChain({"blobs": BLOBS}))
@@ -128,6 +130,7 @@ def test_a_solver_that_cannot_be_drawn_is_not_counted_on(lack: str, tmp_path: Pa
     assert look_ahead(client, workload.course, offers).solvers == (1 if lack == "memory" else 0)
 
 
+@pytest.mark.extended
 def test_one_trainer_begins_and_merges_have_momentum_also_after_an_interruption(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -185,6 +188,7 @@ class Killed(BaseException):
     """Ends the submitter's program where it stands."""
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kinds", [(tasks.Submit, tasks.SubmitCounted), (proofs.TraceStart,)])
 @pytest.mark.parametrize("is_sent", [False, True])
 def test_who_is_killed_over_a_submission_pays_for_no_task_twice(
@@ -224,6 +228,7 @@ def test_who_is_killed_over_a_submission_pays_for_no_task_twice(
     assert len(deaths) == (expected if tasks.Submit in kinds else 4 * 5)
 
 
+@pytest.mark.extended
 def test_a_cheated_merge_is_decided_at_one_operation(tmp_path: Path, whole: Bundle) -> None:
     play = tell("a cheat in a merge", whole, tmp_path)
     verdict, task = play.verdict(), tasks.require_task(play.stage.state, play.hers)
@@ -233,6 +238,7 @@ def test_a_cheated_merge_is_decided_at_one_operation(tmp_path: Path, whole: Bund
     assert len(play.rounds) > ROUNDS, "a round is merged again"
 
 
+@pytest.mark.extended
 def test_a_cheat_in_a_shard_is_merged_out_again(tmp_path: Path, whole: Bundle) -> None:
     play = tell("a cheat in a shard", whole, tmp_path)
     verdict = play.verdict()
@@ -242,6 +248,7 @@ def test_a_cheat_in_a_shard_is_merged_out_again(tmp_path: Path, whole: Bundle) -
     assert len(play.rounds) > ROUNDS
 
 
+@pytest.mark.extended
 def test_a_round_ends_without_the_shard_of_a_solver_that_vanished(tmp_path: Path, whole: Bundle) -> None:
     play = tell("a solver vanishes", whole, tmp_path)
     first, second = play.rounds
@@ -252,6 +259,7 @@ def test_a_round_ends_without_the_shard_of_a_solver_that_vanished(tmp_path: Path
     assert tasks.require_task(play.stage.state, play.hers).solver == account(f"//{MALLORY}")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("has_holders", [False, True])
 def test_no_more_leaves_the_submitter_than_the_bound_whatever_it_is_paid_for(
     has_holders: bool, tmp_path: Path, whole: Bundle

@@ -240,6 +240,7 @@ def endpoint() -> Iterator[str]:
         server.stop()
 
 
+@pytest.mark.extended
 def test_an_object_comes_from_an_s3_server_in_ranges(endpoint: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(remote, "S3_PIECE_BYTES", 100_000)
     reach = Reach(s3_endpoint=endpoint)

@@ -65,6 +65,7 @@ def test_a_released_node_is_asked_in_its_own_way() -> None:
     assert foresee_failure(call, b"") is not None
 
 
+@pytest.mark.extended
 def test_an_address_gets_its_share_of_the_time_and_all_together_theirs() -> None:
     now = 0.0
 

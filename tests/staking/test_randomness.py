@@ -74,6 +74,7 @@ def test_a_draw_that_waited_for_longer_than_the_chain_remembers_takes_what_is_le
     assert drawn == system.beacon(network.state, system.PAGE_LINKS, b"draw", b"x")
 
 
+@pytest.mark.extended
 def test_the_beacon_depends_on_each_of_its_outputs_and_on_what_it_is_for() -> None:
     honest = Network()
     honest.skip(24)

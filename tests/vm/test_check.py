@@ -324,6 +324,7 @@ def nested_lists(generator: random.Random, tree: Any) -> Any:
     return tree
 
 
+@pytest.mark.extended
 @settings(max_examples=600, deadline=None, derandomize=True)
 @given(st.integers(0, 2**64))
 def test_a_mutated_program_is_valid_or_a_program_error(seed: int) -> None:
@@ -337,6 +338,7 @@ def test_a_mutated_program_is_valid_or_a_program_error(seed: int) -> None:
     assert checked.gas <= MAX_GAS
 
 
+@pytest.mark.extended
 @settings(max_examples=300, deadline=None, derandomize=True)
 @given(st.integers(0, len(encode(BASE)) - 1), st.binary(max_size=3), st.integers(0, 3))
 def test_mutated_bytes_are_valid_or_a_program_error(position: int, inserted: bytes, removed: int) -> None:

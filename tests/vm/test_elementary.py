@@ -7,6 +7,7 @@ from typing import Any
 
 import mpmath
 import numpy as np
+import pytest
 
 from solvent.runtime.vm.elementary import exponential, logarithm
 from solvent.runtime.vm.softfloat import F32, F64
@@ -33,6 +34,7 @@ def exp_inputs() -> list[int]:
     return SPECIALS_F32 + edges + tiny + floats_between(-110, 95, 1500, 3) + floats_between(-1, 1, 500, 4)
 
 
+@pytest.mark.extended
 def test_exp_is_correctly_rounded_from_overflow_to_subnormal_results() -> None:
     inputs = exp_inputs()
     wanted = bits_of([exp32(x) for x in f32_array(inputs)]).tolist()

@@ -165,6 +165,7 @@ def test_impossible_cells_halt(cell: Any) -> None:
         Registers((EMPTY,) * 31)
 
 
+@pytest.mark.extended
 @settings(max_examples=200, deadline=None, derandomize=True)
 @given(st.binary(min_size=280, max_size=296) | st.lists(st.integers(0, 5), min_size=32, max_size=32))
 def test_any_bytes_are_registers_or_a_halt(data: bytes | list[int]) -> None:
@@ -178,6 +179,7 @@ def random_cell(generator: random.Random) -> Scalar:
     return Scalar(kind, generator.getrandbits(BITS_OF_KIND[kind]) if kind else 0)
 
 
+@pytest.mark.extended
 @settings(max_examples=300, deadline=None, derandomize=True)
 @given(st.integers(0, 2**32), st.lists(st.integers(-1, 2**33) | st.integers(0, 255), max_size=130))
 def test_any_registers_and_operands_give_a_result_or_a_halt(seed: int, operands: list[int]) -> None:

@@ -99,6 +99,7 @@ def test_relu_backward_passes_the_gradient_of_positive_and_nan_inputs() -> None:
     same(run("relu_backward", (), grad, x)[0], np.where(x <= 0, F(0), grad))
 
 
+@pytest.mark.extended(except_cases=["shape0-0-0", "shape1-0-1", "shape2-1-1", "shape3-1-1"])
 @pytest.mark.parametrize("ta", [0, 1])
 @pytest.mark.parametrize("tb", [0, 1])
 @pytest.mark.parametrize("shape", [(2, 1, 3), (3, 255, 2), (2, 256, 2), (2, 257, 1), (1, 600, 2), (1, 768, 1)])
@@ -209,6 +210,7 @@ def test_uniform_scales_the_elements_philox_word(step: int) -> None:
     same(given, (low + u * (high - low)).reshape(3, 5))
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kept", [0, 7, 10, 22])
 def test_dither_rounds_away_with_the_chance_of_what_is_cut_off(kept: int) -> None:
     key = np.array([0x89ABCDEF, 0x01234567], np.uint32)

@@ -37,6 +37,7 @@ EXACT = {
 }
 
 
+@pytest.mark.extended(except_cases=["30"])
 @pytest.mark.parametrize("opcode", EXACT)
 def test_a_function_is_within_one_unit_in_the_last_place(opcode: Opcode) -> None:
     """The nearest f32 nearly always, else its neighbour; near the slope's zero, the nearest to 2^-40 of 1."""

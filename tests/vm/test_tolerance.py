@@ -115,6 +115,7 @@ def compare(training: CheckedProgram, ends: list[dict[str, Array]]) -> tuple[Arr
     return figures, start, end
 
 
+@pytest.mark.extended
 def test_a_comparison_measures_every_tensor_and_the_whole_state() -> None:
     replayed, *others = [states(spread) for spread in (0.0, 1.0, 0.01, 0.02, 0.03)]
     ends = [*others[:2], replayed, *others[2:]]

@@ -169,6 +169,7 @@ def run_all(seeds: range) -> int:
     return height
 
 
+@pytest.mark.extended(except_cases=["100"])
 @pytest.mark.parametrize("first", range(0, 300, 50))
 def test_no_order_of_events_makes_conflicting_blocks_final(first: int) -> None:
     assert run_all(range(first, first + 50)) >= 80
@@ -190,6 +191,7 @@ def careless(view: View, block: bytes, tree: KnownTree) -> bool:
     return False
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("owner", "rule", "weaker"),
     [(Rounds, "lock", forget_the_lock), (View, "is_possible", half_as_patient), (View, "is_child_possible", careless)],

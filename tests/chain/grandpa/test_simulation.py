@@ -28,6 +28,7 @@ def survive(seeds: range, harsh: bool = False) -> tuple[int, int, int]:
     return restarts, equivocations, ended
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("first", range(0, 168, 24))
 def test_networks_never_finalize_conflicting_blocks_and_recover_after_healing(first: int) -> None:
     restarts, equivocations, ended = survive(range(first, first + 24))

@@ -60,6 +60,7 @@ def json_of(*arguments: str) -> list[dict[str, object]]:
     return documents
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("form", ["--binary", "--json"])
 def test_a_chain_moves_to_another_machine_in_a_file(chain: Path, tmp_path: Path, form: str) -> None:
     file, other = tmp_path / "blocks", tmp_path / "other"
@@ -82,6 +83,7 @@ def test_a_chain_moves_to_another_machine_in_a_file(chain: Path, tmp_path: Path,
         assert client.block_hash(height).hex() == str(checked[-1]["hash"])[2:]
 
 
+@pytest.mark.extended
 def test_the_state_after_every_block_can_be_held_against_all_invariants(chain: Path) -> None:
     blocks = json_of("check-block", "--base-path", str(chain), "1..3", "--invariants")
     (issued,) = {block["issuance"] for block in blocks}
@@ -89,6 +91,7 @@ def test_the_state_after_every_block_can_be_held_against_all_invariants(chain: P
     assert f"Every pallet's invariants hold; {format_amount(int(str(issued)))} exist" in shown
 
 
+@pytest.mark.extended
 def test_a_block_is_checked_by_height_and_by_hash(chain: Path) -> None:
     by_height = run("check-block", "--base-path", str(chain), "2")
     assert "the same root" in by_height.stdout, by_height.stderr
@@ -96,6 +99,7 @@ def test_a_block_is_checked_by_height_and_by_hash(chain: Path) -> None:
     assert by_height.stdout.split()[:3] == run("check-block", "--base-path", str(chain), hash_).stdout.split()[:3]
 
 
+@pytest.mark.extended(except_cases=["arguments1-1-no block 0"])
 @pytest.mark.parametrize(
     ("arguments", "code", "message"),
     [
@@ -116,6 +120,7 @@ def test_what_makes_no_sense_is_said_in_a_line(
     assert (done.returncode, message in done.stderr) == (code, True), done.stderr
 
 
+@pytest.mark.extended
 def test_a_chain_without_blocks_says_so(tmp_path: Path) -> None:
     for arguments in (("import-blocks", "--chain", "dev", "pyproject.toml"), ("export-blocks", "out")):
         done = run(*arguments, "--base-path", str(tmp_path))
@@ -142,6 +147,7 @@ def test_a_mistake_in_the_runtime_is_told_by_whatever_executes_the_block(
             assert all(f"of block {made.block_number}: please report it" in message for message in told)
 
 
+@pytest.mark.extended
 def test_a_directory_without_a_chain_is_named(tmp_path: Path) -> None:
     commands = (("export-blocks", "out"), ("check-block", "1"), ("revert", "1"), ("purge-chain", "-y"))
     for arguments in (*commands, ("index", "rebuild")):
@@ -150,6 +156,7 @@ def test_a_directory_without_a_chain_is_named(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.extended
 def test_a_damaged_file_is_imported_up_to_the_damage(chain: Path, tmp_path: Path) -> None:
     file, other = tmp_path / "blocks", tmp_path / "other"
     run("export-blocks", "--base-path", str(chain), str(file))
@@ -160,6 +167,7 @@ def test_a_damaged_file_is_imported_up_to_the_damage(chain: Path, tmp_path: Path
     assert json_of("check-block", "--base-path", str(other), "1..2")
 
 
+@pytest.mark.extended
 def test_a_damaged_database_is_refused_by_every_command_but_purge(chain: Path, tmp_path: Path) -> None:
     other = tmp_path / "other"
     shutil.copytree(chain, other)
@@ -183,6 +191,7 @@ def test_a_damaged_database_is_refused_by_every_command_but_purge(chain: Path, t
         assert client.genesis_hash()
 
 
+@pytest.mark.extended
 def test_purging_names_what_goes_and_keeps_the_keys(chain: Path, tmp_path: Path) -> None:
     file, other = tmp_path / "blocks", tmp_path / "other"
     run("export-blocks", "--base-path", str(chain), str(file))

@@ -60,6 +60,7 @@ def test_a_newcomer_lowers_a_fee_and_has_the_tokens_back(url: str) -> None:
     assert "It is enacted" in gov(url, "show", "0")
 
 
+@pytest.mark.extended
 def test_the_council_and_the_treasury_are_shown(url: str) -> None:
     assert "10 SOLV for standing for the council: free with solvent gov retire" in gov(url, "stand", *ALICE)
     gov(url, "elect", "--amount", "5", "//Alice", *ALICE)
@@ -97,6 +98,7 @@ def test_a_chain_without_votes_says_why(height: int, words: str, capsys: pytest.
     assert words in " ".join(capsys.readouterr().err.split())
 
 
+@pytest.mark.extended(except_cases=["arguments2-is a whole number, not 'many'", "arguments5-referendum 99 is unknown"])
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [

@@ -23,6 +23,7 @@ def run_json(*arguments: str, **settings: Any) -> Any:
     return json.loads(done.stdout)
 
 
+@pytest.mark.extended
 def test_a_new_key_is_a_mnemonic_that_brings_it_back(tmp_path: Path) -> None:
     made = run_json("key", "generate", "--words", "24")
     assert len(made["mnemonic"].split()) == 24
@@ -41,6 +42,7 @@ def test_a_secret_may_come_from_a_file_or_the_keyboard(tmp_path: Path) -> None:
     assert "obey" not in typed.stdout + typed.stderr
 
 
+@pytest.mark.extended
 def test_a_mnemonic_goes_into_the_keystore_encrypted(tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text("secret\n")
@@ -80,6 +82,7 @@ def test_a_wrong_secret_is_refused_in_one_line_that_does_not_repeat_it(
     assert "hunter2" not in done.stderr + done.stdout
 
 
+@pytest.mark.extended
 def test_the_address_of_a_kept_key_stands_for_its_secret(tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text("secret\n")

@@ -5,6 +5,8 @@ from __future__ import annotations
 from pathlib import Path
 from typing import cast
 
+import pytest
+
 from solvent.client import Client
 from solvent.ml.submitter.files import capture
 from solvent.ml.submitter.submission import submit_bundle
@@ -17,6 +19,7 @@ from tests.scenarios.market import SUBMITTER, Market
 from tests.support.chain import account, seed
 
 
+@pytest.mark.extended
 def test_a_copied_submission_is_sent_again_with_another_salt(tmp_path: Path) -> None:
     (tmp_path / "model.py").write_text(SOURCE)
     bundle, market = capture(tmp_path / "model.py", tmp_path / "out"), Market(tmp_path / "market")

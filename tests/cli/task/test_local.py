@@ -80,6 +80,7 @@ PLACES = (
 )
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(("source", "classifies"), [(NUMBERS, False), (PLACES, True)])
 def test_accuracy_is_told_of_classifiers_alone_wherever_their_classes_are(
     source: str, classifies: bool, tmp_path: Path

@@ -36,6 +36,7 @@ def submit(url: str) -> str:
     return "0x" + task_id(tiny.spec).hex()
 
 
+@pytest.mark.extended
 def test_a_task_is_listed_and_taken_back_once(url: str) -> None:
     assert solvent("task", "list", "--url", url).stdout == "No tasks.\n"
     name = submit(url)

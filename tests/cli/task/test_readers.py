@@ -26,6 +26,7 @@ def ask(command: Command, *arguments: str) -> str:
     return " ".join((result.output + str(result.exception or "")).split())
 
 
+@pytest.mark.extended
 def test_a_task_is_submitted_for_the_members_of_a_group(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     (tmp_path / "model.py").write_text(SOURCE)
@@ -74,6 +75,7 @@ def test_a_task_is_submitted_for_the_members_of_a_group(tmp_path: Path, monkeypa
         assert kept.read_text().startswith(keys)
 
 
+@pytest.mark.extended
 def test_keys_change_when_somebody_is_removed_or_has_left(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -105,6 +107,7 @@ def test_keys_change_when_somebody_is_removed_or_has_left(
         assert client.read(balances.ACCOUNTS, account("//Bob")) == before
 
 
+@pytest.mark.extended
 def test_a_verifier_that_is_removed_keeps_its_key_to_a_task_that_it_is_at_work_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -91,6 +91,7 @@ def test_losses_and_parameters_are_refused_too(options: dict[str, str], words: s
         assert f"model.py:{line_of(path, 'bessel')}:" in str(result.exception)
 
 
+@pytest.mark.extended
 def test_memory_that_is_viewed_and_written_in_place_is_no_trouble(tmp_path: Path) -> None:
     path = write(tmp_path, "h.view(-1)[0] = 0.0")
     result = CliRunner().invoke(command, ["compile", str(path), "--json"])

@@ -107,6 +107,7 @@ def test_a_file_in_parts_ends_in_the_state_of_one_task(market: Market, bundle: B
         choose_start(client, with_another_state(bundle), Start(continues=last))
 
 
+@pytest.mark.extended
 def test_a_model_is_fine_tuned_with_another_head_and_a_fresh_optimizer(
     market: Market, bundle: Bundle, tmp_path: Path
 ) -> None:

@@ -76,6 +76,7 @@ def build():
     return Bundle.open(folder / "written")
 
 
+@pytest.mark.extended
 def test_an_exported_model_gives_the_program_of_the_model_itself(tmp_path: Path, samples: Path) -> None:
     path = exported(tmp_path, network(), None)
     bundle = compile_archive(path, tmp_path / "out", samples, batch_size=6, learning_rate=0.01)
@@ -200,6 +201,7 @@ def test_weights_are_drawn_as_those_of_the_archive_look() -> None:
     assert normal.deviation == pytest.approx(1, rel=0.1)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("kind", ["pt2", "onnx"])
 def test_an_archive_is_compiled_and_run_from_the_command_line(tmp_path: Path, samples: Path, kind: str) -> None:
     path = exported(tmp_path, network(), None) if kind == "pt2" else onnx_network(tmp_path)

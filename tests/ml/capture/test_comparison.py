@@ -158,6 +158,9 @@ SAME = {
 }
 
 
+@pytest.mark.extended(
+    except_cases=["a plain model", "a batch norm over all batches so far", "a hook of the optimizer", "NAdam"]
+)
 @pytest.mark.parametrize("name", SAME)
 def test_what_trains_as_in_pytorch_is_said_to(name: str, tmp_path: Path) -> None:
     assert compared(tmp_path, **SAME[name]) == 5
@@ -195,6 +198,7 @@ REFUSED = {
 }
 
 
+@pytest.mark.extended(except_cases=["step of Net changes from step to step", "sums of integers are exact up to"])
 @pytest.mark.parametrize("words", REFUSED)
 def test_what_a_program_cannot_follow_is_refused_with_its_cause(words: str, tmp_path: Path) -> None:
     with pytest.raises(DifferentTraining, match=words):
@@ -277,6 +281,7 @@ def test_usual_schedules_are_compared_at_their_highest_rate_too(schedule: str, t
     assert compared(tmp_path, "STEPS = 1000\n", schedule=both) == 5
 
 
+@pytest.mark.extended(except_cases=["CyclicLR(optimizer, 0.001, 0.02, 4)-AdamW"])
 @pytest.mark.parametrize(
     "kind",
     ["AdamW", "Adam", "Adamax", "RAdam", "RMSprop", "SGD", "SGD, nesterov=True, momentum=0.9, weight_decay=0.1"],
@@ -353,6 +358,7 @@ def test_the_users_own_objects_are_as_they_were() -> None:
     assert all(parameter.grad is None for parameter in model.parameters())
 
 
+@pytest.mark.extended
 def test_a_difference_names_the_first_tensor(tmp_path: Path) -> None:
     with pytest.raises(DifferentTraining, match=r"after step 1, head\.bias is off by"):
         compared(

@@ -495,6 +495,7 @@ CASES: dict[str, Callable[[], Double]] = {
 }
 
 
+@pytest.mark.extended(except_cases=["Linear", "the largest few", "cross-entropy of parts"])
 @pytest.mark.parametrize("name", CASES)
 def test_what_is_promised_trains_as_pytorch_does_in_double_precision(name: str) -> None:
     torch.manual_seed(4)

@@ -132,6 +132,7 @@ LOSSES: dict[str, Loss] = {
 }
 
 
+@pytest.mark.extended(except_cases=["inverse functions", "an inverse short-time Fourier transform"])
 @pytest.mark.parametrize("name", [*FUNCTIONS, *LOSSES, "a bilinear layer"])
 def test_functions_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)
@@ -140,6 +141,7 @@ def test_functions_train_as_in_double_precision(name: str) -> None:
     assert error < BOUND, (where, error)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("options", [{}, {"reduction": "sum"}, {"zero_infinity": True, "blank": LETTERS - 1}])
 def test_speech_is_learned_as_in_double_precision(options: dict[str, object]) -> None:
     torch.manual_seed(4)
@@ -147,6 +149,7 @@ def test_speech_is_learned_as_in_double_precision(options: dict[str, object]) ->
     assert error < BOUND, (where, error)
 
 
+@pytest.mark.extended
 def test_speech_may_have_labels_that_a_mask_selects() -> None:
     torch.manual_seed(4)
     error, where = Double(OnTokens(nn.Tanh()), picked_speech, sentences()).train(STEPS).worst
@@ -180,6 +183,7 @@ def build():
 """
 
 
+@pytest.mark.extended(except_cases=["Normal(x, x.abs() + 0.1).rsample()"])
 @pytest.mark.parametrize(
     "draw",
     [

@@ -52,6 +52,7 @@ def write(tmp_path: Path, what: str, before: str = "") -> Path:
     return file
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("what", ['"backbone"', "3"])
 def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path: Path, what: str) -> None:
     bundle = capture(write(tmp_path, what), tmp_path / "out")

@@ -35,6 +35,7 @@ def compared(folder: Path, optimizer: str, schedule: str = "") -> int:
     return Bundle.open(folder / "out").compared_steps
 
 
+@pytest.mark.extended(except_cases=["optimizer4"])
 @pytest.mark.parametrize(
     "optimizer",
     [

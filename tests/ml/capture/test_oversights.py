@@ -100,6 +100,7 @@ def test_an_optimizer_with_a_past_is_refused(tmp_path: Path) -> None:
         compiled(tmp_path, (X, Y), model, nn.CrossEntropyLoss(), optimizer)
 
 
+@pytest.mark.extended
 def test_the_same_objects_give_the_same_task_again_and_a_schedule_says_what_it_counts(tmp_path: Path) -> None:
     model = nn.Linear(3, 2)
     optimizer = optim.SGD(model.parameters(), lr=1.0)

@@ -23,6 +23,7 @@ def compiled(folder: Path, source: str, **figures: object) -> Bundle:
     return Bundle.open(folder / "out")
 
 
+@pytest.mark.extended
 def test_a_task_has_the_quick_gelu_only_where_it_asks_for_it(tmp_path: Path) -> None:
     usual, quick = compiled(tmp_path / "usual", SOURCE), compiled(tmp_path / "quick", SOURCE + "QUICK_GELU = True")
     for data in (usual.record.train, usual.record.evaluation):
@@ -36,6 +37,7 @@ def test_a_task_has_the_quick_gelu_only_where_it_asks_for_it(tmp_path: Path) -> 
         require_rules(after.newest, 1)
 
 
+@pytest.mark.extended
 def test_a_task_without_gelu_stays_one_for_every_network(tmp_path: Path) -> None:
     bundle = compiled(tmp_path / "task", SOURCE.replace("GELU", "Tanh"), QUICK_GELU=True)
     assert programs(bundle)[0].newest.since == 1

@@ -209,6 +209,7 @@ def step(model, optimizer, scaler, x, label):
 }
 
 
+@pytest.mark.extended(except_cases=["an average of the weights", "scaled losses of half precision"])
 @pytest.mark.parametrize("name", SAME)
 def test_a_step_trains_as_in_pytorch(name: str, tmp_path: Path) -> None:
     assert compiled(tmp_path, SAME[name]).compared_steps == 5
@@ -283,6 +284,9 @@ REFUSED = {
 }
 
 
+@pytest.mark.extended(
+    except_cases=["step sets learning rates", "count changes from step to step", "step calls no optimizer's step"]
+)
 @pytest.mark.parametrize("words", REFUSED)
 def test_a_step_that_no_program_can_be_is_refused(words: str, tmp_path: Path) -> None:
     error, source = REFUSED[words]

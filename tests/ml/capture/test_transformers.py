@@ -27,6 +27,7 @@ def small_gpt(layers: int = 2) -> nn.Module:
     return model
 
 
+@pytest.mark.extended
 def test_a_gpt_trains_as_in_pytorch_with_decay_groups_clipping_and_a_schedule() -> None:
     model = small_gpt()
     groups = [
@@ -43,6 +44,7 @@ def test_a_gpt_trains_as_in_pytorch_with_decay_groups_clipping_and_a_schedule() 
     assert "model.output.weight" not in trained.state, "tied weights are one tensor"
 
 
+@pytest.mark.extended
 def test_a_layer_of_a_gpt_costs_few_nodes_and_bytes() -> None:
     sizes = []
     for layers in (1, 2, 3):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import numpy as np
+import pytest
 import torch
 from torch import Tensor, nn
 from torch.nn import functional
@@ -41,12 +42,14 @@ class Residual(nn.Module):
         return functional.relu(self.norm_again(self.second(y)) + self.shortcut(x))
 
 
+@pytest.mark.extended
 def test_a_lenet_trains_as_in_pytorch() -> None:
     torch.manual_seed(4)
     body = nn.Conv2d(3, 6, 3, padding=1), nn.ReLU(), nn.MaxPool2d(2), nn.Conv2d(6, 8, 3), nn.Tanh(), nn.AvgPool2d(2)
     follow(nn.Sequential(*body, nn.Flatten(), nn.Linear(8, CLASSES)))
 
 
+@pytest.mark.extended
 def test_a_resnet_trains_as_in_pytorch() -> None:
     torch.manual_seed(4)
     first = nn.Conv2d(3, 4, 3, 1, 1), nn.BatchNorm2d(4), nn.ReLU()
@@ -71,6 +74,7 @@ class VisionTransformer(nn.Module):
         return self.output(self.layers(self.patches(x).flatten(2).transpose(1, 2) + self.place).mean(dim=1))
 
 
+@pytest.mark.extended
 def test_a_vision_transformer_trains_as_in_pytorch() -> None:
     torch.manual_seed(7)
     follow(VisionTransformer(), steps=3)

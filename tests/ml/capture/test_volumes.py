@@ -90,6 +90,7 @@ CASES: dict[str, Build] = {
 }
 
 
+@pytest.mark.extended(except_cases=["max pool", "average pool in ceil mode", "grid_sample with aligned corners"])
 @pytest.mark.parametrize("name", CASES)
 def test_volumes_and_grids_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)

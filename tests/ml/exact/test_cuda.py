@@ -34,6 +34,7 @@ def assembly() -> str:
     return compiler.compile_kernels(80, binary=False).decode()
 
 
+@pytest.mark.extended
 def test_the_kernels_as_host_code_give_the_bits_of_the_cpu() -> None:
     expected = selftest.compute_digests(kernels.CpuBackend(1))
     found = selftest.compute_digests(host_backend())
@@ -70,12 +71,21 @@ def _only_the_cards_kernels(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "BACKENDS", (host_backend(),))
 
 
+@pytest.mark.extended(
+    except_cases=[
+        "uniform_and_fill_are_the_interpreters",
+        "a_deep_convolution_sums_in_blocks",
+        "a_place_outside_its_window_gets_nothing",
+        "counting_is_the_interpreters",
+    ]
+)
 @pytest.mark.usefixtures("_only_the_cards_kernels")
 @pytest.mark.parametrize("test", SHARED, ids=lambda test: test.__name__.removeprefix("test_"))
 def test_on_the_cards_kernels(test: Callable[[], None]) -> None:
     test()
 
 
+@pytest.mark.extended
 def test_training_ends_in_the_same_bits() -> None:
     torch.manual_seed(1)
     model = nn.Sequential(

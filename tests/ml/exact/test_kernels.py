@@ -65,6 +65,7 @@ def test_unary_operators_are_the_interpreters_on_special_values(op: str) -> None
     assert_defined(op, (), [floats((8 * len(selftest.SPECIALS),), 3, True)])
 
 
+@pytest.mark.extended
 @settings(max_examples=10, deadline=None)
 @given(rows=st.integers(1, 5), columns=st.integers(1, 40), seed=seeds, wild=st.booleans())
 def test_row_operators_are_the_interpreters(rows: int, columns: int, seed: int, wild: bool) -> None:

@@ -18,6 +18,7 @@ few = st.integers(1, 3)
 Pair = tuple[int, int]
 
 
+@pytest.mark.extended
 @settings(max_examples=30, deadline=None)
 @given(data=st.data(), seed=seeds, wild=st.booleans())
 def test_convolutions_are_the_interpreters(data: st.DataObject, seed: int, wild: bool) -> None:
@@ -64,6 +65,13 @@ def test_a_deep_convolution_is_the_same_with_every_instruction_set_and_thread_co
 SIDES, ONCE = (1, 1, 1, 1), (1, 1)
 
 
+@pytest.mark.extended(
+    except_cases=[
+        "image0-weight0-stride0-sides0-spread0-apart0",
+        "image1-weight1-stride1-sides1-spread1-apart1",
+        "image2-weight2-stride2-sides2-spread2-apart2",
+    ]
+)
 @pytest.mark.parametrize(
     ("image", "weight", "stride", "sides", "spread", "apart"),
     [
@@ -85,6 +93,7 @@ def test_every_way_to_convolve_gives_the_same_bits(
     assert len({tuple(execute(checked, arrays, backend=one)) for one in [*backends, NumpyBackend()]}) == 1
 
 
+@pytest.mark.extended
 @settings(max_examples=25, deadline=None)
 @given(data=st.data(), seed=seeds, wild=st.booleans())
 def test_pools_are_the_interpreters(data: st.DataObject, seed: int, wild: bool) -> None:

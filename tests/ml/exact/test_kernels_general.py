@@ -17,6 +17,7 @@ from tests.ml.exact.test_kernels import assert_defined, floats, labels, seeds, s
 ONE, HALF = 0x3F800000, 0x3F000000
 
 
+@pytest.mark.extended(except_cases=["27", "29", "32"])
 @pytest.mark.parametrize("opcode", [code for code in CODES if OPCODES[code].sources == (Kind.F32,)])
 def test_every_unary_operation_of_a_map_is_the_interpreters(opcode: Opcode) -> None:
     x = np.concatenate([wild_floats(16 * len(SPECIALS), 3), ordinary_floats(300, 4), ordinary_floats(300, 5) * 4])
@@ -38,6 +39,7 @@ def test_integers_are_added_multiplied_and_compared_as_by_the_interpreter(op: st
         assert_defined(op, (), [floats(left, 1, True).view(np.int32), floats(right, 2, True).view(np.int32)])
 
 
+@pytest.mark.extended
 @settings(max_examples=25, deadline=None)
 @given(st.data(), seeds, st.booleans())
 def test_any_line_is_the_interpreters(data: st.DataObject, seed: int, wild: bool) -> None:
@@ -61,6 +63,7 @@ def test_any_line_is_the_interpreters(data: st.DataObject, seed: int, wild: bool
     assert_defined("map", (len(constants), *constants, len(outputs), *outputs, *line), arrays)
 
 
+@pytest.mark.extended
 @settings(max_examples=10, deadline=None)
 @given(rows=small, columns=st.integers(1, 40), seed=seeds, wild=st.booleans())
 def test_normalising_rows_is_the_interpreters(rows: int, columns: int, seed: int, wild: bool) -> None:
@@ -77,6 +80,7 @@ def test_normalising_rows_is_the_interpreters(rows: int, columns: int, seed: int
     assert_defined("layer_norm_backward", (), [other, x, mean, rstd, weight])
 
 
+@pytest.mark.extended
 def test_long_rows_are_the_interpreters() -> None:
     x, y = floats((2, 515), 1, False), floats((2, 515), 2, False)
     assert_defined("softmax", (ONE, 0), [x])
@@ -87,6 +91,7 @@ def test_long_rows_are_the_interpreters() -> None:
     assert_defined("block_square_sum", (), [floats((2, 9), 3, True)])
 
 
+@pytest.mark.extended
 @settings(max_examples=15, deadline=None)
 @given(st.tuples(small, small, small, small), st.integers(1, 20), st.integers(0, 3), st.integers(0, 1), seeds)
 def test_batched_products_of_views_are_the_interpreters(
@@ -109,11 +114,13 @@ def view_of(shape: tuple[int, ...], order: tuple[int, ...]) -> tuple[int, ...]:
     return (0, *strides)
 
 
+@pytest.mark.extended
 def test_a_repeated_operand_of_long_products_is_read_in_place() -> None:
     a, b = floats((3, 5, 515), 1, False), floats((515, 9), 2, False)
     assert_defined("batch_matmul", (1, 3, 5, 9, 515, 0, 0, 2575, 515, 1, 0, 0, 0, 9, 1, 1), [a, b])
 
 
+@pytest.mark.extended
 @settings(max_examples=15, deadline=None)
 @given(shape=st.tuples(small, small, small), seed=seeds, data=st.data())
 def test_views_pads_and_joins_are_the_interpreters(shape: tuple[int, int, int], seed: int, data: st.DataObject) -> None:

@@ -47,6 +47,7 @@ def node(url: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("SOLVENT_URL", url)
 
 
+@pytest.mark.extended
 def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
     me: Submitter, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -124,6 +125,7 @@ def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
     assert "began with weights that its submitter brought" in " ".join(lineage.split())
 
 
+@pytest.mark.extended
 def test_the_guides_first_program_trains_a_table(
     url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -145,6 +147,7 @@ def test_a_mistake_is_told_without_the_frames_that_led_to_it(me: Submitter) -> N
     assert len(traceback.extract_tb(caught.value.__traceback__)) == 2
 
 
+@pytest.mark.extended
 def test_nothing_is_paid_without_a_limit_or_an_answer(me: Submitter, monkeypatch: pytest.MonkeyPatch) -> None:
     before = len(me.tasks())
     call = (*setup(), (X, Y))
@@ -163,6 +166,7 @@ def test_nothing_is_paid_without_a_limit_or_an_answer(me: Submitter, monkeypatch
     assert len(me.tasks()) == before
 
 
+@pytest.mark.extended
 def test_the_package_offers_the_call_without_loading_pytorch() -> None:
     program = "import sys, solvent; assert 'train' in dir(solvent); solvent.Client; assert 'torch' not in sys.modules"
     subprocess.run([sys.executable, "-c", program], check=True)

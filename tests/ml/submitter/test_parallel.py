@@ -96,6 +96,7 @@ def test_a_shard_that_was_submitted_by_a_killed_program_is_not_paid_for_again(
     assert len(dict(find_tasks(me.client)).keys() - before.keys()) == 3, "two shards, and their merge"
 
 
+@pytest.mark.extended
 def test_the_price_is_that_of_every_round(me: Submitter, tmp_path: Path) -> None:
     (tmp_path / "shared.py").write_text(SOURCE)
     whole = capture(tmp_path / "shared.py", tmp_path / "whole", 30, shards=2)

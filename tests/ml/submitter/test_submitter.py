@@ -69,6 +69,7 @@ def bundle(file: Path) -> Bundle:
     return capture(file, file.parent / "out")
 
 
+@pytest.mark.extended
 def test_a_model_comes_back_into_the_module_that_it_was_made_of(
     me: Submitter, file: Path, bundle: Bundle, capfd: pytest.CaptureFixture[str]
 ) -> None:
@@ -155,6 +156,7 @@ def test_samples_that_not_everybody_may_read_give_a_model_that_reads_plain_ones(
         assert right.float().mean() > 0.7
 
 
+@pytest.mark.extended
 def test_without_a_solver_a_task_waits_and_is_taken_back(home: None, bundle: Bundle, tmp_path: Path) -> None:
     with running_node(tmp_path) as (_, client), Submitter("//Alice", client) as me:
         task = me.submit(bundle)

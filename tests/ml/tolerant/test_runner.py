@@ -92,6 +92,7 @@ def transformer() -> Task:
     return Task(model, gpt.loss, sentences(), optimizer, preprocess=lambda x: x, clip_norm=1.0)
 
 
+@pytest.mark.extended(except_cases=["perceptron"])
 @pytest.mark.parametrize("build", [perceptron, convolutions, transformer])
 def test_a_model_trains_in_pytorch_as_exactly_but_for_rounding(build: Any) -> None:
     torch.manual_seed(3)

@@ -105,6 +105,7 @@ def momentum(whole: Bundle, tmp_path_factory: pytest.TempPathFactory) -> tuple[C
     return course, [start, {shard: train(course.bundle(1, shard, start)) for shard in range(2)}]
 
 
+@pytest.mark.extended
 def test_one_trainer_begins_with_whole_batches_where_merges_have_momentum(
     momentum: tuple[Course, list[dict[int, Tensors]]],
 ) -> None:
@@ -133,6 +134,7 @@ def test_momentum_leads_the_weights_beyond_their_mean_and_nothing_else(
     assert all((final[name] == mean[name]).all() for name in final), "the last merge is the mean"
 
 
+@pytest.mark.extended
 def test_a_training_goes_on_as_it_was_begun(whole: Bundle, tmp_path: Path) -> None:
     def compile_for(target: Path, shards: int) -> Bundle:
         return capture(whole.folder.parent / "model.py", target, shards=shards)
@@ -144,6 +146,7 @@ def test_a_training_goes_on_as_it_was_begun(whole: Bundle, tmp_path: Path) -> No
         plan_course(compile_for, tmp_path, 2, 2, "momentum")
 
 
+@pytest.mark.extended
 def test_momentum_is_for_few_passes_with_optimizers_that_divide_by_the_size_of_gradients(
     whole: Bundle, tmp_path: Path
 ) -> None:
@@ -186,6 +189,7 @@ def test_rounds_that_are_shorter_than_a_pass_see_every_sample_equally_often(whol
     assert (parse_tensors(course.bundle(0, 1).data)["x"] == dealt[1]).all(), "the same after an interruption"
 
 
+@pytest.mark.extended
 def test_frozen_weights_are_read_once_and_keep_their_bits(tmp_path: Path) -> None:
     file = tmp_path / "model.py"
     file.write_text(SOURCE.replace("    return model,", "    model[0].requires_grad_(False)\n    return model,"))

@@ -386,6 +386,7 @@ async def test_many_who_want_one_blob_share_one_fetch_and_too_many_blobs_are_ref
         assert sorted(liar.asked[-6:]) == list(range(6))
 
 
+@pytest.mark.extended
 @BOTH
 @pytest.mark.trio
 async def test_a_fetch_that_nobody_reads_stops_and_keeps_what_came(kind: str, tmp_path: Path) -> None:

@@ -21,6 +21,7 @@ from solvent.runtime import crypto
 EQUAL = (100_000,) * 4
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("seed", range(4))
 def test_a_network_survives_the_trouble_that_a_seed_draws(seed: int) -> None:
     report = simulate(seed, slots=40)
@@ -46,6 +47,7 @@ def test_one_liar_among_four_does_not_stop_finality(fault: Fault) -> None:
         assert report.slashed == 1
 
 
+@pytest.mark.extended
 def test_an_equivocation_that_goes_unpunished_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(EvidenceBook, "build_inherent", lambda self, state: None)
     with pytest.raises(SimulationFailed, match="an equivocation is not punished"):
@@ -96,6 +98,7 @@ def test_a_node_that_joins_late_and_crashes_on_the_way_arrives(warp: bool) -> No
     assert (late.ledger.outcome(late.ledger.store.hash_at(3) or b"") is None) == warp
 
 
+@pytest.mark.extended
 def test_the_same_seed_gives_the_same_history_in_any_process() -> None:
     here = simulate(6, slots=20)
     program = "from solvent.node.simulation.simulator import simulate; print(simulate(6, slots=20))"

@@ -62,6 +62,7 @@ def requests_for(method: str, dice: random.Random) -> list[dict[str, Any]]:
     return [{"jsonrpc": "2.0", "id": number, "method": method, "params": params} for number, params in enumerate(made)]
 
 
+@pytest.mark.extended
 def test_every_method_refuses_nonsense_in_json_rpc(running: Running, caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.ERROR)
     _, client = running

@@ -166,6 +166,7 @@ JSON = st.recursive(
 NAMES = st.sampled_from(sorted(TABLE.methods))
 
 
+@pytest.mark.extended
 @settings(deadline=None)
 @given(NAMES, st.lists(JSON, max_size=5) | st.dictionaries(st.text(max_size=8), JSON, max_size=3))
 def test_no_parameters_make_any_method_fail_unexpectedly(view: View, method: str, params: Any) -> None:

@@ -253,6 +253,7 @@ def test_a_body_that_is_refused_early_frees_its_connection(running: Running) -> 
     assert len(node.server.gate.open) <= 1
 
 
+@pytest.mark.extended
 def test_an_answer_that_nobody_reads_does_not_keep_a_node_from_stopping(tmp_path: Path) -> None:
     with running_node(tmp_path) as (_, client):
         stuck = WebSocket(client.url, 10.0)
