@@ -1,15 +1,14 @@
 """`solvent.train`: a training from a notebook, by one call that can be made again.
 
 What tells a training from another one is its model, loss, optimizer, schedule and data. So the same call finds the task
-that it submitted before, also from another process, and never pays for it a second time.
+that it submitted before, also from another process or release, and never pays for it a second time
+(`solvent.ml.submitter.remembered`).
 """
 
 from __future__ import annotations
 
-import hashlib
 import os
 import tempfile
-import time
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
@@ -17,44 +16,35 @@ from decimal import Decimal, InvalidOperation
 from functools import wraps
 from pathlib import Path
 from shlex import quote
-from typing import TYPE_CHECKING, Any, NamedTuple, ParamSpec, TypedDict, TypeVar, Unpack
+from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 
 from solvent.amounts import format_amount
 from solvent.client import Client
 from solvent.errors import NodeUnreachable
-from solvent.ml.submitter.chosen import Chosen, describe_readers, find_chosen, kept_keys, stays_at_home
-from solvent.ml.submitter.errors import ChainRefused, NoResult, TooDear, WrongRequest
-from solvent.ml.submitter.files import keep_bundle, kept_bundle
+from solvent.ml.submitter.errors import NoResult, WrongRequest
 from solvent.ml.submitter.leavers import KeyWatch
-from solvent.ml.submitter.names import Note, free_name, is_public, publish_name, read_note, read_notes, write_note
+from solvent.ml.submitter.names import read_note, read_notes, write_note
 from solvent.ml.submitter.progress import ProgressLine
 from solvent.ml.submitter.results import fetch_trained
 from solvent.ml.submitter.snapshots import Snapshot, follow, take_snapshot
 from solvent.ml.submitter.stacking import FRESH, Start
-from solvent.ml.submitter.submission import prepare, seal_samples, submit_bundle
 from solvent.ml.submitter.submitter import Submitter
-from solvent.ml.submitter.terms import USUAL, Offer, Request
+from solvent.ml.submitter.terms import USUAL, Request
 from solvent.ml.submitter.training import paid_for
 from solvent.ml.torch_version import warn_if_torch_is_untested
-from solvent.runtime.codec import decode, encode
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.tasks import TaskSpec, task_id
 from solvent.runtime.parameters import TOKEN
 
 if TYPE_CHECKING:
     import torch
-
-    from solvent.ml.training.bundle import Bundle
 
 Module = TypeVar("Module", bound="torch.nn.Module")
 Given = ParamSpec("Given")
 Result = TypeVar("Result")
 URL_VARIABLE, USUAL_URL = "SOLVENT_URL", "http://127.0.0.1:9944"
 DEVELOPMENT_ACCOUNT = "//Submitter"
-LOST = ("failed", "cancelled", "expired")
-"""What became of tasks that have to be submitted anew."""
 TICK = 1.0
 """Seconds after which the line is drawn again, though nothing has changed but the time."""
 
@@ -126,7 +116,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param scheduler: of ``torch.optim.lr_scheduler``, stepped after every step, unless ``schedule_interval="epoch"``.
     :param validation: samples that are held out to score the model, in any form that ``data`` may have.
     :param metrics: by name, functions of (outputs, targets), computed on these samples in the end.
-    :param name: what the task is called, also on the chain, where everybody sees it.
+    :param name: what the task is called, also on the chain, where everybody sees it. The id of an earlier task
+        (``0x...``) confirms that it is this training, where Solvent cannot tell.
     :param account: a `Submitter`, or the secret of the account that pays. A development chain has one to begin with.
         The node is that at the address in ``SOLVENT_URL``, or the one on this machine.
     :param request: audits, verifiers, the mode: see `solvent.ml.submitter.Request`.
@@ -136,13 +127,14 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     """
     warn_if_torch_is_untested()
     from solvent.ml.submitter.live import Setup, choose_batch_size, count_steps, digest_of, read_samples, stand_ins
+    from solvent.ml.submitter.remembered import Call
+    from solvent.ml.submitter.wanted import Wanted
 
     most = None if limit is None else _units(limit)
     said = _as_in_a_file(variables, steps, epochs)
     with _opened(account) as me, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
         before = _find_trainer(me.client, digest_of(model))
-        if before is not None and request.start == FRESH:
-            request = replace(request, start=Start(fine_tunes=before))
+        start = Start(fine_tunes=before) if request.start == FRESH else request.start
         samples, held_out = read_samples(data, validation, variables.get("target"))
         if samples.note:
             print(f"{samples.note[0].upper()}{samples.note[1:]}.")
@@ -157,7 +149,9 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
             print(f"The network would train the same as PyTorch: {given.compared_steps} steps agree.")
         if given.comparison_note:
             print(given.comparison_note)
-        wanted = Wanted(me, given, request, name or type(model).__name__, name is not None)
+        payer = public_key(me.seed)
+        call = Call(payer, request, given, setup.take_fingerprint(payer, request, given, variables.get("initial")))
+        wanted = Wanted(me, call, replace(request, start=start), name or type(model).__name__, name is not None)
         task, label = wanted.find() or wanted.submit(most)
         snapshot = _follow(me.client, task, label, KeyWatch.of_task(me.client, task, me.seed))
         paid = format_amount(paid_for(snapshot.task))
@@ -184,132 +178,8 @@ def _as_in_a_file(variables: Variables, steps: int | None, epochs: float | None)
     strange = next((key for key in variables if key not in Variables.__annotations__), None)
     if strange is not None:
         raise WrongRequest(f"solvent.train takes no `{strange}`; help(solvent.train) lists what it does")
-    return {key.upper(): value for key, value in variables.items()} | ({"EPOCHS": epochs} if epochs else {})
-
-
-class Wanted(NamedTuple):
-    """A training that somebody wants: of a compiled task, under some terms."""
-
-    me: Submitter
-    given: Bundle
-    request: Request
-    name: str
-    is_named: bool
-    """Whether the submitter gave the name; else it is a suggestion."""
-
-    @property
-    def chain(self) -> str:
-        return self.me.client.genesis_hash().hex()
-
-    @property
-    def training(self) -> str:
-        """What another call for the same training has in common with this one. The first weights are left out: a
-        model that is built again after a restart has others, if only in the new last layer of a pretrained one."""
-        record = self.given.record
-        terms = repr(replace(self.request, start=FRESH))
-        parts = (record.train, record.data_root, str((record.batch_size, record.steps, terms)).encode())
-        digest = hashlib.blake2b(public_key(self.me.seed), digest_size=32)
-        for part in (*parts, self.given.scalars):
-            digest.update(hashlib.blake2b(part).digest())
-        return digest.hexdigest()
-
-    def _known(self) -> tuple[bytes, Note] | None:
-        """The task that an earlier call submitted. Raises `WrongRequest` where its name is another training's."""
-        training, chain = self.training, self.chain
-        notes = [
-            (task, note)
-            for task, note in read_notes()
-            if note.chain == chain and (note.name == self.name if self.is_named else note.training == training)
-        ]
-        for task, note in sorted(notes, key=lambda one: not self._begins_as(one[0])):
-            if note.training != training:
-                raise WrongRequest(
-                    f"`name` {self.name!r} is that of another training, task 0x{task.hex()}: model, data, steps or "
-                    "terms differ. Give this one another name"
-                )
-            return task, note
-        return None
-
-    def _begins_as(self, task: bytes) -> bool:
-        """Whether the model has the weights that an earlier call brought or wrote into its program, or those that it
-        got back."""
-        kept = kept_bundle(task)
-        if self.request.start.fine_tunes == task or kept is None:
-            return True
-        return (kept.start_root, kept.record.init) == (self.given.start_root, self.given.record.init)
-
-    def find(self) -> tuple[bytes, str] | None:
-        """Id and name of an earlier call's task that is on chain, if it came to something or still may."""
-        known = self._known()
-        found = known and self.me.client.read(tasks.TASKS, known[0])
-        if not known or found is None or found.status in LOST:
-            return None
-        task, note = known
-        is_other = not self._begins_as(task)
-        if is_other and note.model and not self.is_named:
-            raise WrongRequest(
-                f"{note.name!r} was this very training, from other first weights: name={note.name!r} loads what it "
-                "learned, and another `name` trains anew from these"
-            )
-        print(f"{note.name!r} was submitted before, and is {found.status}: task 0x{task.hex()}.")
-        if is_other:
-            print("It began with the weights that the model had then; another `name` trains anew from these.")
-        return task, note.name
-
-    def submit(self, most: int | None) -> tuple[bytes, str]:
-        """Put it on the market, if the price suits; returns id and name. What an interrupted call has sent, or not, is
-        sent again just as it was: the chain takes it once."""
-        client, known = self.me.client, self._known()
-        chosen = find_chosen(client, self.request.readers, public_key(self.me.seed))
-        offer, locations, state = prepare(client, self.given, self.request)
-        _agree(offer, most, chosen)
-        spec, label = offer.spec, known[1].name if known else free_name(self.name, client)
-        if known and known[1].spec and client.read(tasks.TASKS, known[0]) is None and self._begins_as(known[0]):
-            spec = decode(bytes.fromhex(known[1].spec), TaskSpec)
-            chosen = chosen and chosen._replace(keys=kept_keys(known[0]))
-        elif chosen is not None:
-            spec, chosen = seal_samples(client, self.me.seed, offer.bundle, spec, chosen)
-        task = task_id(spec)
-        keep_bundle(self.given, task)
-        write_note(task, Note(label, self.chain, time.time(), self.training, encode(spec).hex()))
-        try:
-            sent = submit_bundle(client, self.me.seed, offer.bundle, spec, locations, state, chosen)
-            if sent != task:  # somebody had copied it
-                task, spec = sent, client.read(tasks.TASKS, sent).spec
-                keep_bundle(self.given, task)
-                write_note(task, Note(label, self.chain, time.time(), self.training, encode(spec).hex()))
-        except ChainRefused:
-            if client.read(tasks.TASKS, task) is None:
-                raise
-        if self.is_named and is_public(client, self.name):
-            publish_name(client, self.me.seed, task, self.name)
-        return task, label
-
-
-def _agree(offer: Offer, most: int | None, chosen: Chosen | None) -> None:
-    """Show the price, and ask where no limit was given. Raises `TooDear` or `WrongRequest`."""
-    escrow, steps, size = offer.estimate.escrow, offer.spec.steps, offer.bundle.record.batch_size
-    what = f"{steps:,} steps of {size:,} samples"
-    if most is not None and escrow > most:
-        raise TooDear(f"{what} may cost {format_amount(escrow)}, more than `limit` {format_amount(most)}")
-    going = f", at the price of {offer.spec.price_limit:,} a unit of gas" if offer.needs.going else ""
-    print(f"{what} cost at most {format_amount(escrow)}{going}; what is not needed comes back.")
-    print(describe_readers(chosen, stays_at_home(offer.bundle)))
-    if not offer.needs.solvers or not offer.needs.verifiers:
-        print(
-            "Nobody is here to do it yet: `solvent worker solver` and `solvent worker verifier` start those it takes."
-        )
-    elif offer.needs.obstacle:
-        print(offer.needs.obstacle)
-    if most is not None:
-        return
-    suggested = float(round(escrow / TOKEN + 0.005, 2))
-    try:
-        answer = input("Train? [y/N] ")
-    except (EOFError, OSError, RuntimeError):
-        raise WrongRequest(f"nobody can answer here; `limit={suggested:g}` trains without a question") from None
-    if answer.strip().lower() not in ("y", "yes"):
-        raise TooDear("nothing was submitted")
+    listed = {key: list(value) if isinstance(value, Iterator) else value for key, value in variables.items()}
+    return {key.upper(): value for key, value in listed.items()} | ({"EPOCHS": epochs} if epochs else {})
 
 
 def _follow(client: Client, task: bytes, label: str, keys: KeyWatch) -> Snapshot:

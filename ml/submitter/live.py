@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import hashlib
+import json
 import math
 import sys
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -18,15 +20,27 @@ from torch import Tensor, nn
 from solvent.ml.capture.file import capture_names
 from solvent.ml.capture.fitting import fit_data, types_of
 from solvent.ml.capture.objective import find_logits, find_objective
-from solvent.ml.capture.plain import Training
+from solvent.ml.capture.plain import Training, putting_back
+from solvent.ml.capture.schedules import learning_rates, read_interval, read_schedule
 from solvent.ml.capture.task import keeping_modes
+from solvent.ml.capture.wrappers import seeing_through, unwrap
 from solvent.ml.samples.sources import call_source, find_batch_size, load_data
 from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.files import ROOT
+from solvent.ml.submitter.operations import bytes_of, digest_operations
+from solvent.ml.submitter.remembered import Fingerprint, describe_terms, digest_compiled
+from solvent.ml.submitter.terms import Request
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.data import Dataset
 
 USUAL_BATCH = 64
 SCORED_AT_ONCE = 250
+INDIRECT = ("COMPARE", "EPOCHS", "INITIAL", "LEARNING_RATES", "PREPROCESS", "SCHEDULE_INTERVAL", "TARGET")
+"""Variables that count in a fingerprint by their effect on steps, weights, rates, operations or samples, if at all."""
+COMPILER = ("ml/capture/**/*.py", "ml/samples/*.py", "runtime/vm/*.py")
+"""The sources that decide which program some code becomes."""
+TRACER = (*(f"ml/capture/{name}.py" for name in ("fitting", "objective", "wrappers")), "ml/submitter/operations.py")
+"""The sources that decide what `digest_operations` sees of it."""
 
 
 @dataclass(frozen=True)
@@ -54,9 +68,43 @@ class Setup:
         return Bundle.open(folder)
 
     def _begin(self, data: Dataset) -> Training:
-        prepare = self.variables.get("PREPROCESS")
-        objective = find_objective(self.model, self.loss, list(data.fields), prepare, types_of(data))
-        return Training(self.model, objective, self.optimizer)
+        model, prepare = unwrap(self.model), self.variables.get("PREPROCESS")
+        objective = find_objective(model, self.loss, list(data.fields), prepare, types_of(data))
+        return Training(model, objective, self.optimizer)
+
+    def take_fingerprint(self, account: bytes, request: Request, given: Bundle, initial: Any) -> Fingerprint:
+        """The digests of this training, which was compiled to ``given``. ``initial`` is the user's keyword."""
+        with on_processor(self.model, self.loss), seeing_through():
+            train, _ = fit_data(self._begin, self.train, self.test, self.batch_size)
+            training = self._begin(train)
+            operations = digest_operations(training, train.take(slice(self.batch_size)).fields)
+            settings = self._describe(training, given.record.steps)
+        if "FEATURES" in settings:  # made by weights that stay local
+            settings["features"] = given.record.data_root.hex()
+        return Fingerprint(
+            settings=_digest([account.hex(), describe_terms(request), settings]),
+            operations=operations,
+            weights=_digest([digest_of(self.model), repr(sorted(dict(initial or {}).items()))]),
+            tracer=digest_sources(*TRACER),
+            compiler=digest_sources(*COMPILER),
+            compiled=digest_compiled(account, request, given),
+        )
+
+    def _describe(self, training: Training, steps: int) -> dict[str, Any]:
+        """All that the user gave, except code and weights. What is at its default is left out."""
+        schedule: Any = learning_rates(self.variables.get("LEARNING_RATES"), steps)
+        if self.scheduler is not None:
+            interval = read_interval(self.variables, steps, max(1, len(self.train) // self.batch_size))
+            with putting_back(training):
+                schedule = read_schedule(self.scheduler, self.optimizer, steps, interval)
+        return {
+            "samples": [self.train.root.hex(), list(self.train.fields), dict(self.train.types)],
+            "length": [steps, self.batch_size],
+            "tensors": {name: [one.shape, str(one.dtype)] for name, one in training.tensors.items()},
+            "optimizer": _describe_optimizer(training),
+            "schedule": schedule,
+            **{name: value for name, value in self.variables.items() if name not in INDIRECT and value},
+        }
 
     def measure(self, metrics: Mapping[str, Callable[..., Any]]) -> dict[str, float]:
         """What functions of (outputs, targets) give on the samples that were held out."""
@@ -104,7 +152,39 @@ def digest_of(model: nn.Module) -> str:
     digest = hashlib.blake2b(digest_size=32)
     for name, tensor in sorted((*model.named_parameters(), *model.named_buffers())):
         digest.update(f"{name} {tuple(tensor.shape)} {tensor.dtype}".encode())
-        digest.update(tensor.detach().cpu().contiguous().view(-1).view(torch.uint8).numpy().data)
+        digest.update(bytes_of(tensor))
+    return digest.hexdigest()
+
+
+def _describe_optimizer(training: Training) -> list[Any]:
+    """Its class, and of each group the parameters that it trains and the options that differ from their defaults."""
+    kind: Any = type(training.optimizer)
+    usual = kind([torch.zeros(1, 1)]).defaults
+    names = {id(tensor): name for name, tensor in training.tensors.items() if tensor.requires_grad}
+    groups = [
+        {name: value for name, value in group.items() if name not in usual or _digest(value) != _digest(usual[name])}
+        | {"params": sorted(names[id(one)] for one in group["params"] if id(one) in names)}
+        for group in training.optimizer.param_groups
+    ]
+    return [kind.__name__, groups]
+
+
+def _digest(value: Any) -> str:
+    """Of what JSON holds, and of arrays and tensors; any other object counts by its ``repr``."""
+
+    def plain(one: Any) -> Any:
+        return one.tolist() if hasattr(one, "tolist") else repr(one)
+
+    return hashlib.blake2b(json.dumps(value, sort_keys=True, default=plain).encode(), digest_size=32).hexdigest()
+
+
+@cache
+def digest_sources(*patterns: str) -> str:
+    """The digest of PyTorch's version and of some of Solvent's files."""
+    digest = hashlib.blake2b(torch.__version__.encode(), digest_size=32)
+    for pattern in patterns:
+        for path in sorted((ROOT / "solvent").glob(pattern)):
+            digest.update(path.read_bytes())
     return digest.hexdigest()
 
 

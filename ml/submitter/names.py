@@ -8,10 +8,10 @@ import json
 import re
 import time
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, fields
 from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, TypeVar
 
 from solvent.client import Client
 from solvent.errors import ClientError, UnknownTask
@@ -22,9 +22,12 @@ from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
 from solvent.sending import describe_refusal, send_and_wait
 
 if TYPE_CHECKING:
+    from _typeshed import DataclassInstance
+
     from solvent.ml.submitter.files import Source
     from solvent.ml.training.bundle import Bundle
 
+Stored = TypeVar("Stored", bound="DataclassInstance")
 NOTE_FILE = "note.json"
 TASK_ID = re.compile(r"(0x)?[0-9a-fA-F]{64}")
 USUAL_NAME = "task"
@@ -41,7 +44,7 @@ class Note:
     written: float
     """Seconds since 1970."""
     training: str = ""
-    """What tells the same training from another one, where `solvent.train` submitted it."""
+    """The digest of the compiled training, where `solvent.train` submitted it (`solvent.ml.submitter.remembered`)."""
     spec: str = ""
     """What was submitted, in hex digits, so that the very same can be sent again."""
     model: str = ""
@@ -57,19 +60,21 @@ def write_note(task: bytes, note: Note) -> None:
 
 def read_note(task: bytes) -> Note | None:
     """What is known here of a task."""
-    return _read(tasks_folder() / task.hex() / NOTE_FILE)
+    return read_record(tasks_folder() / task.hex() / NOTE_FILE, Note)
 
 
-def _read(path: Path) -> Note | None:
+def read_record(path: Path, kind: type[Stored]) -> Stored | None:
+    """A dataclass from a JSON file, without fields that a later release added; None if it is missing or damaged."""
     try:
-        return Note(**json.loads(path.read_text(encoding="utf-8")))
-    except (OSError, ValueError, TypeError):  # none, or one that a later release wrote
+        found = json.loads(path.read_text(encoding="utf-8"))
+        return kind(**{field.name: found[field.name] for field in fields(kind) if field.name in found})
+    except (OSError, ValueError, TypeError):
         return None
 
 
 def read_notes() -> Iterator[tuple[bytes, Note]]:
     """All notes with their tasks, the latest first."""
-    found = ((path.parent.name, _read(path)) for path in tasks_folder().glob(f"*/{NOTE_FILE}"))
+    found = ((path.parent.name, read_record(path, Note)) for path in tasks_folder().glob(f"*/{NOTE_FILE}"))
     known = [(bytes.fromhex(task), note) for task, note in found if note is not None and TASK_ID.fullmatch(task)]
     yield from sorted(known, key=lambda one: one[1].written, reverse=True)
 

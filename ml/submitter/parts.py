@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.client import Client
 from solvent.ml.submitter.errors import NotMeasurable, WrongRequest
 from solvent.ml.submitter.snapshots import take_snapshot
-from solvent.ml.submitter.stacking import Part, Start, choose_steps, is_same_course, with_init
+from solvent.ml.submitter.stacking import Part, Start, choose_steps, resumes, with_init
 from solvent.ml.submitter.terms import Request, make_offer, price_fairly, spec_of
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets.tasks import Estimate
@@ -95,7 +95,7 @@ def make_plan(client: Client, given: Bundle, start: Start, part: int | None = No
     whole, base, begun = given.record.steps, start.base, None
     if start.continues is not None and base is not None and start.first_step is None:
         spec = take_snapshot(client, base).task.spec
-        begun = base if is_same_course(given, spec) else None
+        begun = base if resumes(given, base, spec) else None
     if begun is None:
         first, last = choose_steps(whole, start)
     else:

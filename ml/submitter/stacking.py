@@ -149,9 +149,9 @@ def choose_part(client: Client, bundle: Bundle, start: Start) -> Part:
         first, last = choose_steps(whole, start)
         return Part(b"", bundle.start_root, first, last - first, None)
     task = _settled(client, base)
-    if start.continues is not None and first is None and is_same_course(bundle, task.spec):
-        done = task.spec.first_step + task.spec.steps
-        first = done if done < whole else 0
+    done = task.spec.first_step + task.spec.steps
+    if start.continues is not None and first is None and done < whole and resumes(bundle, base, task.spec):
+        first = done
     first, last = choose_steps(whole, replace(start, first_step=first))
     seeds = (task.spec.seed, task.spec.data.order_seed) if first else None
     return Part(base, task.final_root, first, last - first, seeds)
@@ -193,6 +193,29 @@ def is_same_course(bundle: Bundle, before: TaskSpec) -> bool:
     ours = (check_program(decode_program(record.train)).root, record.data_root, record.batch_size)
     theirs = (before.program, before.data.root, before.data.batch_size)
     return ours == theirs and tensor_root(bundle.scalars) == before.scalars_root
+
+
+def resumes(bundle: Bundle, task: bytes, before: TaskSpec) -> bool:
+    """Whether a bundle continues the schedule of a task, which another release may have compiled. Raises `WrongRequest`
+    where that cannot be told: to begin again would pay for the same steps twice."""
+    from solvent.ml.submitter.equivalence import Verdict, compare_programs
+
+    record, data = bundle.record, before.data
+    if is_same_course(bundle, before):
+        return True
+    if (record.data_root, record.batch_size, record.steps) != (data.root, data.batch_size, before.scalar_rows):
+        return False
+    if (kept := kept_bundle(task)) is not None:
+        verdict = compare_programs(kept, bundle, before)
+    else:
+        verdict = Verdict.UNKNOWN if tensor_root(bundle.scalars) == before.scalars_root else Verdict.DIFFERENT
+    if verdict is Verdict.UNKNOWN:
+        raise WrongRequest(
+            f"task 0x{task.hex()} has the data and the schedule of this file, but another program: the file has "
+            f"changed, or Solvent or PyTorch has. It ended at step {before.first_step + before.steps} of "
+            f"{record.steps}: give that as `first_step` to resume the schedule, or 0 to repeat it"
+        )
+    return verdict is Verdict.SAME
 
 
 def _settled(client: Client, base: bytes) -> Task:

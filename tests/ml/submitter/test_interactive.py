@@ -18,7 +18,7 @@ from torch.utils.data import DataLoader, TensorDataset
 import solvent
 from solvent.cli.task.main import command
 from solvent.errors import NodeUnreachable
-from solvent.ml.submitter import Request, Submitter, interactive
+from solvent.ml.submitter import Request, Submitter, interactive, wanted
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.names import find_task
 from solvent.runtime.crypto import to_ss58
@@ -85,9 +85,9 @@ def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
     before, chosen = len(me.tasks()), [to_ss58(account(who)) for who in ("//Solver", "//Verifier")]
     request = Request(readers=tuple(chosen))
     model, loss, optimizer = setup()
-    for function in ("submit_bundle", "follow"):  # before anything is sent, and after
+    for module, function in ((wanted, "submit_bundle"), (interactive, "follow")):  # before anything is sent, and after
         with monkeypatch.context() as patches:
-            patches.setattr(interactive, function, interrupt)
+            patches.setattr(module, function, interrupt)
             with pytest.raises(KeyboardInterrupt) as caught:
                 solvent.train(model, loss, optimizer, (X, Y), steps=20, limit=2, request=request)
     assert "'Sequential' goes on without you. The same call takes it up again" in str(caught.value)

@@ -1,0 +1,96 @@
+"""A digest of what a user's model and loss compute: the operators that PyTorch runs for one batch, forward and back.
+
+It covers all that the code reaches, be it a global, a closure or a library, and owes nothing to Solvent's compiler.
+Weights and samples appear by name, any other tensor by its numbers.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Mapping
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.multiprocessing.reductions import StorageWeakRef
+from torch.utils._python_dispatch import TorchDispatchMode
+
+from solvent.ml.capture.plain import Batch, Training, as_tensors, putting_back
+from solvent.ml.capture.task import training_mode
+
+PLAIN = (bool, int, float, complex, str, type(None), torch.dtype, torch.device, torch.layout, torch.memory_format)
+"""Arguments that their ``repr`` describes."""
+
+
+class _Incomplete(Exception):
+    """One batch does not show all that the code may do."""
+
+
+def digest_operations(training: Training, batch: Batch) -> str:
+    """The digest; empty where a branch or a shape depends on numbers, or the optimizer has hooks. The objects stay as
+    they are."""
+    if any(hooks for pair in training.hooks for hooks in pair):
+        return ""
+    given = as_tensors(batch)
+    with putting_back(training), training_mode(training.model), torch.enable_grad():
+        try:
+            log = _Log({**training.tensors, **{f"field {name}": tensor for name, tensor in given.items()}})
+            with log:
+                loss = training.objective.compute(training.model, given)
+                loss.backward()  # type: ignore[no-untyped-call]
+            log.add([loss, *([tensor, tensor.grad] for tensor in training.tensors.values())])
+        except Exception:  # whatever the user's code makes of `_Incomplete`, or raises with real numbers only
+            return ""
+    return log.digest.hexdigest() if log.is_complete else ""
+
+
+class _Log(TorchDispatchMode):
+    """Mutable: hashes every operator with its arguments. A tensor is a place in a named storage."""
+
+    def __init__(self, known: Mapping[str, Tensor]) -> None:
+        super().__init__()  # type: ignore[no-untyped-call]
+        self.digest, self.is_complete = hashlib.blake2b(digest_size=32), True
+        self._names = {_storage_of(tensor): name for name, tensor in known.items()}
+
+    def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        kwargs = kwargs or {}
+        if func.namespace == "profiler":
+            return func(*args, **kwargs)
+        if _reads_numbers(func, args):
+            self.is_complete = False
+            raise _Incomplete
+        self.add([str(func), args, sorted(kwargs.items())])
+        result = func(*args, **kwargs)
+        for one in result if isinstance(result, tuple | list) else (result,):
+            if isinstance(one, Tensor):
+                self._names.setdefault(_storage_of(one), f"#{len(self._names)}")
+        return result
+
+    def add(self, value: Any) -> None:
+        self.digest.update(repr(self._describe(value)).encode())
+
+    def _describe(self, value: Any) -> Any:
+        if isinstance(value, tuple | list):
+            return [self._describe(one) for one in value]
+        if isinstance(value, Tensor):
+            name = self._names.get(_storage_of(value)) or hashlib.blake2b(bytes_of(value)).hexdigest()
+            return name, value.dtype, value.storage_offset(), tuple(value.shape), value.stride()
+        self.is_complete &= isinstance(value, PLAIN)
+        return value
+
+
+def bytes_of(tensor: Tensor) -> memoryview:
+    """A tensor's numbers, in C order."""
+    return tensor.detach().cpu().contiguous().view(-1).view(torch.uint8).numpy().data
+
+
+def _storage_of(tensor: Tensor) -> StorageWeakRef:
+    """No other storage gets the address of one while this reference lasts."""
+    return StorageWeakRef(tensor.untyped_storage())  # type: ignore[no-untyped-call]
+
+
+def _reads_numbers(func: Any, args: Any) -> bool:
+    """Whether an operator hands numbers to Python, or makes a shape of them."""
+    if func is torch.ops.aten.index.Tensor:
+        return any(one is not None and one.dtype in (torch.bool, torch.uint8) for one in args[1])
+    return torch.Tag.data_dependent_output in func.tags or torch.Tag.dynamic_output_shape in func.tags
