@@ -1,13 +1,24 @@
-"""What release 0.1.0 stored opens whole: genesis files, keys, blocks, a chain's folder, a validator's memory, a task.
+"""What each release stored opens whole: genesis files, keys, blocks, chains, a validator's memory, tasks.
 
-``data/0.1.0/`` was made by that release itself, and `expected.json` says what it found there.
+``data/VERSION/`` was made by that release itself, and its ``expected.json`` says what the release found there. Each
+test runs for every folder that has its file. The chains are archives of data folders:
+
+- ``dev``: transfers and tasks on ``solvent dev``. With 0.2.0 the tasks are those of ``notebook.py``, and ``home`` is
+  what `solvent.train` remembered of them.
+- ``rehearsed``: a development chain that voted for the rehearsal "version 3".
+- ``upgraded``: the ``dev`` of 0.1.0 after ``solvent upgrade --try --keep``.
+
+Those of 0.2.0 keep the states of their last 16 blocks only, to be small.
 """
 
 from __future__ import annotations
 
 import json
+import runpy
 import shutil
 from pathlib import Path
+from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from click.testing import CliRunner
@@ -19,11 +30,25 @@ from solvent.runtime import merkle
 from solvent.runtime.block import genesis_header, header_hash
 from solvent.runtime.crypto import WrongPassword, derive_seed, public_key
 from solvent.runtime.genesis import NoAuthorities, build_genesis, parse_genesis
-from solvent.runtime.pallets import balances
+from solvent.runtime.pallets import balances, system, tasks
+from tests.compat.surface import DATA
 from tests.support.node import running_node
+from tests.support.releases import LaterRequest, change_compiler
 
-DATA = Path(__file__).parent / "data" / "0.1.0"
-EXPECTED = json.loads((DATA / "expected.json").read_text())
+
+def each(*patterns: str) -> pytest.MarkDecorator:
+    """Run a test for every ``file`` of every release that matches a pattern."""
+    files = sorted(file for pattern in patterns for file in DATA.glob(f"*/{pattern}"))
+    assert files, patterns
+    return pytest.mark.parametrize("file", files, ids=lambda file: f"{file.parent.name}/{file.name}")
+
+
+each_chain = each("dev.tar.xz", "rehearsed.tar.xz", "upgraded.tar.xz")
+
+
+def expected(file: Path) -> dict[str, Any]:
+    """What the release that made a file has recorded."""
+    return json.loads((file.parent / "expected.json").read_text())
 
 
 def solvent(*words: object) -> str:
@@ -33,84 +58,126 @@ def solvent(*words: object) -> str:
     return done.stdout
 
 
-@pytest.fixture
-def development(tmp_path: Path) -> Path:
-    """A copy of the data folder of ``solvent dev``: 37 blocks with transfers, a remark and a task that nobody took."""
-    shutil.unpack_archive(DATA / "dev.tar.xz", tmp_path, filter="data")
-    return tmp_path / "dev"
+def unpack(file: Path, into: Path) -> Path:
+    """A copy of the folder in an archive."""
+    shutil.unpack_archive(file, into, filter="data")
+    return into / file.name.removesuffix(".tar.xz")
 
 
-@pytest.mark.parametrize("file", EXPECTED["genesis"])
-def test_a_genesis_file_makes_the_same_chain(file: str) -> None:
-    state = build_genesis(parse_genesis((DATA / file).read_bytes()))
-    root = merkle.update(lambda path: None, state.changes()).root
-    assert header_hash(genesis_header(root)).hex() == EXPECTED["genesis"][file]
+@pytest.fixture(autouse=True)
+def _as_users_run_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delenv("SOLVENT_DRAFT_RUNTIME", raising=False)
 
 
-def test_a_genesis_template_waits_for_its_founder() -> None:
-    text = (DATA / "genesis-mainnet-template.json").read_bytes()
-    assert parse_genesis(text, template=True)["id"] == "mainnet"
+@each("expected.json")
+def test_genesis_files_make_the_same_chains(file: Path) -> None:
+    def hash_of(name: str) -> str:
+        state = build_genesis(parse_genesis(file.with_name(name).read_bytes()))
+        return header_hash(genesis_header(merkle.update(lambda path: None, state.changes()).root)).hex()
+
+    known = expected(file)["genesis"]
+    assert {name: hash_of(name) for name in known} == known
+
+
+@each("genesis-mainnet-template.json")
+def test_a_genesis_template_waits_for_its_founder(file: Path) -> None:
+    assert parse_genesis(file.read_bytes(), template=True)["id"] == "mainnet"
     with pytest.raises(NoAuthorities):
-        parse_genesis(text)
+        parse_genesis(file.read_bytes())
 
 
-def test_a_kept_key_opens_with_its_password_and_no_other() -> None:
-    keystore = Keystore(DATA / "keystore")
+@each("keystore")
+def test_a_kept_key_opens_with_its_password_and_no_other(file: Path) -> None:
+    keystore = Keystore(file)
     (address,) = keystore.addresses()
-    assert keystore.open(address, read_password(DATA / "password")).seed == derive_seed("//Alice//fixture")
+    assert keystore.open(address, read_password(file.with_name("password"))).seed == derive_seed("//Alice//fixture")
     with pytest.raises(WrongPassword):
         keystore.open(address, "wrong horse")
 
 
-def test_a_workers_settings_are_taken() -> None:
-    role = worker.commands["solver"]
-    settings = role.make_context("solver", ["--config", str(DATA / "worker.toml")]).params
+@each("worker.toml")
+def test_a_workers_settings_are_taken(file: Path) -> None:
+    settings = worker.commands["solver"].make_context("solver", ["--config", str(file)]).params
     assert (settings["threads"], settings["max_memory"]) == (1, 2**31)
 
 
-@pytest.mark.parametrize("file", EXPECTED["blocks"])
-def test_a_fresh_folder_takes_all_exported_blocks(file: str, tmp_path: Path) -> None:
-    known = EXPECTED["blocks"][file]
-    said = solvent("import-blocks", "--chain", DATA / known["chain"], "--base-path", tmp_path, DATA / file)
-    assert f"best #{known['height']}, final #{known['height']}" in said
-    head = json.loads(solvent("check-block", "--base-path", tmp_path, known["height"], "--json"))
-    assert head["hash"] == known["hash"]
+def import_blocks(file: Path, genesis: Path, height: int, folder: Path) -> str:
+    """Execute a file's blocks in a fresh folder; returns the hash of the block at a height."""
+    said = solvent("import-blocks", "--chain", genesis, "--base-path", folder, file)
+    assert f"best #{height}, final #{height}" in said
+    return json.loads(solvent("check-block", "--base-path", folder, height, "--json"))["hash"]
 
 
-def test_a_validator_remembers_what_it_signed(tmp_path: Path) -> None:
-    chain, folder = ("--chain", DATA / "genesis-net.json"), ("--base-path", tmp_path / "moved")
-    solvent("validator", "import-memory", *chain, *folder, DATA / "signed.json")
-    solvent("import-blocks", *chain, *folder, DATA / "net.blocks")
+@each("*.blocks", "*.jsonl")
+def test_a_fresh_folder_takes_all_exported_blocks(file: Path, tmp_path: Path) -> None:
+    known = expected(file)["blocks"][file.name]
+    assert import_blocks(file, file.with_name(known["chain"]), known["height"], tmp_path) == known["hash"]
+
+
+@each("rehearsed.tar.xz")
+def test_a_chain_that_rehearsed_is_exported_and_executes_again_from_genesis(file: Path, tmp_path: Path) -> None:
+    known, blocks = expected(file)["rehearsed"], tmp_path / "blocks"
+    solvent("export-blocks", "--base-path", unpack(file, tmp_path), "--to", known["height"], blocks)
+    last = import_blocks(blocks, file.with_name("genesis-dev.json"), known["height"], tmp_path / "fresh")
+    assert last == "0x" + known["hash"]
+
+
+@each("signed.json")
+def test_a_validator_remembers_what_it_signed(file: Path, tmp_path: Path) -> None:
+    chain, folder = ("--chain", file.with_name("genesis-net.json")), ("--base-path", tmp_path / "moved")
+    solvent("validator", "import-memory", *chain, *folder, file)
+    solvent("import-blocks", *chain, *folder, file.with_name("net.blocks"))
     solvent("validator", "export-memory", *folder, tmp_path / "again.json")
-    assert json.loads((tmp_path / "again.json").read_text()) == json.loads((DATA / "signed.json").read_text())
+    assert json.loads((tmp_path / "again.json").read_text()) == json.loads(file.read_text())
 
 
-def test_all_blocks_of_a_folder_execute_again_to_the_same_results(development: Path) -> None:
-    known = EXPECTED["dev"]
-    blocks = solvent("check-block", "--base-path", development, f"1..{known['height']}", "--invariants", "--json")
-    last = json.loads(blocks)[-1]
+@each_chain
+def test_the_blocks_of_a_folder_execute_again_to_the_same_results(file: Path, tmp_path: Path) -> None:
+    folder = unpack(file, tmp_path)
+    known = expected(file)[folder.name]
+    heights = f"{known['first with state']}..{known['height']}"
+    last = json.loads(solvent("check-block", "--base-path", folder, heights, "--invariants", "--json"))[-1]
     assert (last["number"], last["hash"], last["stateRoot"]) == (
         known["height"], "0x" + known["hash"], "0x" + known["state root"],
     )  # fmt: skip
 
 
-def test_a_development_chain_resumes_and_goes_on(development: Path) -> None:
-    known = EXPECTED["dev"]
+@each_chain
+def test_a_development_chain_resumes_and_goes_on(file: Path, tmp_path: Path) -> None:
+    folder = unpack(file, tmp_path)
+    known = expected(file)[folder.name]
     block = bytes.fromhex(known["hash"])
-    with running_node(development) as (_, client):
+    with running_node(folder) as (_, client):
         assert client.block_hash(known["height"]) == block
         assert client.header(block).state_root.hex() == known["state root"]
+        assert client.read(system.RUNTIME_VERSION, at=block) == known["runtime"]
         for person, account in known["accounts"].items():
             public = public_key(derive_seed(person))
             assert client.read(balances.ACCOUNTS, public, at=block).free == account["free"]
             assert client.call("system_accountNextIndex", "0x" + public.hex()) == account["nonce"]
-        (waiting,) = client.call("tasks_list")["items"]
-        assert (waiting["task"], waiting["status"]) == ("0x" + known["task"], "pooled")
+        assert {name.hex(): task.status for name, task in client.items(tasks.TASKS)} == known["tasks"]
         paid = balances.Transfer(public_key(derive_seed("//Bob")), 10**9)
         outcome = client.submit_and_wait(derive_seed("//Alice"), "balances", paid)
         assert outcome.ok
         assert client.header(outcome.block_hash).number > known["height"]
 
 
-def test_a_compiled_task_trains_to_the_same_bits() -> None:
-    assert json.loads(solvent("task", "run", DATA / "bundle", "--json"))["root"] == "0x" + EXPECTED["training root"]
+@each("bundle")
+def test_a_compiled_task_trains_to_the_same_bits(file: Path) -> None:
+    assert json.loads(solvent("task", "run", file, "--json"))["root"] == "0x" + expected(file)["training root"]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_changed", [False, True], ids=["today", "with a new field and another compiler"])
+@each("notebook.py")
+def test_a_notebook_loads_its_models_and_pays_nothing(
+    file: Path, is_changed: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(unpack(file.with_name("home.tar.xz"), tmp_path)))
+    monkeypatch.setattr("solvent.ml.submitter.wanted.submit_bundle", Mock(side_effect=AssertionError("it pays again")))
+    if is_changed:
+        change_compiler(monkeypatch)
+        monkeypatch.setattr("solvent.ml.submitter.Request", LaterRequest)
+    with running_node(unpack(file.with_name("dev.tar.xz"), tmp_path)) as (_, client):
+        monkeypatch.setenv("SOLVENT_URL", client.url)
+        assert runpy.run_path(str(file))["first_biases"] == expected(file)["notebook"]
