@@ -8,7 +8,8 @@ import json
 import re
 import time
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass, fields
+from dataclasses import asdict, dataclass
+from inspect import signature
 from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, TypeVar
@@ -22,12 +23,10 @@ from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
 from solvent.sending import describe_refusal, send_and_wait
 
 if TYPE_CHECKING:
-    from _typeshed import DataclassInstance
-
     from solvent.ml.submitter.files import Source
     from solvent.ml.training.bundle import Bundle
 
-Stored = TypeVar("Stored", bound="DataclassInstance")
+Stored = TypeVar("Stored")
 NOTE_FILE = "note.json"
 TASK_ID = re.compile(r"(0x)?[0-9a-fA-F]{64}")
 USUAL_NAME = "task"
@@ -67,7 +66,7 @@ def read_record(path: Path, kind: type[Stored]) -> Stored | None:
     """A dataclass from a JSON file, without fields that a later release added; None if it is missing or damaged."""
     try:
         found = json.loads(path.read_text(encoding="utf-8"))
-        return kind(**{field.name: found[field.name] for field in fields(kind) if field.name in found})
+        return kind(**{name: found[name] for name in signature(kind).parameters if name in found})
     except (OSError, ValueError, TypeError):
         return None
 
