@@ -52,7 +52,8 @@ def quantile(
         positions = positions.masked_fill(positions < 0, 0)
     else:  # NaN is sorted last
         last = rows.shape[-1] - 1
-        positions, has_nan = torch.broadcast_tensors(q * last, rows.isnan().any(-1, keepdim=True))
+        positions, has_nan = q * last, rows.isnan().any(-1, keepdim=True)
+        positions, has_nan = torch.broadcast_tensors(positions, has_nan)  # type: ignore[no-untyped-call]
         positions = positions.masked_fill(has_nan, last)
     values = _interpolate(rows, positions, interpolation)
     return values.squeeze(-1) if q.dim() == 0 else values.unsqueeze(0).transpose(0, -1).squeeze(-1)
