@@ -10,7 +10,7 @@ KERNEL_SOURCES := $(wildcard ml/exact/csrc/* runtime/blake2b.*)
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install format check test test-browser test-clients test-stories test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
+.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-stories test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
 
 help:  ## List the targets
 	@./run
@@ -21,7 +21,7 @@ $(STAMP): pyproject.toml setup.py constraints.txt ml/exact/kernel_build.py $(KER
 	@test -x $(BIN)/pip || { $(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' && $(PYTHON) -m venv --clear $(VENV); } || \
 		{ echo "Python 3.11 or newer with its venv module is needed: ./run install installs what this system lacks."; exit 1; }
 	@echo "Installing into $(VENV) (minutes, once; if it breaks off, the same command goes on) ..."
-	@$(INSTALL) torch && $(INSTALL) --editable '.[ml,dev]' && $(INSTALL) --no-deps mlxtend || \
+	@$(INSTALL) torch && $(INSTALL) --editable '.[ml,dev]' || \
 		{ echo "Not everything was installed, as the lines above say. (After 'Retrying', it is the network.) The same command goes on."; exit 1; }
 	@rm -rf $(VENV)/lib/python3*/site-packages/trio-stubs  # libp2p brings stubs of an old trio, which would hide trio's own types
 	@cp deploy/solvent.pth $(VENV)/lib/python3*/site-packages/  # pip leaves it out of editable installations
@@ -36,8 +36,28 @@ check: $(STAMP)  ## Lint, formatting and strict types
 	$(BIN)/ruff format --check .
 	$(BIN)/mypy
 
-test: $(STAMP)  ## The fast tests (under ten minutes on two cores)
-	$(BIN)/python -m pytest -n 3 --dist worksteal -m "not slow and not story"
+docs: $(STAMP)  ## Build the documentation site into build/site
+	@$(INSTALL) --quiet mkdocs mkdocs-material mkdocstrings-python mkdocs-click
+	$(BIN)/mkdocs build --strict
+	@echo "To read and search it: python3 -m http.server --bind 127.0.0.1 --directory build/site"
+
+test: $(STAMP)  ## The fast tests (under five minutes on two cores)
+	$(BIN)/python -m pytest -n 2 --dist worksteal -m "not extended and not story and not slow"
+
+test-all: test test-extended test-stories  ## The fast tests, the extended ones and the stories
+
+test-extended: $(STAMP)  ## The tests that take over a second each
+	$(BIN)/python -m pytest -n 3 --dist worksteal -m "extended and not story and not slow"
+
+# Only PyTorch is installed there. Solvent, its kernels and the tools are those of .venv, which a .pth file appends to the path.
+test-newest-torch: NEWEST ?= build/newest-torch
+test-newest-torch: $(STAMP)  ## The capture tests against the newest PyTorch, in an environment of its own (6 GB)
+	@test -x $(NEWEST)/bin/pip || $(BIN)/python -m venv $(NEWEST)
+	@rm -f $(NEWEST)/lib/python3*/site-packages/tested.pth
+	$(NEWEST)/bin/python -m pip install --quiet --disable-pip-version-check --upgrade torch
+	@echo "import site; site.addsitedir('$$(realpath $(VENV)/lib/python3*/site-packages)')" >"$$(echo $(NEWEST)/lib/python3*/site-packages)/tested.pth"
+	@$(NEWEST)/bin/python -c 'import torch; print("PyTorch", torch.__version__)'
+	$(NEWEST)/bin/python -m pytest -n 2 --dist worksteal -m "not slow" tests/ml/capture
 
 test-stories: $(STAMP)  ## Nodes, workers and people as processes of their own: some minutes
 	$(BIN)/python -m pytest -m story
@@ -53,14 +73,26 @@ test-clients: $(STAMP)  ## The JavaScript package in TypeScript, and other peopl
 test-slow: $(STAMP)  ## The long property tests and stories
 	$(BIN)/python -m pytest -m slow
 
-# Larger fixtures are used where they lie beside the checkout. An answer may tell more exactly than before what it holds.
-compat: FIXTURES := ../shared/compat
-compat: $(STAMP)  ## Whether all that 0.1.0 stored still opens, and all that it offered is there
-	$(BIN)/python -m pytest tests/compat
-	@if [ -d $(FIXTURES) ]; then unset PYTHONPATH; \
-		$(BIN)/python $(FIXTURES)/surface.py . | $(BIN)/python $(FIXTURES)/compare.py $(FIXTURES)/surface-46e6386.json - --allow 'rpc shape *' && \
-		$(BIN)/python $(FIXTURES)/open_fixtures.py .; \
-	else echo "Left out: networks, disputes and workers that go on from stored data, because no larger fixtures lie beside this checkout."; fi
+# Larger fixtures, and the surface that each release had, are used where they lie beside the checkout.
+FIXTURES := ../shared/compat
+QUICK_FIXTURES := files,keys,blocks,rehearsed,upgraded
+define check_fixtures
+	@if [ -d $(FIXTURES) ]; then set -e; unset PYTHONPATH SOLVENT_DRAFT_RUNTIME; mkdir -p build; \
+		$(BIN)/python $(FIXTURES)/surface.py . >build/surface.json; \
+		for released in $(FIXTURES)/surface-*.json; do $(BIN)/python $(FIXTURES)/compare.py $$released build/surface.json; done; \
+		$(BIN)/python $(FIXTURES)/open_fixtures.py . $(1); \
+	else echo "NOT RUN: the larger fixtures, because none lie in $(FIXTURES)."; fi
+endef
+
+compat: $(STAMP)  ## Whether all that the releases stored still opens, and all that they offered is there
+	$(BIN)/python -m pytest -n 2 -m "not slow" tests/compat
+	$(call check_fixtures)
+
+compat-quick: $(STAMP)  ## Of the larger fixtures only surfaces, files, keys and blocks
+	$(call check_fixtures,--only $(QUICK_FIXTURES))
+
+seal: $(STAMP)  ## Seal the draft runtime, and make this the release that has it
+	$(BIN)/python deploy/seal_rules.py
 
 demo: $(STAMP)  ## Train a network on real digits, catch a cheat down to one multiplication
 	@$(BIN)/solvent demo

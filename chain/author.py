@@ -10,7 +10,7 @@ from typing import Protocol
 
 from solvent.chain.ledger import Ledger
 from solvent.chain.pool import Pool, PoolEntry
-from solvent.chain.rules import rules_of_block
+from solvent.chain.rules import announced_version, rules_of_block
 from solvent.chain.store import read_outcome
 from solvent.chain.views import Layer, ReadCache
 from solvent.runtime import merkle
@@ -74,7 +74,7 @@ class BlockBuilder:
         self._context = self._rules.initialize_block(self._state, self._parent, self._digest)
         for raw in self._rules.build_inherents(time, None if output is None else self._noted_final(ledger)):
             self._rules.apply_extrinsic(self._context, raw)
-        for inherent in (session.build_note(self._context, system.newest_known(self._state)), report(self._state)):
+        for inherent in (session.build_note(self._context, announced_version(self._state)), report(self._state)):
             if inherent is not None:
                 self._rules.apply_extrinsic(self._context, inherent)
         self._candidates: Iterator[PoolEntry] = pool.ready()

@@ -16,7 +16,7 @@ from typing import Any
 from solvent.chain.db import Batch, Database
 from solvent.chain.effects import Commit, Effect, NewBest, NewFinalized, ReportDefect
 from solvent.chain.fork_choice import Rank
-from solvent.chain.rules import Upgrades, is_released, rules_of_block
+from solvent.chain.rules import Upgrades, resolve_plan, rules_of_block
 from solvent.chain.store import (
     DEFAULT_WINDOW,
     JOURNAL,
@@ -40,6 +40,7 @@ from solvent.runtime.genesis import build_genesis, planned_upgrades
 from solvent.runtime.known_answers import validate_library
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import system
+from solvent.runtime.releases.versions import newest_sealed, newest_version
 from solvent.runtime.state import State
 from solvent.runtime.validity import Validity
 
@@ -85,12 +86,6 @@ class Ledger:
                 "solvent purge-chain and sync again, or export its blocks with the release that wrote it"
             )
         self.store, self.verify = store, verify
-        draft = store.draft()
-        if draft is not None and is_released(draft):
-            raise WrongGenesis(
-                f"{store.database.path} holds a chain that ran version {draft} of the rules before it was released, so "
-                "its blocks may be others than this release makes: start over with solvent purge-chain"
-            )
         self.upgrades: dict[int, int] = {**upgrades, **store.upgrades()}
         self.genesis_hash = finalized.genesis
         self.finalized, self.finalized_number = finalized.hash, finalized.number
@@ -117,9 +112,11 @@ class Ledger:
     def _follows_plan(self, layer: Layer) -> bool:
         """Whether a block of the journal changed the rules if it had to, and not if it had not to. An older release, or
         one that was told another height, has built on otherwise."""
-        version = system.RUNTIME_VERSION.get(State(self.state_at(layer.header.parent))) + 1
-        height, has_changed = self.upgrades.get(version), layer.state.get(system.RUNTIME_VERSION.key) == encode(version)
-        return has_changed == (height == layer.header.number) or height is None
+        state, number = State(self.state_at(layer.header.parent)), layer.header.number
+        written, plan = layer.state.get(system.RUNTIME_VERSION.key), resolve_plan(state, self.upgrades)
+        version = 0 if written is None else system.RUNTIME_VERSION.decode_value(written)
+        is_missed = any(height == number and later > version for later, height in plan.items())
+        return not is_missed and plan.get(version, number) == number
 
     def _add_layer(self, layer: Layer) -> None:
         primary = self._is_primary(layer.header, State(self.state_at(layer.header.parent)))
@@ -202,19 +199,22 @@ class Ledger:
         """A throw-away overlay on the best block's state."""
         return State(self.state_at(self.head))
 
-    def plan_upgrade(self, allow_draft: bool = True) -> int | None:
-        """Let the next block be the first under the next rules, where one author makes every block and decides that
-        alone. Returns their version; None where there are none, or the genesis file has its own plan for them.
+    def plan_upgrade(self) -> int | None:
+        """Upgrade a chain with one author to the newest runtime in its next block, and return that version.
 
-        Without ``allow_draft`` they must be released.
+        None where there is no newer one, or the genesis file has its own plan. A requested draft is taken only by a
+        chain without blocks, or a copy that was kept for it: nobody loses a chain to a forgotten option.
         """
-        state = self.state()
-        version = system.RUNTIME_VERSION.get(state) + 1
-        is_there = version <= system.RULES_VERSION and (allow_draft or is_released(version))
-        if not is_there or not system.has_one_author(state) or version in self.upgrades:
+        state, target = self.state(), newest_version()
+        if not system.has_one_author(state):
             return None
-        self.upgrades[version] = self.head_number + 1
-        return version
+        if system.is_draft(target) and self.head_number > 0 and self.store.draft() != target:
+            target = newest_sealed()
+        is_planned = any(height > self.head_number for height in resolve_plan(state, self.upgrades).values())
+        if is_planned or target in self.upgrades or target <= system.RUNTIME_VERSION.get(state):
+            return None
+        self.upgrades[target] = self.head_number + 1
+        return target
 
     def _branch(self, hash_: bytes) -> list[Layer]:
         """Layers from a block down to the finalized head, newest first."""

@@ -8,9 +8,8 @@ from solvent.chain.ledger import Ledger, UnknownBlock
 from solvent.chain.store import JOURNAL
 from solvent.chain.views import Layer
 from solvent.runtime.errors import InvalidBlock, SolventError
-from solvent.runtime.pallet import InvariantBroken
-from solvent.runtime.pallets import balances
-from solvent.runtime.registry import PALLETS
+from solvent.runtime.pallets import balances, system
+from solvent.runtime.releases.versions import import_runtime
 from solvent.runtime.state import State
 
 
@@ -57,11 +56,13 @@ def check_state(ledger: Ledger, hash_: bytes) -> int:
     Raises `UnknownBlock`, `StatePruned`, or `CheckFailed`.
     """
     state = State(ledger.state_at(hash_))
-    for pallet in PALLETS:
+    version = system.RUNTIME_VERSION.get(state)
+    broken = import_runtime(version, "pallet").InvariantBroken
+    for pallet in import_runtime(version, "registry").PALLETS:
         for checker in pallet.checks:
             try:
                 checker(state)
-            except InvariantBroken as error:
+            except broken as error:
                 raise CheckFailed(f"after block 0x{hash_.hex()} pallet {pallet.name} is broken: {error}") from None
     return balances.ISSUANCE.get(state)
 

@@ -37,6 +37,7 @@ from solvent.chain.upgrades import upgrades_to_come
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import session, system
 from solvent.runtime.pallets.session.readiness import SINCE
+from solvent.runtime.releases.versions import newest_sealed
 from solvent.runtime.trees import hash_tagged
 
 HEARD = META + b"readiness"
@@ -80,11 +81,9 @@ class ReadinessExchange:
     def _height(self) -> int | None:
         """Where the next rules begin; None where none are to come, or the chain itself tells who has them."""
         state, ledger = self._ledger.state(), self._ledger
-        following = system.RUNTIME_VERSION.get(state) + 1
-        if following > SINCE or following not in ledger.upgrades:
+        if system.RUNTIME_VERSION.get(state) >= SINCE:
             return None
-        to_come = upgrades_to_come(state, ledger.head_number, ledger.upgrades)
-        return next((upgrade.height for upgrade in to_come if upgrade.version == following), None)
+        return min((one.height for one in upgrades_to_come(state, ledger.head_number, ledger.upgrades)), default=None)
 
     def _age(self, said: RulesStatement, now: float) -> float:
         return now - self._clock.start_of(said.slot)
@@ -125,7 +124,7 @@ class ReadinessExchange:
         signer = self._keys.in_office(session.authorities_of(members))
         if signer is None:
             return []
-        version, slot = system.RULES_VERSION, self._clock.slot_at(now)
+        version, slot = newest_sealed(), self._clock.slot_at(now)
         last = self._statements.get(signer.public)
         if last and (last.version, last.height) == (version, height) and self._age(last, now) < RENEWAL_SECONDS:
             return []

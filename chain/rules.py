@@ -1,31 +1,27 @@
-"""Which rules execute a block: those that its parent's state names, or the next ones where an upgrade is due.
+"""Which runtime executes a block: the one that its parent's state names, or a later one if an upgrade is due.
 
-Released rules are sealed (`solvent.runtime.releases`), and imported when a block needs them. Whatever only reads the
-chain (RPC, index, SDK, workers) uses today's classes for all versions, which works as long as records that were stored
-keep their encoding: new rules add records, and change none.
+`solvent.runtime.releases.versions` maps version numbers to code. Whatever only reads the chain (RPC, index, SDK,
+workers) uses the classes of `solvent.runtime` for all versions. That works because stored records keep their encoding:
+a new runtime adds records, and changes none.
 """
 
 from __future__ import annotations
 
 from collections.abc import Mapping
-from importlib import import_module
 from typing import Protocol, cast
 
 from solvent.runtime import executive
 from solvent.runtime.block import Block, DigestItem, Header
-from solvent.runtime.errors import DEFECTS, SolventError
+from solvent.runtime.errors import DEFECTS
 from solvent.runtime.pallet import Context, Defect
 from solvent.runtime.pallets import session, system
 from solvent.runtime.releases import DIGESTS
+from solvent.runtime.releases.versions import REHEARSED, import_runtime, newest_sealed, resolve
 from solvent.runtime.state import State
 from solvent.runtime.validity import Validity
 
 Upgrades = Mapping[int, int]
-"""Version of the rules -> the first block that is executed by them."""
-
-
-class UnknownRules(SolventError):
-    """The chain runs newer rules than this release knows. Its blocks are not at fault, nor are those who send them."""
+"""Runtime version -> the first block that it executes."""
 
 
 class Executive(Protocol):
@@ -51,68 +47,92 @@ class Executive(Protocol):
         """What the pool should know about an extrinsic."""
 
     def upgrade(self, state: State) -> None:
-        """Take a state over from the version before. The first version has no such function."""
+        """Migrate a state of the version before. Version 1 has no such function."""
 
     def is_upgrade_due(self, state: State, number: int) -> bool:
-        """Whether the chain itself has decided that the next rules hold from that block on. The first version lets the
-        genesis file alone say so."""
-
-
-def release_of(version: int) -> str:
-    """The first release that has these rules."""
-    return f"0.{version}.0"
+        """Whether an upgrade that was voted for happens in that block. Version 1 has no votes."""
 
 
 def executive_of(version: int) -> Executive:
-    """The executive of one version of the rules. Raises `UnknownRules`."""
-    if system.UNCHANGED_SINCE <= version <= system.RULES_VERSION:
-        return cast(Executive, executive)
-    if version in DIGESTS:
-        return cast(Executive, import_module(f"solvent.runtime.releases.v{version}.executive"))
-    raise UnknownRules(
-        f"the chain runs version {version} of the rules, and this release knows those up to {system.RULES_VERSION}: "
-        f"install Solvent {release_of(version)} or a later one. This node's data stay whole, and it goes on from them"
-    )
-
-
-def executive_on(state: State, version: int) -> Executive:
-    """The same, on the network whose state this is: some know a version for rehearsals (`system.REHEARSAL`), too."""
-    return cast(Executive, executive) if version == system.newest_known(state) else executive_of(version)
+    """Return the executive of a runtime version. Raises `UnknownRules`."""
+    return cast(Executive, import_runtime(version, "executive"))
 
 
 def rules_in_force(state: State) -> Executive:
-    """The rules that made a state. Raises `UnknownRules`."""
-    return executive_on(state, system.RUNTIME_VERSION.get(state))
+    """Return the executive that made a state. Raises `UnknownRules`."""
+    return executive_of(system.RUNTIME_VERSION.get(state))
 
 
 def rules_of_block(state: State, number: int, upgrades: Upgrades, defects: list[Defect] | None = None) -> Executive:
-    """The rules that execute block ``number`` on its parent's state. Where an upgrade is due they take the state over
-    first; if they fail to, the old ones go on, and ``defects`` tells why. Raises `UnknownRules`."""
+    """Return the executive of block ``number``, given its parent's state. Raises `UnknownRules`.
+
+    If an upgrade is due, the state is migrated first. If a migration fails, the old runtime stays, and ``defects``
+    gets the cause.
+    """
     version = system.RUNTIME_VERSION.get(state)
-    is_decided = version > system.FIRST_RULES and executive_on(state, version).is_upgrade_due(state, number)
-    if upgrades.get(version + 1) == number or is_decided:
-        following = executive_on(state, version + 1)
+    targets = [later for later, height in resolve_plan(state, upgrades).items() if height == number]
+    is_voted = version > system.FIRST_RULES and executive_of(version).is_upgrade_due(state, number)
+    if is_voted:
+        targets.append(resolve(state, system.UPGRADE.get(state).version))
+    if targets:
+        steps = upgrade_steps(version, max(targets))
         try:
             with state.transaction():
-                following.upgrade(state)
-            version += 1
+                apply_upgrade(state, steps)
         except DEFECTS as error:
-            if is_decided:
+            if is_voted:
                 system.UPGRADE.delete(state)  # or each block would try again
             if defects is not None:
                 defects.append(Defect("system", "upgrade", -1, error))
-    return executive_on(state, version)
+    return rules_in_force(state)
 
 
 def rules_for(state: State, block: Block, upgrades: Upgrades, defects: list[Defect]) -> Executive:
-    """As `rules_of_block`, for a block that is there. Where one author makes every block, it says itself when the rules
-    change."""
-    version = system.RUNTIME_VERSION.get(state) + 1
-    if system.has_one_author(state) and session.read_note(block) == version:
-        upgrades = {**upgrades, version: block.header.number}
+    """Return the executive of a block that exists already, as `rules_of_block` does. Raises `UnknownRules`."""
+    version, noted = system.RUNTIME_VERSION.get(state), session.read_note(block)
+    if system.has_one_author(state) and noted > version:
+        upgrades = {noted: block.header.number}  # the only author decides alone, and says so in the block
+    elif version == system.FIRST_RULES and not noted:
+        # Release 0.2.0 passed over a plan for version 3 while it ran version 1. A block of a later version has a note.
+        upgrades = {later: height for later, height in upgrades.items() if later != system.REHEARSAL}
     return rules_of_block(state, block.header.number, upgrades, defects)
 
 
-def is_released(version: int) -> bool:
-    """Whether these rules are sealed, and will never change. A chain that should last runs no others."""
-    return version in DIGESTS
+def resolve_plan(state: State, upgrades: Upgrades) -> dict[int, int]:
+    """Return ``upgrades`` by the versions that they enact on the chain with this state, for those still ahead of it."""
+    version, plan = system.RUNTIME_VERSION.get(state), dict[int, int]()
+    for named, height in upgrades.items():
+        is_void = named == system.REHEARSAL and height == upgrades.get(REHEARSED)  # 0.2.0 took one step in a block
+        if not is_void and (enacted := resolve(state, named)) > version:
+            plan[enacted] = min(height, plan.get(enacted, height))
+    return plan
+
+
+def upgrade_steps(version: int, target: int) -> dict[int, Executive]:
+    """Return the runtimes from ``version`` up to ``target``, in order: each migrates the state of the one before.
+
+    A target that is not later is a rehearsal, which the runtime in force carries out. Raises `UnknownRules`.
+    """
+    versions = [*(between for between in DIGESTS if version < between < target), max(version, target)]
+    return {step: executive_of(step) for step in versions}
+
+
+def apply_upgrade(state: State, steps: Mapping[int, Executive]) -> None:
+    """Migrate a state through `upgrade_steps`."""
+    for version, runtime in steps.items():
+        runtime.upgrade(state)
+        system.RUNTIME_VERSION.put(state, version)  # a draft does not know its own number
+
+
+def announced_version(state: State) -> int:
+    """Return the version that this node's author notes as the newest it can follow: never a draft's, elsewhere than on
+    that draft's chain, since so high a number would count as ready for every upgrade."""
+    rehearsal = system.REHEARSAL if system.allows_rehearsal(state) else system.FIRST_RULES
+    return max(newest_sealed(), rehearsal, system.RUNTIME_VERSION.get(state))
+
+
+def import_later_runtimes(state: State) -> None:
+    """Import the sealed runtimes that a chain may upgrade to, so that no block has to wait for that."""
+    for version in DIGESTS:
+        if version > system.RUNTIME_VERSION.get(state):
+            executive_of(version)

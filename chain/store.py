@@ -22,7 +22,6 @@ from solvent.runtime.codec import U32, U63, Hash, Record, decode, encode
 from solvent.runtime.executive import Receipt
 from solvent.runtime.pallet import Context, Defect, EventRecord
 from solvent.runtime.pallets import system
-from solvent.runtime.releases import DIGESTS
 
 SCHEMA_VERSION = 2
 UPGRADED_SCHEMA = 3
@@ -179,12 +178,12 @@ class Store:
         }
 
     def draft(self) -> int | None:
-        """The rules that this chain may run, or has run, before they were released and could not change any more."""
+        """The draft that this copy of a chain was kept to run. Release 0.2.0 wrote 2 or 3 here, which are no drafts."""
         data = self.database.get(DRAFT)
         return None if data is None else decode(data, U32)
 
     def allow_draft(self, version: int) -> None:
-        """Let this chain run rules that are not released, as a copy may."""
+        """Let this copy of a chain upgrade to that draft."""
         self.database.write({DRAFT: encode(version)}, sync=True)
 
     def hash_at(self, number: int) -> bytes | None:
@@ -256,8 +255,6 @@ class Store:
         rules = layer.state.get(system.RUNTIME_VERSION.key)
         if rules is not None:
             batch[RULES + rules] = height_key(number)
-            if decode(rules, U32) not in DIGESTS:
-                batch[DRAFT] = rules
         schema = schema_for(rules or self.state.get(system.RUNTIME_VERSION.key))
         batch[META + b"finalized"] = encode(Finalized(schema, genesis, number, layer.hash))
         if self.block_window is not None:

@@ -11,12 +11,14 @@ from dataclasses import dataclass
 
 from solvent.chain.ledger import Ledger
 from solvent.chain.maintenance import check_block
-from solvent.chain.rules import Executive, executive_of
+from solvent.chain.rules import Executive, apply_upgrade, executive_of, upgrade_steps
 from solvent.runtime.block import Block, Extrinsic, Header, decode_extrinsic
 from solvent.runtime.errors import InvalidExtrinsic, SolventError
 from solvent.runtime.executive import Receipt
 from solvent.runtime.pallets import system
 from solvent.runtime.registry import PALLETS
+from solvent.runtime.releases import DIGESTS
+from solvent.runtime.releases.versions import describe_version, is_draft_requested, newest_version
 from solvent.runtime.state import State, Value
 
 
@@ -50,15 +52,24 @@ class BlockTrial:
 def next_version(ledger: Ledger) -> int:
     """The rules that the chain could change to next. Raises `NoNewerRules`."""
     version = system.RUNTIME_VERSION.get(ledger.state())
-    if version >= system.RULES_VERSION:
-        raise NoNewerRules(f"the chain runs version {version} of the rules, and this release has no newer ones to try")
-    return version + 1
+    later = [one for one in (*DIGESTS, newest_version()) if one > version]
+    if not later or system.is_draft(version):
+        hint = "" if is_draft_requested() else "; solvent --draft-runtime upgrade --try tries this build's draft"
+        raise NoNewerRules(
+            f"the chain runs runtime {describe_version(version)}, and this release has no newer ones to try{hint}"
+        )
+    return later[0]
+
+
+def _upgrade(state: State, version: int) -> Executive:
+    apply_upgrade(state, upgrade_steps(system.RUNTIME_VERSION.get(state), version))
+    return executive_of(version)
 
 
 def try_migration(ledger: Ledger) -> Counter[str]:
     """How many entries of the best block's state the upgrade itself changes, by storage item."""
     state = ledger.state()
-    executive_of(next_version(ledger)).upgrade(state)
+    _upgrade(state, next_version(ledger))
     return Counter(name_of_entry(key) for key in state.changes())
 
 
@@ -80,8 +91,8 @@ def try_block(ledger: Ledger, hash_: bytes, version: int) -> BlockTrial:
     block, before = layer.block, layer.outcome.receipts
     parent = ledger.header(block.header.parent)
     assert parent is not None
-    rules, state = executive_of(version), State(ledger.state_at(block.header.parent))
-    rules.upgrade(state)
+    state = State(ledger.state_at(block.header.parent))
+    rules = _upgrade(state, version)
     migrated = state.changes().keys()
     after = list(_apply(rules, state, parent, block))
     extrinsics = [position for position, raw in enumerate(block.body) if isinstance(decode_extrinsic(raw), Extrinsic)]

@@ -5,8 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from solvent.chain.rules import Upgrades
+from solvent.chain.rules import Upgrades, resolve_plan
 from solvent.runtime.pallets import session, system
+from solvent.runtime.releases.versions import is_known, resolve
 from solvent.runtime.state import State
 
 
@@ -28,14 +29,10 @@ class Readiness(NamedTuple):
 def upgrades_to_come(state: State, number: int, upgrades: Upgrades) -> list[Upgrade]:
     """What is planned for blocks above ``number``, after which this is the state."""
     version, decided = system.RUNTIME_VERSION.get(state), system.UPGRADE.get(state)
-    planned = {known: height for known, height in upgrades.items() if height > number}
-    if decided.version > version:
-        planned.setdefault(decided.version, decided.height)
-    return [
-        Upgrade(known, height, known <= system.newest_known(state))
-        for known, height in sorted(planned.items())
-        if known > version
-    ]
+    planned = {later: height for later, height in resolve_plan(state, upgrades).items() if height > number}
+    if decided.version > version or decided.version == system.REHEARSAL < version:
+        planned.setdefault(resolve(state, decided.version), decided.height)
+    return [Upgrade(later, height, is_known(later)) for later, height in sorted(planned.items())]
 
 
 def readiness(state: State, version: int, heard: Mapping[bytes, int]) -> Readiness:

@@ -10,6 +10,8 @@ import click
 
 from solvent.bench.report import Progress, Report, machine_line, silent
 from solvent.cli.output import console, fail, print_json, print_table
+from solvent.runtime.pallets.system import RULES_VERSION
+from solvent.runtime.releases import DIGESTS
 
 
 @click.group(name="bench")
@@ -201,7 +203,13 @@ def privacy(quick: bool, as_json: bool, pictures: Path | None, only: str | None)
 @bench_options
 @click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="Of what is tried.")
 @click.option("--minutes", type=click.FloatRange(0), default=5, show_default=True, help="For how long.")
-@click.option("--rules", type=click.Choice(["1", "2"]), default="2", show_default=True, help="Version of the rules.")
+@click.option(
+    "--rules",
+    type=click.Choice([str(version) for version in sorted({*DIGESTS, RULES_VERSION})]),
+    default="2",
+    show_default=True,
+    help=f"Runtime version to play; {RULES_VERSION} is the code in runtime/.",
+)
 @click.option("--costs", is_flag=True, help="Only compare what an honest task takes under all versions of the rules.")
 def profit(quick: bool, as_json: bool, seed: int, minutes: float, rules: str, costs: bool) -> None:
     """Coalitions try at random what the rules allow: every line of play that pays better than honest work."""

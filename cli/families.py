@@ -16,6 +16,7 @@ from solvent.cli.interrupts import interrupted_at_once
 from solvent.cli.paths import KEYSTORE_VARIABLE
 from solvent.node import VERSION
 from solvent.runtime.errors import SolventError
+from solvent.runtime.releases import DRAFT_VARIABLE
 
 FAMILIES = {
     "dev": ("node.dev", "Run a development chain: one node, blocks at once."),
@@ -102,10 +103,19 @@ class Families(click.Group):
     show_envvar=True,
     help="Folder of the keys that addresses stand for, for every command. Default: ~/.local/share/solvent/keystore.",
 )
-def solvent(keystore: str | None) -> None:
+@click.option(
+    "--draft-runtime",
+    is_flag=True,
+    envvar=DRAFT_VARIABLE,
+    show_envvar=True,
+    help="For developers: let new chains run this build's unsealed runtime. No other build can open them.",
+)
+def solvent(keystore: str | None, draft_runtime: bool) -> None:
     """Solvent: trustless deep-learning training on a chain that decides quarrels down to one scalar operation."""
     if keystore:
         os.environ[KEYSTORE_VARIABLE] = keystore  # for the processes that a command starts, too
+    if draft_runtime:
+        os.environ[DRAFT_VARIABLE] = "1"
 
 
 ML_LIBRARIES = {"torch", "numpy", "safetensors", "cffi", "_cffi_backend"}

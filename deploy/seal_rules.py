@@ -1,55 +1,62 @@
 #!/usr/bin/env python3
-"""Seal the rules of a release, so that later ones can execute its blocks.
+"""Seal the draft runtime, so that users get it. Run it as ``./run seal``, then commit what it has changed.
 
-    deploy/seal_rules.py COMMIT VERSION     writes runtime/releases/vVERSION.zip and prints its digest
-
-Takes every module of ``runtime/`` at that commit which is not shared (`solvent.runtime.releases.SHARED`), and lets its
-imports lead to the others in the archive. The same commit gives the same contents on every machine.
+It archives every module of ``runtime/`` that is not shared (`solvent.runtime.releases.SHARED`), enters the digest, sets
+the package's version to the release that nodes ask for, heads the changelog with it, and records the public surface.
+The same sources give the same digest on every machine. If a step fails, all files stay as they were.
 """
 
 from __future__ import annotations
 
 import ast
+import re
 import subprocess
 import sys
-from hashlib import blake2b
+from collections.abc import Mapping
 from io import BytesIO
 from pathlib import Path, PurePosixPath
-from tarfile import open as open_tar
 from zipfile import ZIP_DEFLATED, ZipFile, ZipInfo
 
+from solvent.runtime import registry
+from solvent.runtime.pallets import system
+from solvent.runtime.releases import DIGESTS, SHARED
+from solvent.runtime.releases.archives import FOLDER, archive_path, digest_of, read_archive
+from solvent.runtime.releases.versions import newest_sealed, next_version, release_of
+
 ROOT = Path(__file__).resolve().parents[1]
-sys.path.insert(0, str(ROOT))
-
-from solvent.runtime.releases import SHARED  # noqa: E402
-
-FOLDER = ROOT / "runtime" / "releases"
 OLDEST = (1980, 1, 1, 0, 0, 0)
+VERSION_LINES = {
+    "pyproject.toml": r'(?m)^(version = ")[^"]+',
+    "node/__init__.py": r'(?m)^(VERSION = ")[^"]+',
+    "rpc/explorer/client/package.json": r'(?m)^(  "version": ")[^"]+',
+    "CHANGELOG.md": r"(?m)^(## )Unreleased$",
+}
+"""File -> where the release's name goes: after the pattern's group, in place of the rest."""
 
 
-def read_sources(commit: str) -> dict[str, str]:
-    """Path below ``runtime/`` -> text, of what is to be sealed."""
-    packed = subprocess.run(["git", "archive", commit, "runtime"], cwd=ROOT, check=True, capture_output=True).stdout
+class CannotSeal(Exception):
+    """The draft cannot be sealed as it is."""
+
+
+def build_sources(runtime: Path, version: int) -> dict[str, str]:
+    """Return the archive of the ``runtime`` folder under that version: path -> source."""
     sources = {}
-    with open_tar(fileobj=BytesIO(packed)) as archive:
-        for member in archive:
-            path = PurePosixPath(member.name).relative_to("runtime")
-            file = archive.extractfile(member)
-            if (
-                path.suffix == ".py"
-                and file
-                and path.parts[0] != "releases"
-                and str(path.with_suffix("")) not in SHARED
-            ):
-                sources[str(path)] = file.read().decode()
+    for file in runtime.rglob("*.py"):
+        path = PurePosixPath(file.relative_to(runtime))
+        if path.parts[0] != "releases" and str(path.with_suffix("")) not in SHARED:
+            sources[f"v{version}/{path}"] = redirect(file.read_text("utf-8"), version)
     return sources
 
 
 def redirect(text: str, version: int) -> str:
-    """Let imports of what is sealed lead into the archive. 0.1.0 said ``runtime``, later releases `solvent.runtime`."""
+    """Point imports of sealed modules into the archive. 0.1.0 said ``runtime``, later releases `solvent.runtime`."""
     lines = text.split("\n")
-    nodes = [node for node in ast.walk(ast.parse(text)) if isinstance(node, ast.ImportFrom)]
+    nodes = [node for node in ast.walk(ast.parse(text)) if isinstance(node, ast.Import | ast.ImportFrom)]
     for node in sorted(nodes, key=lambda one: -one.lineno):
+        if isinstance(node, ast.Import):
+            if any(name.name.partition(".")[0] == "solvent" for name in node.names):
+                raise CannotSeal(f"`{ast.unparse(node)}` would import the draft for ever: write `from ... import ...`")
+            continue
         module = (node.module or "").removeprefix("solvent.")
         if module.split(".")[0] != "runtime":
             continue
@@ -64,30 +71,72 @@ def redirect(text: str, version: int) -> str:
     return "\n".join(lines)
 
 
-def seal(commit: str, version: int) -> dict[str, str]:
-    """Name in the archive -> text."""
-    return {f"v{version}/{path}": redirect(text, version) for path, text in read_sources(commit).items()}
+def check_draft() -> dict[str, str]:
+    """Return the draft's archive. Raises `CannotSeal` if the draft or a migration has the wrong version."""
+    version, following = system.RULES_VERSION, next_version(newest_sealed())
+    sources = build_sources(ROOT / "runtime", version)
+    if version != following and (version != newest_sealed() or sources != read_archive(version)):
+        raise CannotSeal(
+            f"runtime/ is not sealed version {newest_sealed()}, so it is a draft of version {following}: "
+            f"set RULES_VERSION = {following} in runtime/pallets/system.py"
+        )
+    for migration in (one for pallet in registry.PALLETS for one in pallet.upgraders):
+        name = f"{migration.apply.__module__}.{migration.apply.__name__}"
+        path = f"v{migration.version}/{migration.apply.__module__.split('.', 2)[2].replace('.', '/')}.py"
+        sealed = read_archive(migration.version).get(path, "") if migration.version in DIGESTS else ""
+        if migration.version != version and f"def {migration.apply.__name__}(" not in sealed:
+            raise CannotSeal(f"the new migration {name} names version {migration.version}: write on_upgrade({version})")
+    return sources
 
 
-def digest_of(sources: dict[str, str]) -> str:
-    """What identifies sealed sources, however they are packed."""
-    digest = blake2b(digest_size=32)
-    for name, text in sorted(sources.items()):
-        digest.update(f"{name} {len(text)}\n{text}".encode())
-    return digest.hexdigest()
-
-
-def main() -> None:
-    if len(sys.argv) != 3 or not sys.argv[2].isdecimal():
-        sys.exit(__doc__)
-    commit, version = sys.argv[1], int(sys.argv[2])
-    sources = seal(commit, version)
-    with ZipFile(FOLDER / f"v{version}.zip", "w") as archive:  # Python's import system reads it
+def pack(sources: Mapping[str, str]) -> bytes:
+    """Return a zip file that Python can import from."""
+    packed = BytesIO()
+    with ZipFile(packed, "w") as archive:
         for path, text in sorted(sources.items()):
             archive.writestr(ZipInfo(path, OLDEST), text, ZIP_DEFLATED, 9)
-    print(f"{len(sources)} modules. DIGESTS in runtime/releases/__init__.py needs the entry")
-    print(f"    {version}: {digest_of(sources)!r}")
+    return packed.getvalue()
+
+
+def edited(path: Path, pattern: str, addition: str) -> bytes:
+    """Return a file with ``addition`` after the pattern's group, in place of the rest of the match."""
+    text, count = re.subn(pattern, lambda found: found[1] + addition, path.read_text("utf-8"), count=1)
+    if not count:
+        raise CannotSeal(f"{path} has no line that matches {pattern}: add it")
+    return text.encode()
+
+
+def seal() -> None:
+    """Seal the draft. Raises `CannotSeal`."""
+    if FOLDER.resolve() != ROOT / "runtime" / "releases":
+        raise CannotSeal(f"this Python has Solvent from {FOLDER.resolve().parents[1]}, not {ROOT}: use ./run seal")
+    version, sources = system.RULES_VERSION, check_draft()
+    if version in DIGESTS:
+        raise CannotSeal(f"runtime/ is version {version}, which is sealed already")
+    release, digest, listing = release_of(version), digest_of(sources), FOLDER / "__init__.py"
+    files = {ROOT / name: edited(ROOT / name, pattern, release) for name, pattern in VERSION_LINES.items()}
+    files[listing] = edited(listing, r"(?ms)^(DIGESTS = \{.*?\n)(?=\})", f'    {version}: "{digest}",\n')
+    before = {path: path.read_bytes() for path in files}
+    try:
+        for path, data in (*files.items(), (archive_path(version), pack(sources))):
+            path.write_bytes(data)
+        check = f"from solvent.chain.rules import executive_of; executive_of({version})"
+        for arguments in (["-c", check], ["-m", "tests.compat.surface", "--record", release]):
+            if subprocess.run([sys.executable, *arguments], cwd=ROOT, check=False).returncode:
+                raise CannotSeal(f"python {' '.join(arguments)} failed, as the lines above say")
+    except BaseException:
+        archive_path(version).unlink(missing_ok=True)
+        for path, data in before.items():
+            path.write_bytes(data)
+        raise
+    print(f"Sealed runtime version {version}: {len(sources)} modules, digest {digest}.")
+    print(f"This is release {release}. Run ./run test and ./run compat, then commit all changed and new files.")
 
 
 if __name__ == "__main__":
-    main()
+    if sys.argv[1:]:
+        sys.exit(__doc__)
+    try:
+        seal()
+    except CannotSeal as error:
+        sys.exit(f"Nothing was sealed: {error}")

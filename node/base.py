@@ -19,7 +19,7 @@ import trio
 from solvent.chain.db import Batch, Database, DatabaseError
 from solvent.chain.ledger import IsPrimary, Ledger, open_ledger
 from solvent.chain.pool import Pool
-from solvent.chain.rules import rules_of_block
+from solvent.chain.rules import import_later_runtimes, rules_of_block
 from solvent.chain.sync import SyncState
 from solvent.node.blobs.exchange import StoredBlob
 from solvent.node.blobs.holder import BlobHolder
@@ -76,6 +76,7 @@ class BaseNode:
                     block_window=config.block_window,
                 )
                 rules_of_block(self.ledger.state(), self.ledger.head_number + 1, self.ledger.upgrades)
+                import_later_runtimes(self.ledger.state())
                 self.indexes = Indexes(config.index_path, self.ledger) if config.index else None
             except BaseException:
                 self._database.close()

@@ -22,7 +22,6 @@ from solvent.chain.grandpa.effects import ReportEquivocation
 from solvent.chain.importer import Equivocation
 from solvent.chain.keyring import KeyInUse, Keyring
 from solvent.chain.network_node import ChainNode, NodeEffect
-from solvent.chain.rules import UnknownRules
 from solvent.chain.signing_memory import signing_memory
 from solvent.chain.slots import is_primary
 from solvent.chain.sync import SyncState
@@ -47,6 +46,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import trusted_checkpoint
 from solvent.runtime.pallets.session import possession_message
+from solvent.runtime.releases.versions import UnknownRules
 
 TOPICS = (messages.VOTES, messages.BLOCKS, messages.EXTRINSICS)
 """The order is the priority in which gossip is looked at."""

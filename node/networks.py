@@ -9,6 +9,7 @@ from __future__ import annotations
 import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,10 @@ from solvent.node.keystore import KeystoreError, SeedSigner, development_signer,
 from solvent.node.session_keys import SessionKeys
 from solvent.p2p.interface import Limits
 from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets.system import FIRST_RULES
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.releases import DIGESTS
+from solvent.runtime.releases.versions import newest_sealed
 
 KNOWN_VALIDATORS = ("Alice", "Bob", "Charlie", "Dave", "Eve", "Ferdie")
 LOCAL_VALIDATORS = KNOWN_VALIDATORS[:4]
@@ -84,10 +88,10 @@ def local_genesis() -> dict[str, Any]:
     return build_network_genesis("local", "Solvent Local Network", _known(LOCAL_VALIDATORS))
 
 
-def renewed_genesis() -> dict[str, Any]:
-    """The same network under version 2 of the rules from its first block: `local_genesis` keeps to those of release
-    0.1.0, whose nodes may be in it."""
-    return {**local_genesis(), "upgrades": {"2": 1}}
+def upgraded_genesis(version: int) -> dict[str, Any]:
+    """The same network under a runtime version from its first block. `local_genesis` stays at version 1, since nodes of
+    release 0.1.0 may be in it."""
+    return {**local_genesis(), "upgrades": {str(version): 1}}
 
 
 def six_genesis() -> dict[str, Any]:
@@ -96,15 +100,16 @@ def six_genesis() -> dict[str, Any]:
 
 
 def template_genesis(preset: str) -> dict[str, Any]:
-    """A network without authorities and balances, for its founder to fill in."""
+    """A network without authorities and balances, for its founder to fill in. It runs the newest sealed runtime."""
     name = f"Solvent {preset.capitalize()}"
-    return {"id": preset, "name": name, "preset": preset, "parameters": {}, "authorities": [], "balances": {}}
+    empty: dict[str, Any] = {"parameters": {}, "authorities": [], "balances": {}}
+    return {"id": preset, "name": name, "preset": preset, **empty, "upgrades": {str(newest_sealed()): 1}}
 
 
 CHAINS: dict[str, Callable[[], dict[str, Any]]] = {
     "dev": development_genesis,
     "local": local_genesis,
-    "local-2": renewed_genesis,
+    **{f"local-{version}": partial(upgraded_genesis, version) for version in DIGESTS if version > FIRST_RULES},
     "testnet": six_genesis,
     "canary": lambda: template_genesis("canary"),
     "mainnet": lambda: template_genesis("mainnet"),

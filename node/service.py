@@ -24,6 +24,7 @@ from solvent.runtime.block import Extrinsic, Slot, decode_extrinsic
 from solvent.runtime.pallets import profiles, proofs, system
 from solvent.runtime.pallets.profiles.storage import REPORTED
 from solvent.runtime.pallets.proofs.storage import WINDOW
+from solvent.runtime.releases.versions import describe_version
 from solvent.runtime.renewal import WINDOW_BLOCKS
 
 __all__ = ["BlockReport", "Node", "run_node"]
@@ -55,8 +56,6 @@ class Node(BaseNode):
         """As `BaseNode`; ``on_block`` hears of every block."""
         super().__init__(config)
         self._on_block = on_block
-        self._is_new = self.ledger.head_number == 0 or self.ledger.store.draft() is not None
-        """Whether the chain begins here, or is a copy to try things on: it may run rules that are not released yet."""
         self._earliest = 0.0
         """When the next block may be sealed for an extrinsic."""
         self._plan_upgrade()
@@ -116,9 +115,9 @@ class Node(BaseNode):
         return any(due <= soon for due in windows)
 
     def _plan_upgrade(self) -> None:
-        version = self.ledger.plan_upgrade(allow_draft=self._is_new)
+        version = self.ledger.plan_upgrade()
         if version is not None:
-            logger.info("version %d of the rules holds from block %d on", version, self.ledger.head_number + 1)
+            logger.info("runtime %s holds from block %d on", describe_version(version), self.ledger.head_number + 1)
 
     async def _build(self) -> Layer:
         self._plan_upgrade()

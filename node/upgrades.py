@@ -6,9 +6,10 @@ import logging
 from collections.abc import Mapping
 
 from solvent.chain.ledger import Ledger
-from solvent.chain.rules import Upgrades, is_released, release_of
+from solvent.chain.rules import Upgrades, resolve_plan
 from solvent.chain.upgrades import Upgrade, readiness, upgrades_to_come
 from solvent.runtime.pallets import system
+from solvent.runtime.releases.versions import advise, describe_version, is_draft_requested
 
 logger = logging.getLogger("solvent.node")
 
@@ -24,11 +25,10 @@ def describe_rules(ledger: Ledger, heard: Heard = None) -> str:
     """The rules in force and to come, in a line for whoever starts a node."""
     state = ledger.state()
     version = system.RUNTIME_VERSION.get(state)
-    parts = [f"version {version}" + ("" if version == system.FIRST_RULES or is_released(version) else ", not released")]
-    for upgrade in upgrades_to_come(state, ledger.head_number, ledger.upgrades):
-        parts.append(describe_upgrade(ledger, upgrade, heard))
-    if len(parts) == 1 and version < system.RULES_VERSION:
-        parts.append(f"version {system.RULES_VERSION} is here, too, not released: try it with solvent upgrade --try")
+    upgrades = upgrades_to_come(state, ledger.head_number, ledger.upgrades)
+    parts = [describe_version(version), *(describe_upgrade(ledger, upgrade, heard) for upgrade in upgrades)]
+    if is_draft_requested() and not any(map(system.is_draft, (version, *(one.version for one in upgrades)))):
+        parts.append("the draft runs only on new chains, and on copies by solvent upgrade --try --keep")
     return "; ".join(parts)
 
 
@@ -36,12 +36,12 @@ def describe_upgrade(ledger: Ledger, upgrade: Upgrade, heard: Heard = None) -> s
     """When it happens, how much of the stake is ready as far as that is known, and what there is to do."""
     hours = _hours_until(ledger, upgrade)
     when = f"in {hours:.1f} hours" if hours >= 0.1 else "soon"
-    text = f"version {upgrade.version} from block {upgrade.height} on, {when}"
+    text = f"{describe_version(upgrade.version)} from block {upgrade.height} on, {when}"
     ready, total = readiness(ledger.state(), upgrade.version, heard or {})
     if ready or (total and heard is not None):
         text += f"; {100 * ready // total}% of the stake is ready"
     if not upgrade.is_known:
-        text += f"; install Solvent {release_of(upgrade.version)} or a later one before, or this node stops there"
+        text += f"; {advise(upgrade.version)} before, or this node stops there"
     elif _is_in_danger(ledger, upgrade, heard):
         text += (
             ", and with less than two thirds no block is final from there on: have the others install the release, or "
@@ -85,6 +85,6 @@ def _is_in_danger(ledger: Ledger, upgrade: Upgrade, heard: Heard) -> bool:
     """Whether the genesis file brings it within a day, though too few are known to be ready. What the chain itself has
     decided waits for them."""
     ready, total = readiness(ledger.state(), upgrade.version, heard or {})
-    is_dated = ledger.upgrades.get(upgrade.version) == upgrade.height
+    is_dated = resolve_plan(ledger.state(), ledger.upgrades).get(upgrade.version) == upgrade.height
     is_known = ready > 0 or heard is not None
     return is_dated and is_known and 3 * ready < 2 * total and _hours_until(ledger, upgrade) <= URGENT_HOURS

@@ -88,19 +88,20 @@ class Receipt(Record):
 
 
 def upgrade(state: State) -> None:
-    """Take a chain over from the version of the rules before; the next block is the first under these."""
-    before = system.RUNTIME_VERSION.get(state)
-    if before == system.RULES_VERSION < system.newest_known(state):
-        system.RUNTIME_VERSION.put(state, system.REHEARSAL)
-        return
-    if before != system.RULES_VERSION - 1:
-        raise InvalidBlock(
-            f"version {system.RULES_VERSION} of the rules takes over from the one before, not from {before}"
-        )
-    for pallet in registry.PALLETS:
-        for migration in pallet.upgraders:
-            migration(state)
-    system.RUNTIME_VERSION.put(state, system.RULES_VERSION)
+    """Run the migrations that are newer than the state, oldest first; the next block is the first under this runtime.
+
+    On a state of this version that is a rehearsal: it only ends the scheduled upgrade.
+    """
+    before, version = system.RUNTIME_VERSION.get(state), system.newest_known(state)
+    if before > version:
+        raise InvalidBlock(f"runtime version {version} cannot migrate a state of version {before}")
+    migrations = [migration for pallet in registry.PALLETS for migration in pallet.upgraders]
+    for migration in sorted(migrations, key=lambda one: one.version):
+        if migration.version > before:
+            migration.apply(state)
+    if 0 < system.UPGRADE.get(state).version <= version:
+        system.UPGRADE.delete(state)
+    system.RUNTIME_VERSION.put(state, version)
 
 
 def initialize_block(state: State, parent: Header, digest: tuple[DigestItem, ...]) -> Context:
@@ -109,7 +110,7 @@ def initialize_block(state: State, parent: Header, digest: tuple[DigestItem, ...
     if system.has_one_author(state) and stated.author not in system.AUTHORITIES.get(state):
         raise InvalidBlock(f"{crypto.to_ss58(stated.author)} is not an authority")
     if not system.UNCHANGED_SINCE <= system.RUNTIME_VERSION.get(state) <= system.newest_known(state):
-        raise InvalidBlock(f"the chain runs version {system.RUNTIME_VERSION.get(state)} of the rules, not this one")
+        raise InvalidBlock(f"the chain runs runtime version {system.RUNTIME_VERSION.get(state)}, not this one")
     clock = system.next_clock(state, system.finalized(state, parent.number))
     ctx = Context(state, parent.number + 1, clock, stated.author, header_hash(parent))
     ctx.slot, ctx.output = stated.slot, output_of(digest)

@@ -33,7 +33,7 @@ RAW_FIELDS: dict[str, type] = {"id": str, "name": str, "raw": dict}
 OPTIONAL_FIELDS: dict[str, type] = {"launched": int, "checkpoint": str, "upgrades": dict}
 """What is not part of the state, so that the file may change. ``launched`` and ``checkpoint`` are what a newcomer may
 trust for a warp: when the network began, in Unix seconds, and the hash of a recent block. ``upgrades`` says from which
-block on which version of the rules holds: ``{"2": 120000}``."""
+block on which runtime version holds, with all versions before it: ``{"2": 120000}``."""
 COUNCIL: dict[str, type] = {"council": list}
 """The first council's accounts, where its founders name one. Later ones are elected."""
 AUTHORITY_FIELDS = ("account", "session_key", "stake")

@@ -147,6 +147,14 @@ class CallDefinition:
         return self.operational(state, origin, args) if callable(self.operational) else self.operational
 
 
+@dataclass(frozen=True, slots=True)
+class Migration:
+    """A change of stored state, and the runtime version that brings it."""
+
+    version: int
+    apply: Callable[[State], None]
+
+
 class Pallet:
     """The declarations of one pallet. Mutable only while its module is being imported."""
 
@@ -159,7 +167,7 @@ class Pallet:
         self.inherents: dict[str, CallDefinition] = {}
         self.initializers: list[Callable[[Context], None]] = []
         self.finalizers: list[Callable[[Context], None]] = []
-        self.upgraders: list[Callable[[State], None]] = []
+        self.upgraders: list[Migration] = []
         self.checks: list[Callable[[State], None]] = []
         self.builders: list[Callable[[State, dict[str, Any]], None]] = []
 
@@ -241,11 +249,15 @@ class Pallet:
         self.finalizers.append(hook)
         return hook
 
-    def on_upgrade(self, migration: Callable[[State], None]) -> Callable[[State], None]:
-        """Declare what turns the pallet's state under the version of the rules before into that of these. It runs once,
-        between two blocks, and emits no events. What it does not touch is read as it was written."""
-        self.upgraders.append(migration)
-        return migration
+    def on_upgrade(self, version: int) -> Callable[[Callable[[State], None]], Callable[[State], None]]:
+        """Declare a migration of the pallet's state to runtime ``version``. It runs once, between two blocks, when a
+        chain reaches that version, and emits no events. What it does not touch is read as it was written."""
+
+        def declare(migration: Callable[[State], None]) -> Callable[[State], None]:
+            self.upgraders.append(Migration(version, migration))
+            return migration
+
+        return declare
 
     def check(self, checker: Callable[[State], None]) -> Callable[[State], None]:
         """Declare the pallet's invariants: raises `InvariantBroken`; run after every block in tests."""

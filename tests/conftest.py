@@ -11,10 +11,26 @@ import pytest
 from hypothesis import HealthCheck, settings
 
 from solvent.ml.submitter import files
-from tests.support import warm
+from solvent.runtime.releases import DRAFT_VARIABLE
+from tests.support import sealed, warm
 
 settings.register_profile("solvent", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("solvent")  # how fast a machine is decides about no test
+
+
+os.environ[DRAFT_VARIABLE] = "1"  # tests are about the code in runtime/, unless they ask for `sealed_only`
+
+
+@pytest.fixture
+def sealed_only(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run as users do: without the draft runtime."""
+    monkeypatch.delenv(DRAFT_VARIABLE, raising=False)
+
+
+@pytest.fixture
+def version_4(sealed_only: None, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Run as users of a release with runtime version 4 do."""
+    sealed.pretend_sealed(4, tmp_path_factory.getbasetemp(), monkeypatch)
 
 
 def pytest_configure(config: pytest.Config) -> None:

@@ -151,10 +151,20 @@ def test_every_third_party_library_stays_in_its_home() -> None:
     assert not wrong, "\n".join(wrong)
 
 
+def consensus_sources() -> list[tuple[str, ast.Module]]:
+    """The runtime without `releases`, which loads runtimes and is part of none."""
+    return [found for found in sources("runtime") if not found[0].startswith("runtime/releases/")]
+
+
+def test_no_runtime_imports_its_loader() -> None:
+    imported = {module for _, tree in consensus_sources() for _, module in imported_names(tree)}
+    assert not [module for module in imported if module.startswith("runtime.releases")]
+
+
 def test_the_runtime_uses_no_clock_entropy_disk_or_socket() -> None:
     wrong = [
         f"{path}:{line} imports {module}"
-        for path, tree in sources("runtime")
+        for path, tree in consensus_sources()
         for line, module in imported_names(tree)
         if module.split(".")[0] in sys.stdlib_module_names and module.split(".")[0] not in RUNTIME_MODULES
         if (path, module) != ("runtime/codec.py", "threading.Lock")
@@ -164,7 +174,7 @@ def test_the_runtime_uses_no_clock_entropy_disk_or_socket() -> None:
 
 def test_the_runtime_holds_no_floating_point() -> None:
     wrong = []
-    for path, tree in sources("runtime"):
+    for path, tree in consensus_sources():
         for node in ast.walk(tree):
             if isinstance(node, ast.Constant) and isinstance(node.value, (float, complex)):
                 wrong.append(f"{path}:{node.lineno} float literal {node.value}")
@@ -178,7 +188,7 @@ def test_the_runtime_holds_no_floating_point() -> None:
 def test_the_runtime_never_walks_a_set() -> None:
     """Iterating a set follows hash order, which differs between processes."""
     wrong = []
-    for path, tree in sources("runtime"):
+    for path, tree in consensus_sources():
         for node in ast.walk(tree):
             iterables = [node.iter] if isinstance(node, (ast.For, ast.comprehension)) else []
             for iterable in iterables:

@@ -62,8 +62,8 @@ def test_every_pallet_has_its_row() -> None:
 def test_all_say_one_version() -> None:
     project = tomllib.loads((ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     assert project["version"] == VERSION
-    newest = re.findall(r"^## (\S+?),? ", (ROOT / "CHANGELOG.md").read_text(encoding="utf-8"), flags=re.MULTILINE)[0]
-    assert VERSION.startswith(newest)
+    newest = re.findall(r"^## (\d+\.\d+\.)", (ROOT / "CHANGELOG.md").read_text(encoding="utf-8"), flags=re.MULTILINE)
+    assert VERSION.startswith(newest[0])
 
 
 def test_the_readme_leads_to_every_page() -> None:

@@ -13,14 +13,13 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, NamedTuple
 
-from solvent.bench.market.profit_chain import Chain, account
+from solvent.bench.market.profit_chain import VERSIONS, Chain, account
 from solvent.bench.market.profit_game import FORTUNE, prepared, rules_of
 from solvent.bench.market.profit_people import duties
 from solvent.bench.market.profit_scene import BOND, SOLVERS, SUBMITTER, VERIFIERS, WATCHMAN, Scene, Truth
 from solvent.bench.market.profit_tasks import START, TRAINING, Start, spec_of
 from solvent.bench.report import Progress, Report, Table
 from solvent.runtime.codec import encode, replace
-from solvent.runtime.pallets import system
 from solvent.runtime.pallets import tasks as todays_tasks
 from solvent.runtime.state import PREFIX_BYTES, MemoryBackend
 from solvent.runtime.vm.check import check_program
@@ -193,10 +192,10 @@ def measure(version: int, marks: tuple[int, ...], seed: int, progress: Progress)
 
 
 def run(quick: bool, progress: Progress, seed: int = 1) -> Report:
-    """Work for so many blocks under both versions of the rules."""
+    """Work for so many blocks under each runtime version."""
     marks = QUICK_MARKS if quick else MARKS
     figures, tables = {}, []
-    for version in range(system.FIRST_RULES, system.RULES_VERSION + 1):
+    for version in VERSIONS:
         found = measure(version, marks, seed, progress)
         figures[f"rules_{version}"] = {
             str(mark): {name: size._asdict() for name, size in sizes.items()} for mark, sizes in found.items()

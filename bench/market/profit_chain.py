@@ -17,6 +17,8 @@ from solvent.runtime.block import Header, Slot
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.errors import CodecError, DispatchError
 from solvent.runtime.pallets import system
+from solvent.runtime.releases import DIGESTS
+from solvent.runtime.releases.versions import import_runtime
 from solvent.runtime.state import MemoryBackend, State
 
 TOKEN = 10**9
@@ -34,22 +36,25 @@ def account(name: str) -> bytes:
     return crypto.public_key(crypto.derive_seed(name))
 
 
+VERSIONS = tuple(sorted({*DIGESTS, system.RULES_VERSION}))
+"""The runtimes that can be played: the sealed ones, and the code in `solvent.runtime`."""
+
+
 class Rules:
     """One version of the rules: ``rules.tasks`` is its pallet of tasks, ``rules.module("vm.check")`` any module. Times
     are so many times ``faster`` than on a live network."""
 
     def __init__(self, version: int, faster: int = FASTER) -> None:
         self.version, self.faster = version, faster
-        self.folder = "solvent.runtime"
-        if version != system.RULES_VERSION:
-            self.folder = f"solvent.runtime.releases.v{version}"
         self.calls = {
             call.arguments: call for pallet in self.module("registry").PALLETS for call in pallet.calls.values()
         }
 
     def module(self, name: str) -> Any:
         """A module of the runtime."""
-        return import_module(f"{self.folder}.{name}")
+        if self.version == system.RULES_VERSION:
+            return import_module(f"solvent.runtime.{name}")
+        return import_runtime(self.version, name)
 
     def __getattr__(self, pallet: str) -> Any:
         """A pallet, kept for the next time."""
@@ -74,7 +79,7 @@ class Rules:
         }
         state = self.module("genesis").build_genesis(config)
         if self.version > system.FIRST_RULES:
-            self.module("executive").upgrade(state)
+            self.module("executive").upgrade(state)  # from version 1, with all migrations
         return state
 
     def figures(self, is_available: bool) -> dict[str, dict[str, Any]]:

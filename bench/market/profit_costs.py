@@ -7,13 +7,12 @@ from __future__ import annotations
 
 from typing import Any
 
-from solvent.bench.market.profit_chain import TOKEN, Rules, account
+from solvent.bench.market.profit_chain import TOKEN, VERSIONS, Rules, account
 from solvent.bench.market.profit_game import Game, Line, nobody, rules_of
 from solvent.bench.market.profit_scene import SOLVERS, VERIFIERS
 from solvent.bench.market.profit_tasks import Start
 from solvent.bench.report import Progress, Report, Table
 from solvent.runtime.codec import Record
-from solvent.runtime.pallets import system
 
 KINDS = {
     "exact": Start(pot=1_000),
@@ -70,17 +69,16 @@ def costs_of(version: int, start: Start) -> dict[str, int]:
 
 def compare(progress: Progress) -> Report:
     """The figures of all versions of the rules for each kind of task."""
-    versions = range(system.FIRST_RULES, system.RULES_VERSION + 1)
     figures, rows = {}, []
     for kind, start in KINDS.items():
         progress(f"{kind}: a task under each version of the rules")
-        costs = figures[kind] = [costs_of(version, start) for version in versions]
+        costs = figures[kind] = [costs_of(version, start) for version in VERSIONS]
         for name, before in costs[0].items():
             cells = [say(name, one[name]) for one in costs]
             change = f"{100 * costs[-1][name] / before - 100:+.1f} %" if before else ""
             rows.append((kind, name.replace("_", " "), *cells, change))
             kind = ""
-    columns = ("task", "", *(f">version {version}" for version in versions), ">change")
+    columns = ("task", "", *(f">version {version}" for version in VERSIONS), ">change")
     table = Table("What an honest task takes: tokens, units of gas, blocks until it has settled", columns, tuple(rows))
     return Report("profit", {"lines": [], "costs": figures}, (table,))
 

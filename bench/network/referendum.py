@@ -83,12 +83,13 @@ def vote(network: Voting, progress: Progress) -> Report:
     wait("every node knows of the payment", lambda: all(map(is_paid, NODES)))
     note(f"{PAID} has {AMOUNT} SOLV, say all {len(NODES)} nodes")
 
-    def rules(node: str) -> int:
-        return int(network.call(node, "system_rules")["version"])
+    def is_enacted(node: str) -> bool:
+        is_decided = network.call(node, "governance_referendum", RULES)["status"] == "enacted"
+        return is_decided and not network.call(node, "system_rules")["upgrades"]
 
-    wait("the new rules are in force on every node", lambda: {rules(node) for node in NODES} == {system.REHEARSAL})
+    wait("every node has enacted the upgrade", lambda: all(map(is_enacted, NODES)))
     begun = max(map(height, NODES))
-    note(f"version {system.REHEARSAL} is in force on all nodes")
+    note("all nodes have enacted the upgrade")
     wait("every validator makes blocks that are final", lambda: have_all_authored(network.call, begun))
     wait("every node follows", lambda: min(map(height, NODES)) > begun)
     hashes = {network.call(node, "chain_getBlockHash", begun + 1) for node in NODES}

@@ -41,6 +41,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.crypto import sign, verify
 from solvent.runtime.finality import Justification
 from solvent.runtime.pallets import randomness, system
+from solvent.runtime.releases.versions import newest_version
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.votes import Vote, sign_vote
 
@@ -122,7 +123,7 @@ def build_genesis_file() -> tuple[dict[str, Any], list[SeedSigner]]:
         Validator(development_signer(name).public, signer.public) for name, signer in zip(names, signers, strict=True)
     ]
     genesis = build_network_genesis("bench", "Bench", validators)
-    return {**genesis, "upgrades": {str(system.RULES_VERSION): 1}}, signers
+    return {**genesis, "upgrades": {str(newest_version()): 1}}, signers
 
 
 @dataclass

@@ -13,7 +13,6 @@ import click
 from solvent.chain.copying import copy_database
 from solvent.chain.db import Database
 from solvent.chain.ledger import Ledger
-from solvent.chain.rules import is_released, release_of
 from solvent.chain.slots import is_primary
 from solvent.chain.store import Store
 from solvent.chain.trial import BlockTrial, next_version, recent_blocks, try_block, try_migration
@@ -23,6 +22,7 @@ from solvent.cli.output import fail, format_amount, print_json, say
 from solvent.client import Client
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.runtime.errors import SolventError
+from solvent.runtime.releases.versions import advise, describe_version, is_released
 
 SHOWN = 10
 
@@ -64,9 +64,11 @@ def command(
         fail(f"{keep} exists already; choose another name, or remove it first")
     try:
         if keep is not None:
-            show_trial(try_rules(folder, keep, blocks, is_kept=True), as_json)
+            trial = try_rules(folder, keep, blocks, is_kept=True)
+            show_trial(trial, as_json)
             if not as_json:
-                say(f"To go on under the next rules: solvent dev --base-path {keep}")
+                option = "" if trial["isReleased"] else " --draft-runtime"
+                say(f"To continue the copy under that runtime: solvent{option} dev --base-path {keep}")
             return
         with tempfile.TemporaryDirectory(prefix=".solvent-trial-", dir=folder, ignore_cleanup_errors=True) as copy:
             show_trial(try_rules(folder, Path(copy), blocks, is_kept=False), as_json)
@@ -79,13 +81,11 @@ def show_rules(rules: dict[str, Any], as_json: bool) -> None:
     if as_json:
         print_json(rules)
         return
-    say(f"Rules    version {rules['version']}" + ("" if rules["isReleased"] else ", which may still change"))
+    say(f"Rules    {describe_version(rules['version'])}")
     say(f"Release  has those up to version {rules['newest']}")
     for upgrade in rules["upgrades"]:
-        lacking = (
-            "" if upgrade["isKnown"] else f"; install Solvent {release_of(upgrade['version'])} or a later one before"
-        )
-        say(f"To come  version {upgrade['version']} from block {int(upgrade['height'], 16)} on{lacking}")
+        lacking = "" if upgrade["isKnown"] else f"; {advise(upgrade['version'])} before"
+        say(f"To come  {describe_version(upgrade['version'])} from block {int(upgrade['height'], 16)} on{lacking}")
         if int(upgrade["totalStake"]):
             share = 100 * int(upgrade["readyStake"]) // int(upgrade["totalStake"])
             say(f"Ready    {share}% of the stake")
@@ -103,7 +103,7 @@ def try_rules(folder: Path, copy: Path, count: int, is_kept: bool) -> dict[str, 
         migrated = try_migration(ledger)
         hashes = recent_blocks(ledger, count)
         trials = [try_block(ledger, hash_, version) for hash_ in bar.track(hashes, description="Trying")]
-        if is_kept:
+        if is_kept and not is_released(version):
             store.allow_draft(version)
         return describe(ledger.head_number, version, migrated, trials)
 
@@ -140,8 +140,7 @@ def show_trial(trial: dict[str, Any], as_json: bool) -> None:
     if as_json:
         print_json(trial)
         return
-    released = "" if trial["isReleased"] else ", which is not released and may still change"
-    say(f"Version {trial['version']} of the rules{released}")
+    say(f"Runtime {describe_version(trial['version'])}")
     say(f"The upgrade itself changes {_list(trial['migrated'])}")
     if trial["lastBlock"] < trial["firstBlock"]:
         say("No block can be tried: there is none yet whose parent's state is kept")

@@ -14,11 +14,12 @@ from solvent.cli.options import combine, gather
 from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, say
 from solvent.client import Client
 from solvent.runtime.codec import encode
-from solvent.runtime.pallets import council, democracy, governance
+from solvent.runtime.pallets import council, democracy, governance, system
 from solvent.runtime.pallets.democracy import Decision
 from solvent.runtime.pallets.democracy.storage import Proposed
 from solvent.runtime.pallets.governance import Change
 from solvent.runtime.pallets.payments import Part, Pay, total
+from solvent.runtime.releases.versions import REHEARSED, next_version
 
 
 @dataclass(frozen=True)
@@ -147,8 +148,15 @@ def payment_of(to: bytes, purpose: str, amount: int, parts: int, every: int) -> 
 @click.option("--from-block", "height", default=0, type=click.IntRange(0), help="First block that may have them.")
 @click.argument("version", type=click.IntRange(2))
 def rules(sending: Sending, way: Way, height: int, version: int) -> None:
-    """Change to VERSION of the rules. Development and test chains know one that changes nothing, to rehearse that."""
-    bring(sending, way, democracy.ScheduleRules(version, height))
+    """Upgrade to runtime VERSION. On development and test chains, version 3 rehearses that and changes nothing."""
+    with Client(sending.url, patience=2.0) as client:
+        is_skipping = version == next_version(REHEARSED) and client.read(system.RUNTIME_VERSION) == REHEARSED
+        if is_skipping and client.read(system.PARAMETERS).preset in system.REHEARSING:
+            fail(
+                f"version {REHEARSED} allows a vote only for {system.REHEARSAL}, which is a rehearsal on this network: "
+                f"propose rules {system.REHEARSAL} first, and rules {version} once that is in force"
+            )
+    bring(sending, way, democracy.ScheduleRules(system.REHEARSAL if is_skipping else version, height))
 
 
 @propose.command()

@@ -204,9 +204,9 @@ def change_rules(forum: Forum) -> dict[str, int]:
         "the vote ends and takes effect", lambda: forum.referendum(number)["status"] not in ("voting", "passed")
     )
     height = forum.client.read(system.UPGRADE).height
-    forum.say(f"It is carried: version {system.REHEARSAL} holds from block {height} on. Until then nodes can upgrade.")
-    forum.until(f"block {height}", lambda: forum.client.read(system.RUNTIME_VERSION) == system.REHEARSAL)
-    forum.say(f"Version {system.REHEARSAL} of the rules is in force, and the chain goes on.")
+    forum.say(f"It is carried: the upgrade happens in block {height}. Until then nodes can install a release.")
+    forum.until(f"block {height}", lambda: not forum.client.call("system_rules")["upgrades"])
+    forum.say("The rehearsed upgrade is enacted, and the chain continues.")
     return {"before": before, "after": forum.client.read(system.RUNTIME_VERSION)}
 
 

@@ -25,7 +25,7 @@ from solvent.p2p.interface import Limits
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import canonical_json
-from solvent.runtime.pallets import system
+from solvent.runtime.releases.versions import newest_version
 
 STATUS_SECONDS = 5.0
 START_SECONDS = 120.0
@@ -94,7 +94,7 @@ def write_network(
         members = [replace(member, metrics_port=own) for member, own in zip(members, metrics_ports, strict=True)]
     genesis = build_network_genesis(f"testnet-{os.urandom(4).hex()}", "Solvent Testnet", validators, int(time.time()))
     genesis["parameters"] = parameters or {}
-    genesis["upgrades"] = {str(system.RULES_VERSION): 1}
+    genesis["upgrades"] = {str(newest_version()): 1}
     (folder / "genesis.json").write_text(canonical_json(genesis), encoding="utf-8")
     lines = ["#!/bin/sh", "# One node a line: run each in a terminal, or on a machine, of its own.", "exit 1", ""]
     lines += [shlex.join(["solvent", *arguments_of(folder.resolve(), member, members)]) for member in members]

@@ -22,6 +22,7 @@ from solvent.node.keystore import PASSWORD_VARIABLE, Keystore
 from solvent.runtime.crypto import from_ss58, public_key, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import system, timestamp, workers
+from solvent.runtime.releases.versions import advise, describe_version, draft_version, is_released
 
 GIB = 2**30
 LATEST_TASKS = 20
@@ -84,8 +85,8 @@ def _check_chain(client: Client) -> Iterator[Check]:
         )
         return
     version = client.read(system.RUNTIME_VERSION)
-    if version > system.RULES_VERSION:
-        yield Check("node", f"its chain runs version {version} of the rules", "install the latest release")
+    if not is_released(version) and version != draft_version():
+        yield Check("node", f"its chain runs runtime {describe_version(version)}", advise(version))
     else:
         yield Check("node", f"{client.url} answers, and its chain runs rules that this release knows")
     latest = client.read(timestamp.NOW)

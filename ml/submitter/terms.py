@@ -23,6 +23,7 @@ from solvent.runtime.pallets import system, tasks, transaction_payment
 from solvent.runtime.pallets.tasks import Estimate, TaskSpec, validate_submission
 from solvent.runtime.pallets.tasks.needs import BROUGHT
 from solvent.runtime.pallets.tasks.wages import least_limit
+from solvent.runtime.releases.versions import as_of
 from solvent.runtime.vm.check import check_program, decode_program
 from solvent.runtime.vm.tolerance import PRECISIONS
 
@@ -185,7 +186,7 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec) -> Estimate:
         )
     programs = bundle.record.train, bundle.record.init
     tasks.require_keepable(spec, check_program(decode_program(bundle.record.train)), network.blobs)
-    return validate_submission(encode(spec), *programs, network.market, rules, carried=carried)[1]
+    return as_of(rules, validate_submission)(encode(spec), *programs, network.market, rules, carried=carried)[1]
 
 
 def price_fairly(client: Client, bundle: Bundle, spec: TaskSpec) -> tuple[TaskSpec, Estimate]:

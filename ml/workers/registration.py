@@ -15,6 +15,7 @@ from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.workers.storage import Worker
+from solvent.runtime.releases.versions import worker_version
 
 
 class BondNotPossible(SolventError):
@@ -88,10 +89,11 @@ def _is_leaving(session: Session, known: Worker | None, offer: Offer) -> bool:
 def declare_rules(session: Session, role: str) -> None:
     """Say which rules this release can work by, where the chain says otherwise. Under the first ones nobody asks."""
     said: workers.Knowledge | None = session.chain.read(workers.KNOWLEDGE, (session.account, role))
-    is_said = said is not None and said.rules == system.RULES_VERSION
-    if not is_said and session.chain.read(system.RUNTIME_VERSION) > system.FIRST_RULES:
-        session.call("workers", workers.Declare(role, system.RULES_VERSION))
-        session.journal.event("rules_declared", version=system.RULES_VERSION)
+    in_force = session.chain.read(system.RUNTIME_VERSION)
+    version = worker_version(in_force)
+    if in_force > system.FIRST_RULES and (said is None or said.rules != version):
+        session.call("workers", workers.Declare(role, version))
+        session.journal.event("rules_declared", version=version)
 
 
 def _limits_to_state(session: Session, role: str) -> tuple[workers.SetLimits, ...]:

@@ -7,8 +7,8 @@ from typing import Any
 from solvent.node.keystore import SeedSigner
 from solvent.node.simulation.plan import Plan
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
-from solvent.runtime.pallets import system
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.releases.versions import newest_version
 
 USERS = 6
 EPOCH_SLOTS, ERA_SESSIONS = 8, 2
@@ -23,7 +23,7 @@ def validator_genesis(plan: Plan) -> dict[str, Any]:
         "id": "simulation",
         "name": "Simulation",
         "preset": "testnet",
-        "upgrades": {str(system.RULES_VERSION): 1},
+        "upgrades": {str(newest_version()): 1},
         "parameters": {"consensus": {"epoch_slots": EPOCH_SLOTS, "era_sessions": ERA_SESSIONS}},
         "authorities": [
             {

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import Literal
 
-from solvent.chain.rules import is_released
 from solvent.chain.upgrades import Upgrade, readiness, upgrades_to_come
 from solvent.rpc.answers.node import HealthJson, PeerJson, PropertiesJson, RulesJson, SyncStateJson, UpgradeJson
 from solvent.rpc.kinds import ACCOUNT
@@ -13,6 +12,7 @@ from solvent.rpc.table import MethodTable
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.crypto import SS58_PREFIX
 from solvent.runtime.pallets import system
+from solvent.runtime.releases.versions import is_released, newest_sealed
 from solvent.runtime.state import State
 
 TABLE = MethodTable()
@@ -50,7 +50,7 @@ def rules(node: NodeView) -> RulesJson:
     return {
         "version": version,
         "isReleased": is_released(version),
-        "newest": max(version, system.RULES_VERSION),
+        "newest": max(version, newest_sealed()),
         "upgrades": [_upgrade(node, state, upgrade) for upgrade in upgrades_to_come(state, head, node.ledger.upgrades)],
     }
 

@@ -34,6 +34,7 @@ from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import compute_reserves, require_paying
+from solvent.runtime.releases.versions import as_of
 
 TABLE = MethodTable()
 MAX_POINTS = 2_000
@@ -49,7 +50,8 @@ def estimate(node: NodeView, spec: bytes, program: bytes, initProgram: bytes) ->
     network, rules = system.parameters(state), system.RUNTIME_VERSION.get(state)
     carried = tasks.carried_bytes(network.block)
     try:
-        found, price = tasks.validate_submission(spec, program, initProgram, network.market, rules, carried=carried)
+        validate = as_of(rules, tasks.validate_submission)
+        found, price = validate(spec, program, initProgram, network.market, rules, carried=carried)
         checked = check_bytes(program)
         tasks.require_keepable(found, checked, network.blobs)
         if rules > system.FIRST_RULES:

@@ -15,6 +15,7 @@ from solvent.runtime.pallets.democracy import Decision, ScheduleRules, SetParame
 from solvent.runtime.pallets.governance import Bound
 from solvent.runtime.pallets.payments import Pay
 from solvent.runtime.parameters import PARTS, TOKEN
+from solvent.runtime.releases.versions import as_of, describe_version, resolve
 from solvent.runtime.state import State
 
 _SPANS = ((86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second"))
@@ -97,7 +98,7 @@ def render_decision(state: State, decision: Decision, is_open: bool = True) -> D
 def _problem(state: State, decision: Decision) -> str | None:
     ctx = Context(state, system.NUMBER.get(state) + 1, system.CLOCK.get(state), bytes(32), bytes(32))
     try:
-        democracy.require_possible(ctx, decision)
+        as_of(system.RUNTIME_VERSION.get(state), democracy.require_possible)(ctx, decision)
     except DispatchError as error:
         return f"{error.pallet}.{error.code}: {error}"
     return None
@@ -128,7 +129,9 @@ def _summary(state: State, decision: Decision, changes: list[ChangeJson]) -> str
         return "; ".join(map(_change, changes)) or f"nothing that a vote may change in {decision.group!r:.60}"
     if isinstance(decision, ScheduleRules):
         earliest = f", not before block {decision.height:,}" if decision.height else ""
-        return f"version {decision.version} of the rules, once two thirds of the stake are ready for it{earliest}"
+        enacted = resolve(state, decision.version)
+        name = describe_version(enacted) if enacted == decision.version else f"version {enacted} (voted for as 3)"
+        return f"runtime {name}, once two thirds of the stake are ready for it{earliest}"
     if isinstance(decision, Pay):
         parts = [
             show_amount(part.amount) + (f" after {show_blocks(state, part.after)}" if part.after else " at once")

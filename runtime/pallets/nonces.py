@@ -61,7 +61,7 @@ def forget(ctx: Context, is_open: Callable[[State, bytes], bool]) -> None:
             NONCES.delete(ctx.state, item.account)
 
 
-@PALLET.on_upgrade
+@PALLET.on_upgrade(2)
 def take_over(state: State) -> None:
     """Begin to look for accounts that were closed under version 1."""
     OLD.begin(state)

@@ -24,19 +24,20 @@ PALLET = Pallet("system")
 SPEC_VERSION = 1
 """What extrinsics are signed for, as Substrate's transaction version. It changes only when a call is encoded otherwise,
 since then every program that signs must change, too."""
-RULES_VERSION = 2
-"""The rules that this code implements. `solvent.runtime.releases` has those before."""
-UNCHANGED_SINCE = 2
-"""This code still makes the very blocks that it made under this version. The first rule that changes raises it to
-`RULES_VERSION`; sealed rules execute whatever is older."""
+RULES_VERSION = 4
+"""The runtime version that this code becomes when it is sealed. Until then it is a draft."""
+UNCHANGED_SINCE = RULES_VERSION
+"""The lowest version whose blocks this code executes. Sealed runtimes execute all others."""
 FIRST_RULES = 1
-"""Every chain begins with these, so that its genesis hash is the same with every release."""
+"""Every chain begins with this version, so that its genesis hash is the same with every release."""
+FIRST_DRAFT = 1_000_000_000
+"""A draft runs under a version number from here on, which follows from its sources."""
 
-REHEARSAL = RULES_VERSION + 1
-"""A version that changes nothing. Only development and test networks know it, so that people can rehearse a vote for
-other rules, and the change to them."""
+REHEARSAL = 3
+"""A vote for this version rehearses an upgrade: it is scheduled, announced and enacted, and changes nothing. No runtime
+has this number, or ever will. Version 2 shows it as the version in force afterwards; later versions keep their own."""
 REHEARSING = ("dev", "testnet")
-"""Presets of those networks."""
+"""Presets of the networks that allow a rehearsal."""
 
 MAX_REMARK_BYTES = 64 * 1024
 FASTEST = 2
@@ -205,7 +206,7 @@ def pace_clock(ctx: Context) -> None:
     CLOCK_LIMIT.put(ctx.state, ctx.clock if is_crowded(ctx) else ctx.clock + FASTEST)
 
 
-@PALLET.on_upgrade
+@PALLET.on_upgrade(2)
 def renew_figures(state: State) -> None:
     """Take over the network's figures as these rules have them."""
     PARAMETERS.put(state, renew(PARAMETERS.get(state)))
@@ -233,9 +234,20 @@ def has_one_author(state: State) -> bool:
     return PARAMETERS.get(state).block.instant_finality
 
 
+def allows_rehearsal(state: State) -> bool:
+    """Whether the network may vote for `REHEARSAL`."""
+    return PARAMETERS.get(state).preset in REHEARSING
+
+
+def is_draft(version: int) -> bool:
+    """Whether a version number is that of a draft."""
+    return version >= FIRST_DRAFT
+
+
 def newest_known(state: State) -> int:
-    """The newest version of the rules that this code can follow on the network."""
-    return REHEARSAL if PARAMETERS.get(state).preset in REHEARSING else RULES_VERSION
+    """The highest version whose blocks this code executes on the network: its own, or the number it has as a draft."""
+    version = RUNTIME_VERSION.get(state)
+    return version if is_draft(version) else RULES_VERSION
 
 
 def nonce(state: State, account: bytes) -> int:

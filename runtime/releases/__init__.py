@@ -1,8 +1,9 @@
-"""The rules of releases, each version sealed in an archive beside this file: ``v1.zip`` is the package ``v1`` in here.
+"""Sealed runtimes: ``vN.zip`` beside this file holds runtime version N, and imports as the package ``vN`` in here.
 
-Blocks that were made under them are executed by them for ever (`solvent.chain.rules`). An archive holds the modules of
-`solvent.runtime` as they were released, so that a search through the sources finds each rule once, as it is today.
-``deploy/seal_rules.py`` makes one; CONTRIBUTING.md says when.
+A sealed runtime executes the blocks of its version for ever. An archive holds the modules of `solvent.runtime` as they
+were released, so a search through the sources finds each rule once. ``./run seal`` adds one.
+
+`versions` says which runtime a version number stands for, and `archives` imports it. Neither is part of a runtime.
 """
 
 SHARED = (
@@ -12,7 +13,13 @@ SHARED = (
 """Modules that no archive holds: encodings, hashes, signatures and proofs, which no version changes. All versions use
 the same ones, so that a header, a state or an error is of one class whoever made it."""
 
-DIGESTS = {1: "f64410d27143b8fc6ad8bd5f920051a4d6dbc43ffcd863a10ba0ca1a16e093b3"}
-"""Version -> blake2b-256 of the sealed sources."""
+DIGESTS = {
+    1: "f64410d27143b8fc6ad8bd5f920051a4d6dbc43ffcd863a10ba0ca1a16e093b3",
+    2: "5bea99d519df3ff65db598e01609c82bd47a7e676c1a95a41df18ad719eaa5f0",
+}
+"""Runtime version -> blake2b-256 of its sealed sources. Entries are never changed or removed."""
+
+DRAFT_VARIABLE = "SOLVENT_DRAFT_RUNTIME"
+"""Set to 1, it lets a process run the draft. ``solvent --draft-runtime`` sets it."""
 
 __path__ += [f"{__path__[0]}/v{version}.zip" for version in DIGESTS]

@@ -19,7 +19,7 @@ from solvent.chain.network_node import ChainNode
 from solvent.chain.readiness import ASK_SECONDS, REFUSED_SECONDS, VALID_SECONDS, statement_message
 from solvent.chain.upgrades import readiness
 from solvent.runtime.codec import replace
-from solvent.runtime.pallets import system
+from solvent.runtime.releases.versions import newest_sealed
 from tests.support.passive_network import PassiveNetwork
 from tests.support.validators import CLOCK, NAMES, STAKE, network_genesis, session_signer
 
@@ -37,7 +37,7 @@ def network(tmp_path: Path) -> Iterator[PassiveNetwork]:
 def heard(network: PassiveNetwork, name: str) -> set[str]:
     """Whom a node holds for ready."""
     said = network.nodes[name].chain.readiness.heard(network.now)
-    assert set(said.values()) <= {system.RULES_VERSION}
+    assert set(said.values()) <= {newest_sealed()}
     return {name for name, key in KEYS.items() if key in said}
 
 

@@ -9,28 +9,25 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from solvent.chain import rules
 from solvent.chain.archive import ArchiveHead, export_blocks, write_block, write_head
 from solvent.chain.db import Database
-from solvent.chain.ledger import Ledger, WrongGenesis
-from solvent.chain.rules import UnknownRules, executive_of, rules_of_block
+from solvent.chain.ledger import Ledger
+from solvent.chain.rules import executive_of, rules_of_block
 from solvent.chain.store import SCHEMA_VERSION, UPGRADED_SCHEMA, Store
 from solvent.chain.upgrades import upgrades_to_come
 from solvent.cli.chain.import_blocks import command as import_blocks
 from solvent.node.config import development_genesis
 from solvent.runtime import registry
 from solvent.runtime.genesis import GenesisError, build_genesis, parse_genesis
-from solvent.runtime.pallet import Defect
+from solvent.runtime.pallet import Defect, Migration
 from solvent.runtime.pallets import balances, system
-from solvent.runtime.releases import DIGESTS
+from solvent.runtime.releases.versions import UnknownRules, draft_version, newest_sealed
 from solvent.runtime.state import State
 from tests.support.chain import account
 from tests.support.ledger import ALICE, DevChain
 
 DATA = Path(__file__).resolve().parents[1] / "compat" / "data" / "0.1.0"
 HEIGHT = 3
-LATER = system.REHEARSAL + 1
-"""The first version that nobody knows."""
 
 
 def version_after(ledger: Ledger, number: int) -> int:
@@ -41,7 +38,7 @@ def version_after(ledger: Ledger, number: int) -> int:
 
 @pytest.fixture
 def chain(tmp_path: Path) -> Iterator[DevChain]:
-    """Five blocks with a transfer each; the third is the first under today's rules."""
+    """Five blocks with a transfer each; the third is the first under version 2."""
     with DevChain(tmp_path / "db", upgrades={"2": HEIGHT}) as chain:
         for _ in range(5):
             chain.transfer(ALICE, account("//Bob"), 5 * 10**9)
@@ -90,25 +87,25 @@ def test_a_migration_that_fails_leaves_the_old_rules_running(monkeypatch: pytest
         balances.ISSUANCE.put(state, 0)
         raise KeyError("a mistake")
 
-    monkeypatch.setattr(registry.BY_NAME["balances"], "upgraders", [fail])
+    monkeypatch.setattr(registry.BY_NAME["balances"], "upgraders", [Migration(system.RULES_VERSION + 1, fail)])
     state = build_genesis(development_genesis())
     before = state.changes()
     defects: list[Defect] = []
-    assert rules_of_block(state, HEIGHT, {2: HEIGHT}, defects) is executive_of(1)
+    assert rules_of_block(state, HEIGHT, {draft_version(): HEIGHT}, defects) is executive_of(1)
     assert state.changes() == before
     assert [(defect.name, type(defect.error)) for defect in defects] == [("upgrade", KeyError)]
 
 
 def test_a_decided_upgrade_whose_migration_fails_is_not_tried_again(monkeypatch: pytest.MonkeyPatch) -> None:
-    class Broken:
-        def upgrade(self, state: State) -> None:
-            raise KeyError("a mistake")
+    def fail(state: State) -> None:
+        raise KeyError("a mistake")
 
-    monkeypatch.setattr(rules, "executive_of", lambda version: Broken() if version == LATER else executive_of(version))
     state = build_genesis(development_genesis())
-    system.RUNTIME_VERSION.put(state, system.REHEARSAL)
-    system.UPGRADE.put(state, system.Upgrade(LATER, HEIGHT))
+    rules_of_block(state, 1, {2: 1})
+    system.UPGRADE.put(state, system.Upgrade(system.REHEARSAL, HEIGHT))
+    monkeypatch.setattr(executive_of(2), "upgrade", fail)
     assert rules_of_block(state, HEIGHT, {}) is executive_of(2)
+    assert system.RUNTIME_VERSION.get(state) == 2
     assert not executive_of(2).is_upgrade_due(state, HEIGHT + 1)
 
 
@@ -125,7 +122,7 @@ def test_blocks_of_the_first_release_are_executed_to_its_state_roots(tmp_path: P
 def test_unknown_rules_are_named_with_what_to_do() -> None:
     state = build_genesis(development_genesis())
     system.RUNTIME_VERSION.put(state, 99)
-    with pytest.raises(UnknownRules, match=r"runs version 99 of the rules.*up to 2: install Solvent 0\.99\.0"):
+    with pytest.raises(UnknownRules, match=rf"runtime version 99,.*up to {newest_sealed()}: install Solvent 0\.99\.0"):
         rules_of_block(state, 1, {})
 
 
@@ -138,19 +135,16 @@ def test_a_genesis_file_with_impossible_upgrades_is_refused(upgrades: dict[str, 
         parse_genesis(json.dumps(development_genesis() | {"upgrades": upgrades}))
 
 
-def test_the_author_of_a_development_chain_upgrades_it_and_says_so_in_the_block(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.delitem(DIGESTS, 2, raising=False)
+def test_the_author_of_a_development_chain_upgrades_it_and_says_so_in_the_block(tmp_path: Path) -> None:
+    newest = newest_sealed()
     with DevChain(tmp_path / "db", upgrades={}) as chain:
         chain.seal()
-        assert chain.ledger.plan_upgrade(allow_draft=False) is None  # these rules may still change
-        assert chain.ledger.plan_upgrade() == 2
+        assert chain.ledger.plan_upgrade() == newest
         assert chain.ledger.plan_upgrade() is None
         for _ in range(2):
             chain.transfer(ALICE, account("//Bob"), 5 * 10**9)
             chain.seal()
-        assert [version_after(chain.ledger, number) for number in range(4)] == [1, 1, 2, 2]
+        assert [version_after(chain.ledger, number) for number in range(4)] == [1, 1, newest, newest]
         file = tmp_path / "blocks"
         with file.open("wb") as target:
             write_head(target, ArchiveHead(chain.ledger.genesis_hash, 1, 3), as_json=False)
@@ -159,24 +153,17 @@ def test_the_author_of_a_development_chain_upgrades_it_and_says_so_in_the_block(
     done = CliRunner().invoke(import_blocks, ["--chain", "dev", "--base-path", str(tmp_path / "copy"), str(file)])
     assert done.exit_code == 0, done.output
     with Database(tmp_path / "copy" / "db") as database:
-        assert Store(database).upgrades() == {1: 0, 2: 2}
+        assert Store(database).upgrades() == {1: 0, newest: 2}
 
 
-def test_a_release_opens_no_chain_that_ran_its_rules_before_they_were_settled(
-    chain: DevChain, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    Ledger(Store(chain.database))
-    monkeypatch.setitem(DIGESTS, 2, "")
-    with pytest.raises(WrongGenesis, match=r"ran version 2 of the rules before it was released.*start over"):
-        Ledger(Store(chain.database))
-
-
-def test_a_decided_upgrade_is_to_come_and_happens(chain: DevChain) -> None:
+def test_a_decided_upgrade_is_to_come_and_stops_a_node_that_lacks_it(chain: DevChain) -> None:
     state = chain.ledger.state()
     assert upgrades_to_come(state, 5, chain.ledger.upgrades) == []
-    system.RUNTIME_VERSION.put(state, system.REHEARSAL)
-    system.UPGRADE.put(state, system.Upgrade(LATER, 20))
-    assert upgrades_to_come(state, 5, chain.ledger.upgrades) == [(LATER, 20, False)]
-    assert rules_of_block(state, 19, {}) is executive_of(2)
-    with pytest.raises(UnknownRules, match=f"version {LATER} of the rules"):
+    rules_of_block(state, 6, {system.REHEARSAL: 6})
+    rules_of_block(state, 7, {newest_sealed(): 7})
+    version = system.RUNTIME_VERSION.get(state)
+    system.UPGRADE.put(state, system.Upgrade(version + 1, 20))
+    assert upgrades_to_come(state, 7, {}) == [(version + 1, 20, False)]
+    assert rules_of_block(state, 19, {}) is executive_of(version)
+    with pytest.raises(UnknownRules, match=f"runtime version {version + 1},"):
         rules_of_block(state, 20, {})

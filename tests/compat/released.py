@@ -1,4 +1,4 @@
-"""The real release 0.1.0 as a machine of a simulated network: its own code, in a process of its own."""
+"""A real release as a machine of a simulated network: its own code, in a process of its own."""
 
 from __future__ import annotations
 
@@ -11,7 +11,6 @@ from random import Random
 from typing import Any, NamedTuple
 
 import msgpack
-import pytest
 
 from solvent.chain import effects as told
 from solvent.chain.finality import FinalityBroken
@@ -21,20 +20,8 @@ from solvent.node.simulation.machine import TOPICS, Machine, Setup, World
 from solvent.p2p.memory import MemoryNode
 from solvent.runtime.crypto import verify
 
-ROOT = Path(__file__).resolve().parents[2]
-COMMIT = "46e6386"
 DRIVER = Path(__file__).with_name("released_node.py")
 EFFECTS = {"FinalityBroken": FinalityBroken}
-
-
-def unpack_release(folder: Path) -> Path:
-    """The sources of 0.1.0, from this repository's history."""
-    packed = subprocess.run(["git", "archive", COMMIT], cwd=ROOT, capture_output=True, check=False)
-    if packed.returncode != 0:
-        pytest.skip(f"this copy of the repository lacks commit {COMMIT}, the release 0.1.0")
-    folder.mkdir()
-    subprocess.run(["tar", "-x", "-C", str(folder)], input=packed.stdout, check=True)
-    return folder
 
 
 class Heads(NamedTuple):
@@ -45,13 +32,14 @@ class Heads(NamedTuple):
 
 
 class ReleasedNode:
-    """What `Machine` uses of a `ChainNode`, answered by the released one."""
+    """What `Machine` uses of a `ChainNode`, answered by the released one. ``stopped`` is its error, if it has one."""
 
     ledger: Any = None
 
     def __init__(self, release: Path, folder: Path, genesis: dict[str, Any], signer: SeedSigner, now: float) -> None:
         file = folder.with_suffix(".json")
-        file.write_text(json.dumps({name: value for name, value in genesis.items() if name != "upgrades"}))
+        unknown = () if (release / "solvent" / "chain").exists() else ("upgrades",)  # 0.1.0 refuses that field
+        file.write_text(json.dumps({name: value for name, value in genesis.items() if name not in unknown}))
         self.process = subprocess.Popen(
             [sys.executable, str(DRIVER), str(folder), str(file), signer.seed.hex()],
             cwd=release,
@@ -70,7 +58,7 @@ class ReleasedNode:
         target.flush()
         reply = source.read(int.from_bytes(source.read(4), "big"))
         assert reply, f"the released node ended in {method}"
-        answer, said, self.has_work, self._wake, heads = msgpack.unpackb(reply)
+        answer, said, self.has_work, self._wake, heads, self.stopped = msgpack.unpackb(reply)
         self.heads = Heads(*heads)
         kinds = {**vars(told), **EFFECTS}
         return answer, [kinds[name](*values) for name, values in said if name in kinds]
@@ -107,7 +95,7 @@ class ReleasedNode:
 
 
 class ReleasedMachine(Machine):
-    """A validator that runs 0.1.0 with its data in ``folder``."""
+    """A validator that runs a release with its data in ``folder``."""
 
     def __init__(self, world: World, name: str, signer: SeedSigner, release: Path, folder: Path, genesis: Any) -> None:
         super().__init__(world, name, signer, MemoryDatabase(name), Random(7), Setup(genesis, verify, 0.001))

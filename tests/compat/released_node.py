@@ -1,4 +1,4 @@
-"""A node of release 0.1.0, driven over pipes: run with that release's sources as the import path, not with ours.
+"""A node of a release, driven over pipes: run in that release's sources, with them as the import path.
 
 Reads frames (four bytes of length, then MessagePack) with ``[method, arguments]`` and answers each with what the node
 wants done, in plain values. It keeps its chain in a real database, in the folder that the command line names.
@@ -6,44 +6,51 @@ wants done, in plain values. It keeps its chain in a real database, in the folde
 
 import sys
 from dataclasses import astuple
+from importlib import import_module
 from pathlib import Path
+from typing import Any
 
 import msgpack
 
-from chain import slots
-from chain.db import Database
-from chain.effects import Commit
-from chain.keyring import Keyring
-from chain.ledger import open_ledger
-from chain.network_node import ChainNode
-from chain.pool import Pool
-from node.keystore import SeedSigner
-from runtime.genesis import parse_genesis
-
+PACKAGE = "solvent." if Path("solvent/chain").exists() else ""
+"""Release 0.1.0 had its packages at the top level."""
 SAID = ("NewBest", "NewFinalized", "Publish", "Judge", "Ask", "Punish", "FinalityBroken", "KeyInUse")
+
+
+def released(name: str) -> Any:
+    module = import_module(PACKAGE + name)
+    assert Path.cwd().resolve() in Path(module.__file__).resolve().parents, f"{module} is not the release's"
+    return module
 
 
 def main() -> None:
     folder, genesis, seed = sys.argv[1:]
-    with Database(Path(folder)) as database:
-        ledger = open_ledger(database, parse_genesis(Path(genesis).read_bytes()), is_primary=slots.is_primary)
-        node = ChainNode(ledger, Pool(ledger.validate), Keyring([SeedSigner(bytes.fromhex(seed))]))
+    with released("chain.db").Database(Path(folder)) as database:
+        config = released("runtime.genesis").parse_genesis(Path(genesis).read_bytes())
+        ledger = released("chain.ledger").open_ledger(database, config, is_primary=released("chain.slots").is_primary)
+        keys = released("chain.keyring").Keyring([released("node.keystore").SeedSigner(bytes.fromhex(seed))])
+        node = released("chain.network_node").ChainNode(ledger, released("chain.pool").Pool(ledger.validate), keys)
+        refusal, stopped = released("chain.rules").UnknownRules if PACKAGE else (), ""
         source, target = sys.stdin.buffer, sys.stdout.buffer
         while length := source.read(4):
             method, arguments = msgpack.unpackb(source.read(int.from_bytes(length, "big")))
             answer, effects = None, []
-            if method == "on_request":
-                answer, effects = node.on_request(*arguments)
-            elif method != "look":
-                effects = getattr(node, method)(*arguments)
+            try:
+                if method == "on_request" and not stopped:
+                    answer, effects = node.on_request(*arguments)
+                elif method != "look" and not stopped:
+                    effects = getattr(node, method)(*arguments)
+            except refusal as error:  # its node exits with this message
+                stopped = str(error)
             said = []
             for effect in effects:
-                if isinstance(effect, Commit):
+                if type(effect).__name__ == "Commit":
                     database.write(effect.batch)
                 elif type(effect).__name__ in SAID:
                     said.append([type(effect).__name__, list(astuple(effect))])
             heads = [ledger.head_number, ledger.head, ledger.finalized_number, ledger.finalized]
-            reply = msgpack.packb([answer, said, node.has_work, node.wake_at(arguments[-1]), heads])
+            wake = arguments[-1] + 3600 if stopped else node.wake_at(arguments[-1])
+            reply = msgpack.packb([answer, said, node.has_work and not stopped, wake, heads, stopped])
             target.write(len(reply).to_bytes(4, "big") + reply)
             target.flush()
 

@@ -1,6 +1,6 @@
 """A network changes its rules while a task is trained and a dispute is played, and some validators cannot follow.
 
-Those are the real release 0.1.0 (`tests.compat.released`); the others run today's code, with real workers on them.
+Those are the real releases 0.1.0 and 0.2.0 (`tests.compat.released`); the others run today's code, with workers.
 """
 
 from __future__ import annotations
@@ -21,32 +21,38 @@ from solvent.chain import slots
 from solvent.chain.db import Database
 from solvent.chain.execution import Execution
 from solvent.chain.ledger import Ledger, open_ledger
+from solvent.chain.rules import rules_of_block
 from solvent.client import build_call
-from solvent.ml.adversaries.strategies import SOLVER
+from solvent.ml.adversaries.strategies import SOLVER, VERIFIER
 from solvent.node.simulation.disk import MemoryDatabase
 from solvent.node.simulation.genesis import session_signer
 from solvent.node.simulation.machine import Machine, Setup
+from solvent.runtime import codec, merkle
 from solvent.runtime.block import IMMORTAL, sign_extrinsic
 from solvent.runtime.codec import encode
-from solvent.runtime.pallets import balances, disputes, staking, system, tasks
+from solvent.runtime.genesis import build_genesis as build_state
+from solvent.runtime.pallets import balances, democracy, disputes, governance, staking, system, tasks
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
-from tests.compat.released import ReleasedMachine, unpack_release
+from tests.compat.released import ReleasedMachine
+from tests.support.sealed import unpack_release
+
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("sealed_only")]
 
 NOTICE = 8
 """Blocks from the operators' restart to the upgrade."""
 
 
 class Mixed(Market):
-    """A market whose first nodes run today's code, and ``released`` more of its validators 0.1.0. Mutable."""
+    """A market whose first nodes run today's code, and ``released`` more of its validators a release. Mutable."""
 
-    def __init__(self, folder: Path, released: int) -> None:
-        genesis = {**build_genesis(PEOPLE, {}, VALIDATORS + released), "upgrades": {}}
+    def __init__(self, folder: Path, released: int, name: str = "0.1.0", genesis: dict[str, Any] | None = None) -> None:
+        genesis = genesis or {**build_genesis(PEOPLE, {}, VALIDATORS + released), "upgrades": {}}
         disk = MemoryDatabase("genesis")
         open_ledger(disk, genesis, is_primary=slots.is_primary)
         super().__init__(folder / "market", Morning(genesis, (disk,) * VALIDATORS, START, {}))
         self.blamed: set[tuple[str, str]] = set()
-        release = unpack_release(folder / "release")
+        release = unpack_release(name, folder / "release")
         self.released = []
         for index in range(VALIDATORS, VALIDATORS + released):
             name = f"node{index}"
@@ -194,3 +200,61 @@ def test_where_too_many_stay_behind_nothing_is_final_until_one_of_them_follows(m
     market.install_release(first)
     market.run(lambda: market.machines[0].ledger.finalized_number >= height + 10, blocks=60)
     assert market.version() == 2
+
+
+def genesis_with_short_votes(preset: str) -> dict[str, Any]:
+    """A raw genesis of four validators under version 2, whose referenda take blocks instead of weeks."""
+    figures = {"consensus": {"epoch_slots": 8}, "blobs": {"receipts": 0}}
+    config = {**build_genesis(PEOPLE, figures, VALIDATORS + 1), "preset": preset}
+    state = build_state(config)
+    rules_of_block(state, 1, {2: 1})
+    short = codec.replace(governance.figures(state), launch_blocks=4, voting_blocks=10, enactment_blocks=2)
+    governance.FIGURES.put(state, short)
+    democracy.storage.NEXT_LAUNCH.put(state, 4)
+    entries = {key: value for key, value in state.changes().items() if value is not None}
+    root = merkle.update(lambda path: None, entries).root
+    raw = {"root": root.hex(), "state": {key.hex(): value.hex() for key, value in entries.items()}}
+    return {"id": config["id"], "name": config["name"], "raw": raw}
+
+
+def vote_for(market: Mixed, version: int) -> int:
+    """Carry a referendum on a runtime version. Returns the height from which it may be enacted."""
+    voter, deposit = market.session("Whistleblower", "voter"), governance.figures(market.state).proposal_deposit
+    assert voter.call("democracy", democracy.Propose(democracy.ScheduleRules(version, 0), deposit)).ok
+    market.run(lambda: bool(democracy.RUNNING.get(market.state)))
+    (referendum,) = democracy.RUNNING.get(market.state)
+    assert voter.call("democracy", democracy.Vote(referendum, True, 1, 1_000 * TOKEN)).ok
+    market.run(lambda: system.UPGRADE.get(market.state).version == version)
+    return system.UPGRADE.get(market.state).height
+
+
+@pytest.mark.usefixtures("version_4")
+@pytest.mark.parametrize(("preset", "votes"), [("testnet", (3, 4)), ("mainnet", (3,))])
+def test_a_network_votes_for_version_4_and_its_validator_of_0_2_0_stops_with_advice(
+    tmp_path: Path, preset: str, votes: tuple[int, ...]
+) -> None:
+    with Mixed(tmp_path, 1, "0.2.0", genesis_with_short_votes(preset)) as market:
+        (old,), ledger = market.released, market.machines[0].ledger
+        for rehearsal in votes[:-1]:
+            rehearsed = vote_for(market, rehearsal)
+            market.run(lambda height=rehearsed: old.node.heads.final > height)
+            assert (market.version(), old.node.stopped) == (3, "")
+        for role in (SOLVER, VERIFIER):
+            market.join(HONEST_PEOPLE[role][0], role)
+        height = vote_for(market, votes[-1])
+        task = submit(market, small_bundle(tmp_path / "bundle"), "in training", EXACT)
+        assert market.version() < 4
+
+        market.run(lambda: ledger.finalized_number >= height + 4)
+        assert market.version() == 4
+        assert f"install Solvent 0.{votes[-1]}.0 or a later one" in old.node.stopped
+        assert (old.node.heads.best, old.node.heads.best_hash) == (height - 1, ledger.hash_at(height - 1))
+        assert not market.blamed, "0.2.0 and today's code disagree about a block"
+
+        validator = market.install_release(old)
+        market.run(lambda: tasks.require_task(market.state, task).status == "settled")
+        target = ledger.head_number
+        market.run(lambda: validator.ledger.finalized_number >= target)
+        assert validator.ledger.hash_at(target) == ledger.hash_at(target)
+        assert not any(stake.slashed for _, stake in staking.LEDGERS.items(market.state))
+        replay(market, ledger)

@@ -1,4 +1,4 @@
-"""Workers of release 0.1.0 do their work on a chain under today's rules, and are paid for it."""
+"""Workers of each release do their work on a chain under the draft runtime, and are paid for it."""
 
 from __future__ import annotations
 
@@ -14,8 +14,9 @@ from pathlib import Path
 import pytest
 
 from solvent.runtime.pallets import system, tasks
-from tests.compat.released import unpack_release
+from solvent.runtime.releases.versions import newest_version
 from tests.support.node import running_node
+from tests.support.sealed import COMMITS, unpack_release
 
 TASK = """
 import numpy as np
@@ -44,7 +45,8 @@ class Released:
         self.environment = {**os.environ, "PYTHONPATH": str(folder)}
 
     def command(self, *arguments: str) -> list[str]:
-        return [sys.executable, "-m", "cli.main", *arguments]
+        package = "solvent." if (self.folder / "solvent" / "cli").exists() else ""
+        return [sys.executable, "-m", f"{package}cli.main", *arguments]
 
     def submit(self, file: Path, mode: str) -> bytes:
         """Have a task trained; returns its id."""
@@ -74,8 +76,9 @@ class Released:
 @pytest.mark.slow
 @pytest.mark.timeout(1200)
 @pytest.mark.parametrize("mode", ["exact", "tolerant"])
-def test_released_workers_train_and_audit_under_todays_rules(tmp_path: Path, mode: str) -> None:
-    folder, file = unpack_release(tmp_path / "release"), tmp_path / "task.py"
+@pytest.mark.parametrize("release_name", COMMITS)
+def test_released_workers_train_and_audit_under_todays_rules(tmp_path: Path, release_name: str, mode: str) -> None:
+    folder, file = unpack_release(release_name, tmp_path / "release"), tmp_path / "task.py"
     file.write_text(TASK)
     with running_node(tmp_path / "chain") as (node, client), ExitStack() as workers:
         release = Released(folder, f"http://127.0.0.1:{node.rpc_port}")
@@ -83,7 +86,7 @@ def test_released_workers_train_and_audit_under_todays_rules(tmp_path: Path, mod
         name = release.submit(file, mode)
         while (task := client.read(tasks.TASKS, name)).status not in tasks.OVER:
             time.sleep(0.5)
-        assert client.read(system.RUNTIME_VERSION) == system.RULES_VERSION
+        assert client.read(system.RUNTIME_VERSION) == newest_version()
         said = "\n".join(log.read_text() for log in logs)
         assert task.status == "settled", said
         assert not task.slashes, said

@@ -10,6 +10,7 @@ from solvent.runtime.pallets import balances, council, democracy, payments, syst
 from solvent.runtime.pallets.governance import Change
 from solvent.runtime.pallets.payments import Part, Pay
 from solvent.runtime.parameters import PARTS, TOKEN
+from solvent.runtime.releases.versions import newest_version
 from tests.rpc.story import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import HOLDERS, RICH, SUBMITTER
@@ -33,7 +34,7 @@ class Assembly:
     people asked of the treasury one thing is paid, one is owed in parts, and one waits for the council."""
 
     def __init__(self, folder: Path) -> None:
-        self.chain = LedgerChain(rules=system.RULES_VERSION)
+        self.chain = LedgerChain(rules=newest_version())
         self.chain.skip(1)
         self.submit(SUBMITTER, balances.Transfer(treasury.ACCOUNT, GIFT))
         for suri in (*COUNCIL, *RUNNERS_UP):

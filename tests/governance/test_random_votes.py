@@ -45,7 +45,7 @@ class Crowd:
         kind = draw.randrange(6)
         if kind == 0:
             height = draw.choice((0, self.town.number + 5, 2**60))
-            return ScheduleRules(system.RULES_VERSION + draw.randint(0, 2), height)
+            return ScheduleRules(system.REHEARSAL + draw.randint(-1, 1), height)
         if kind == 1:
             parts = tuple(Part(draw.randint(0, 9) * TOKEN, draw.randrange(9)) for _ in range(draw.randint(1, 3)))
             return Pay(self.someone(), parts, "for something")

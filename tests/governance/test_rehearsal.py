@@ -7,26 +7,29 @@ from pathlib import Path
 
 import pytest
 
-from solvent.chain.rules import UnknownRules, executive_of, rules_of_block
 from solvent.chain.upgrades import upgrades_to_come
-from solvent.node.config import development_genesis
 from solvent.runtime.block import IMMORTAL, sign_extrinsic
 from solvent.runtime.codec import Record, encode, replace
-from solvent.runtime.genesis import build_genesis
+from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import democracy, session, system
-from solvent.runtime.parameters import MAINNET, TOKEN
+from solvent.runtime.pallets.democracy.storage import BadRules
+from solvent.runtime.parameters import TOKEN
+from solvent.runtime.releases.versions import draft_version
 from solvent.runtime.state import State
 from tests.rpc.story import LedgerChain
 from tests.scenarios.market import SUBMITTER
-from tests.support.chain import account, build_call, seed
+from tests.support.chain import TestChain, account, build_call, seed
 from tests.support.validators import FIRST_SLOT, Authorities
 
+REHEARSE = democracy.ScheduleRules(system.REHEARSAL, 0)
 
-def test_a_referendum_schedules_rules_that_then_take_force() -> None:
-    chain = LedgerChain(rules=system.RULES_VERSION)
+
+@pytest.mark.parametrize("is_draft", [False, True])
+def test_a_referendum_schedules_a_rehearsal_that_spends_no_future_number(is_draft: bool) -> None:
+    before, after = (draft_version(), draft_version()) if is_draft else (2, system.REHEARSAL)
+    chain = LedgerChain(rules=before)
     chain.skip(1)
-    decision = democracy.ScheduleRules(system.REHEARSAL, 0)
-    assert chain.submit(SUBMITTER, democracy.Propose(decision, 10 * TOKEN)).ok
+    assert chain.submit(SUBMITTER, democracy.Propose(REHEARSE, 10 * TOKEN)).ok
     while not democracy.RUNNING.get(chain.state):
         chain.skip(1)
     assert chain.submit(SUBMITTER, democracy.Vote(0, True, 1, TOKEN)).ok
@@ -37,29 +40,31 @@ def test_a_referendum_schedules_rules_that_then_take_force() -> None:
     assert height >= chain.ledger.head_number + system.parameters(chain.state).consensus.epoch_slots
     while chain.ledger.head_number < height - 1:
         chain.skip(1)
-    assert system.RUNTIME_VERSION.get(chain.state) == system.RULES_VERSION
+    assert system.RUNTIME_VERSION.get(chain.state) == before
+    assert upgrades_to_come(chain.state, height - 1, {})
     chain.skip(1)
-    assert system.RUNTIME_VERSION.get(chain.state) == system.REHEARSAL
-    assert session.read_note(chain.ledger.block(chain.ledger.head)) == system.REHEARSAL
+    assert system.RUNTIME_VERSION.get(chain.state) == after
+    assert session.KNOWN_RULES.get(chain.state, account("//Alice")) == after
+    assert not upgrades_to_come(chain.state, height, {})
     assert chain.submit(SUBMITTER, democracy.Unlock()).ok
 
 
-def test_a_network_of_value_knows_no_rehearsal() -> None:
-    state = build_genesis(development_genesis())
-    system.RUNTIME_VERSION.put(state, system.RULES_VERSION)
-    assert rules_of_block(state, 5, {system.REHEARSAL: 5}) is executive_of(system.RULES_VERSION)
-    assert system.RUNTIME_VERSION.get(state) == system.REHEARSAL
-    system.RUNTIME_VERSION.put(state, system.RULES_VERSION)
-    system.PARAMETERS.put(state, replace(system.parameters(state), preset=MAINNET.preset))
-    with pytest.raises(UnknownRules, match=f"install Solvent 0.{system.REHEARSAL}.0"):
-        rules_of_block(state, 5, {system.REHEARSAL: 5})
+@pytest.mark.parametrize(("preset", "scheduled"), [("mainnet", 0), ("canary", 0), ("dev", system.RULES_VERSION + 1)])
+def test_no_rehearsal_on_a_network_of_value_or_in_place_of_a_real_upgrade(preset: str, scheduled: int) -> None:
+    state = TestChain().state
+    ctx = Context(state, 1, 0, bytes(32), bytes(32))
+    democracy.require_possible(ctx, REHEARSE)
+    system.PARAMETERS.put(state, replace(system.parameters(state), preset=preset))
+    system.UPGRADE.put(state, system.Upgrade(scheduled, 9))
+    with pytest.raises(BadRules):
+        democracy.require_possible(ctx, REHEARSE)
 
 
 @pytest.mark.extended
 def test_validators_follow_a_vote_once_two_thirds_of_them_have_noted_its_rules(tmp_path: Path) -> None:
     with Authorities(tmp_path / "db") as network:
         ledger, slots = network.ledger, iter(range(FIRST_SLOT, FIRST_SLOT + 600))
-        ledger.upgrades[system.RULES_VERSION] = 1
+        ledger.upgrades[2] = 1
 
         def until(holds: Callable[[State], object]) -> None:
             while not holds(ledger.state()):
@@ -75,7 +80,7 @@ def test_validators_follow_a_vote_once_two_thirds_of_them_have_noted_its_rules(t
             network.pool.submit(encode(signed), ledger.head_number, 0.0)
 
         until(system.NUMBER.get)
-        submit(democracy.Propose(democracy.ScheduleRules(system.REHEARSAL, 0), 10 * TOKEN))
+        submit(democracy.Propose(REHEARSE, 10 * TOKEN))
         until(democracy.RUNNING.get)
         submit(democracy.Vote(0, True, 1, TOKEN))
         until(lambda state: system.UPGRADE.get(state).version)

@@ -16,6 +16,7 @@ from solvent.runtime.block import IMMORTAL, extrinsic_hash, header_hash, sign_ex
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed
 from solvent.runtime.pallets import system
+from solvent.runtime.releases.versions import newest_version
 from tests.support import probe
 from tests.support.chain import build_call
 from tests.support.node import running_node
@@ -59,7 +60,7 @@ def test_among_several_validators_each_node_reports_a_mistake_once_for_every_blo
     tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
     names = ("Alice", "Bob")
-    today = {**network_genesis(names), "upgrades": {str(system.RULES_VERSION): 1}}
+    today = {**network_genesis(names), "upgrades": {str(newest_version()): 1}}
     with PassiveNetwork(tmp_path, names, genesis=today) as network:
         node = network.nodes["Alice"]
         genesis = node.chain.ledger.genesis_hash

@@ -37,6 +37,7 @@ def levels(caplog: pytest.LogCaptureFixture) -> list[int]:
     return found
 
 
+@pytest.mark.usefixtures("sealed_only")
 def test_whoever_starts_a_node_reads_when_and_who_is_ready(network: Authorities) -> None:
     network.ledger.upgrades[2] = 120_000
     to_come = "version 1; version 2 from block 120000 on, in 66.7 hours"
@@ -65,7 +66,7 @@ def test_a_day_before_an_upgrade_that_too_few_are_ready_for_the_log_is_loud(
 
 
 def test_rules_that_this_release_lacks_are_always_loud(network: Authorities, caplog: pytest.LogCaptureFixture) -> None:
-    network.ledger.upgrades[system.REHEARSAL + 1] = 10 * DAY
+    network.ledger.upgrades[system.RULES_VERSION + 1] = 10 * DAY
     warn_of_upgrades(network.ledger)
     assert "install Solvent 0." in caplog.text
 

@@ -294,7 +294,7 @@ def test_more_than_a_slot_without_a_block_is_told(chain: TestChain, now: int, ga
 
 def test_rules_of_another_version_are_not_executed(chain: TestChain) -> None:
     state = chain.state
-    unknown = system.REHEARSAL + 1
+    unknown = system.RULES_VERSION + 1
     system.RUNTIME_VERSION.put(state, unknown)
     with pytest.raises(InvalidBlock, match=f"version {unknown}"):
         initialize_block(state, chain.head, (Slot(1, account("//Alice")),))

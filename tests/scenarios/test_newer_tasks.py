@@ -10,6 +10,7 @@ import pytest
 from solvent.ml.workers.common.limits import TaskRefused
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import needs
+from solvent.runtime.releases.versions import newest_sealed
 from solvent.runtime.state import Map, Value
 from solvent.runtime.vm.operator_base import Part
 from tests.scenarios.market import BOND, EVER, Market
@@ -21,7 +22,9 @@ RELEASED = "//Solver2"
 
 
 @pytest.fixture
-def market(tmp_path: Path) -> Market:
+def market(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
+    """Its chain runs the draft under the number that it gets when it is sealed, and workers have that release."""
+    monkeypatch.setattr("solvent.runtime.releases.versions.newest_sealed", lambda: NOW)
     return Market(tmp_path)
 
 
@@ -56,7 +59,7 @@ def test_under_the_first_rules_a_worker_says_nothing_of_what_it_knows(
     solver.turn()
     known = workers.KNOWLEDGE.get(market.chain.chain.state, (account("//Solver1"), "solver"))
     assert known is not None
-    assert known.rules == NOW
+    assert known.rules == newest_sealed()
 
 
 def test_a_worker_that_knows_too_little_says_so_before_it_promises_anything(

@@ -46,7 +46,8 @@ from solvent.runtime.executive import (
 from solvent.runtime.genesis import build_genesis, parse_genesis
 from solvent.runtime.pallet import Context, Pallet
 from solvent.runtime.pallets import balances, system
-from solvent.runtime.state import Map, MemoryBackend, State
+from solvent.runtime.state import Map, State
+from tests.support.backend import SortedBackend
 from tests.support.untouched import assert_only_fee_and_nonce_changed
 
 R = TypeVar("R", bound=Record)
@@ -95,7 +96,8 @@ class TestChain:
         for suri, units in (balances or {}).items():
             config["balances"][crypto.to_ss58(account(suri))] = str(units)
         self.configure(config)
-        self.backend = MemoryBackend()
+        self.backend = SortedBackend()
+        self._well_formed: dict[bytes, bytes] = {}
         self.nodes: dict[bytes, bytes] = {}
         state = build_genesis(config)
         upgrade(state)
@@ -253,11 +255,14 @@ class TestChain:
                 known[descriptor.prefix if isinstance(descriptor, Map) else descriptor.key] = descriptor
         for key, data in self.backend.entries.items():
             descriptor = known[key[:16]]
+            if self._well_formed.get(key) == data:
+                continue
             if isinstance(descriptor, Map):
                 assert descriptor.key(descriptor.decode_key(key)) == key
                 descriptor.decode_value(data)
             else:
                 decode(data, descriptor.kind)
+            self._well_formed[key] = data
 
     def _commit(self, changes: dict[bytes, bytes | None]) -> bytes:
         self.backend.apply(changes)

@@ -17,6 +17,7 @@ from solvent.runtime.block import IMMORTAL, Block, Call, Era, Slot, sign_extrins
 from solvent.runtime.codec import encode
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, system
+from solvent.runtime.releases.versions import newest_version
 from solvent.runtime.state import State
 
 ALICE, BOB, CHARLIE = (derive_seed(f"//{name}") for name in ("Alice", "Bob", "Charlie"))
@@ -40,7 +41,7 @@ class DevChain:
     def __init__(self, folder: Path, window: int | None = 256, upgrades: dict[str, int] | None = None) -> None:
         """``upgrades`` are those of the genesis file; by default today's rules make every block."""
         self.database = Database(folder)
-        genesis = development_genesis() | {"upgrades": {str(system.RULES_VERSION): 1} if upgrades is None else upgrades}
+        genesis = development_genesis() | {"upgrades": {str(newest_version()): 1} if upgrades is None else upgrades}
         self.ledger: Ledger = open_ledger(self.database, genesis, window)
         self.pool = Pool(self.ledger.validate)
         self.time = 1_000_000 + 1000 * self.ledger.head_number

@@ -44,6 +44,7 @@ from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.reports.claims import count_replays
 from solvent.runtime.pallets.tasks import TaskSpec, segment_job
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes
+from solvent.runtime.releases.versions import worker_version
 from solvent.runtime.trees import PADDING
 from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
 from solvent.runtime.vm.job import Job
@@ -167,9 +168,10 @@ def fetch_materials(
     needs newer rules than this release knows.
     """
     needed = session.chain.read(tasks.NEEDS, task) or system.FIRST_RULES
-    if needed > system.RULES_VERSION:
+    known = worker_version(session.chain.read(system.RUNTIME_VERSION))
+    if needed > known:
         raise TaskRefused(
-            f"the task needs version {needed} of the rules, and this release knows those up to {system.RULES_VERSION}: "
+            f"the task needs version {needed} of the rules, and this release knows those up to {known}: "
             "install a newer one"
         )
     program, programs = _read_program(session, spec.program), []

@@ -159,7 +159,7 @@ def build(state: State, config: dict[str, Any]) -> None:
         MEMBERS.put(state, tuple(from_ss58(address) for address in config["council"]))
 
 
-@PALLET.on_upgrade
+@PALLET.on_upgrade(2)
 def begin(state: State) -> None:
     """A first council that the genesis names is complete, and serves a term; else the first election is near."""
     figures, named = governance.figures(state), len(MEMBERS.get(state))

@@ -58,12 +58,15 @@ def require_possible(ctx: Context, decision: Decision) -> None:
 
 def _require_rules(ctx: Context, decision: ScheduleRules) -> None:
     following = system.RUNTIME_VERSION.get(ctx.state) + 1
-    if decision.version != following or decision.height > ctx.number + MAXIMUM_AHEAD:
+    is_rehearsal = decision.version == system.REHEARSAL and system.allows_rehearsal(ctx.state)
+    if not (is_rehearsal or decision.version == following) or decision.height > ctx.number + MAXIMUM_AHEAD:
         raise BadRules(
             f"version {decision.version} from block {decision.height} on; version {following} is next, and it begins "
             f"by block {ctx.number + MAXIMUM_AHEAD}"
         )
-    if system.has_one_author(ctx.state) and following > system.newest_known(ctx.state):
+    if is_rehearsal and system.UPGRADE.get(ctx.state).version == following:
+        raise BadRules(f"a rehearsal would replace the upgrade to version {following}, which is scheduled")
+    if system.has_one_author(ctx.state) and not is_rehearsal:
         raise BadRules(f"version {following}: one author makes every block, and its release may lack these rules")
 
 

@@ -67,7 +67,7 @@ def end_proposal(ctx: Context, number: int, proposal: Proposal, referendum: int 
 # --- hooks
 
 
-@PALLET.on_upgrade
+@PALLET.on_upgrade(2)
 def begin(state: State) -> None:
     """The first launch period begins."""
     NEXT_LAUNCH.put(state, system.CLOCK.get(state) + governance.figures(state).launch_blocks)

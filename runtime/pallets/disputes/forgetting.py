@@ -77,7 +77,7 @@ def forget_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
         forget_later(ctx, key, demand)
 
 
-@PALLET.on_upgrade
+@PALLET.on_upgrade(2)
 def take_over(state: State) -> None:
     """Begin to go through the demands that version 1 has kept."""
     OLD.begin(state)

@@ -48,7 +48,7 @@ class NoChange(DispatchError):
     """The proposal names no parameter, names one twice, or gives them all the values that they have."""
 
 
-@PALLET.on_upgrade
+@PALLET.on_upgrade(2)
 def begin(state: State) -> None:
     """Give the network the figures that its kind begins with."""
     FIGURES.put(state, first_figures(system.parameters(state).preset))

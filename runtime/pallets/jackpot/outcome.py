@@ -126,7 +126,7 @@ def _forfeit(ctx: Context, key: RoundKey, found: Round, audit: Audit, price: int
     return replace(found, sealed=())
 
 
-@PALLET.on_upgrade
+@PALLET.on_upgrade(2)
 def end_windows_again(state: State) -> None:
     """Verifiers whose bets were being opened get the time that these rules give them, or are spared. Somebody looks at
     each such board, or disputes a witness of it."""

@@ -29,7 +29,7 @@ def forget_reports(ctx: Context) -> None:
             PAST.schedule(ctx.state, tasks.kept_until(ctx.clock), key)
 
 
-@PALLET.on_upgrade
+@PALLET.on_upgrade(2)
 def take_over(state: State) -> None:
     """Begin to go through the reports that version 1 has kept."""
     OLD.begin(state)

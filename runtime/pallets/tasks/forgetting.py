@@ -117,7 +117,7 @@ def _forget(state: State, name: bytes, task: Task) -> None:
         stored.delete(state, name)
 
 
-@PALLET.on_upgrade
+@PALLET.on_upgrade(2)
 def take_over(state: State) -> None:
     """Begin to go through the tasks that version 1 has kept."""
     OLD.begin(state)

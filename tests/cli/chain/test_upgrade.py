@@ -16,7 +16,7 @@ from solvent.node.upgrades import describe_rules
 from solvent.runtime import registry
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, system
-from solvent.runtime.releases import DIGESTS
+from solvent.runtime.releases.versions import draft_version, newest_sealed
 from tests.support.chain import account
 from tests.support.ledger import ALICE, DevChain
 from tests.support.node import running_node
@@ -27,15 +27,17 @@ def run(*arguments: str) -> Result:
 
 
 @pytest.fixture
-def folder(tmp_path: Path) -> Path:
-    """The data of a chain of version 1 with three transfers, in one block each."""
-    with DevChain(tmp_path / "data" / "db", upgrades={}) as chain:
+def folder(tmp_path: Path, request: pytest.FixtureRequest) -> Path:
+    """The data of a chain with three transfers, in one block each: of the newest sealed version, or the given one."""
+    version = getattr(request, "param", newest_sealed())
+    with DevChain(tmp_path / "data" / "db", upgrades={str(version): 1} if version > 1 else {}) as chain:
         for _ in range(3):
             chain.transfer(ALICE, account("//Bob"), 5 * 10**9)
             chain.seal()
     return tmp_path / "data"
 
 
+@pytest.mark.parametrize("folder", [1], indirect=True)
 def test_rules_that_change_nothing_are_said_to(folder: Path) -> None:
     before = {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
     done = run("--try", "--base-path", str(folder))
@@ -49,7 +51,7 @@ def test_rules_that_change_nothing_are_said_to(folder: Path) -> None:
 
 def test_what_would_end_otherwise_is_named(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     def refuse(ctx: Context, origin: bytes, args: balances.Transfer) -> None:
-        raise balances.InsufficientBalance("from version 2 on nobody is rich enough")
+        raise balances.InsufficientBalance("in the draft nobody is rich enough")
 
     calls = registry.BY_NAME["balances"].calls
     monkeypatch.setitem(calls, "transfer", replace(calls["transfer"], handler=refuse, weight=9_000_000))
@@ -57,14 +59,15 @@ def test_what_would_end_otherwise_is_named(folder: Path, monkeypatch: pytest.Mon
     assert "Blocks 2 to 3: 2 extrinsics, 2 would end otherwise" in done.output
     assert "block 2, balances.transfer: ok would be balances.InsufficientBalance" in done.output
     trial: dict[str, Any] = json.loads(run("--try", "--base-path", str(folder), "--json").stdout)
-    assert len(trial["differences"]) == 3
+    assert len(trial["differences"]) == 2
     assert int(trial["feesAfter"]) > int(trial["feesBefore"])
-    assert trial["entries"]["balances.accounts"] >= 3
+    assert trial["entries"]["balances.accounts"] >= 2
 
 
 def test_a_kept_copy_goes_on_under_the_next_rules_and_the_chain_does_not(folder: Path, tmp_path: Path) -> None:
-    assert run("--try", "--base-path", str(folder), "--keep", str(tmp_path / "copy")).exit_code == 0
-    for path, version in ((folder, 1), (tmp_path / "copy", system.RULES_VERSION)):
+    done = run("--try", "--base-path", str(folder), "--keep", str(tmp_path / "copy"))
+    assert "solvent --draft-runtime dev --base-path" in done.output
+    for path, version in ((folder, newest_sealed()), (tmp_path / "copy", draft_version())):
         with running_node(path, seal_seconds=3600.0) as (node, client):
             assert isinstance(node, Node)
             outcome = client.submit_and_wait(ALICE, "balances", balances.Transfer(account("//Bob"), 5))
@@ -76,7 +79,7 @@ def test_a_running_node_tells_of_its_rules_and_can_be_tried_on(tmp_path: Path) -
     with running_node(tmp_path / "data", seal_seconds=3600.0) as (_, client):
         client.submit_and_wait(ALICE, "balances", balances.Transfer(account("//Bob"), 5))
         done = run("--url", client.url)
-        assert f"Rules    version {system.RULES_VERSION}" in done.output
+        assert f"Rules    draft {draft_version()} (for throw-away chains)" in done.output
         tried = run("--try", "--base-path", str(tmp_path / "data"))
         assert tried.exit_code == 1
         assert "this release has no newer ones to try" in tried.output
@@ -87,13 +90,21 @@ def test_what_cannot_be_tried_is_said(tmp_path: Path) -> None:
     assert "--keep goes with --try" in run("--keep", str(tmp_path / "new")).output
 
 
-def test_a_development_chain_upgrades_itself_once_the_rules_are_released(
-    folder: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+@pytest.mark.usefixtures("sealed_only")
+def test_the_draft_is_tried_only_on_request(folder: Path) -> None:
+    done = run("--try", "--base-path", str(folder))
+    assert done.exit_code == 1
+    assert "solvent --draft-runtime upgrade --try" in done.output
+
+
+@pytest.mark.parametrize("folder", [1], indirect=True)
+def test_a_development_chain_upgrades_itself_to_the_newest_sealed_runtime(
+    folder: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    monkeypatch.setitem(DIGESTS, 2, "")
     caplog.set_level("INFO", "solvent.node")
     with running_node(folder, seal_seconds=3600.0) as (node, client):
-        assert "version 2 from block 4 on, soon" in describe_rules(node.ledger)
+        assert f"version {newest_sealed()} from block 4 on, soon" in describe_rules(node.ledger)
+        assert "the draft runs only on new chains" in describe_rules(node.ledger)
         assert client.submit_and_wait(ALICE, "balances", balances.Transfer(account("//Bob"), 5)).ok
-        assert system.RUNTIME_VERSION.get(node.ledger.state()) == 2
-    assert "version 2 of the rules holds from block 4 on" in caplog.text
+        assert system.RUNTIME_VERSION.get(node.ledger.state()) == newest_sealed()
+    assert f"runtime version {newest_sealed()} holds from block 4 on" in caplog.text

@@ -76,6 +76,7 @@ def test_a_submitter_hears_who_can_do_a_task_before_it_pays_and_while_it_waits(
         assert waiting.stage == f"waiting for a solver who knows version {NOW} of the rules"
         ended = replace(waiting, task=changed(waiting.task, status=EXPIRED))
         assert f"no solver who knows version {NOW} of the rules" in ended.failure
-        come_with(NOW + 1)
-        words = f"matmul needs version {NOW + 1} of the rules, and this network runs version {NOW}"
+        running = client.read(system.RUNTIME_VERSION)
+        come_with(running + 1)
+        words = f"matmul needs version {running + 1} of the rules, and this network runs version {running}"
         assert words in ask("estimate", str(bundle.folder), *url)

@@ -21,8 +21,9 @@ from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.limits import Limits, Need
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import balances, blobs, disputes, system, timestamp
+from solvent.runtime.pallets import balances, blobs, disputes, timestamp
 from solvent.runtime.pallets.workers import Worker
+from solvent.runtime.releases.versions import newest_version
 from tests.rpc.story import LedgerChain
 from tests.rpc.transport.test_protocol import View, ask
 from tests.scenarios.market import BALANCE, HOLDERS, AtOnce, Market
@@ -218,7 +219,7 @@ def test_the_bond_of_a_false_accusation_counts_in_the_report_and_in_the_sums_of_
 
 
 def test_bonds_of_demands_and_of_challenges_and_the_pay_of_holders_are_counted(tmp_path: Path) -> None:
-    chain = LedgerChain({"blobs": BLOBS}, rules=system.RULES_VERSION)
+    chain = LedgerChain({"blobs": BLOBS}, rules=newest_version())
     market: Any = Market(tmp_path, chain=chain)  # type: ignore[arg-type]
     for suri in HOLDERS:
         market.holder(suri)
@@ -246,7 +247,7 @@ def test_bonds_of_demands_and_of_challenges_and_the_pay_of_holders_are_counted(t
 
 
 def test_a_worker_is_not_drawn_for_what_it_has_no_room_for_and_any_node_tells_why(tmp_path: Path) -> None:
-    market: Any = Market(tmp_path, chain=LedgerChain(rules=system.RULES_VERSION))  # type: ignore[arg-type]
+    market: Any = Market(tmp_path, chain=LedgerChain(rules=newest_version()))  # type: ignore[arg-type]
     market.verifier("//Verifier1")
     session = market.solver("//Solver1", limits=Limits(memory=2**30, disk=2**20)).session
     market.solver("//Solver2", price=2)

@@ -10,8 +10,9 @@ import pytest
 
 from solvent.ml.submitter.results import is_audited
 from solvent.ml.training.artifacts import compute_state_root
-from solvent.runtime.pallets import disputes, proofs, system, tasks
+from solvent.runtime.pallets import disputes, proofs, tasks
 from solvent.runtime.pallets.tasks import storage
+from solvent.runtime.releases.versions import newest_version
 from tests.rpc.story import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import SUBMITTER, Market
@@ -26,7 +27,7 @@ GONE = {"proof": None, "program": None, "excluded": [], "reviewers": []}
 @pytest.fixture
 def market(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
     monkeypatch.setattr(storage, "RETENTION", SPACE)
-    market = Market(tmp_path, chain=LedgerChain(rules=system.RULES_VERSION))  # type: ignore[arg-type]
+    market = Market(tmp_path, chain=LedgerChain(rules=newest_version()))  # type: ignore[arg-type]
     market.verifier("//Verifier1")
     market.solver("//Solver1")
     return market
@@ -79,7 +80,7 @@ def test_a_forgotten_dispute_is_told_from_the_blocks_move_by_move(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(storage, "RETENTION", LONG)
-    market = Market(tmp_path, chain=LedgerChain(rules=system.RULES_VERSION))  # type: ignore[arg-type]
+    market = Market(tmp_path, chain=LedgerChain(rules=newest_version()))  # type: ignore[arg-type]
     market.verifier("//Verifier1")
     market.solver("//Mallory", "corrupt")
     name = market.submit(tiny_task())

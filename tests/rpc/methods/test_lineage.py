@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from solvent.runtime.codec import encode, replace
-from solvent.runtime.pallets import system
+from solvent.runtime.releases.versions import newest_version
 from tests.rpc.story import LedgerChain
 from tests.rpc.view import View, ask
 from tests.scenarios.market import Market
@@ -21,7 +21,7 @@ from tests.scenarios.tiny import HIDDEN, PIXELS, STEPS, program_bytes
 
 @pytest.fixture
 def market(tmp_path: Path) -> Market:
-    market = Market(tmp_path, chain=LedgerChain(rules=system.RULES_VERSION))  # type: ignore[arg-type]
+    market = Market(tmp_path, chain=LedgerChain(rules=newest_version()))  # type: ignore[arg-type]
     market.verifier("//Verifier1")
     market.solver("//Solver1")
     return market

@@ -153,10 +153,10 @@ def test_the_list_of_methods_is_complete_and_documented(scene: Scene) -> None:
 
 
 def test_the_rules_in_force_and_to_come(scene: Scene) -> None:
-    newest = system.RULES_VERSION
-    answer = {"version": newest, "isReleased": newest in DIGESTS, "newest": newest, "upgrades": []}
+    version = system.RUNTIME_VERSION.get(scene.chain.ledger.state())
+    answer = {"version": version, "isReleased": version in DIGESTS, "newest": max(version, *DIGESTS), "upgrades": []}
     assert scene.result("system_rules") == answer
-    unknown = system.REHEARSAL + 1
+    unknown = answer["newest"] + 2
     scene.chain.ledger.upgrades[unknown] = 30
     to_come = {"version": unknown, "height": hex(30), "isKnown": False, "readyStake": "0", "totalStake": "0"}
     assert scene.result("system_rules") == {**answer, "upgrades": [to_come]}
