@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ast
 import sys
-from collections.abc import Iterator
 from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -88,16 +87,17 @@ def by_folder(module: str) -> str:
     return inner if (ROOT / "solvent" / inner.split(".")[0]).is_symlink() else module
 
 
-def imported_names(tree: ast.Module) -> Iterator[tuple[int, str]]:
+@cache
+def imported_names(tree: ast.Module) -> list[tuple[int, str]]:
     """Line and full name of all that a file imports, also in functions and for types alone."""
+    found = []
     for node in ast.walk(tree):
         if isinstance(node, ast.Import):
-            for name in node.names:
-                yield node.lineno, by_folder(name.name)
+            found += [(node.lineno, by_folder(name.name)) for name in node.names]
         elif isinstance(node, ast.ImportFrom):
             assert node.level == 0, "imports are absolute"
-            for name in node.names:
-                yield node.lineno, by_folder(f"{node.module}.{name.name}")
+            found += [(node.lineno, by_folder(f"{node.module}.{name.name}")) for name in node.names]
+    return found
 
 
 @pytest.mark.parametrize("package", sorted(ARROWS))
