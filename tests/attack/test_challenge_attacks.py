@@ -26,6 +26,7 @@ def until_void(court: Court) -> proofs.ProofVoided:
     return voided[0]
 
 
+@pytest.mark.extended
 def test_a_copied_commitment_opens_nothing_and_costs_its_bond() -> None:
     court = Court(clock_blocks=300)
     court.submit(ALICE, court.commitment(ALICE))
@@ -86,6 +87,7 @@ def test_a_friend_that_wins_another_segment_by_silence_leaves_half_to_the_honest
     assert {one.role for one in court.record.slashes} == {"solver", "verifier"}, "silence elsewhere spares nobody"
 
 
+@pytest.mark.extended
 def test_whoever_commits_to_a_segment_by_chance_pays_for_it_where_the_solver_answers() -> None:
     court = Court(clock_blocks=200)
     lazy, honest = court.open_all((BOB, 1), (ALICE, 2))

@@ -71,6 +71,7 @@ def test_a_chain_is_imported_and_warped_to(monkeypatch: pytest.MonkeyPatch) -> N
     assert figures["merkle_updates_per_second"] > 0  # type: ignore[operator]
 
 
+@pytest.mark.extended
 def test_dispute_games_have_exactly_the_length_that_the_widths_say(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(solvent.bench.training.disputes, "SHAPES", solvent.bench.training.disputes.SHAPES[:1])
     monkeypatch.setattr(solvent.bench.training.disputes, "SEGMENT_STEPS", 3)
@@ -79,6 +80,7 @@ def test_dispute_games_have_exactly_the_length_that_the_widths_say(monkeypatch: 
     assert figures["longest_moves"] <= solvent.bench.training.disputes.TARGET_MOVES  # type: ignore[operator]
 
 
+@pytest.mark.extended
 def test_the_longest_game_of_every_model_is_within_the_target() -> None:
     large = [shape for shape in solvent.bench.training.disputes.SHAPES if shape.parameters > 50_000_000]
     assert large
@@ -154,6 +156,7 @@ def test_calls_are_measured_over_every_transport() -> None:
     assert figures["heads"]["told_share"] > 0
 
 
+@pytest.mark.extended
 def test_estimates_are_compared_with_whole_runs(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(solvent.bench.training.estimates, "TASKS", {"mnist": 20})
     figures = require_document(solvent.bench.training.estimates.run(True, silent), "estimates")

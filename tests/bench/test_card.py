@@ -29,6 +29,7 @@ def _host_card(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(card_process, "SHORTEST_SECONDS", 0.01)
 
 
+@pytest.mark.extended
 def test_every_kernel_is_compared() -> None:
     assert {case.kernel for case in card_cases.all_cases()} == set(KERNELS)
 
@@ -88,6 +89,7 @@ def test_a_training_step_is_measured_and_compared(monkeypatch: pytest.MonkeyPatc
     assert found == {"difference": None}
 
 
+@pytest.mark.extended
 def test_nothing_is_asked_after_the_time() -> None:
     with CardProcess(0) as process, pytest.raises(TimeUp, match="not tried"):
         process.describe()

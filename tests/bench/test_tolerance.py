@@ -36,6 +36,7 @@ def test_honest_ends_and_spoofs_lie_on_different_sides_of_the_limit(
     assert classes.count("honest") == 1 + 3, "one in the legend, one segment at each precision"
 
 
+@pytest.mark.extended
 def test_a_leap_to_a_dead_model_is_the_largest_segment_wherever_it_is() -> None:
     figures = require_document(solvent.bench.tolerance.leaps.run(True, silent), "leaps")
     assert figures["tasks"]["MLP"]["to_a_dead_model"] == [1, 1]  # type: ignore[index]

@@ -158,6 +158,7 @@ def test_crashes_before_and_after_the_new_key_comes_into_office_change_nothing(n
     assert_it_works_with(network, ear, NEW)
 
 
+@pytest.mark.extended
 def test_a_key_that_was_never_announced_signs_nothing(network: PassiveNetwork) -> None:
     stranger = network.add("Stranger", [NEW])
     ear = Ear(network)

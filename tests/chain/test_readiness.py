@@ -71,6 +71,7 @@ def test_everybody_hears_who_is_ready(network: PassiveNetwork) -> None:
     assert readiness(ledger.state(), 2, full.chain.readiness.heard(network.now)) == (4 * STAKE, 4 * STAKE)
 
 
+@pytest.mark.extended
 def test_who_plans_another_height_is_not_ready(tmp_path: Path) -> None:
     with PassiveNetwork(tmp_path, NAMES[:2], network_genesis(NAMES[:2]) | {"upgrades": {"2": FAR}}) as network:
         network.genesis = network.genesis | {"upgrades": {"2": FAR + 1}}
@@ -83,6 +84,7 @@ def test_who_plans_another_height_is_not_ready(tmp_path: Path) -> None:
         assert heard(network, "Bob") == {"Bob"}
 
 
+@pytest.mark.extended
 def test_nothing_is_said_where_no_upgrade_is_to_come_or_the_chain_speaks_for_itself(tmp_path: Path) -> None:
     for upgrades in ({}, {"2": 1}):
         genesis = network_genesis(NAMES[:2]) | {"upgrades": upgrades}
@@ -131,6 +133,7 @@ def test_a_later_statement_replaces_an_earlier_one_and_never_the_other_way_round
     assert network.nodes["Alice"].punished == []
 
 
+@pytest.mark.extended
 def test_false_statements_are_not_believed(network: PassiveNetwork) -> None:
     network.cut = lambda source, target: "Bob" in (source, target)
     network.run(2)

@@ -144,6 +144,7 @@ def start_of(ask: Ask) -> int:
     return start.number
 
 
+@pytest.mark.extended
 def test_a_newcomer_that_is_only_a_little_behind_follows_too(network: PassiveNetwork) -> None:
     network.run(30)
     late = network.add("Late")
@@ -165,6 +166,7 @@ def test_a_node_that_was_away_catches_up_after_a_restart(network: PassiveNetwork
     assert blamed(network) == []
 
 
+@pytest.mark.extended
 def test_without_a_quorum_nothing_is_final_and_when_it_returns_everything_is(network: PassiveNetwork) -> None:
     network.run(20)
     final = max(network.finalized_numbers())
@@ -179,6 +181,7 @@ def test_without_a_quorum_nothing_is_final_and_when_it_returns_everything_is(net
     assert min(network.finalized_numbers()) > final + 20
 
 
+@pytest.mark.extended
 def test_a_long_partition_with_deep_forks_heals(network: PassiveNetwork) -> None:
     network.run(10)
     network.cut = lambda source, target: "Dave" in (source, target)
@@ -188,6 +191,7 @@ def test_a_long_partition_with_deep_forks_heals(network: PassiveNetwork) -> None
     assert agree(network)
 
 
+@pytest.mark.extended
 def test_a_restarted_author_never_seals_a_second_block_for_a_slot(network: PassiveNetwork) -> None:
     for _ in range(12):
         network.run(2)
@@ -243,6 +247,7 @@ def distort(data: bytes, lie: str) -> bytes | None:
             return None
 
 
+@pytest.mark.extended
 def test_a_peer_that_boasts_does_not_stop_authors(network: PassiveNetwork) -> None:
     network.run(10)
     genesis = network.nodes["Alice"].chain.ledger.genesis_hash
@@ -298,6 +303,7 @@ def test_announcements_are_relayed_only_when_they_are_verified(network: PassiveN
     assert verdict(encode_message(Announce(genesis))).verdict == "ignore"
 
 
+@pytest.mark.extended
 def test_answers_hold_what_was_asked_for_in_order(network: PassiveNetwork) -> None:
     network.run(60)
     chain = network.nodes["Alice"].chain
@@ -318,6 +324,7 @@ def test_answers_hold_what_was_asked_for_in_order(network: PassiveNetwork) -> No
     assert blocks(BlockRequest(FromHash(bytes(32)), 3)) == []
 
 
+@pytest.mark.extended
 def test_a_warp_answer_ends_with_the_latest_justification(network: PassiveNetwork) -> None:
     network.run(30)
     chain = network.nodes["Alice"].chain

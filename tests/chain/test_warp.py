@@ -33,6 +33,8 @@ from solvent.runtime.pallets import session
 from tests.support.passive_network import PassiveNetwork, PassiveNode
 from tests.support.validators import NAMES, START, network_genesis, session_signer
 
+pytestmark = pytest.mark.extended
+
 SLOTS = 110
 """A chain of that many blocks sees about seven authority sets."""
 WARP_NOW = WarpOptions(least_gap=20)
@@ -87,7 +89,6 @@ def assert_whole(network: PassiveNetwork, node: PassiveNode) -> None:
     assert ledger.store.gap() is None
 
 
-@pytest.mark.extended
 def test_a_newcomer_warps_then_follows_and_fills_its_history(network: PassiveNetwork) -> None:
     height = network.nodes["Alice"].chain.ledger.finalized_number
     late = network.add("Late", warp=WARP_NOW)
@@ -109,7 +110,6 @@ def test_a_newcomer_warps_then_follows_and_fills_its_history(network: PassiveNet
     assert len(states) >= 3
 
 
-@pytest.mark.extended
 def test_a_node_that_has_warped_helps_the_next_one_to_warp(network: PassiveNetwork) -> None:
     network.add("Late", warp=WARP_NOW)
     network.run(20)
@@ -122,7 +122,6 @@ def test_a_node_that_has_warped_helps_the_next_one_to_warp(network: PassiveNetwo
     ].chain.ledger.store.next_justification(1)
 
 
-@pytest.mark.extended
 def test_a_validator_that_warps_votes_and_makes_blocks_again(network: PassiveNetwork) -> None:
     network.disconnect("Dave")
     network.nodes["Dave"].close()
@@ -138,7 +137,6 @@ def test_a_validator_that_warps_votes_and_makes_blocks_again(network: PassiveNet
     assert any(mine in encode(header) for header in recent if header)
 
 
-@pytest.mark.extended
 def test_close_to_the_head_blocks_are_executed_instead(network: PassiveNetwork) -> None:
     late = network.add("Late", warp=WarpOptions(least_gap=1000))
     network.run(30)
@@ -169,7 +167,6 @@ def reverse(answer: WarpResponse) -> WarpResponse:
     return replace(answer, steps=answer.steps[::-1])
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("lie", [forge_signature, forge_header, skip_a_set, reverse])
 def test_a_false_proof_gets_its_sender_banned_and_the_warp_goes_on(network: PassiveNetwork, lie: Lie) -> None:
     def answer(peer: str, asker: str, protocol: str, data: bytes | None) -> bytes | None:
@@ -220,7 +217,6 @@ def never_end(piece: StateResponse) -> StateResponse:
 STATE_LIES: list[StateLie] = [change_a_value, leave_one_out, add_one, truncate, give_nothing, never_end]
 
 
-@pytest.mark.extended(except_cases=["truncate"])
 @pytest.mark.parametrize("lie", STATE_LIES)
 def test_a_false_piece_of_the_state_gets_its_sender_banned(network: PassiveNetwork, lie: StateLie) -> None:
     def answer(peer: str, asker: str, protocol: str, data: bytes | None) -> bytes | None:
@@ -236,7 +232,6 @@ def test_a_false_piece_of_the_state_gets_its_sender_banned(network: PassiveNetwo
     assert_whole(network, late)
 
 
-@pytest.mark.extended
 def test_the_proof_of_another_chain_is_not_taken(network: PassiveNetwork, tmp_path: Path) -> None:
     with PassiveNetwork(tmp_path / "other", genesis={**short_eras(), "id": "other"}) as other:
         other.run(2 * SLOTS)
@@ -251,7 +246,6 @@ def test_the_proof_of_another_chain_is_not_taken(network: PassiveNetwork, tmp_pa
     assert_whole(network, late)
 
 
-@pytest.mark.extended
 def test_peers_that_give_no_state_delay_and_do_not_stop_it(network: PassiveNetwork) -> None:
     def answer(peer: str, asker: str, protocol: str, data: bytes | None) -> bytes | None:
         return None if asker == "Late" and protocol == STATE and peer != "Dave" else data
@@ -263,7 +257,6 @@ def test_peers_that_give_no_state_delay_and_do_not_stop_it(network: PassiveNetwo
     assert_whole(network, late)
 
 
-@pytest.mark.extended
 def test_a_crash_at_any_moment_of_a_warp_loses_nothing_that_was_proved(network: PassiveNetwork) -> None:
     late = network.add("Late", warp=WARP_NOW)
     pieces = 0
@@ -288,7 +281,6 @@ def test_a_crash_at_any_moment_of_a_warp_loses_nothing_that_was_proved(network: 
     assert_whole(network, late)
 
 
-@pytest.mark.extended
 def test_a_new_target_is_chosen_when_nobody_keeps_the_old_one(tmp_path: Path) -> None:
     with PassiveNetwork(tmp_path, genesis=short_eras(), windows=(24, None)) as network:
         network.run(2 * SLOTS)
@@ -306,7 +298,6 @@ def test_a_new_target_is_chosen_when_nobody_keeps_the_old_one(tmp_path: Path) ->
 # --- the history behind
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("lie", ["body", "other blocks", "silence"])
 def test_a_false_history_is_not_kept(network: PassiveNetwork, lie: str) -> None:
     late = network.add("Late", warp=WARP_NOW)
@@ -336,7 +327,6 @@ def test_a_false_history_is_not_kept(network: PassiveNetwork, lie: str) -> None:
     assert_whole(network, late)
 
 
-@pytest.mark.extended
 def test_a_restart_in_the_middle_of_the_history_goes_on_there(network: PassiveNetwork) -> None:
     late = network.add("Late", warp=WARP_NOW)
     network.cut = lambda source, target: "Late" in (source, target) and not late.chain.is_warping
@@ -382,7 +372,6 @@ def some_block(network: PassiveNetwork, number: int) -> bytes:
     return hash_
 
 
-@pytest.mark.extended(except_cases=["98"])
 @pytest.mark.parametrize("number", [3, 40, SLOTS - 12])
 def test_a_checkpoint_that_is_on_the_chain_is_passed(network: PassiveNetwork, number: int) -> None:
     late = network.add("Late", warp=WarpOptions(some_block(network, number), 20))
@@ -391,7 +380,6 @@ def test_a_checkpoint_that_is_on_the_chain_is_passed(network: PassiveNetwork, nu
     assert_whole(network, late)
 
 
-@pytest.mark.extended
 def test_a_chain_without_the_checkpoint_is_never_taken(network: PassiveNetwork, tmp_path: Path) -> None:
     with PassiveNetwork(tmp_path / "other", genesis=short_eras()) as other:
         other.disconnect("Dave")  # another history of the same genesis

@@ -35,6 +35,7 @@ def run_json(*arguments: str) -> Any:
     return json.loads(done.stdout)
 
 
+@pytest.mark.extended
 def test_a_transfer_arrives(url: str) -> None:
     before = int(run_json("query", "balance", "//Bob", "--url", url)["free"])
     sent = run_json("tx", "transfer", "--from", "//Alice", "--to", BOB, "1.5", "--tip", "0.1", "--url", url)
@@ -60,6 +61,7 @@ def test_people_get_one_calm_line(url: str) -> None:
         assert shown.stdout
 
 
+@pytest.mark.extended
 def test_a_transfer_that_fails_ends_with_1_and_the_reason(url: str) -> None:
     done = solvent("tx", "transfer", "--from", "//Alice", "--to", "//Bob", "5000000", "--url", url)
     assert done.returncode == 1
@@ -67,6 +69,7 @@ def test_a_transfer_that_fails_ends_with_1_and_the_reason(url: str) -> None:
     assert "this takes 5,000,000 SOLV besides fees: send it" in done.stderr
 
 
+@pytest.mark.extended
 def test_what_is_missing_is_said_in_tokens_also_where_no_node_tries_calls_out(
     url: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -82,6 +85,7 @@ def test_what_is_missing_is_said_in_tokens_also_where_no_node_tries_calls_out(
     assert "no fee paid" in send("transfer", "--from", "//Alice", "--to", "//Bob", "5000000")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("arguments", "code", "message"),
     [
@@ -106,6 +110,7 @@ def test_errors_are_one_line(url: str, arguments: tuple[str, ...], code: int, me
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.extended
 def test_ids_stay_whole_in_pipes_and_narrow_terminals(url: str) -> None:
     sent = solvent(
         "tx", "transfer", "--from", "//Alice", "--to", BOB, "1", "--url", url, env={**os.environ, "COLUMNS": "40"}
@@ -114,12 +119,14 @@ def test_ids_stay_whole_in_pipes_and_narrow_terminals(url: str) -> None:
     assert BOB in sent.stdout
 
 
+@pytest.mark.extended
 def test_a_terminal_without_unicode_is_no_reason_to_fail(url: str) -> None:
     ascii_only = {**os.environ, "PYTHONIOENCODING": "ascii"}
     shown = solvent("query", "items", env=ascii_only)
     assert (shown.returncode, shown.stderr) == (0, "")
 
 
+@pytest.mark.extended
 def test_no_node_is_said_clearly() -> None:
     done = solvent("query", "block", "--url", "http://127.0.0.1:9")
     assert done.returncode == 1
@@ -127,6 +134,7 @@ def test_no_node_is_said_clearly() -> None:
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.extended
 def test_ctrl_c_stops_a_node_cleanly(tmp_path: Path) -> None:
     for number in (signal.SIGINT, signal.SIGTERM):
         with dev_process("--base-path", str(tmp_path)) as (process, _):
@@ -158,6 +166,7 @@ def test_what_is_in_a_nodes_way_is_named_with_exit_code_1(tmp_path: Path) -> Non
         assert "Traceback" not in done.stderr
 
 
+@pytest.mark.extended
 def test_a_port_held_by_another_program_is_said_so() -> None:
     with socket.socket() as other:
         other.bind(("127.0.0.1", 0))
@@ -167,6 +176,7 @@ def test_a_port_held_by_another_program_is_said_so() -> None:
     assert "another program listens there" in done.stderr
 
 
+@pytest.mark.extended
 def test_keys_are_made_inspected_and_kept(tmp_path: Path) -> None:
     made = run_json("key", "generate")
     assert run_json("key", "inspect", made["seed"])["address"] == made["address"]
@@ -193,12 +203,14 @@ def test_a_misspelt_family_is_recognised() -> None:
     assert (done.returncode, "No such command 'tsak'. Did you mean 'task'?" in done.stderr) == (2, True), done.stderr
 
 
+@pytest.mark.extended
 def test_what_is_not_there_to_be_found_is_said(url: str) -> None:
     done = solvent("query", "search", "zz", "--url", url)
     assert (done.returncode, done.stdout.startswith("Nothing here goes by zz")) == (0, True), done.stderr
     assert run_json("query", "search", "zz", "--url", url) == []
 
 
+@pytest.mark.extended
 def test_the_index_is_built_again_from_the_blocks(tmp_path: Path) -> None:
     with running_node(tmp_path) as (_, client):
         client.submit_and_wait(derive_seed("//Alice"), "system", system.Remark(b"x"))

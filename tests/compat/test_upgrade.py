@@ -39,6 +39,8 @@ from tests.support.sealed import unpack_release
 
 pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("sealed_only")]
 
+pytestmark = pytest.mark.extended
+
 NOTICE = 8
 """Blocks from the operators' restart to the upgrade."""
 
@@ -128,7 +130,6 @@ def market(tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Mixed]:
         yield market
 
 
-@pytest.mark.extended
 @pytest.mark.parametrize("market", [1], indirect=True)
 def test_a_network_upgrades_in_the_middle_of_a_dispute_and_one_validator_stays_behind(
     market: Mixed, tmp_path: Path

@@ -94,6 +94,7 @@ def test_a_wrong_input_ends_at_the_opened_source(step: int, operator: str) -> No
     assert evidence.operand.startswith(space)
 
 
+@pytest.mark.extended
 def test_a_wrong_key_ends_at_the_input() -> None:
     evidence = evidence_of(play_fault(initialisation(), WrongResult(1, 0, 1)), Reason.WRONG_RESULT)
     assert evidence.operator == "key key"
@@ -149,6 +150,7 @@ def faults(toy: Toy) -> st.SearchStrategy[Fault]:
     return st.one_of(st.integers(0, len(toy.checked.values) - 1).flatmap(of_value), pack)
 
 
+@pytest.mark.extended
 @settings(max_examples=25, deadline=None, derandomize=True)
 @given(fault=faults(mlp()))
 def test_whatever_goes_wrong_the_challenger_wins_in_bounds(fault: Fault) -> None:

@@ -208,6 +208,7 @@ def test_a_commitment_that_nobody_opens_holds_a_task_up_for_the_hearing_only() -
     assert market.found_profile(verifier).status == "stood"
 
 
+@pytest.mark.extended
 def test_a_leap_of_finality_over_the_hearing_of_a_profile_leaves_time_to_open_challenges() -> None:
     market = Tolerant().to_profiling()
     liar = market.profiler

@@ -105,6 +105,7 @@ def play(story: Story) -> tuple[int, int]:
     return before, min(machine.finalized_number for machine in simulation.honest)
 
 
+@pytest.mark.extended
 def test_a_vote_that_only_one_node_knew_of_survives_its_crash(monkeypatch: pytest.MonkeyPatch) -> None:
     before, after = play(Story(monkeypatch))
     assert after >= before + 10

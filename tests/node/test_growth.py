@@ -70,6 +70,7 @@ def test_a_node_does_not_grow_with_the_chain() -> None:
     require_bounded(before, after)
 
 
+@pytest.mark.extended
 def test_a_node_does_not_grow_with_what_strangers_send() -> None:
     simulation = network()
     before = run(simulation, 30)

@@ -103,6 +103,7 @@ def test_nodes_on_one_machine_have_metrics_and_connections_of_their_own(tmp_path
     assert all("--no-prometheus" in one and "--connections-per-address 36" in " ".join(one) for one in told)
 
 
+@pytest.mark.extended
 def test_the_files_of_a_new_network_fit_together(tmp_path: Path) -> None:
     members = write_network(tmp_path, [(30334, 9945), (30335, 9946), (30333, 9944)])
     assert [member.name for member in members] == ["validator-1", "validator-2", "rpc"]
@@ -171,6 +172,7 @@ def test_a_chain_that_cannot_be_run_this_way_is_refused(arguments: tuple[str, ..
     assert "Traceback" not in done.stderr
 
 
+@pytest.mark.extended
 def test_one_password_can_open_all_keys_of_a_new_network(tmp_path: Path) -> None:
     password = tmp_path / "password"
     password.write_text("one for all\n")
@@ -202,6 +204,7 @@ def test_status_tells_who_does_not_answer() -> None:
     assert describe({}) == "no node answers"
 
 
+@pytest.mark.extended
 def test_wrong_usage_says_what_to_do(tmp_path: Path) -> None:
     full = solvent("testnet", "1", "--out", str(tmp_path / "here"))
     assert full.returncode == 0, full.stderr
@@ -215,6 +218,7 @@ def test_wrong_usage_says_what_to_do(tmp_path: Path) -> None:
     assert "--chain local or testnet only" in solvent("node", "--chain", chain, "--alice").stderr
 
 
+@pytest.mark.extended
 def test_known_validators_take_the_file_of_their_network(tmp_path: Path) -> None:
     """It may name an upgrade, which a name cannot. The wrong address keeps the node from running."""
     (tmp_path / "genesis.json").write_text(canonical_json({**local_genesis(), "upgrades": {"2": 100}}))

@@ -85,6 +85,7 @@ def test_replaying_a_nodes_blocks_from_genesis_gives_the_same_roots(tmp_path: Pa
                     database.write(effect.batch)
 
 
+@pytest.mark.extended
 def test_kill_9_at_any_moment_loses_nothing_that_was_final(tmp_path: Path) -> None:
     """A process is killed while transfers stream in, twice. What a client saw finalized is there afterwards, and the
     money moved is exactly that of the transfers whose nonce was used."""
@@ -109,6 +110,7 @@ def test_kill_9_at_any_moment_loses_nothing_that_was_final(tmp_path: Path) -> No
             sent_before, received_before = sent, balances.free(state, BOB_ACCOUNT)
 
 
+@pytest.mark.extended
 def test_a_big_block_does_not_keep_requests_waiting(tmp_path: Path) -> None:
     """While blocks of hundreds of transfers are made, another client's requests are answered in between."""
     with running_node(tmp_path, seal_seconds=3600.0, coalesce_seconds=0.0) as (node, client):

@@ -112,6 +112,7 @@ async def test_an_answer_that_is_no_list_of_addresses_costs_points(answer: bytes
         assert len(first.book) <= 1
 
 
+@pytest.mark.extended
 @pytest.mark.trio
 async def test_a_liar_does_not_fill_the_address_book_nor_what_others_are_told() -> None:
     calls = 0

@@ -287,6 +287,7 @@ async def test_a_request_longer_than_allowed_is_not_read() -> None:
         await until_over(stream)
 
 
+@pytest.mark.extended
 @pytest.mark.trio
 async def test_a_peer_that_sends_pings_and_reads_nothing_is_not_waited_for() -> None:
     async with victim() as host, attacking(host) as attacker:

@@ -154,6 +154,7 @@ def test_the_node_key_decides_the_peer_id() -> None:
         SocketHost(b"short", "test", ())
 
 
+@pytest.mark.extended
 @pytest.mark.trio
 async def test_small_messages_are_not_answered_one_by_one(monkeypatch: pytest.MonkeyPatch) -> None:
     """Windows are opened again in time, though: more goes through one stream than it may hold."""

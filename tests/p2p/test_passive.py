@@ -136,6 +136,7 @@ def test_a_stranger_that_never_answers_is_tried_less_and_then_forgotten() -> Non
     assert [found.peer for found in addresses.candidates(9, (), now)] == ["boot"]
 
 
+@pytest.mark.extended
 def test_one_owner_of_many_addresses_fills_only_a_part() -> None:
     addresses = book()
     for number in range(200):
@@ -209,6 +210,7 @@ def test_a_peer_that_moved_is_known_at_its_new_address_but_a_boot_node_keeps_its
     assert str(addresses.get("boot")) == "/dns/boot.example/tcp/1/p2p/boot"
 
 
+@pytest.mark.extended
 def test_who_only_dials_in_is_told_of_but_neither_kept_nor_able_to_push_out_who_answered() -> None:
     saved: list[bytes] = []
     addresses = book(save=saved.append)
@@ -228,6 +230,7 @@ def test_who_only_dials_in_is_told_of_but_neither_kept_nor_able_to_push_out_who_
     assert addresses.get("me") is None
 
 
+@pytest.mark.extended
 def test_a_book_full_of_lost_peers_takes_new_ones() -> None:
     addresses = book()
     for number in range(CAPACITY):

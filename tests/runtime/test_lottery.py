@@ -37,6 +37,7 @@ def test_thresholds_match_their_vectors(arguments: tuple[int, int, int, int], ex
     assert threshold(*arguments) == int(expected, 16) == exact_threshold(*arguments)
 
 
+@pytest.mark.extended
 @given(data=st.data())
 @settings(max_examples=300, deadline=None)
 def test_thresholds_are_right_to_the_last_bit(data: st.DataObject) -> None:

@@ -49,6 +49,7 @@ def filled(batch_list: list[dict[bytes, bytes | None]]) -> Store:
     return store
 
 
+@pytest.mark.extended
 @given(batches)
 def test_updates_in_batches_leave_the_tree_of_a_rebuild(batch_list: list[dict[bytes, bytes | None]]) -> None:
     store = filled(batch_list)
@@ -72,6 +73,7 @@ def test_proofs_show_what_is_there_and_what_is_not(
         assert verify_proof(store.root, key, None, proof) == (key not in store.entries)
 
 
+@pytest.mark.extended
 @settings(max_examples=200)
 @given(st.dictionaries(keys, values, min_size=2, max_size=40), st.data())
 def test_tampered_proofs_fail(entries: dict[bytes, bytes], data: st.DataObject) -> None:
@@ -158,6 +160,7 @@ def test_a_damaged_store_is_a_typed_error() -> None:
             update(nodes.get, {b"%d" % number: b"y" for number in range(50)})
 
 
+@pytest.mark.extended
 @settings(max_examples=40, deadline=None)
 @given(st.lists(st.dictionaries(st.integers(0, 40), values | st.none(), max_size=8), max_size=5))
 def test_places_that_share_long_prefixes_are_told_apart(batch_list: list[dict[int, bytes | None]]) -> None:

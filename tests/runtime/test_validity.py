@@ -31,6 +31,7 @@ def test_junk_is_malformed(chain: TestChain) -> None:
         chain.refuse(raw, "malformed")
 
 
+@pytest.mark.extended
 @settings(max_examples=300, deadline=None)
 @given(data=st.data())
 def test_no_mutation_of_an_extrinsic_is_includable_or_raises_an_untyped_error(data: st.DataObject) -> None:

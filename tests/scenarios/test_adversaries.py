@@ -69,7 +69,7 @@ def require_justice(stage: Stage, outcome: Outcome) -> None:
     assert outcome.gains[SUBMITTER] > stage.honest[SUBMITTER] - FEES, "the submitter paid for one training"
 
 
-@pytest.mark.extended(except_cases=["accuse verifier"])
+@pytest.mark.extended
 @pytest.mark.parametrize("case", QUICK, ids=lambda case: case.title)
 def test_an_adversary_is_found_out_and_everybody_else_is_whole(theatre: Theatre, case: Case) -> None:
     require_justice(theatre.stage(case), theatre.tell(case))
@@ -115,6 +115,7 @@ def test_no_strategy_is_without_a_story() -> None:
     }
 
 
+@pytest.mark.extended
 def test_a_cheats_friend_comes_too_late_where_a_verifier_finds_out(theatre: Theatre) -> None:
     outcome = theatre.tell(Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"),)))
     stake = outcome.slashes[FAMILY[SOLVER]]
@@ -131,6 +132,7 @@ def test_a_cheats_friend_shares_with_the_whistleblower_that_found_the_same(theat
     assert outcome.loss > 3 * stake // 4
 
 
+@pytest.mark.extended
 def test_a_witness_of_wrong_states_is_refuted_in_one_operation(theatre: Theatre) -> None:
     outcome = theatre.tell(Case(VERIFIER, "false-witness"))
     assert (outcome.caught_by, outcome.reason) == ("Whistleblower", "wrong result")

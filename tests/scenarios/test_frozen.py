@@ -137,6 +137,7 @@ def test_frozen_weights_go_to_the_node_once_and_to_each_worker_once_in_a_whole_w
     assert (Stranger(stage.market).finds_weights({FROZEN: state[FROZEN]}) == []) == bool(readers)
 
 
+@pytest.mark.extended
 @EITHER
 def test_a_cheat_is_refuted_and_the_model_is_fetched_with_or_without_what_was_brought(
     readers: tuple[str, ...], bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
@@ -177,6 +178,7 @@ def test_a_demanded_state_is_placed_whole_by_a_solver_whose_download_was_damaged
     assert "state_placed" in solver.session.journal.names()
 
 
+@pytest.mark.extended
 def test_sealed_states_stay_with_their_solver_until_they_are_needed_also_when_the_keys_change(
     bundle: Bundle, market: Market
 ) -> None:
@@ -199,6 +201,7 @@ def test_sealed_states_stay_with_their_solver_until_they_are_needed_also_when_th
         assert stranger.finds_weights({name: array for name, array in weights.items() if array.any()}) == []
 
 
+@pytest.mark.extended
 def test_a_solver_with_ordinary_kernels_leaves_frozen_weights_out_too(bundle: Bundle, market: Market) -> None:
     for who in ("//Verifier1", "//Verifier2"):
         market.verifier(who)
@@ -210,6 +213,7 @@ def test_a_solver_with_ordinary_kernels_leaves_frozen_weights_out_too(bundle: Bu
     assert max(path.stat().st_size for path in solver.session.folder.rglob("step-*")) < FROZEN_BYTES / 8
 
 
+@pytest.mark.extended
 def test_a_solver_goes_on_from_whole_checkpoints(bundle: Bundle, market: Market) -> None:
     market.verifier("//Verifier1")
     solver = market.solver("//Solver1")
@@ -226,7 +230,7 @@ def test_a_solver_goes_on_from_whole_checkpoints(bundle: Bundle, market: Market)
     assert max(map(len, others)) < FROZEN_BYTES / 8
 
 
-@pytest.mark.extended(except_cases=["0"])
+@pytest.mark.extended
 @pytest.mark.parametrize("at_once", [0, 2**30])
 def test_who_reads_whole_files_only_gets_every_state_of_a_task_that_goes_on_with_frozen_weights(
     at_once: int, bundle: Bundle, market: Market
@@ -254,6 +258,7 @@ def test_who_reads_whole_files_only_gets_every_state_of_a_task_that_goes_on_with
     assert compute_state_root(fetch_final_state(client, name)) == task.final_root, "from the whole file"
 
 
+@pytest.mark.extended
 def test_a_worker_fetches_nothing_for_a_file_but_what_the_task_starts_from(bundle: Bundle, market: Market) -> None:
     solver = market.solver("//Solver1")
     market.verifier("//Verifier1")
@@ -268,6 +273,7 @@ def test_a_worker_fetches_nothing_for_a_file_but_what_the_task_starts_from(bundl
     assert not any(plain in path.read_bytes() for path in downloads), "an open task could name its root otherwise"
 
 
+@pytest.mark.extended
 def test_a_solver_declines_a_start_that_lists_a_tensor_twice(
     bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -286,6 +292,7 @@ def test_a_solver_declines_a_start_that_lists_a_tensor_twice(
         fetch_materials(solver.session, name, market.task(name).spec, trains=True)
 
 
+@pytest.mark.extended
 def test_a_solver_hands_over_the_pack_that_it_has_read_where_a_start_names_two(bundle: Bundle, market: Market) -> None:
     solver = market.solver("//Solver1")
     market.verifier("//Verifier1")
@@ -298,6 +305,7 @@ def test_a_solver_hands_over_the_pack_that_it_has_read_where_a_start_names_two(b
     assert frozen.blob in market.chain.blobs
 
 
+@pytest.mark.extended
 def test_a_submitter_looks_for_frozen_weights_in_the_packs_of_its_task_only(bundle: Bundle, market: Market) -> None:
     solver, client = market.solver("//Solver1"), cast(Client, market.chain)
     market.verifier("//Verifier1")
@@ -310,6 +318,7 @@ def test_a_submitter_looks_for_frozen_weights_in_the_packs_of_its_task_only(bund
     assert other not in market.chain.missed
 
 
+@pytest.mark.extended
 def test_a_solver_cannot_put_off_the_demand_for_a_state_by_calling_it_large(
     bundle: Bundle, market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:

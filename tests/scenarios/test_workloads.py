@@ -113,7 +113,7 @@ def test_what_to_expect_follows_from_the_solvers_that_ask_for_work(tmp_path: Pat
     assert alone.seconds > alone.alone > 0, "rounds of two steps are not worth their waits"
 
 
-@pytest.mark.extended(except_cases=["reserve"])
+@pytest.mark.extended
 @pytest.mark.parametrize("lack", ["memory", "reserve"])
 def test_a_solver_that_cannot_be_drawn_is_not_counted_on(lack: str, tmp_path: Path, whole: Bundle) -> None:
     market = Market(tmp_path, DirectChain({"blobs": BLOBS}))

@@ -273,6 +273,7 @@ def test_a_damaged_part_is_dropped_and_the_next_try_starts_over(both: tuple[Node
     assert client.get_blob(root) == data
 
 
+@pytest.mark.extended
 def test_ranges_of_a_blob(client: Client) -> None:
     data = bytes(range(256)) * 10
     url = f"{client.url}/blobs/{client.put_blob(data, ALICE).hex()}"

@@ -250,6 +250,7 @@ def test_an_object_comes_from_an_s3_server_in_ranges(endpoint: str, monkeypatch:
             fetch_url(f"s3://solvent/{key}", limit, reach)
 
 
+@pytest.mark.extended
 def test_a_worker_shows_its_credentials_for_allowed_buckets_only(monkeypatch: pytest.MonkeyPatch) -> None:
     pytest.importorskip("s3fs")
     monkeypatch.setenv("AWS_ACCESS_KEY_ID", "mine")

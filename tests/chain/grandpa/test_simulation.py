@@ -89,6 +89,7 @@ WEAKENED: list[tuple[type, str, Callable[..., Any], range]] = [
 ]
 
 
+@pytest.mark.extended(except_cases=["View-is_child_possible-<lambda>-seeds2"])
 @pytest.mark.parametrize(("owner", "rule", "weaker", "seeds"), WEAKENED)
 def test_the_simulation_notices_when_a_rule_is_weakened(
     owner: type, rule: str, weaker: Callable[..., Any], seeds: range, monkeypatch: pytest.MonkeyPatch

@@ -99,7 +99,7 @@ def test_a_block_is_checked_by_height_and_by_hash(chain: Path) -> None:
     assert by_height.stdout.split()[:3] == run("check-block", "--base-path", str(chain), hash_).stdout.split()[:3]
 
 
-@pytest.mark.extended(except_cases=["arguments1-1-no block 0"])
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("arguments", "code", "message"),
     [

@@ -77,6 +77,7 @@ def test_the_council_and_the_treasury_are_shown(url: str) -> None:
     assert sum(int(part["amount"]) for part in parts) == 50 * 10**9
 
 
+@pytest.mark.extended
 def test_motions_and_locks_are_told_in_words(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     client = Mock(call=Assembly(tmp_path).result, read=lambda _: WATCHED)
     (motion, *_) = client.call("governance_council")["motions"]

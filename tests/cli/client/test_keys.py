@@ -34,6 +34,7 @@ def test_a_new_key_is_a_mnemonic_that_brings_it_back(tmp_path: Path) -> None:
     assert run_json("key", "inspect", "--public", made["publicKey"])["address"] == made["address"]
 
 
+@pytest.mark.extended
 def test_a_secret_may_come_from_a_file_or_the_keyboard(tmp_path: Path) -> None:
     (tmp_path / "secret").write_text(f"{DEVELOPMENT_PHRASE}//Alice\n")
     assert run_json("key", "inspect", f"@{tmp_path / 'secret'}")["address"] == ALICE
@@ -61,6 +62,7 @@ def test_a_mnemonic_goes_into_the_keystore_encrypted(tmp_path: Path) -> None:
     assert f"No keys in {tmp_path / 'none'}" in solvent("key", "list", "--keystore", str(tmp_path / "none")).stderr
 
 
+@pytest.mark.extended(except_cases=["arguments0-1-word"])
 @pytest.mark.parametrize(
     ("arguments", "code", "message"),
     [

@@ -30,6 +30,7 @@ def test_a_record_is_one_line_of_json_with_its_traceback() -> None:
     assert entry["time"].endswith(".005Z")
 
 
+@pytest.mark.extended
 def test_a_node_takes_the_options_of_what_it_serves(tmp_path: Path) -> None:
     options = ("--base-path", str(tmp_path), "--quiet", "--rpc-methods", "safe", "--no-index", "--no-prometheus")
     limits = ("--rpc-max-batch", "2", "--rpc-cors", "https://one.example, https://two.example", "--log-format", "json")
@@ -44,6 +45,7 @@ def test_a_node_takes_the_options_of_what_it_serves(tmp_path: Path) -> None:
         assert httpx.post(url, json=call, headers={"Origin": "https://three.example"}).status_code == 403
 
 
+@pytest.mark.extended
 def test_a_development_chain_makes_blocks_as_often_as_it_is_told() -> None:
     with dev_process("--tmp", "--quiet", "--no-prometheus", "--block-time", "0.05") as (_, url), Client(url) as client:
         poll_head(client, 20)

@@ -92,6 +92,7 @@ def test_accuracy_is_told_of_classifiers_alone_wherever_their_classes_are(
     assert (accuracy is not None) is classifies
 
 
+@pytest.mark.extended
 def test_what_cannot_be_lowered_is_refused_by_name_and_line(tmp_path: Path) -> None:
     source = SOURCE.replace("nn.GELU()", "nn.RReLU()")
     (tmp_path / "model.py").write_text(source)

@@ -59,6 +59,7 @@ def test_a_task_is_listed_and_taken_back_once(url: str) -> None:
     assert (misspelt.returncode, "--status is 'canceled'; it is one of" in misspelt.stderr) == (2, True)
 
 
+@pytest.mark.extended
 def test_an_unknown_task_costs_nothing(url: str) -> None:
     for command in (("cancel", "0x" + "12" * 32, "--suri", "//Alice"), ("disputes", "0x" + "12" * 32)):
         done = solvent("task", *command, "--url", url)

@@ -33,6 +33,8 @@ from tests.scenarios.market import BALANCE, SUBMITTER
 from tests.scenarios.test_workloads import DirectStage
 from tests.support.chain import account
 
+pytestmark = pytest.mark.extended
+
 
 @pytest.fixture
 def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DirectStage:
@@ -45,7 +47,6 @@ def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DirectStage:
     return stage
 
 
-@pytest.mark.extended
 def test_one_trainer_begins_and_the_same_command_goes_on(
     tmp_path: Path, stage: DirectStage, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -81,7 +82,6 @@ def test_one_trainer_begins_and_the_same_command_goes_on(
         assert len(list((tmp_path / "home/solvent/workloads").iterdir())) == 1, "nothing stays of what was too dear"
 
 
-@pytest.mark.extended
 def test_who_goes_on_without_the_options_keeps_readers_division_and_bound(tmp_path: Path, stage: DirectStage) -> None:
     def interrupt(_: Round) -> None:
         raise KeyboardInterrupt

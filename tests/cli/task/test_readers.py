@@ -19,6 +19,8 @@ from tests.cli.task.test_local import SOURCE
 from tests.support.chain import account, seed
 from tests.support.node import running_node
 
+pytestmark = pytest.mark.extended
+
 
 def ask(command: Command, *arguments: str) -> str:
     """What a command says, on one line."""
@@ -26,7 +28,6 @@ def ask(command: Command, *arguments: str) -> str:
     return " ".join((result.output + str(result.exception or "")).split())
 
 
-@pytest.mark.extended
 def test_a_task_is_submitted_for_the_members_of_a_group(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     (tmp_path / "model.py").write_text(SOURCE)
@@ -75,7 +76,6 @@ def test_a_task_is_submitted_for_the_members_of_a_group(tmp_path: Path, monkeypa
         assert kept.read_text().startswith(keys)
 
 
-@pytest.mark.extended
 def test_keys_change_when_somebody_is_removed_or_has_left(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
@@ -107,7 +107,6 @@ def test_keys_change_when_somebody_is_removed_or_has_left(
         assert client.read(balances.ACCOUNTS, account("//Bob")) == before
 
 
-@pytest.mark.extended
 def test_a_verifier_that_is_removed_keeps_its_key_to_a_task_that_it_is_at_work_on(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

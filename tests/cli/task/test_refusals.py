@@ -61,6 +61,9 @@ REFUSALS = {
 }  # fmt: skip
 
 
+@pytest.mark.extended(
+    except_cases=["a branch on data", "an operator without a definition", "a tensor of an earlier call"]
+)
 @pytest.mark.parametrize("name", REFUSALS)
 def test_what_a_forward_pass_may_not_do_is_refused_by_name_and_line(name: str, tmp_path: Path) -> None:
     forward, operator, reason = REFUSALS[name]
@@ -75,6 +78,7 @@ def test_what_a_forward_pass_may_not_do_is_refused_by_name_and_line(name: str, t
     assert not (tmp_path / "out" / "bundle.task").exists()
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("options", "words"),
     [
@@ -99,6 +103,7 @@ def test_memory_that_is_viewed_and_written_in_place_is_no_trouble(tmp_path: Path
     assert json.loads(result.output)["operators"]["concat"] >= 1
 
 
+@pytest.mark.extended
 def test_training_that_diverges_ends_as_defined_and_is_told(tmp_path: Path) -> None:
     path = write(tmp_path, rate="1e38")
     result = CliRunner().invoke(command, ["compile", str(path), "--out", str(tmp_path / "out")])

@@ -181,6 +181,7 @@ def test_a_target_that_is_never_reached_ends_with_the_schedule(market: Market, b
     assert len(told["parts"]) == 2
 
 
+@pytest.mark.extended
 def test_after_a_part_that_came_to_nothing_the_named_command_does_it_anew(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -64,6 +64,7 @@ def market(tmp_path_factory: pytest.TempPathFactory) -> Market:
     return market
 
 
+@pytest.mark.extended
 def test_a_task_trains_from_the_weights_that_its_file_brings_and_others_go_on_from_it(
     market: Market, bundle: Bundle, tmp_path: Path
 ) -> None:
@@ -95,6 +96,7 @@ def ask(*arguments: object) -> str:
     return " ".join(result.output.split())
 
 
+@pytest.mark.extended
 def test_a_submitter_is_told_what_it_brings(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -109,6 +111,7 @@ def test_a_submitter_is_told_what_it_brings(
     assert once == again != other
 
 
+@pytest.mark.extended
 def test_a_network_under_the_first_rules_takes_no_weights_yet(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -119,6 +122,7 @@ def test_a_network_under_the_first_rules_takes_no_weights_yet(
         make_offer(cast(Client, market.chain), bundle)
 
 
+@pytest.mark.extended
 def test_weights_may_be_hosted_with_the_compiled_task(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -28,6 +28,7 @@ def status(client: Client) -> dict[str, object]:
     return dict(role)
 
 
+@pytest.mark.extended
 def test_a_worker_is_told_why_it_gets_no_work_and_when_its_money_is_free(client: Client) -> None:
     empty = solvent("worker", "status", "//Solver", "--url", client.url)
     assert "It is registered for nothing" in empty.stdout

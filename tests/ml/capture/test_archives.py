@@ -88,6 +88,7 @@ def test_an_exported_model_gives_the_program_of_the_model_itself(tmp_path: Path,
     assert {tensor.name for tensor in bundle.record.model_tensors} == set(network().state_dict())
 
 
+@pytest.mark.extended
 def test_a_model_exported_for_one_batch_size_is_trained_with_that_one(tmp_path: Path, samples: Path) -> None:
     path = exported(tmp_path, network(), 5)
     bundle = compile_archive(path, tmp_path / "out", samples, optimizer="sgd", momentum=0.9)
@@ -151,6 +152,7 @@ def test_onnx_tensors_whose_names_look_alike_stay_apart(tmp_path: Path) -> None:
     assert open_archive(tmp_path / "model.onnx").model(torch.zeros(1, 1)).item() == 111
 
 
+@pytest.mark.extended
 def test_an_onnx_model_gives_the_operators_of_the_model_itself(tmp_path: Path, samples: Path) -> None:
     path = onnx_network(tmp_path, opset=20)
     bundle = compile_archive(path, tmp_path / "out", samples, optimizer="sgd", momentum=0.9, batch_size=6)

@@ -41,6 +41,7 @@ def comparisons(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[int]:
     return made
 
 
+@pytest.mark.extended
 def test_the_same_file_is_compared_once(tmp_path: Path, comparisons: list[int]) -> None:
     source = tmp_path / "mine.py"
     source.write_text(SOURCE)
@@ -50,6 +51,7 @@ def test_the_same_file_is_compared_once(tmp_path: Path, comparisons: list[int]) 
     assert comparisons == [5]
 
 
+@pytest.mark.extended
 def test_whatever_may_change_the_outcome_has_it_compared_again(tmp_path: Path, comparisons: list[int]) -> None:
     source = tmp_path / "mine.py"
     source.write_text(SOURCE)

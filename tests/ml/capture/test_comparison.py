@@ -158,9 +158,7 @@ SAME = {
 }
 
 
-@pytest.mark.extended(
-    except_cases=["a plain model", "a batch norm over all batches so far", "a hook of the optimizer", "NAdam"]
-)
+@pytest.mark.extended(except_cases=["a plain model"])
 @pytest.mark.parametrize("name", SAME)
 def test_what_trains_as_in_pytorch_is_said_to(name: str, tmp_path: Path) -> None:
     assert compared(tmp_path, **SAME[name]) == 5
@@ -227,6 +225,7 @@ LOADED = """self.mine, elsewhere = nn.Linear(16, {0}), nn.Linear(16, {0})
         self.mine.load_state_dict(elsewhere.state_dict())"""
 
 
+@pytest.mark.extended
 def test_small_loaded_layers_begin_as_they_are(tmp_path: Path) -> None:
     first, second = (begin(tmp_path, init="torch.manual_seed(1); " + LOADED.format(16)) for _ in range(2))
     assert np.array_equal(first["mine.weight"], second["mine.weight"])

@@ -154,6 +154,7 @@ def test_a_first_layer_that_has_learned_before_is_refused(tmp_path: Path) -> Non
         compile_mapped(tmp_path, model)
 
 
+@pytest.mark.extended
 def test_a_training_goes_on_with_the_same_map_only(tmp_path: Path) -> None:
     first, plain = (
         compile_mapped(tmp_path / str(mapped), nn.Sequential(*head()), MAPPED=mapped) for mapped in (True, False)

@@ -51,7 +51,7 @@ FUNCTIONS: dict[str, Callable[[Tensor], Tensor]] = {
 }
 
 
-@pytest.mark.extended(except_cases=["an inverse", "one matrix for all samples"])
+@pytest.mark.extended(except_cases=["one matrix for all samples"])
 @pytest.mark.parametrize("name", FUNCTIONS)
 def test_small_matrices_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)
@@ -59,6 +59,7 @@ def test_small_matrices_train_as_in_double_precision(name: str) -> None:
     assert error < BOUND, (where, error)
 
 
+@pytest.mark.extended
 def test_large_matrices_are_refused_with_the_bound() -> None:
     model = between(Apply(lambda x: x * torch.linalg.det(x.repeat(100, 100)[:100, :100])))
     with pytest.raises(UnsupportedOperator, match="100 unknowns; up to 64"):

@@ -35,7 +35,7 @@ def compared(folder: Path, optimizer: str, schedule: str = "") -> int:
     return Bundle.open(folder / "out").compared_steps
 
 
-@pytest.mark.extended(except_cases=["optimizer4"])
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "optimizer",
     [

@@ -141,7 +141,7 @@ LOSSES: dict[str, Loss] = {
 }
 
 
-@pytest.mark.extended(except_cases=["cross-entropy", "squares"])
+@pytest.mark.extended
 @pytest.mark.parametrize("name", [*MODELS, *LOSSES])
 def test_selections_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)

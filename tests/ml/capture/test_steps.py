@@ -215,6 +215,7 @@ def test_a_step_trains_as_in_pytorch(name: str, tmp_path: Path) -> None:
     assert compiled(tmp_path, SAME[name]).compared_steps == 5
 
 
+@pytest.mark.extended
 def test_several_models_have_the_names_that_step_gives_them(tmp_path: Path) -> None:
     wide = SAME["a GAN"].replace("8, 12)", "8, 40)").replace("(12, 8", "(40, 8")
     bundle = compiled(tmp_path, f"WIDTH = 40\n{wide}")

@@ -71,14 +71,7 @@ def _only_the_cards_kernels(monkeypatch: pytest.MonkeyPatch) -> None:
         monkeypatch.setattr(module, "BACKENDS", (host_backend(),))
 
 
-@pytest.mark.extended(
-    except_cases=[
-        "uniform_and_fill_are_the_interpreters",
-        "a_deep_convolution_sums_in_blocks",
-        "a_place_outside_its_window_gets_nothing",
-        "counting_is_the_interpreters",
-    ]
-)
+@pytest.mark.extended(except_cases=["a_place_outside_its_window_gets_nothing", "counting_is_the_interpreters"])
 @pytest.mark.usefixtures("_only_the_cards_kernels")
 @pytest.mark.parametrize("test", SHARED, ids=lambda test: test.__name__.removeprefix("test_"))
 def test_on_the_cards_kernels(test: Callable[[], None]) -> None:

@@ -187,6 +187,7 @@ def test_without_a_solver_a_task_waits_and_is_taken_back(home: None, bundle: Bun
             me.submit(tmp_path / "none.py")
 
 
+@pytest.mark.extended
 def test_a_compiled_folder_behind_a_url_is_submitted_and_nothing_uploaded(
     home: None, bundle: Bundle, tmp_path: Path
 ) -> None:

@@ -60,6 +60,7 @@ def trained(whole: Bundle, tmp_path_factory: pytest.TempPathFactory) -> tuple[Co
     return course, {shard: train(course.bundle(0, shard, {})) for shard in range(2)}
 
 
+@pytest.mark.extended
 def test_shards_share_every_batch_and_the_samples(whole: Bundle, trained: tuple[Course, dict[int, Tensors]]) -> None:
     course, _ = trained
     assert whole.record.batch_size == 5, "half of 9, rounded up"
@@ -118,6 +119,7 @@ def test_one_trainer_begins_with_whole_batches_where_merges_have_momentum(
     assert [first[shard]["model.1.num_batches_tracked"] for shard in range(2)] == [21, 21]
 
 
+@pytest.mark.extended
 def test_momentum_leads_the_weights_beyond_their_mean_and_nothing_else(
     momentum: tuple[Course, list[dict[int, Tensors]]],
 ) -> None:

@@ -236,6 +236,7 @@ async def test_a_false_unit_costs_its_sender_and_what_was_good_is_kept(kind: str
         assert asker.host.score(honest.host.id) >= 0
 
 
+@pytest.mark.extended(except_cases=["0-memory", "262144-memory", "786432-memory", "2621440-memory"])
 @BOTH
 @pytest.mark.trio
 @pytest.mark.parametrize("claim", [0, UNIT_BYTES, 3 * UNIT_BYTES, 10 * UNIT_BYTES, 2**62])

@@ -46,6 +46,7 @@ def test_every_unit_is_proven_and_only_in_its_place(size: int) -> None:
         assert not verify_unit(root, size, index, unit, (*path, PADDING[0]))
 
 
+@pytest.mark.extended
 def test_the_last_unit_proves_the_size_and_no_other_size_has_a_proof() -> None:
     data = content(SIZES[-1])
     root, tree = tensor_root(data), unit_tree(hashed(data).unit_roots)

@@ -29,6 +29,7 @@ def test_a_network_survives_the_trouble_that_a_seed_draws(seed: int) -> None:
     assert report.sets >= 1
 
 
+@pytest.mark.extended
 def test_an_untroubled_network_finalizes_a_block_in_almost_every_slot() -> None:
     report = Simulation(Plan(1, EQUAL, 24)).run()
     assert report.blocks >= 22
@@ -37,6 +38,7 @@ def test_an_untroubled_network_finalizes_a_block_in_almost_every_slot() -> None:
     assert report.extrinsics > 5
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("fault", list(Fault))
 def test_one_liar_among_four_does_not_stop_finality(fault: Fault) -> None:
     report = Simulation(Plan(2, EQUAL, 30, liars={1: fault}, extrinsic_seconds=0.7)).run()
@@ -54,11 +56,13 @@ def test_an_equivocation_that_goes_unpunished_is_found_out(monkeypatch: pytest.M
         Simulation(Plan(2, EQUAL, 30, liars={1: Fault.TWO_VOTES})).run()
 
 
+@pytest.mark.extended
 def test_a_minority_catches_up_after_a_partition() -> None:
     report = Simulation(Plan(3, EQUAL, 40, partitions=(Partition(6, 30, (2,)),))).run()
     assert report.recovered_after <= 20
 
 
+@pytest.mark.extended
 def test_nothing_is_final_while_the_network_is_halved_and_finality_resumes_afterwards() -> None:
     simulation = Simulation(Plan(4, EQUAL, 40, partitions=(Partition(10, 30, (0, 1)),)))
     simulation.run_until(simulation.now + 14)
@@ -68,6 +72,7 @@ def test_nothing_is_final_while_the_network_is_halved_and_finality_resumes_after
     assert simulation.run().finalized > max(heights)
 
 
+@pytest.mark.extended
 def test_validators_that_all_crash_go_on_from_their_disks() -> None:
     crashes = tuple(Crash(node, 10 + node / 10, node, 6) for node in range(4))
     report = Simulation(Plan(5, EQUAL, 30, crashes=crashes)).run()
@@ -87,6 +92,7 @@ def test_an_honest_node_that_blames_an_honest_one_is_found_out(monkeypatch: pyte
         simulate(32, harsh=True)
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("warp", [False, True])
 def test_a_node_that_joins_late_and_crashes_on_the_way_arrives(warp: bool) -> None:
     plan = Plan(11, EQUAL, 30, joiners=(Joiner(30, warp),), crashes=(Crash(4, 31, 3, 4), Crash(4, 36, 6, 4)))
@@ -109,6 +115,7 @@ def test_the_same_seed_gives_the_same_history_in_any_process() -> None:
     assert simulate(7, slots=20).digest != here.digest
 
 
+@pytest.mark.extended
 def test_remembered_signatures_change_nothing(monkeypatch: pytest.MonkeyPatch) -> None:
     plan = Plan(6, EQUAL, 12, liars={2: Fault.TWO_VOTES})
     remembered = Simulation(plan).run()
@@ -128,6 +135,7 @@ def test_a_disk_that_forgets_what_was_synced_is_found_out(monkeypatch: pytest.Mo
         Simulation(Plan(8, EQUAL, 30, crashes=crashes)).run()
 
 
+@pytest.mark.extended
 def test_a_network_that_does_not_recover_fails_and_names_its_seed() -> None:
     simulation = Simulation(Plan(9, EQUAL, 10))
     for machine in simulation.machines[:2]:

@@ -105,6 +105,7 @@ def parameters(story: Story) -> dict[str, list[list[Any]]]:
     }
 
 
+@pytest.mark.extended
 def test_every_method_answers_in_the_shape_that_it_declares(story: Story) -> None:
     asked = parameters(story)
     for name, method in TABLE.methods.items():

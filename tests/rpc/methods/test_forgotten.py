@@ -76,6 +76,7 @@ def test_a_task_that_came_to_nothing_is_known_as_forgotten(market: Market, view:
     assert not list(proofs.RESULTS.keys(market.chain.state))  # type: ignore[attr-defined]
 
 
+@pytest.mark.extended
 def test_a_forgotten_dispute_is_told_from_the_blocks_move_by_move(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

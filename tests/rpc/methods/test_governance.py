@@ -168,6 +168,7 @@ def test_a_chain_under_the_first_rules_says_that_it_has_no_votes(tmp_path: Path)
         assert "result" in ask(view, f"governance_{method}")
 
 
+@pytest.mark.extended
 def test_a_node_without_an_index_knows_what_an_account_holds_for_its_votes(tmp_path: Path) -> None:
     assembly = Assembly(tmp_path)
     assembly.view.indexes.close()

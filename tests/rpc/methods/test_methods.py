@@ -100,6 +100,7 @@ def test_keys_come_in_pages_that_together_are_all(scene: Scene) -> None:
     assert all(value is not None for _, value in changes["changes"])
 
 
+@pytest.mark.extended
 def test_metadata_names_every_pallet_call_and_storage_item(scene: Scene) -> None:
     described = {pallet["name"]: pallet for pallet in scene.result("state_getMetadata")["pallets"]}
     assert list(described) == [pallet.name for pallet in registry.PALLETS]

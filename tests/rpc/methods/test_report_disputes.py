@@ -38,6 +38,7 @@ def test_reports_are_listed_and_a_dispute_about_one_is_told_by_its_claim(tmp_pat
     assert shown["verdict"]["evidence"]["operator"] == "matmul"
 
 
+@pytest.mark.extended
 def test_magnitudes_are_shown_with_what_they_are_good_for_and_a_dispute_about_one_is_told(tmp_path: Path) -> None:
     chain = LedgerChain({"disputes": {"clock_blocks": 40}})
     market: Any = Market(tmp_path, chain=chain)  # type: ignore[arg-type]
