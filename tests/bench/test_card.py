@@ -60,6 +60,7 @@ def test_faults_of_a_card_are_told_kernel_by_kernel_and_kept(tmp_path: Path, mon
     assert json.loads((tmp_path / "cuda-Host.json").read_text()) == report.to_document()
 
 
+@pytest.mark.extended
 def test_a_product_is_measured_beside_cublas(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     library = tmp_path / "libcublas.so"
     source = Path(cuda_host.__file__).with_name("cublas_host.c")
@@ -95,6 +96,7 @@ def test_nothing_is_asked_after_the_time() -> None:
         process.describe()
 
 
+@pytest.mark.extended
 def test_a_machine_without_a_card_keeps_that_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(driver, "LIBRARY", "libcuda-that-is-not-there.so.1")
     result = CliRunner().invoke(command, ["card", "--keep", str(tmp_path)])

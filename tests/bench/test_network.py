@@ -259,6 +259,7 @@ class ScriptedVoting(referendum.Voting):
         }[method]
 
 
+@pytest.mark.extended
 def test_votes_are_told_from_the_proposals_to_blocks_under_the_new_rules(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(cluster_docker, "sleep", lambda seconds: None)
     report = referendum.vote(ScriptedVoting(), silent)

@@ -59,7 +59,7 @@ SHARED = [
     *(
         value
         for name, value in vars(test_kernels_general).items()
-        if name.startswith("test_") and not hasattr(value, "pytestmark")
+        if name.startswith("test_") and all(mark.name == "extended" for mark in getattr(value, "pytestmark", ()))
     ),
 ]
 """Properties that the CPU's kernels are tested for."""
