@@ -54,7 +54,8 @@ def next_version(ledger: Ledger) -> int:
     version = system.RUNTIME_VERSION.get(ledger.state())
     later = [one for one in (*DIGESTS, newest_version()) if one > version]
     if not later or system.is_draft(version):
-        hint = "" if is_draft_requested() else "; solvent --draft-runtime upgrade --try tries this build's draft"
+        has_draft = is_draft_requested() or system.is_draft(version)
+        hint = "" if has_draft else "; solvent --draft-runtime upgrade --try tries this build's draft"
         raise NoNewerRules(
             f"the chain runs runtime {describe_version(version)}, and this release has no newer ones to try{hint}"
         )

@@ -30,7 +30,7 @@ from solvent.node.base import SLICE_SECONDS, SWAMPED_SLICE_SECONDS, BaseNode, lo
 from solvent.node.blobs.exchange import BlobExchange
 from solvent.node.networks import QUIET_SLOTS, NetworkConfig, load_node_key, load_peers, save_peers
 from solvent.node.round_state import round_state
-from solvent.node.upgrades import BLOCKS_BETWEEN_WARNINGS, warn_of_upgrades
+from solvent.node.upgrades import UpgradeReminder, warn_of_upgrades
 from solvent.p2p.host import Contacts, SocketHost
 from solvent.p2p.interface import (
     Incoming,
@@ -101,6 +101,7 @@ class NetworkNode(BaseNode):
         for protocol in PROTOCOLS:
             self.host.serve(f"/{protocol}", partial(self._answer, protocol))
         self._on_finalized = on_finalized
+        self._upgrade_reminder = UpgradeReminder(self.ledger)
         self._unjudged: dict[bytes, Incoming] = {}
         self._nursery: trio.Nursery | None = None
         self._is_warned = False
@@ -314,7 +315,7 @@ class NetworkNode(BaseNode):
                 logger.debug("best block %d 0x%s", number, hash_.hex())
             case NewFinalized(hash_, number):
                 self.bell.ring()
-                if number % BLOCKS_BETWEEN_WARNINGS == 0:
+                if self._upgrade_reminder.is_due(number):
                     warn_of_upgrades(self.ledger, self.rules_heard())
                 self._on_finalized(number, hash_)
             case ReportDefect(block, defect):

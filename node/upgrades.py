@@ -21,6 +21,19 @@ Heard = Mapping[bytes, int] | None
 """As `readiness` takes it; None where this node has not had the time to hear of others."""
 
 
+class UpgradeReminder:
+    """When to log the upgrades to come: as soon as one is scheduled, and then at intervals. Mutable."""
+
+    def __init__(self, ledger: Ledger) -> None:
+        self._ledger = ledger
+        self._scheduled = system.UPGRADE.get(ledger.state())
+
+    def is_due(self, finalized: int) -> bool:
+        """Return whether to log them now that this block is final."""
+        before, self._scheduled = self._scheduled, system.UPGRADE.get(self._ledger.state())
+        return self._scheduled != before or finalized % BLOCKS_BETWEEN_WARNINGS == 0
+
+
 def describe_rules(ledger: Ledger, heard: Heard = None) -> str:
     """The rules in force and to come, in a line for whoever starts a node."""
     state = ledger.state()

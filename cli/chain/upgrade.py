@@ -54,6 +54,8 @@ def command(
     if not is_trial:
         if keep is not None:
             raise click.UsageError("--keep goes with --try")
+        if base_path is not None:
+            click.echo(f"--base-path counts only with --try; asking the node at {url}", err=True)
         with Client(url, patience=2.0) as client:
             show_rules(client.call("system_rules"), as_json)
         return
@@ -82,7 +84,8 @@ def show_rules(rules: dict[str, Any], as_json: bool) -> None:
         print_json(rules)
         return
     say(f"Rules    {describe_version(rules['version'])}")
-    say(f"Release  has those up to version {rules['newest']}")
+    if rules["isReleased"]:
+        say(f"Release  has those up to version {rules['newest']}")
     for upgrade in rules["upgrades"]:
         lacking = "" if upgrade["isKnown"] else f"; {advise(upgrade['version'])} before"
         say(f"To come  {describe_version(upgrade['version'])} from block {int(upgrade['height'], 16)} on{lacking}")

@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from solvent.chain.upgrades import upgrades_to_come
+from solvent.node.upgrades import BLOCKS_BETWEEN_WARNINGS, UpgradeReminder
 from solvent.runtime.block import IMMORTAL, sign_extrinsic
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.pallet import Context
@@ -83,7 +84,10 @@ def test_validators_follow_a_vote_once_two_thirds_of_them_have_noted_its_rules(t
         submit(democracy.Propose(REHEARSE, 10 * TOKEN))
         until(democracy.RUNNING.get)
         submit(democracy.Vote(0, True, 1, TOKEN))
+        reminder = UpgradeReminder(ledger)
+        assert not reminder.is_due(1)
         until(lambda state: system.UPGRADE.get(state).version)
+        assert [reminder.is_due(number) for number in (2, 3, BLOCKS_BETWEEN_WARNINGS)] == [True, False, True]
         height = system.UPGRADE.get(ledger.state()).height
         until(lambda state: system.RUNTIME_VERSION.get(state) == system.REHEARSAL)
         assert ledger.head_number == height
