@@ -46,7 +46,7 @@ test: $(STAMP)  ## The fast tests (under five minutes on two cores)
 
 test-all: test test-extended test-stories  ## The fast tests, the extended ones and the stories
 
-test-extended: $(STAMP)  ## The tests that take over a second each
+test-extended: $(STAMP)  ## The tests that take longer
 	$(BIN)/python -m pytest -n 3 --dist worksteal -m "extended and not story and not slow"
 
 # Only PyTorch is installed there. Solvent, its kernels and the tools are those of .venv, which a .pth file appends to the path.

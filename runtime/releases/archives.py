@@ -12,7 +12,7 @@ import os
 import sys
 from collections.abc import Mapping
 from contextlib import suppress
-from functools import cache
+from functools import lru_cache
 from hashlib import blake2b
 from importlib import import_module
 from importlib.util import MAGIC_NUMBER
@@ -81,7 +81,7 @@ class _CompiledImporter(zipimporter):
         return self.get_code(fullname).co_filename  # the inherited method compiles the module to find it
 
 
-@cache
+@lru_cache(maxsize=64)
 def _install_importers(version: int) -> None:
     compiled = load_bytecode(version)
     for folder in {"", *(name.rpartition("/")[0] for name in compiled)}:

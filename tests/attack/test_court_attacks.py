@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from functools import partial
 
+import pytest
+
 from solvent.runtime.pallets import disputes
 from solvent.runtime.pallets.disputes import lines
 from solvent.runtime.state import Map, MemoryBackend, State
@@ -21,6 +23,7 @@ def test_openings_about_proofs_that_are_settled_get_no_room_that_is_kept_for_dis
     assert not definition.is_operational(court.state, account(ALICE), opening)
 
 
+@pytest.mark.extended
 def test_the_bookkeeping_of_a_crowd_of_disputes_is_as_small_as_that_of_one() -> None:
     """Were they listed in one value, each opening would cost more than the one before, and in the end no node could
     decode the value, so that the hook that needs it would stop the chain."""

@@ -54,6 +54,7 @@ def test_what_a_side_cannot_do_is_said_in_its_own_words() -> None:
         side.ask("use", 1)
 
 
+@pytest.mark.extended
 def test_every_transfer_is_authored_and_imported_three_ways() -> None:
     figures = require_document(solvent.bench.network.transfers.run(count=24, rounds=1), "transfers")
     for way in solvent.bench.network.transfers.LABELS:

@@ -23,6 +23,7 @@ def suite() -> cross_suite.Suite:
     return cross_suite.record(True, silent)
 
 
+@pytest.mark.extended
 def test_a_suite_holds_every_operator_and_a_training(suite: cross_suite.Suite) -> None:
     assert [case.name for case in suite.cases] == [*["operators"] * 2, *["MLP 784-128-64-10"] * 2]
     assert all(case.expected for case in suite.cases)

@@ -42,6 +42,7 @@ def test_operators_are_listed_by_use_and_those_without_a_rule_first() -> None:
     assert "it depends on the data" in lines[1]
 
 
+@pytest.mark.extended
 def test_a_model_that_fails_is_left_out_with_the_reason() -> None:
     def fail() -> Built:
         raise ValueError("no such size")

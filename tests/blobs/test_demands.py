@@ -323,6 +323,7 @@ def test_a_verifier_that_waits_for_one_state_may_wait_for_a_later_one_too(market
     market.reject(verifier, disputes.DemandState(market.task, second, secret), "AlreadyDemanded")
 
 
+@pytest.mark.extended
 def test_states_demanded_at_once_are_delivered_one_after_the_other_and_the_window_waits(market: Withholding) -> None:
     market.to_placed()
     market.to_window()

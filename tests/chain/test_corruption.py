@@ -94,6 +94,7 @@ def spoil(chain: tuple[Path, list[bytes]], folder: Path, seed: int) -> bool:
     return bool(noticed)
 
 
+@pytest.mark.extended
 def test_damaged_files_never_make_another_chain(chain: tuple[Path, list[bytes]], tmp_path: Path) -> None:
     noticed = [spoil(chain, tmp_path, seed) for seed in range(60)]
     assert noticed.count(True) > 40

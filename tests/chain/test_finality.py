@@ -48,6 +48,7 @@ def test_every_vote_of_a_node_is_on_its_disk_before_it_is_heard(network: Passive
     assert all(verify_vote(genesis, signed) for signed in heard)
 
 
+@pytest.mark.extended
 def test_a_restarted_voter_remembers_its_votes_and_its_round(network: PassiveNetwork) -> None:
     network.run(20)
     node = network.nodes["Bob"]
@@ -68,6 +69,7 @@ def test_votes_of_rounds_long_past_are_forgotten(network: PassiveNetwork) -> Non
         assert len(list(node.database.range(VOTE))) <= 9
 
 
+@pytest.mark.extended
 def test_each_finalized_head_has_its_justification(network: PassiveNetwork) -> None:
     network.run(20)
     for node in network.nodes.values():
@@ -77,6 +79,7 @@ def test_each_finalized_head_has_its_justification(network: PassiveNetwork) -> N
         assert decode_justification(stored).target_hash == ledger.finalized
 
 
+@pytest.mark.extended
 def test_a_malformed_or_forged_justification_costs_points(network: PassiveNetwork) -> None:
     network.run(20)
     ledger = network.nodes["Alice"].chain.ledger
@@ -123,6 +126,7 @@ def test_a_repeated_vote_is_relayed_once_for_each_slot(network: PassiveNetwork) 
     assert finality.on_gossip(late, network.now)[0] is False, "nobody needs a vote of a round long past"
 
 
+@pytest.mark.extended
 def test_a_node_that_hears_voters_of_a_later_set_asks_how_its_own_ended(network: PassiveNetwork) -> None:
     network.run(20)
     chain = network.nodes["Alice"].chain

@@ -75,11 +75,13 @@ all_messages = st.one_of(
 kinds = st.sampled_from(sorted(MAX_BYTES, key=lambda kind: kind.__name__))
 
 
+@pytest.mark.extended
 @given(all_messages)
 def test_what_is_sent_is_what_is_read(message: Record) -> None:
     assert decode_message(type(message), encode_message(message)) == message
 
 
+@pytest.mark.extended
 @settings(max_examples=300)
 @given(kinds, st.binary(max_size=200))
 def test_garbage_is_malformed_and_nothing_else(kind: type[Record], data: bytes) -> None:

@@ -89,6 +89,7 @@ def test_an_upgrade_that_half_of_the_stake_missed_is_still_moved(network: Passiv
     assert versions(network, "Dave")[: LATER + 2] == [1] * LATER + [2] * 2
 
 
+@pytest.mark.extended
 def test_half_of_the_validators_follow_late_and_blocks_are_final_again(network: PassiveNetwork) -> None:
     """Each half has voted for blocks that the other can never have."""
     restart(network, None, "Charlie", "Dave")

@@ -123,6 +123,7 @@ def test_when_a_peer_leaves_only_what_it_owed_is_asked_again(network: PassiveNet
     assert [start for start, count in starts.items() if count > 1] == owed
 
 
+@pytest.mark.extended
 def test_a_crowd_of_liars_does_not_keep_an_up_to_date_validator_from_making_blocks(network: PassiveNetwork) -> None:
     network.run(40)
     chain = network.nodes["Alice"].chain

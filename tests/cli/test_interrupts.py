@@ -73,6 +73,7 @@ def test_a_program_in_the_background_that_ignores_ctrl_c_goes_on_ignoring_it() -
     assert (done.returncode, "5FA9nQDVg267DEd8m1Zyp" in done.stdout) == (0, True), done.stderr
 
 
+@pytest.mark.extended(except_cases=["solvent pur-purge-chain"])
 @pytest.mark.parametrize(
     ("words", "expected"),
     [("solvent pur", "purge-chain"), ("solvent key ins", "inspect"), ("solvent node --ali", "--alice")],

@@ -48,12 +48,13 @@ def test_what_needs_the_development_tools_says_so() -> None:
     assert "runs only in a clone of Solvent, after `./run install`" in done.stderr
 
 
-@pytest.mark.extended(except_cases=["tx"])
+@pytest.mark.extended(except_cases=["key"])
 @pytest.mark.parametrize("family", ["dev", "tx", "query", "key", "task", "worker", "demo"])
 def test_help_needs_no_pytorch(family: str) -> None:
     assert solvent_without_ml(family, "--help").returncode == 0
 
 
+@pytest.mark.extended
 def test_the_demo_about_votes_needs_no_pytorch() -> None:
     command = [sys.executable, "-c", HIDE + "import solvent.cli.demo.votes"]
     assert subprocess.run(command, cwd=ROOT, timeout=60, check=False).returncode == 0

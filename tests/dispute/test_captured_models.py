@@ -110,7 +110,7 @@ def plant(honest: ExecutorTracer, value: int, operation: int | None = None) -> F
     return Fault(FAULTY, value, element, operation, FLIP, trace[-1][0].bits)
 
 
-@pytest.mark.extended(except_cases=["LeNet-backward", "LeNet-optimizer", "GPT-optimizer", "LSTM-backward"])
+@pytest.mark.extended(except_cases=["LeNet-backward", "LeNet-optimizer", "LSTM-backward", "LSTM-optimizer"])
 @pytest.mark.parametrize("phase", ["forward", "backward", "optimizer"])
 @pytest.mark.parametrize("name", MODELS)
 def test_one_wrong_operation_of_a_captured_model_ends_at_its_leaf(name: str, phase: str) -> None:

@@ -132,6 +132,7 @@ def test_a_dispute_is_forgotten_a_while_after_it_has_ended() -> None:
     assert not {"disputes", "verdicts", "moves"} & stored(court)
 
 
+@pytest.mark.extended
 def test_a_demand_for_a_state_is_forgotten_with_its_task() -> None:
     market = Withholding()
     verifier = market.to_drawn()

@@ -258,6 +258,7 @@ def test_a_proof_is_void_when_all_disputes_about_it_have_ended_and_every_winner_
     assert (market.board.disputes, market.record.attempt) == (0, 2)
 
 
+@pytest.mark.extended
 def test_what_everybody_earns_does_not_depend_on_which_dispute_ends_first() -> None:
     """The solver can hurry one game and stall another: it makes no difference."""
     endings = {ANNA: 1, BERT: 2, "//Solver7": 3}

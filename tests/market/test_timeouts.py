@@ -209,6 +209,7 @@ def test_tasks_that_nobody_wants_do_not_make_others_wait_where_many_workers_ask(
     market.until("assigned", blocks=8)
 
 
+@pytest.mark.extended
 def test_hundreds_of_tasks_that_nobody_wants_do_not_hold_up_one_that_somebody_does() -> None:
     """Where a block has time for two draws, each of them waited for a look of its own."""
     market = Market(deadline_weight=8_500_000, pool_blocks=1_000)

@@ -40,6 +40,7 @@ async def until(is_so: Callable[[], bool]) -> None:
             await trio.testing.wait_all_tasks_blocked(0.02)
 
 
+@pytest.mark.extended
 @pytest.mark.trio
 async def test_nodes_that_know_only_a_boot_node_find_one_another() -> None:
     async with nodes() as make:

@@ -124,6 +124,7 @@ async def test_a_handshake_byte_by_byte_is_cut_off() -> None:
                     pytest.fail("a thousand bytes at leisure")
 
 
+@pytest.mark.extended
 @pytest.mark.trio
 async def test_connections_over_a_lifetime_use_up_no_places() -> None:
     """Bug 3: the library never gave a place back."""

@@ -117,6 +117,7 @@ def verify_eightfold(public: bytes, signature: bytes, message: bytes) -> bool:
     return multiply(8 * scalar, BASE) == multiply(8, right)
 
 
+@pytest.mark.extended
 def test_libraries_that_differ_are_told_by_what_they_accept(monkeypatch: pytest.MonkeyPatch) -> None:
     with monkeypatch.context() as older:
         older.setattr(vrf, "multiply_point", multiply_any_point)

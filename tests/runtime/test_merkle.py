@@ -59,6 +59,7 @@ def test_updates_in_batches_leave_the_tree_of_a_rebuild(batch_list: list[dict[by
         assert store.nodes == rebuilt.nodes
 
 
+@pytest.mark.extended
 @given(batches, st.sets(keys, min_size=1, max_size=8))
 def test_proofs_show_what_is_there_and_what_is_not(
     batch_list: list[dict[bytes, bytes | None]], asked: set[bytes]
@@ -102,6 +103,7 @@ def test_tampered_proofs_fail(entries: dict[bytes, bytes], data: st.DataObject) 
         assert not verify_multiproof(store.root, claim, Proof(tuple(tampered)))
 
 
+@pytest.mark.extended
 @given(st.dictionaries(keys, values, min_size=1, max_size=20), st.data())
 def test_no_false_statement_has_a_proof_from_another_key_or_tree(
     entries: dict[bytes, bytes], data: st.DataObject

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -67,6 +68,7 @@ def test_a_leaf_left_out_changed_added_or_moved_is_noticed(
         assert not verify_range(root, first, last, lie, proof)
 
 
+@pytest.mark.extended
 @given(entries_, places_, places_, st.data())
 def test_a_proof_with_a_changed_item_shows_nothing(entries: Entries, one: int, other: int, data: st.DataObject) -> None:
     first, last = sorted((one, other))

@@ -151,6 +151,7 @@ def test_damaged_storage_is_a_typed_error() -> None:
         COUNTS.get(state, "x")
 
 
+@pytest.mark.extended
 @given(st.lists(st.dictionaries(KEYS, st.none() | st.just(b"value")), max_size=4), KEYS, KEYS | st.just(b""))
 def test_the_backend_of_test_chains_lists_the_same_keys_as_the_plain_one(
     blocks: list[dict[bytes, bytes | None]], key: bytes, after: bytes

@@ -62,6 +62,7 @@ def test_reveals_hash_to_their_node_and_hold_only_real_leaves(count: int, data: 
     assert root_of_descendants(revealed, height, index) == tree.node(height, index)
 
 
+@pytest.mark.extended
 @given(st.integers(65, 5000), st.data())
 def test_descending_by_reveals_reaches_every_leaf(count: int, data: st.DataObject) -> None:
     tree = Tree(leaves(count))

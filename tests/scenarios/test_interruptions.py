@@ -58,6 +58,7 @@ class Snapshot:
         chain.backend.entries, chain.nodes, chain.blocks = dict(entries), dict(nodes), list(blocks)
 
 
+@pytest.mark.extended
 def test_workers_killed_after_every_turn_still_audit_dispute_and_settle(tmp_path: Path) -> None:
     market = Mortal(tmp_path)
     market.verifier("//Verifier1")

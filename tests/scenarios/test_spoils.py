@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from pathlib import Path
 
+import pytest
+
 from solvent.ml.adversaries.strategies import whistleblower_strategy
 from solvent.ml.workers.audit.challenging import commit_challenge
 from solvent.ml.workers.whistleblower import Whistleblower
@@ -28,6 +30,7 @@ class FriendElsewhere(Whistleblower):
         commit_challenge(self.session, name, task.attempt, wrong[-1])
 
 
+@pytest.mark.extended
 def test_friends_on_the_same_segment_and_on_another_leave_the_whistleblower_its_share(tmp_path: Path) -> None:
     market = Market(tmp_path, DirectChain({"market": {"challenge_blocks": 20}}))
     market.verifier("//Verifier1", "rubber-stamp")

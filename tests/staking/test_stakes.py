@@ -243,6 +243,7 @@ steps = st.lists(
 )
 
 
+@pytest.mark.extended
 @settings(max_examples=25, deadline=None)
 @given(steps)
 def test_whatever_is_called_units_are_conserved_and_somebody_makes_blocks(plan: list[tuple[str, Record | int]]) -> None:

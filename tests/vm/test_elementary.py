@@ -42,6 +42,7 @@ def test_exp_is_correctly_rounded_from_overflow_to_subnormal_results() -> None:
     assert any(0 < bits < 0x00800000 for bits in wanted)
 
 
+@pytest.mark.extended
 def test_log_is_correctly_rounded_for_subnormal_and_near_one_operands() -> None:
     generator = random.Random(5)
     inputs = SPECIALS_F32 + nearby(1.0) + nearby(2.0) + nearby(0.5) + nearby(0.75) + nearby(1.5)

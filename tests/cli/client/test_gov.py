@@ -99,7 +99,7 @@ def test_a_chain_without_votes_says_why(height: int, words: str, capsys: pytest.
     assert words in " ".join(capsys.readouterr().err.split())
 
 
-@pytest.mark.extended(except_cases=["arguments2-is a whole number, not 'many'", "arguments5-referendum 99 is unknown"])
+@pytest.mark.extended
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [

@@ -62,7 +62,7 @@ def test_a_mnemonic_goes_into_the_keystore_encrypted(tmp_path: Path) -> None:
     assert f"No keys in {tmp_path / 'none'}" in solvent("key", "list", "--keystore", str(tmp_path / "none")).stderr
 
 
-@pytest.mark.extended(except_cases=["arguments0-1-word"])
+@pytest.mark.extended(except_cases=["arguments2-1-64 hex digits"])
 @pytest.mark.parametrize(
     ("arguments", "code", "message"),
     [

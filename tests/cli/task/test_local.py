@@ -42,6 +42,7 @@ def compiled(tmp_path_factory: pytest.TempPathFactory) -> tuple[Path, dict[str, 
     return folder / "out", json.loads(result.output)
 
 
+@pytest.mark.extended
 def test_compiling_tells_operators_memory_gas_and_time(compiled: tuple[Path, dict[str, object]]) -> None:
     folder, found = compiled
     assert (folder / "bundle.task").stat().st_size > int(str(found["program_bytes"])) > 500
@@ -54,6 +55,7 @@ def test_compiling_tells_operators_memory_gas_and_time(compiled: tuple[Path, dic
         assert float(str(found[name])) > 0
 
 
+@pytest.mark.extended
 def test_running_twice_ends_in_one_state_root_and_another_seed_in_another(
     compiled: tuple[Path, dict[str, object]], tmp_path: Path
 ) -> None:
@@ -104,6 +106,7 @@ def test_what_cannot_be_lowered_is_refused_by_name_and_line(tmp_path: Path) -> N
     assert f"model.py:{line}" in said
 
 
+@pytest.mark.extended
 def test_noise_is_measured_in_any_segment_at_each_precision(compiled: tuple[Path, dict[str, object]]) -> None:
     measured = []
     for after in ("0", "3"):
@@ -118,6 +121,7 @@ def test_noise_is_measured_in_any_segment_at_each_precision(compiled: tuple[Path
     assert "the training has 6 steps: there is no segment after 6" in str(late.exception)
 
 
+@pytest.mark.extended
 def test_a_card_that_is_not_there_is_named(
     compiled: tuple[Path, dict[str, object]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -127,6 +131,7 @@ def test_a_card_that_is_not_there_is_named(
     assert "no CUDA device" in spoken.output
 
 
+@pytest.mark.extended
 def test_a_compiled_task_behind_a_url_is_submitted_and_nothing_uploaded(
     compiled: tuple[Path, dict[str, object]], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -152,6 +157,7 @@ def test_a_compiled_task_behind_a_url_is_submitted_and_nothing_uploaded(
         assert [node.blobs.size(one.root) is None for one in located] == [True, False]
 
 
+@pytest.mark.extended
 def test_long_tasks_are_cut_into_more_segments_so_that_audits_stay_cheap(
     compiled: tuple[Path, dict[str, object]],
 ) -> None:
@@ -164,6 +170,7 @@ def test_long_tasks_are_cut_into_more_segments_so_that_audits_stay_cheap(
     assert 10 < counts[2] < counts[3] == 100
 
 
+@pytest.mark.extended
 def test_no_segment_has_a_single_step_which_nobody_could_prove_to_have_replayed(
     compiled: tuple[Path, dict[str, object]],
 ) -> None:

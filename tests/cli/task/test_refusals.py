@@ -61,9 +61,7 @@ REFUSALS = {
 }  # fmt: skip
 
 
-@pytest.mark.extended(
-    except_cases=["a branch on data", "an operator without a definition", "a tensor of an earlier call"]
-)
+@pytest.mark.extended(except_cases=["a branch on data"])
 @pytest.mark.parametrize("name", REFUSALS)
 def test_what_a_forward_pass_may_not_do_is_refused_by_name_and_line(name: str, tmp_path: Path) -> None:
     forward, operator, reason = REFUSALS[name]

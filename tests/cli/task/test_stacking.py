@@ -87,6 +87,7 @@ def settle(market: Market, bundle: Bundle, start: Start, order: bytes = b"", see
     return market.run_until(name, "settled")
 
 
+@pytest.mark.extended
 def test_a_file_in_parts_ends_in_the_state_of_one_task(market: Market, bundle: Bundle) -> None:
     client = cast(Client, market.chain)
     first = settle(market, bundle, Start(until=4))
@@ -132,6 +133,7 @@ def test_a_model_is_fine_tuned_with_another_head_and_a_fresh_optimizer(
     assert text.endswith("drawn anew: 3.bias, 3.weight.")
 
 
+@pytest.mark.extended
 def test_a_state_that_nodes_have_lost_is_submitted_by_its_url(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -173,6 +175,7 @@ def run(*arguments: object) -> Any:
     return json.loads(result.output)
 
 
+@pytest.mark.extended
 def test_a_run_that_goes_on_from_its_state_ends_where_one_run_would(bundle: Bundle, tmp_path: Path) -> None:
     state = tmp_path / "state.safetensors"
     half = run(bundle.folder, "--until", 3, "--state", state)
@@ -181,6 +184,7 @@ def test_a_run_that_goes_on_from_its_state_ends_where_one_run_would(bundle: Bund
     assert rest["root"] == run(bundle.folder)["root"] != half["root"]
 
 
+@pytest.mark.extended
 def test_a_run_here_starts_from_a_task_or_a_state_and_ends_where_the_next_task_would(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -206,6 +210,7 @@ def test_a_run_here_starts_from_a_task_or_a_state_and_ends_where_the_next_task_w
         assert reason in str(refused.exception)
 
 
+@pytest.mark.extended
 def test_steps_outside_the_schedule_are_refused(bundle: Bundle) -> None:
     nobody = cast(Client, None)
     for wrong in ({"first_step": 2}, {"until": 7}):

@@ -99,6 +99,7 @@ def paid_for(market: Market, *names: bytes) -> int:
     return sum(amount for (_, role), amount in payments if role != "refund")
 
 
+@pytest.mark.extended
 def test_training_ends_when_the_model_is_good_enough_and_pays_for_those_parts_only(
     market: Market, bundle: Bundle
 ) -> None:
@@ -112,6 +113,7 @@ def test_training_ends_when_the_model_is_good_enough_and_pays_for_those_parts_on
     assert Path(told["model"]).stat().st_size > 24
 
 
+@pytest.mark.extended
 def test_parts_are_for_chosen_workers_alone_and_who_reads_them_is_said_first(market: Market, bundle: Bundle) -> None:
     known = {name for name, _ in market.chain.items(tasks.TASKS)}
     readers = [option for who in ("//Solver1", "//Verifier1") for option in ("--for", to_ss58(account(who)))]
@@ -128,6 +130,7 @@ def test_parts_are_for_chosen_workers_alone_and_who_reads_them_is_said_first(mar
     assert "--for is 'others', and the chain has no group of that name" in " ".join(refused.output.split())
 
 
+@pytest.mark.extended
 def test_an_interrupted_training_goes_on_by_the_command_that_it_names(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -175,6 +178,7 @@ def test_who_interrupts_a_submission_is_told_how_not_to_pay_for_it_twice(
     assert count_tasks(market) == known
 
 
+@pytest.mark.extended
 def test_a_target_that_is_never_reached_ends_with_the_schedule(market: Market, bundle: Bundle) -> None:
     told = document(train(bundle, "--part", 1, "--until", 2, "--stop-at", 0.9))
     assert (told["reached"], told["step"], told["accuracy"], told["not_needed"]) == (False, 2, 0, "0")

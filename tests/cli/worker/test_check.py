@@ -26,6 +26,7 @@ def look(*arguments: str) -> tuple[int, dict[str, Any]]:
     return done.exit_code, {one["name"]: one for one in json.loads(done.stdout)["checks"]}
 
 
+@pytest.mark.extended
 def test_a_machine_that_is_ready_is_told_so(url: str, tmp_path: Path) -> None:
     code, found = look("--suri", "//Solver", "--url", url, "--work-dir", str(tmp_path / "work"))
     assert {name for name, one in found.items() if one["ok"] is False} == set()
@@ -36,6 +37,7 @@ def test_a_machine_that_is_ready_is_told_so(url: str, tmp_path: Path) -> None:
     assert not (tmp_path / "work").exists(), "nothing is written"
 
 
+@pytest.mark.extended
 def test_what_is_missing_has_a_line_that_says_what_to_do(url: str, tmp_path: Path) -> None:
     config = tmp_path / "verifier.toml"
     config.write_text(f'suri = "//Nobody"\nurl = "{url}"\nbond = 500\n')

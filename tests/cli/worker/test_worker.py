@@ -218,6 +218,7 @@ def test_the_bond_of_a_false_accusation_counts_in_the_report_and_in_the_sums_of_
     view.indexes.close()
 
 
+@pytest.mark.extended
 def test_bonds_of_demands_and_of_challenges_and_the_pay_of_holders_are_counted(tmp_path: Path) -> None:
     chain = LedgerChain({"blobs": BLOBS}, rules=newest_version())
     market: Any = Market(tmp_path, chain=chain)  # type: ignore[arg-type]

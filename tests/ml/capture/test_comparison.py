@@ -158,7 +158,7 @@ SAME = {
 }
 
 
-@pytest.mark.extended(except_cases=["a plain model"])
+@pytest.mark.extended(except_cases=["NAdam"])
 @pytest.mark.parametrize("name", SAME)
 def test_what_trains_as_in_pytorch_is_said_to(name: str, tmp_path: Path) -> None:
     assert compared(tmp_path, **SAME[name]) == 5
@@ -232,6 +232,7 @@ def test_small_loaded_layers_begin_as_they_are(tmp_path: Path) -> None:
     assert first["mine.weight"].min() >= 0.01
 
 
+@pytest.mark.extended
 def test_what_a_library_loads_in_half_precision_is_said_to_be_widened(tmp_path: Path) -> None:
     load = (
         "torch.set_default_dtype(torch.bfloat16); self.more = nn.Linear(16, 16); torch.set_default_dtype(torch.float32)"
@@ -240,6 +241,7 @@ def test_what_a_library_loads_in_half_precision_is_said_to_be_widened(tmp_path: 
     assert "is trained in float32" in Bundle.open(tmp_path / "out").comparison_note
 
 
+@pytest.mark.extended
 def test_large_loaded_layers_are_brought(tmp_path: Path) -> None:
     weights = begin(tmp_path, init=LOADED.format(100))["mine.weight"]
     assert np.array_equal(weights, Bundle.open(tmp_path / "out").start["model.mine.weight"])
@@ -273,6 +275,7 @@ def test_another_interval_is_refused(tmp_path: Path) -> None:
         compared(tmp_path, "SOLVENT_SCHEDULE_INTERVAL = 3\n")
 
 
+@pytest.mark.extended
 @pytest.mark.parametrize("schedule", ["CosineAnnealingLR(optimizer, 1000)", "ExponentialLR(optimizer, 0.99)"])
 def test_usual_schedules_are_compared_at_their_highest_rate_too(schedule: str, tmp_path: Path) -> None:
     warm = f"optim.lr_scheduler.LinearLR(optimizer, 0.001, total_iters=100), optim.lr_scheduler.{schedule}"
@@ -280,7 +283,7 @@ def test_usual_schedules_are_compared_at_their_highest_rate_too(schedule: str, t
     assert compared(tmp_path, "STEPS = 1000\n", schedule=both) == 5
 
 
-@pytest.mark.extended(except_cases=["CyclicLR(optimizer, 0.001, 0.02, 4)-AdamW"])
+@pytest.mark.extended
 @pytest.mark.parametrize(
     "kind",
     ["AdamW", "Adam", "Adamax", "RAdam", "RMSprop", "SGD", "SGD, nesterov=True, momentum=0.9, weight_decay=0.1"],

@@ -132,7 +132,7 @@ LOSSES: dict[str, Loss] = {
 }
 
 
-@pytest.mark.extended(except_cases=["inverse functions", "an inverse short-time Fourier transform"])
+@pytest.mark.extended
 @pytest.mark.parametrize("name", [*FUNCTIONS, *LOSSES, "a bilinear layer"])
 def test_functions_train_as_in_double_precision(name: str) -> None:
     torch.manual_seed(4)

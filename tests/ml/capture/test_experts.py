@@ -65,6 +65,7 @@ def test_all_experts_together_give_what_the_chosen_ones_give(biased: bool) -> No
     torch.testing.assert_close(ask_every_expert(layer, x, chosen, shares), layer.ask_chosen(x, chosen, shares))
 
 
+@pytest.mark.extended
 def test_a_mixture_of_experts_trains_as_in_double_precision(monkeypatch: pytest.MonkeyPatch) -> None:
     library, functions = ModuleType(LIBRARY), Functions()
     library.ALL_EXPERTS_FUNCTIONS = functions  # type: ignore[attr-defined]

@@ -153,6 +153,7 @@ def test_an_error_in_the_file_is_shown_from_the_file_on(
     assert "ml/capture/file.py" not in said
 
 
+@pytest.mark.extended
 def test_a_table_is_trained_on_and_its_target_told(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     rows = "".join(f"{row / 7:.3f};{row % 3};{'yes' if row % 2 else 'no'}\n".replace(".", ",") for row in range(60))
     (tmp_path / "table.csv").write_text(f"size;rooms;sold\n{rows}")
@@ -163,6 +164,7 @@ def test_a_table_is_trained_on_and_its_target_told(tmp_path: Path, monkeypatch: 
     assert (bundle.record.samples, bundle.record.test_samples) == (48, 12)
 
 
+@pytest.mark.extended(except_cases=["lambda: ({}, {})"])
 @pytest.mark.parametrize("given", ["{}", "lambda: {}", "lambda: ({}, {})"])
 def test_a_loader_says_how_large_batches_are(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, given: str) -> None:
     text = DATA.replace("BATCH_SIZE, STEPS = 10, 5", "STEPS = 5") + BUILD

@@ -56,6 +56,7 @@ def test_an_optimizer_trains_as_in_pytorch(optimizer: str, tmp_path: Path) -> No
     assert compared(tmp_path, optimizer) == 5
 
 
+@pytest.mark.extended(except_cases=["Adadelta(model.parameters())"])
 @pytest.mark.parametrize("optimizer", ["Adadelta(model.parameters())", "Rprop(model.parameters())", "Muon(matrices)"])
 def test_so_it_does_on_a_schedule(optimizer: str, tmp_path: Path) -> None:
     assert compared(tmp_path, optimizer, ", optim.lr_scheduler.LinearLR(optimizer, 0.1, total_iters=15)") == 5

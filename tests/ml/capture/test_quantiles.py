@@ -45,6 +45,7 @@ class Scaled(nn.Module):
         return y * (quantile(y.view(-1, 4, 6), 0.3, 1) ** 2).sum()
 
 
+@pytest.mark.extended
 def test_the_program_is_the_one_that_release_0_2_0_captured() -> None:
     model, fields = Scaled(), (Field("x", "f32", (4,)), Field("y", "i32", ()))
     optimizer = torch.optim.SGD(model.parameters(), lr=0.1)

@@ -159,6 +159,7 @@ REFUSED: dict[str, tuple[Callable[[Tensor], Tensor], str]] = {
 }
 
 
+@pytest.mark.extended(except_cases=["rows are numbered"])
 @pytest.mark.parametrize("name", REFUSED)
 def test_what_no_program_can_have_is_refused_with_a_way_round(name: str) -> None:
     function, words = REFUSED[name]

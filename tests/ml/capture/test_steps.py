@@ -209,7 +209,7 @@ def step(model, optimizer, scaler, x, label):
 }
 
 
-@pytest.mark.extended(except_cases=["an average of the weights", "scaled losses of half precision"])
+@pytest.mark.extended
 @pytest.mark.parametrize("name", SAME)
 def test_a_step_trains_as_in_pytorch(name: str, tmp_path: Path) -> None:
     assert compiled(tmp_path, SAME[name]).compared_steps == 5
@@ -225,6 +225,7 @@ def test_several_models_have_the_names_that_step_gives_them(tmp_path: Path) -> N
     assert {name.removeprefix("model.") for name in kept if name.startswith("model.")} == names, "no batch is kept"
 
 
+@pytest.mark.extended
 def test_a_table_outside_of_the_model_is_no_part_of_it(tmp_path: Path) -> None:
     bundle = compiled(tmp_path, SAME["denoising, by a table outside of the model"])
     assert {tensor.name.partition(".")[0] for tensor in bundle.record.model_tensors} == {"times", "net"}

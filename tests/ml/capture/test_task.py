@@ -83,6 +83,7 @@ OPTIONS: list[dict[str, Any]] = [
 ]
 
 
+@pytest.mark.extended(except_cases=["mean-options1", "sum-options0"])
 @pytest.mark.parametrize("options", OPTIONS)
 @pytest.mark.parametrize("reduction", ["mean", "sum"])
 def test_every_kind_of_sgd_follows_pytorch(options: dict[str, Any], reduction: str) -> None:
@@ -96,6 +97,7 @@ def test_every_kind_of_sgd_follows_pytorch(options: dict[str, Any], reduction: s
         assert np.allclose(state[f"model.{name}"], parameter.detach().numpy(), rtol=1e-4, atol=1e-6)
 
 
+@pytest.mark.extended
 def test_a_small_digit_classifier_reaches_pytorchs_accuracy() -> None:
     train, test = load_mnist()
     torch.manual_seed(3)

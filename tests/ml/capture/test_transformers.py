@@ -100,6 +100,7 @@ class Slices(nn.Module):
         return running + x[:, :1].expand_as(x) + x.max(dim=2, keepdim=True).values + picked.amax(dim=1, keepdim=True)
 
 
+@pytest.mark.extended(except_cases=["Slices"])
 @pytest.mark.parametrize("part", [Attention, Slices])
 def test_a_part_of_a_transformer_trains_as_in_pytorch(part: type[nn.Module]) -> None:
     model = Classifier(part())

@@ -100,7 +100,7 @@ def session_of(folder: Path, limits: Limits) -> Session:
     """A solver on a chain that knows the tiny task's programs, and no blob at all."""
     chain = DirectChain()
     programs = {checked.root: program_bytes(checked) for checked in (TINY.program, TINY.init_program)}
-    chain.read = lambda descriptor, key, at=None: programs.get(key)  # type: ignore[method-assign, assignment, misc]
+    chain.read = lambda one, key=None, at=None: programs.get(key) if key else one.default  # type: ignore[method-assign, assignment, misc]
     return Session(chain, seed("//Solver1"), folder, Journal("solver", stream=io.StringIO()), AtOnce(), limits=limits)
 
 
@@ -142,6 +142,7 @@ except MemoryError:
 """
 
 
+@pytest.mark.extended
 def test_the_system_refuses_memory_beyond_the_limit() -> None:
     done = subprocess.run([sys.executable, "-c", HUNGRY], cwd=ROOT, capture_output=True, text=True, check=False)
     assert done.stdout == "refused\n", done.stderr

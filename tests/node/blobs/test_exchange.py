@@ -125,6 +125,7 @@ async def test_a_blob_of_one_node_is_read_at_another_and_then_held_there(kind: s
         assert asker.host.score(holder.host.id) >= 0
 
 
+@pytest.mark.extended(except_cases=["memory"])
 @BOTH
 @pytest.mark.trio
 async def test_a_range_in_the_middle_comes_first(kind: str, tmp_path: Path) -> None:
@@ -213,6 +214,7 @@ async def test_a_blob_that_no_peer_holds_is_looked_for_beyond_them(tmp_path: Pat
             await asker.get(bytes(32))
 
 
+@pytest.mark.extended(except_cases=["memory"])
 @BOTH
 @pytest.mark.trio
 async def test_a_false_unit_costs_its_sender_and_what_was_good_is_kept(kind: str, tmp_path: Path) -> None:
@@ -236,7 +238,7 @@ async def test_a_false_unit_costs_its_sender_and_what_was_good_is_kept(kind: str
         assert asker.host.score(honest.host.id) >= 0
 
 
-@pytest.mark.extended(except_cases=["0-memory", "262144-memory", "786432-memory", "2621440-memory"])
+@pytest.mark.extended(except_cases=["0-memory", "786432-socket", "2621440-socket"])
 @BOTH
 @pytest.mark.trio
 @pytest.mark.parametrize("claim", [0, UNIT_BYTES, 3 * UNIT_BYTES, 10 * UNIT_BYTES, 2**62])
@@ -261,6 +263,7 @@ async def test_a_peer_that_lies_about_the_size_fills_no_disk(kind: str, claim: i
         assert await asker.get(root) == data
 
 
+@pytest.mark.extended(except_cases=["memory"])
 @BOTH
 @pytest.mark.trio
 async def test_several_peers_send_at_once_and_one_that_falls_silent_does_not_stop_the_others(
@@ -280,6 +283,7 @@ async def test_several_peers_send_at_once_and_one_that_falls_silent_does_not_sto
         assert silent.asked
 
 
+@pytest.mark.extended(except_cases=["memory"])
 @BOTH
 @pytest.mark.trio
 async def test_a_fetch_survives_the_loss_of_its_only_peer_when_another_comes(kind: str, tmp_path: Path) -> None:

@@ -86,6 +86,7 @@ def test_finality_resumes_after_crashes_and_partitions_without_end(seed: int) ->
     assert simulate(seed, harsh=True).finalized >= 30
 
 
+@pytest.mark.extended
 def test_an_honest_node_that_blames_an_honest_one_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Finality, "on_catch_up", lambda self, data, peer, now: [Punish(peer, 1, "an answer")])
     with pytest.raises(SimulationFailed, match=r"holds 1 points against the honest node\d: an answer"):
@@ -123,6 +124,7 @@ def test_remembered_signatures_change_nothing(monkeypatch: pytest.MonkeyPatch) -
     assert Simulation(plan).run() == remembered
 
 
+@pytest.mark.extended
 def test_a_disk_that_forgets_what_was_synced_is_found_out(monkeypatch: pytest.MonkeyPatch) -> None:
     write = MemoryDatabase.write
 

@@ -8,6 +8,8 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
+import pytest
+
 from solvent.following import follow_loss, follow_task, wait_until_final
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import disputes, system, tasks
@@ -229,6 +231,7 @@ def test_without_an_index_the_methods_that_need_one_say_so(story: Story) -> None
         story.view.indexes = indexes
 
 
+@pytest.mark.extended
 def test_the_command_line_shows_the_market_of_a_running_node(tmp_path: Path) -> None:
     with running_node(tmp_path) as (_, client):
         alice, bob = derive_seed("//Alice"), to_ss58(public_key(derive_seed("//Bob")))

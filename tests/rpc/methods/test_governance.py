@@ -133,6 +133,7 @@ def assembly(tmp_path_factory: pytest.TempPathFactory) -> Assembly:
     return Assembly(tmp_path_factory.mktemp("assembly"))
 
 
+@pytest.mark.extended
 def test_the_treasurys_income_adds_up_to_what_it_has_in_spans_without_a_gap(assembly: Assembly) -> None:
     state = assembly.chain.state
     has = balances.spendable(state, treasury.ACCOUNT)
@@ -146,6 +147,7 @@ def test_the_treasurys_income_adds_up_to_what_it_has_in_spans_without_a_gap(asse
         assert (came["others"], came["paid"]) == (GIFT, 210 * TOKEN)
 
 
+@pytest.mark.extended
 def test_what_the_treasury_owes_is_listed_by_the_day_on_which_it_is_due(assembly: Assembly) -> None:
     found = assembly.result("governance_treasury")
     assert [(one["payment"], one["amount"]) for one in found["due"]] == [(1, str(90 * TOKEN)), (1, str(60 * TOKEN))]

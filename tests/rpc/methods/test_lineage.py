@@ -34,6 +34,7 @@ def view(market: Market, tmp_path: Path) -> Iterator[View]:
     view.indexes.close()
 
 
+@pytest.mark.extended
 def test_a_task_names_its_forebears_and_a_settled_one_its_successors(market: Market, view: View) -> None:
     def result(method: str, *params: Any) -> Any:
         return ask(view, method, *params)["result"]

@@ -122,6 +122,7 @@ def test_a_websocket_that_sends_bytes_is_answered_like_text(running: Running) ->
         assert json.loads(websocket.receive(30.0))["error"]["code"] == -32700
 
 
+@pytest.mark.extended
 def test_connections_that_come_and_go_leave_nothing_behind(running: Running) -> None:
     node, client = running
     for number in range(60):

@@ -54,6 +54,7 @@ def client(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Client]:
         yield client
 
 
+@pytest.mark.extended
 def test_jsonrpcclient_understands_results_errors_and_batches_over_http(client: Client) -> None:
     answer = httpx.post(client.url, json=jsonrpcclient.request("system_name")).json()
     assert jsonrpcclient.parse(answer).result == "solvent"
