@@ -251,9 +251,9 @@ class ScriptedVoting(referendum.Voting):
             "chain_getHeader": {"number": hex(self.block)},
             "chain_getBlockHash": node if self.forks else "0x",
             "governance_treasury": {"account": "treasury"},
-            "governance_referendum": {"status": "voting"} if self.block > 9 else None,
+            "governance_referendum": {"status": "enacted" if self.is_over(1) else "voting"} if self.block > 9 else None,
             "explorer_account": {"free": str(referendum.AMOUNT * TOKEN * self.is_over(0))},
-            "system_rules": {"version": 2 + self.is_over(1)},
+            "system_rules": {"upgrades": []},
             "explorer_validators": {"validators": VALIDATORS},
             "explorer_blocks": {"items": authors},
         }[method]
@@ -265,6 +265,6 @@ def test_votes_are_told_from_the_proposals_to_blocks_under_the_new_rules(monkeyp
     report = referendum.vote(ScriptedVoting(), silent)
     told = [what for _, what in report.figures["seen"]]
     assert told[-3] == "//Newcomer has 50 SOLV, say all 5 nodes"
-    assert told[-2] == "version 3 is in force on all nodes"
+    assert told[-2] == "all nodes have enacted the upgrade"
     with pytest.raises(ClusterError, match="the nodes have different blocks"):
         referendum.vote(ScriptedVoting(forks=True), silent)

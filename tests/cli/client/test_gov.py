@@ -16,6 +16,7 @@ from solvent.client import Client
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.governance_parameters import WATCHED
 from solvent.runtime.pallets import democracy
+from solvent.runtime.releases.versions import draft_version
 from tests.governance.assembly import Assembly
 from tests.support.chain import account
 from tests.support.node import dev_process, solvent
@@ -107,7 +108,7 @@ def test_a_chain_without_votes_says_why(height: int, words: str, capsys: pytest.
         (("propose", "set", "block.weight_limit=0", *ALICE), "no vote may change 'block.weight_limit'"),
         (("propose", "set", "governance.seats=many", *ALICE), "is a whole number, not 'many'"),
         (("propose", "set", "governance.seats=5", "fees.base=0.00002", *ALICE), "one proposal changes one group"),
-        (("propose", "rules", "9", *ALICE), "version 3 is next"),
+        (("propose", "rules", "9", *ALICE), f"version {draft_version() + 1} is next"),
         (("propose", "cancel", "99", *ALICE), "referendum 99 is unknown"),
         (("elect", "//Bob", *ALICE), "solvent gov elect --amount 100"),
         (("show", "99"), "there is no referendum 99"),
