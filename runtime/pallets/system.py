@@ -290,6 +290,11 @@ def block_hash(state: State, number: int) -> bytes | None:
     return None if link is None else link.parent
 
 
+def beacon_due(state: State, number: int) -> int:
+    """The clock height from which the `beacon` after block ``number`` exists."""
+    return number if has_one_author(state) else number + PARAMETERS.get(state).consensus.beacon_outputs
+
+
 def beacon(state: State, number: int, domain: bytes, identity: bytes) -> bytes | None:
     """32 unpredictable bytes that nobody knew before block ``number``, or None until they are final.
 

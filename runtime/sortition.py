@@ -1,0 +1,285 @@
+"""Sortition: the one draw of solvers, verifiers, profilers and holders.
+
+A beacon and the stakes that were committed before it fix an order of candidates, in which the chance to come next is
+proportional to stake. A draw takes the first candidates that qualify. Whatever an account does after the commitment can
+only remove that account: the others keep their order.
+
+The stakes are in a persistent B-tree of sums, sorted by price. An update copies one path, so the tree of an earlier
+block stays readable until it is pruned. Finding the next candidate takes one descent, O(log n).
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_right, insort
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from operator import attrgetter
+
+from solvent.runtime.codec import U32, U63, AccountId, Record
+from solvent.runtime.deadlines import Cursor, DeadlineQueue
+from solvent.runtime.drawing import derive_number
+from solvent.runtime.pallet import Context, InvariantBroken, Pallet
+from solvent.runtime.pallets import system
+from solvent.runtime.state import Map, State, Value
+from solvent.runtime.weights import CALLS
+
+FANOUT = 16
+"""The most entries of a node."""
+HISTORY = 512
+"""Blocks of `system.CLOCK` for which earlier stakes stay readable."""
+LOOKED_AT = 64
+LOOKED_AT_EACH = 32
+"""A draw of k accounts looks at `LOOKED_AT` + k * `LOOKED_AT_EACH` candidates at most. If a tenth of the stake
+qualifies, a draw of one finds nobody once in 25,000 times; the caller then waits for another beacon."""
+PRUNED = 2
+"""Earlier updates that each update, and each block, prunes: more than it adds."""
+ANY_PRICE = 2**63 - 1
+
+
+class Entry(Record):
+    """An account with its price and stake. If ``child`` names a node: that subtree's first price and account, and the
+    sum and ``count`` of its stakes."""
+
+    price: U63
+    account: AccountId
+    stake: U63
+    count: U32
+    child: U63
+
+
+Node = tuple[Entry, ...]
+
+
+class Version(Record):
+    """The tree at the end of ``block``. That block created the nodes from ``first`` on."""
+
+    block: U63
+    root: U63
+    first: U63
+
+
+class Offer(Record):
+    """An account's price and stake at the end of ``block``."""
+
+    block: U63
+    price: U63
+    stake: U63
+
+
+class Obsolete(Record):
+    """The nodes that an update of ``account`` in ``block`` replaced."""
+
+    block: U63
+    account: AccountId
+    nodes: tuple[U63, ...]
+
+
+_by_block, _by_key = attrgetter("block"), attrgetter("price", "account")
+
+
+class Stakes:
+    """Stakes as they were committed, laid end to end by price. Each unit of stake is a ticket."""
+
+    def __init__(self, root: Node, read: Callable[[int], Node] = lambda _: ()) -> None:
+        self._root, self._read = root, read
+        self._nodes: dict[int, Node] = {}
+
+    @classmethod
+    def of(cls, stakes: Iterable[tuple[bytes, int]]) -> Stakes:
+        """From a short list of (account, stake)."""
+        return cls.priced((0, account, stake) for account, stake in stakes)
+
+    @classmethod
+    def priced(cls, stakes: Iterable[tuple[int, bytes, int]]) -> Stakes:
+        """From a short list of (price, account, stake)."""
+        return cls(tuple(Entry(price, account, stake, 1, 0) for price, account, stake in sorted(stakes) if stake))
+
+    def total(self, limit: int = ANY_PRICE) -> tuple[int, int]:
+        """The sum and the number of the stakes whose price is at most ``limit``."""
+        node, stake, count = self._root, 0, 0
+        while within := [entry for entry in node if entry.price <= limit]:
+            whole = within[:-1] if within[-1].child else within
+            stake, count = stake + sum(one.stake for one in whole), count + sum(one.count for one in whole)
+            node = self._child(within[-1])
+        return stake, count
+
+    def price_reaching(self, stake: int, count: int, limit: int) -> int:
+        """The lowest price up to which there are ``count`` accounts and ``stake`` units, or ``limit`` if lower."""
+        all_stake, all_count = self.total(limit)
+        if all_stake < stake or all_count < count:
+            return limit
+        return max(self._find(stake - 1, "stake")[1].price, self._find(count - 1, "count")[1].price)
+
+    def order(self, randomness: bytes, limit: int = ANY_PRICE) -> Iterator[Entry]:
+        """Every account whose price is at most ``limit``, sampled by stake without replacement."""
+        left = self.total(limit)[0]
+        taken: list[tuple[int, int]] = []
+        while left:
+            ticket = derive_number(randomness, b"candidate" + len(taken).to_bytes(4, "big"), left)
+            for start, stake in taken:
+                if start > ticket:
+                    break
+                ticket += stake
+            start, entry = self._find(ticket, "stake")
+            insort(taken, (start, entry.stake))
+            left -= entry.stake
+            yield entry
+
+    def draw(
+        self, ctx: Context, randomness: bytes, count: int, qualifies: Callable[[bytes], bool], limit: int = ANY_PRICE
+    ) -> tuple[bytes, ...]:
+        """The first ``count`` accounts of the `order` that qualify, or fewer. Charges the block for the work."""
+        ctx.consume(CALLS["sortition.draw"])
+
+        def is_drawn(entry: Entry) -> bool:
+            ctx.consume(CALLS["sortition.candidate"])
+            return qualifies(entry.account)
+
+        candidates = islice(self.order(randomness, limit), most_candidates(count))
+        return tuple(entry.account for entry in islice(filter(is_drawn, candidates), count))
+
+    def entries(self, node: Node | None = None) -> Iterator[Entry]:
+        """Every account, cheapest first."""
+        for entry in self._root if node is None else node:
+            yield from self.entries(self._child(entry)) if entry.child else (entry,)
+
+    def _find(self, position: int, measure: str) -> tuple[int, Entry]:
+        """The account that covers ``position`` when the entries are summed by ``measure``, and where it starts."""
+        node, start, size = self._root, 0, attrgetter(measure)
+        while True:
+            for entry in node:
+                if position < start + size(entry):
+                    break
+                start += size(entry)
+            if not entry.child:
+                return start, entry
+            node = self._child(entry)
+
+    def _child(self, entry: Entry) -> Node:
+        if entry.child not in self._nodes:
+            self._nodes[entry.child] = self._read(entry.child)
+        return self._nodes[entry.child]
+
+
+def most_candidates(count: int) -> int:
+    """How many candidates a draw of ``count`` accounts looks at before it gives up."""
+    return LOOKED_AT + count * LOOKED_AT_EACH
+
+
+class Sortition:
+    """The stakes of one role, now and in recent blocks. Declares storage and a pruning hook in ``pallet``."""
+
+    def __init__(self, pallet: Pallet, name: str) -> None:
+        self.nodes: Map[int, Node] = pallet.map(f"{name}_nodes", U63, Node)
+        self.next_node: Value[int] = pallet.value(f"{name}_next_node", U63, 1)
+        self.versions: Value[tuple[Version, ...]] = pallet.value(
+            f"{name}_versions", tuple[Version, ...], (Version(0, 0, 1),)
+        )
+        self.offers: Map[bytes, tuple[Offer, ...]] = pallet.map(f"{name}_offers", AccountId, tuple[Offer, ...])
+        self.obsolete: DeadlineQueue[Obsolete] = DeadlineQueue(pallet, f"{name}_obsolete", Obsolete)
+        pallet.on_initialize(self.prune_stakes)
+        pallet.on_upgrade(4)(lambda state: self.obsolete.cursor.put(state, Cursor(system.CLOCK.get(state), 0)))
+
+    def remembers(self, state: State, block: int) -> bool:
+        """Whether the stakes at the end of ``block`` are still readable."""
+        return self.versions.get(state)[0].block <= block
+
+    def committed(self, state: State, block: int, among: Iterable[bytes] | None = None) -> Stakes:
+        """The stakes at the end of ``block``, or the oldest that are readable; only those ``among`` an allowlist."""
+        versions = self.versions.get(state)
+        version = versions[max(bisect_right(versions, block, key=_by_block) - 1, 0)]
+        if among is None:
+            return Stakes(self._node(state, version.root), lambda number: self._node(state, number))
+        offers = ((account, self.offer(state, version.block, account)) for account in among)
+        return Stakes.priced((offer.price, account, offer.stake) for account, offer in offers)
+
+    def offer(self, state: State, block: int, account: bytes) -> Offer:
+        """An account's price and stake at the end of ``block``."""
+        offers = (Offer(0, 0, 0), *(self.offers.get(state, account) or ()))
+        return offers[bisect_right(offers, block, key=_by_block) - 1]
+
+    def update(self, state: State, block: int, account: bytes, stake: int, price: int = 0) -> None:
+        """Commit an account's stake and price from ``block`` on; a stake of 0 removes it. Migrations give block 0."""
+        offers, versions = self.offers.get(state, account) or (), self.versions.get(state)
+        old, new = offers[-1] if offers else Offer(0, 0, 0), Offer(block, price if stake else 0, stake)
+        if (old.price, old.stake) == (new.price, new.stake):
+            return
+        last = versions[-1]
+        edit = _Edit(self, state, last.first if last.block == block else self.next_node.get(state))
+        root = last.root
+        if old.stake and (not stake or old.price != price):
+            root = edit.apply(root, Entry(old.price, account, 0, 1, 0))
+        if stake:
+            root = edit.apply(root, Entry(price, account, stake, 1, 0))
+        earlier = versions[:-1] if last.block == block else versions
+        self.versions.put(state, (*earlier, Version(block, root, edit.first)))
+        self.offers.put(state, account, (*(offers[:-1] if old.block == block else offers), new))
+        if block:
+            self.obsolete.schedule(state, block + HISTORY, Obsolete(block, account, tuple(edit.replaced)))
+            self._prune(state)
+
+    def prune_stakes(self, ctx: Context) -> None:
+        """Delete what updates replaced more than `HISTORY` blocks ago."""
+        ctx.consume(CALLS["sortition.prune"] * self._prune(ctx.state))
+
+    def check(self, state: State, expected: Iterable[tuple[int, bytes, int]]) -> None:
+        """Raises `InvariantBroken` unless the present stakes are the ``expected`` (price, account, stake)."""
+        stakes, wanted = self.committed(state, self.versions.get(state)[-1].block), Stakes.priced(expected)
+        if list(stakes.entries()) != list(wanted.entries()) or stakes.total() != wanted.total():
+            raise InvariantBroken(f"{self.nodes.name} holds {stakes.total()} (stake, accounts), not {wanted.total()}")
+
+    def _prune(self, state: State) -> int:
+        items = self.obsolete.take_due(state, system.CLOCK.get(state), PRUNED)
+        for item in items:
+            for number in item.nodes:
+                self.nodes.delete(state, number)
+            self.versions.put(state, tuple(one for one in self.versions.get(state) if one.block >= item.block))
+            offers = tuple(one for one in self.offers.get(state, item.account) or () if one.block >= item.block)
+            if any(one.stake for one in offers):
+                self.offers.put(state, item.account, offers)
+            else:
+                self.offers.delete(state, item.account)
+        return len(items)
+
+    def _node(self, state: State, number: int) -> Node:
+        return (self.nodes.get(state, number) or ()) if number else ()
+
+
+class _Edit:
+    """One update of a tree. Nodes from ``first`` on belong to this block alone, and are deleted when replaced."""
+
+    def __init__(self, tree: Sortition, state: State, first: int) -> None:
+        self.tree, self.state, self.first = tree, state, first
+        self.replaced: list[int] = []
+
+    def apply(self, root: int, entry: Entry) -> int:
+        """Insert or replace an entry, or remove it if it has no stake. Returns the new root."""
+        top = self._put(root, entry)
+        if len(top) > 1:
+            top = self._store(0, top)
+        return top[0].child if top else 0
+
+    def _put(self, number: int, entry: Entry) -> Node:
+        """The entries that stand for node ``number`` after the change: none, one, or two if it was split."""
+        node = (self.tree.nodes.get(self.state, number) or ()) if number else ()
+        after = bisect_right(node, _by_key(entry), key=_by_key)
+        if node and node[0].child:
+            index = max(after - 1, 0)
+            return self._store(number, (*node[:index], *self._put(node[index].child, entry), *node[index + 1 :]))
+        before = after - 1 if after and _by_key(node[after - 1]) == _by_key(entry) else after
+        return self._store(number, (*node[:before], *([entry] if entry.stake else []), *node[after:]))
+
+    def _store(self, number: int, node: Node) -> Node:
+        if number >= self.first:
+            self.tree.nodes.delete(self.state, number)
+        elif number:
+            self.replaced.append(number)
+        parts = (node[: FANOUT // 2], node[FANOUT // 2 :]) if len(node) > FANOUT else (node,)
+        return tuple(self._create(part) for part in parts if part)
+
+    def _create(self, node: Node) -> Entry:
+        number = self.tree.next_node.get(self.state)
+        self.tree.next_node.put(self.state, number + 1)
+        self.tree.nodes.put(self.state, number, node)
+        stake, count = sum(one.stake for one in node), sum(one.count for one in node)
+        return Entry(node[0].price, node[0].account, stake, count, number)
