@@ -133,6 +133,7 @@ CALLS = {
     "workers.register": 800_000,
     "workers.set_ask": 580_000,
     "workers.set_limits": 650_000,
+    "workers.set_terms": 140_000,
     "workers.unbond": 700_000,
     "workers.withdraw": 470_000,
 }

@@ -26,7 +26,7 @@ def keys_for(*people: str, box: bytes = BOX) -> tuple[groups.SealedKeys, ...]:
 
 
 class Closed(Market):
-    """A market whose task only some can read. Everybody knows today's rules."""
+    """A market whose task only some can read. Every worker declares this runtime, and has opted in."""
 
     __test__ = False
 
@@ -36,7 +36,10 @@ class Closed(Market):
         for who in PEOPLE:
             for role in workers.ROLES:
                 if workers.WORKERS.contains(self.state, (account(who), role)):
-                    self.submit(who, workers.Declare(role, system.RULES_VERSION))
+                    terms = workers.SetTerms(role, workers.consent.ANY_STAKE, private=True)
+                    assert all(
+                        one.ok for one in self.author((who, workers.Declare(role, system.RULES_VERSION)), (who, terms))
+                    )
         if group:
             self.submit(OWNER, groups.Create(group))
             self.author(*[(OWNER, groups.Admit(group, account(who))) for who in chosen])

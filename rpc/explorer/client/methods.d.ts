@@ -365,6 +365,8 @@ export interface CallTypes {
   "workers.unbond": { role: string; amount: Integer };
   /** Free everything that was unbonded long enough ago. */
   "workers.withdraw": { role: string };
+  /** Be drawn in `role` only for jobs that stake at most `maximum_stake`, and for private tasks if `private`. */
+  "workers.set_terms": { role: string; maximum_stake: Integer; private: boolean };
   /** Begin a group without members. */
   "groups.create": { group: string };
   /** Ask to join a group. */

@@ -43,6 +43,7 @@ export const CALLS = {
   "workers.bond_more": {"name": "Record", "tag": "BondMore", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "amount", "type": {"name": "U63"}}]},
   "workers.unbond": {"name": "Record", "tag": "Unbond", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "amount", "type": {"name": "U63"}}]},
   "workers.withdraw": {"name": "Record", "tag": "Withdraw", "fields": [{"name": "role", "type": {"name": "Text"}}]},
+  "workers.set_terms": {"name": "Record", "tag": "SetTerms", "fields": [{"name": "role", "type": {"name": "Text"}}, {"name": "maximum_stake", "type": {"name": "U63"}}, {"name": "private", "type": {"name": "Bool"}}]},
   "groups.create": {"name": "Record", "tag": "Create", "fields": [{"name": "group", "type": {"name": "Text"}}]},
   "groups.ask": {"name": "Record", "tag": "Ask", "fields": [{"name": "group", "type": {"name": "Text"}}]},
   "groups.admit": {"name": "Record", "tag": "Admit", "fields": [{"name": "group", "type": {"name": "Text"}}, {"name": "account", "type": {"name": "AccountId"}}]},

@@ -19,6 +19,7 @@ from solvent.runtime.pallets.workers.bonds import (
     unlock_reserve,
 )
 from solvent.runtime.pallets.workers.calls import BondMore, Declare, Register, SetAsk, SetLimits, Unbond, Withdraw
+from solvent.runtime.pallets.workers.consent import PAUSED, TERMS, SetTerms, Terms
 from solvent.runtime.pallets.workers.draws import Ask, Choice, choose_solver, choose_verifiers
 from solvent.runtime.pallets.workers.storage import (
     KNOWLEDGE,
@@ -64,10 +65,12 @@ __all__ = [
     "LIMITS",
     "LOCKS",
     "PALLET",
+    "PAUSED",
     "RESERVED",
     "ROLES",
     "ROSTER",
     "SOLVER",
+    "TERMS",
     "UNBONDING",
     "VERIFIER",
     "WORKERS",
@@ -95,7 +98,9 @@ __all__ = [
     "RosterFull",
     "SetAsk",
     "SetLimits",
+    "SetTerms",
     "Slashed",
+    "Terms",
     "TooManyChunks",
     "Unbond",
     "Unbonded",

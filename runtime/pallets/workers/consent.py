@@ -1,0 +1,97 @@
+"""The rule of consent: **nobody is put at a risk that it has not agreed to.**
+
+A draw locks a stake and starts a deadline without asking the worker, so a worker agrees in advance. Every draw asks
+`accepts` about every candidate:
+
+- A worker may state the largest stake that one job can lock. A submitter chooses the fee, and fines follow from it.
+- A private task names its workers, so its submitter can pick one that is offline. A worker opts in to such tasks.
+- A missed acceptance pauses the ask (`tasks.money`), so an outage costs only the jobs assigned before it is noticed.
+
+Releases before runtime version 4 can neither opt in nor resume. Their workers are drawn as before and never paused, but
+they are not fined for missing a private task, to which they never agreed.
+"""
+
+from __future__ import annotations
+
+from solvent.runtime.codec import U63, AccountId, Record
+from solvent.runtime.pallet import Context, InvariantBroken
+from solvent.runtime.pallets.workers.storage import KNOWLEDGE, PALLET, WORKERS, NotRegistered
+from solvent.runtime.state import Map, State
+from solvent.runtime.weights import CALLS
+
+CONSENT_SINCE = 4
+"""The first runtime version whose workers state their terms, and resume a paused ask."""
+ANY_STAKE = 2**63 - 1
+"""A `Terms.maximum_stake` that only the bond limits."""
+
+
+class Terms(Record):
+    """What a worker agreed to in block ``since``: the largest stake on one job, and whether it takes private tasks."""
+
+    maximum_stake: U63
+    private: bool
+    since: U63
+
+
+class SetTerms(Record):
+    """Be drawn in ``role`` only for jobs that stake at most ``maximum_stake``, and for private tasks if ``private``."""
+
+    role: str
+    maximum_stake: U63
+    private: bool
+
+
+TERMS: Map[tuple[bytes, str], Terms] = PALLET.map("terms", tuple[AccountId, str], Terms)
+"""Each worker's terms. One without an entry stakes what its bond allows, and has not opted in to private tasks."""
+PAUSED: Map[tuple[bytes, str], int] = PALLET.map("paused", tuple[AccountId, str], U63)
+"""Worker -> the block in which a missed acceptance paused its ask. The worker's next ask removes the entry."""
+
+
+@PALLET.call(weight=CALLS["workers.set_terms"])
+def set_terms(ctx: Context, origin: AccountId, args: SetTerms) -> None:
+    """State the largest stake on one job, and opt in to private tasks or out. Jobs at hand are not affected."""
+    if not WORKERS.contains(ctx.state, (origin, args.role)):
+        raise NotRegistered(f"this account is not registered as {args.role!r}")
+    TERMS.put(ctx.state, (origin, args.role), Terms(args.maximum_stake, args.private, ctx.number))
+
+
+def accepts(state: State, account: bytes, role: str, stake: int, is_private: bool, before: int) -> bool:
+    """Return whether a worker had agreed by block ``before`` to a job with this stake. A later change of its terms
+    keeps it out, so nobody can join a draw whose beacon it has seen."""
+    terms = TERMS.get(state, (account, role))
+    if terms is not None:
+        return terms.since <= before and stake <= terms.maximum_stake and (terms.private or not is_private)
+    if not is_private:
+        return True
+    known = KNOWLEDGE.get(state, (account, role))
+    return known is None or (known.rules < CONSENT_SINCE and known.since <= before)
+
+
+def has_opted_in(state: State, account: bytes, role: str) -> bool:
+    """Return whether a worker has agreed to private tasks."""
+    terms = TERMS.get(state, (account, role))
+    return terms is not None and terms.private
+
+
+def can_resume(state: State, account: bytes, role: str) -> bool:
+    """Return whether a worker's release notices that its ask was paused, and resumes it."""
+    known = KNOWLEDGE.get(state, (account, role))
+    return known is not None and known.rules >= CONSENT_SINCE
+
+
+def forget(state: State, account: bytes, role: str) -> None:
+    """Remove the terms of a worker that has left."""
+    TERMS.delete(state, (account, role))
+    PAUSED.delete(state, (account, role))
+
+
+@PALLET.check
+def check_terms(state: State) -> None:
+    """Terms are removed with their worker, and a paused ask has no capacity."""
+    for key in TERMS.keys(state):
+        if not WORKERS.contains(state, key):
+            raise InvariantBroken(f"{key} is no worker, and the chain keeps its terms")
+    for key in PAUSED.keys(state):
+        worker = WORKERS.get(state, key)
+        if worker is None or worker.capacity:
+            raise InvariantBroken(f"{key} is recorded as paused, and is {worker}")
