@@ -66,7 +66,8 @@ class Context:
     whose ``load`` has counted everything. ``drop_handled`` removes the deadline that a hook is at, should it fail.
     ``slot`` and ``output`` (the author's VRF output) come from the header's digest, and ``logs`` are the items that
     hooks add to it. ``defects`` are for the node that runs the executive, which should tell a person. ``lowest_asks``
-    are those of workers, by role, as far as a hook has looked for them in this block.
+    are those of workers, by role, as far as a hook has looked for them in this block. ``unbacked`` are the accounts
+    that lost pledged tokens in this block; governance reduces their votes when it ends.
     """
 
     state: State
@@ -91,6 +92,7 @@ class Context:
     output: bytes = b""
     logs: list[DigestItem] = field(default_factory=list)
     defects: list[Defect] = field(default_factory=list)
+    unbacked: list[bytes] = field(default_factory=list)
     lowest_asks: dict[str, int] = field(default_factory=dict)
 
     def deposit(self, event: Record) -> None:

@@ -10,9 +10,10 @@ from solvent.runtime.block import Header, Seal, Slot, seal_message
 from solvent.runtime.codec import replace
 from solvent.runtime.crypto import public_key, sign
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import offences, randomness, session, staking, system
+from solvent.runtime.pallets import balances, offences, randomness, session, staking, system
 from solvent.runtime.pallets.session.members import commit_members
 from solvent.runtime.pallets.session.rotation import begin_block
+from solvent.runtime.pallets.staking.rewards import AUTHORS, pay_rewards
 from solvent.runtime.parameters import MAINNET, TOKEN
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
@@ -36,6 +37,8 @@ def consensus(world: World) -> Iterator[Case]:
     yield from keys_and_stakes(world)
     yield from equivocations(world)
     yield Case("staking.elect.candidate", elect, parts=CANDIDATES)
+    world.write(put_authors)
+    yield Case("staking.reward.author", reward, parts=MEMBERS)
     world.write(lambda state: session.ELECTED.put(state, True))
     yield Case("session.rotate.member", rotate, parts=MEMBERS)
 
@@ -135,6 +138,19 @@ def gather(ctx: Context) -> None:
 def elect(ctx: Context) -> None:
     staking.hold_election(ctx)
     assert session.ELECTED.get(ctx.state)
+
+
+def put_authors(state: State) -> None:
+    """Every member has authored blocks, and tasks have paid for them."""
+    AUTHORS.put(state, tuple(map(validator, range(MEMBERS))))
+    for number in range(MEMBERS):
+        staking.EARNINGS.put(state, validator(number), staking.Earnings(10**6, 1 + number, STAKE, STAKE))
+    give_held(state, balances.TREASURY, STAKE, {staking.REWARD_REASON: STAKE})
+
+
+def reward(ctx: Context) -> None:
+    pay_rewards(ctx)
+    assert len(ctx.events) == MEMBERS
 
 
 def rotate(ctx: Context) -> None:

@@ -5,11 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from solvent.bench.weights.weighing import FINALIZED, Action, Case, World, account, call, give_held, schedule_alone
+from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import council, democracy, governance, payments, treasury
-from solvent.runtime.pallets.council.elections import hold_election
+from solvent.runtime.pallets import balances, council, democracy, governance, payments, staking, treasury
+from solvent.runtime.pallets.council.elections import hold_election, reduce_ballots
 from solvent.runtime.pallets.council.motions import close_motions
-from solvent.runtime.pallets.council.storage import MAXIMUM_CANDIDATES, MAXIMUM_NAMES, Ballot, Motion
+from solvent.runtime.pallets.council.storage import MAXIMUM_CANDIDATES, MAXIMUM_MOTIONS, MAXIMUM_NAMES, Ballot, Motion
 from solvent.runtime.pallets.democracy.flow import launch, process_dues
 from solvent.runtime.pallets.democracy.storage import (
     MAXIMUM_BACKERS,
@@ -24,7 +25,15 @@ from solvent.runtime.pallets.democracy.storage import (
     Voter,
 )
 from solvent.runtime.pallets.democracy.threshold import CONVICTIONS, NOTHING, stakes_of
-from solvent.runtime.pallets.governance.locks import BALLOT, CANDIDACY, CONVICTION, MAXIMUM_CONVICTIONS, VOTES
+from solvent.runtime.pallets.democracy.votes import reduce_votes
+from solvent.runtime.pallets.governance.locks import (
+    BALLOT,
+    CANDIDACY,
+    CONVICTION,
+    MAXIMUM_CONVICTIONS,
+    VOTES,
+    reduce_locks,
+)
 from solvent.runtime.pallets.governance.storage import Lock
 from solvent.runtime.pallets.payments import (
     MAXIMUM_LENGTH,
@@ -47,7 +56,7 @@ PAYMENT = Pay(ASKER, (Part(TOKEN, 7),) * MAXIMUM_PARTS, "p" * MAXIMUM_LENGTH)
 DEPOSIT = 1_000 * TOKEN
 RUNNING = tuple(range(MAXIMUM_REFERENDA))
 OVER = tuple(range(MAXIMUM_REFERENDA, 2 * MAXIMUM_REFERENDA))
-REQUESTS = tuple(range(MAXIMUM_REQUESTS - 1))
+REQUESTS = tuple(range(MAXIMUM_REQUESTS))
 
 
 def referendum(status: str) -> Referendum:
@@ -89,6 +98,7 @@ def put_council(state: State) -> None:
     council.MEMBERS.put(state, COUNCIL)
     council.SEATS.put(state, len(COUNCIL))
     council.CANDIDATES.put(state, CANDIDATES)
+    council.RUNNERS_UP.put(state, CANDIDATES[len(COUNCIL) :])
     for number, who in enumerate(CANDIDATES):
         council.SUPPORT.put(state, who, (1 + number) * TOKEN)
     council.SUPPORT.put(state, NOVICE, 10**6 * TOKEN)
@@ -96,6 +106,10 @@ def put_council(state: State) -> None:
     actions: tuple[council.Action, ...] = (council.PutToVote(PAYMENT, False), council.ApprovePayment(REQUESTS[-1]))
     for number, action in enumerate(actions):
         council.MOTIONS.put(state, number, Motion(action, COUNCIL[0], COUNCIL[:-1], (), FINALIZED))
+    for number in range(len(actions), MAXIMUM_MOTIONS):
+        council.MOTIONS.put(state, number, Motion(actions[0], COUNCIL[number // 2], COUNCIL[:-1], (), FINALIZED))
+    council.storage.MOTION_COUNT.put(state, MAXIMUM_MOTIONS)
+    payments.pin_request(state, REQUESTS[-1])
     for number in REQUESTS:
         payments.REQUESTS.put(state, number, Request(ASKER, PAYMENT, TOKEN, 0))
     payments.WAITING.put(state, REQUESTS)
@@ -140,6 +154,21 @@ def due_part(ctx: Context) -> None:
     assert ctx.events
 
 
+def put_pledge(state: State) -> None:
+    """The voter's stake backs all its locks."""
+    give_held(state, VOTER, 10**6 * TOKEN, {staking.REASON: 99 * TOKEN})
+    balances.HOLDS.delete(state, (VOTER, governance.REASON))
+    balances.set_pledge(state, VOTER, 99 * TOKEN)
+
+
+def lose_pledge(ctx: Context) -> None:
+    """A slash that reduces every lock, every vote and the ballot."""
+    balances.move_held(ctx, VOTER, staking.REASON, treasury.ACCOUNT, 99 * TOKEN - TOKEN // 2)
+    for hook in (reduce_locks, reduce_votes, reduce_ballots):
+        hook(ctx)
+    assert council.BALLOTS.get(ctx.state, VOTER) == Ballot(CANDIDATES[:MAXIMUM_NAMES], TOKEN // 2)
+
+
 def governing(world: World) -> Iterator[Case]:
     """Votes, the council, and the treasury's payments."""
     for prepare in (put_votes, put_proposals, put_council):
@@ -160,13 +189,15 @@ def governing(world: World) -> Iterator[Case]:
     yield Case("council.elect", call(VOTER, council.Elect(CANDIDATES[-MAXIMUM_NAMES:], 10**3 * TOKEN)))
     yield Case("council.election.candidate", hold_election, parts=MAXIMUM_CANDIDATES)
     world.write(lambda state: democracy.RUNNING.put(state, RUNNING[: MAXIMUM_OF_COUNCIL - 1]))
-    yield Case("council.move", call(COUNCIL[0], council.Move(council.PutToVote(PAYMENT, False))))
+    yield Case("council.move", call(COUNCIL[-1], council.Move(council.PutToVote(PAYMENT, False))))
     yield Case("council.speak", call(COUNCIL[-1], council.Speak(0, True)))
     yield Case("council.speak.payment", call(COUNCIL[-1], council.Speak(1, True)))
     yield Case("council.due", due_motion(0))
     yield Case("council.due.payment", due_motion(1))
     world.write(put_council_of_one)
     yield Case("council.move.alone", call(COUNCIL[0], council.Move(council.ApprovePayment(REQUESTS[-1]))))
-    yield Case("payments.ask", call(ASKER, payments.Ask(PAYMENT)))
+    yield Case("payments.ask", call(NOVICE, payments.Ask(replace(PAYMENT, parts=(Part(DEPOSIT, 7),) * MAXIMUM_PARTS))))
     yield Case("payments.withdraw", call(ASKER, payments.Withdraw(0)))
     yield Case("payments.due", due_part)
+    world.write(put_pledge)
+    yield Case("governance.reduce", lose_pledge)

@@ -4,10 +4,15 @@
 An account exists while its free balance is at least the *existential deposit*; below that it is removed and the rest,
 the *dust*, is burned. Holds keep an account alive: nothing may take its free balance below the deposit while they
 last, so releasing a hold never fails. Every unit is in exactly one account: `ISSUANCE` is their sum, below 2^63.
+
+Bonded units can also back votes; they are then *pledged*. Pledged units that a bond releases move to the governance
+hold, so unbonding escapes no lock. A pledge never prevents a slash: the account's votes shrink instead.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
 from solvent.runtime.codec import U63, AccountId, Record
@@ -23,6 +28,10 @@ PALLET = Pallet("balances")
 MAX_ISSUANCE = 2**63 - 1
 TREASURY = hash_tagged(b"solvent:account", b"treasury")
 """The treasury's account, known here so that pallets before the treasury's own can pay into it."""
+BONDS = (b"stake", b"bond:solver", b"bond:verifier", b"bond:holder")
+"""Reasons of the holds that can be pledged: the bonds of validators, workers and holders."""
+GOVERNANCE = b"governance"
+"""The reason under which voters' and candidates' other tokens are held."""
 
 
 class Account(Record):
@@ -39,6 +48,8 @@ EMPTY = Account(0, 0)
 ACCOUNTS: Map[bytes, Account] = PALLET.map("accounts", AccountId, Account)
 HOLDS: Map[tuple[bytes, bytes], int] = PALLET.map("holds", tuple[AccountId, bytes], U63)
 ISSUANCE = PALLET.value("issuance", U63, 0)
+PLEDGED: Map[bytes, int] = PALLET.map("pledged", AccountId, U63)
+"""The units of an account's bonds that back its governance locks."""
 
 # --- events
 
@@ -230,6 +241,35 @@ def spendable(state: State, who: bytes) -> int:
     return max(free(state, who) - existential_deposit(state), 0)
 
 
+def bonded(state: State, who: bytes) -> int:
+    """Units in all bonds of the account, including those that are unbonding."""
+    return sum(held(state, who, reason) for reason in BONDS)
+
+
+def pledged(state: State, who: bytes) -> int:
+    """Bonded units that back the account's governance locks."""
+    return PLEDGED.get(state, who) or 0
+
+
+def set_pledge(state: State, who: bytes, amount: int) -> None:
+    """Let ``amount`` bonded units back the account's governance locks."""
+    if amount:
+        PLEDGED.put(state, who, amount)
+    elif PLEDGED.contains(state, who):
+        PLEDGED.delete(state, who)
+
+
+@contextmanager
+def spending_bond(ctx: Context, who: bytes) -> Iterator[None]:
+    """Within this context, released bonds become free even if pledged. Use it to pay a duty's cost out of a bond: the
+    pledge shrinks as it does after a slash."""
+    before = pledged(ctx.state, who)
+    set_pledge(ctx.state, who, 0)
+    yield
+    set_pledge(ctx.state, who, before)
+    _note_loss(ctx, who)
+
+
 def transfer(ctx: Context, source: bytes, to: bytes, amount: int, keep_alive: bool = False) -> None:
     """Move free units. Raises `InsufficientBalance`, `KeepAlive` or `ExistentialDeposit` before any write."""
     if source == to or amount == 0:
@@ -293,13 +333,15 @@ def hold(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
 
 
 def release(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
-    """Make held units free again."""
+    """Make held units free again, except pledged ones that no other bond covers: governance holds those."""
     if amount == 0:
         return
     _take_held(ctx.state, who, reason, amount)
     before = account(ctx.state, who)
     ACCOUNTS.put(ctx.state, who, Account(before.free + amount, before.held))
     ctx.deposit(Released(who, reason, amount))
+    if reason in BONDS and (uncovered := _cut_pledge(ctx.state, who)):
+        hold(ctx, who, GOVERNANCE, uncovered)
 
 
 def move_held(ctx: Context, who: bytes, reason: bytes, to: bytes, amount: int) -> None:
@@ -307,6 +349,7 @@ def move_held(ctx: Context, who: bytes, reason: bytes, to: bytes, amount: int) -
     if amount == 0:
         return
     _take_held(ctx.state, who, reason, amount)
+    _note_loss(ctx, who)
     credit(ctx, to, amount)
     ctx.deposit(HeldMoved(who, reason, to, amount))
 
@@ -329,6 +372,7 @@ def burn_held(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
     if amount == 0:
         return
     _take_held(ctx.state, who, reason, amount)
+    _note_loss(ctx, who)
     ISSUANCE.put(ctx.state, ISSUANCE.get(ctx.state) - amount)
     ctx.deposit(Burned(who, amount))
 
@@ -359,6 +403,22 @@ def _take_held(state: State, who: bytes, reason: bytes, amount: int) -> None:
         HOLDS.put(state, (who, reason), under_reason - amount)
     before = account(state, who)
     ACCOUNTS.put(state, who, Account(before.free, before.held - amount))
+
+
+def _cut_pledge(state: State, who: bytes) -> int:
+    """Reduce the account's pledge to what its bonds cover, and return the difference."""
+    before = pledged(state, who)
+    after = min(before, bonded(state, who)) if before else 0
+    if after < before:
+        set_pledge(state, who, after)
+    return before - after
+
+
+def _note_loss(ctx: Context, who: bytes) -> None:
+    """If the account has lost pledged units, have its votes reduced at the end of the block, and count that work."""
+    if _cut_pledge(ctx.state, who) and who not in ctx.unbacked:
+        ctx.unbacked.append(who)
+        ctx.consume(CALLS["governance.reduce"])
 
 
 @PALLET.check

@@ -3,6 +3,8 @@
 Somebody asks for a payment and puts up a bond; the council approves that, or a referendum decides to pay. A payment has
 parts, each with the time after which it is due. On its next day of payment the treasury pays every part that is due, as
 far as its money reaches; what it lacks waits for the next one. It pays out of its own account, and makes no money.
+
+In each spend period the council may approve `COUNCIL_SHARE` of the treasury's balance. Larger sums need a referendum.
 """
 
 from __future__ import annotations
@@ -21,7 +23,9 @@ from solvent.runtime.weights import CALLS
 PALLET = Pallet("payments")
 
 MAXIMUM_REQUESTS = 64
-"""Requests that may wait for the council."""
+"""Requests that may wait for the council. In a full list, the smallest bond gives way to a larger one."""
+COUNCIL_SHARE = PARTS // 20
+"""The part of the treasury's balance that the council may approve in a spend period. No vote changes it."""
 MAXIMUM_PARTS = 12
 MAXIMUM_LENGTH = 200
 """Bytes of what a payment is for."""
@@ -83,6 +87,13 @@ class Over(Record):
     payment: U63
 
 
+class Spending(Record):
+    """What the council has approved in the spend period that ends at clock height ``until``."""
+
+    until: U63
+    amount: U63
+
+
 # --- storage
 
 COUNT = PALLET.value("count", U63, 0)
@@ -90,6 +101,9 @@ COUNT = PALLET.value("count", U63, 0)
 REQUESTS: Map[int, Request] = PALLET.map("requests", U63, Request)
 WAITING: Value[tuple[int, ...]] = PALLET.value("waiting", tuple[U63, ...], ())
 """Numbers of the requests that wait for the council."""
+PINNED: Value[tuple[int, ...]] = PALLET.value("pinned", tuple[U63, ...], ())
+"""Numbers of requests, once for each motion that names one. These are neither withdrawn nor displaced."""
+SPENDING = PALLET.value("spending", Spending, Spending(0, 0))
 PAYMENTS: Map[int, Payment] = PALLET.map("payments", U63, Payment)
 DUES: DeadlineQueue[Due] = DeadlineQueue(PALLET, "dues", Due)
 OVER: DeadlineQueue[Over] = DeadlineQueue(PALLET, "over", Over)
@@ -111,7 +125,8 @@ class PaymentAsked(Record):
 
 @PALLET.event
 class RequestEnded(Record):
-    """A request was ``approved``, ``rejected`` or ``withdrawn``; all but a rejected one have their bond back."""
+    """A request was ``approved``, ``rejected``, ``withdrawn`` or ``displaced`` by one with a larger bond; all but a
+    rejected one have their bond back."""
 
     request: U63
     how: str
@@ -168,7 +183,17 @@ class NotTheAsker(DispatchError):
 
 @PALLET.error
 class TooManyRequests(DispatchError):
-    """As many requests as the chain allows wait for the council."""
+    """As many requests as the chain allows wait for the council, none with a smaller bond."""
+
+
+@PALLET.error
+class UnderMotion(DispatchError):
+    """The council is voting on the request, so it cannot be withdrawn."""
+
+
+@PALLET.error
+class OverBudget(DispatchError):
+    """The payment is larger than what the council may still approve in this spend period."""
 
 
 # --- calls
@@ -190,24 +215,38 @@ class Withdraw(Record):
 def ask(ctx: Context, origin: AccountId, args: Ask) -> None:
     """Ask for a payment. The bond is lost if the council rejects it."""
     require_payable(ctx.state, args.payment)
-    waiting = WAITING.get(ctx.state)
-    if len(waiting) >= MAXIMUM_REQUESTS:
-        raise TooManyRequests(f"{len(waiting)} requests wait for the council; ask again when it has decided on some")
     number, amount = _take_number(ctx.state), total(args.payment)
     bond = compute_bond(ctx.state, amount)
+    if len(WAITING.get(ctx.state)) >= MAXIMUM_REQUESTS:
+        _displace_smallest(ctx, bond)
     balances.hold(ctx, origin, bond_reason(number), bond)
     REQUESTS.put(ctx.state, number, Request(origin, args.payment, bond, ctx.clock))
-    WAITING.put(ctx.state, (*waiting, number))
+    WAITING.put(ctx.state, (*WAITING.get(ctx.state), number))
     ctx.deposit(PaymentAsked(number, origin, args.payment.to, amount, bond))
 
 
 @PALLET.call(weight=CALLS["payments.withdraw"])
 def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
-    """Withdraw a request."""
+    """Withdraw a request that no motion names."""
     request = require_request(ctx.state, args.request)
     if request.asker != origin:
         raise NotTheAsker(f"another account has asked for payment {args.request}")
+    if args.request in PINNED.get(ctx.state):
+        raise UnderMotion(f"the council is voting on request {args.request}; wait until its motion has ended")
     _end_request(ctx, args.request, request, "withdrawn")
+
+
+def _displace_smallest(ctx: Context, bond: int) -> None:
+    """End the request with the smallest bond, the newest of equals, if ``bond`` is larger. Raises `TooManyRequests`."""
+    waiting, pinned = WAITING.get(ctx.state), PINNED.get(ctx.state)
+    requests = ((number, require_request(ctx.state, number)) for number in waiting if number not in pinned)
+    number, smallest = min(requests, key=lambda one: (one[1].bond, -one[0]))
+    if smallest.bond >= bond:
+        raise TooManyRequests(
+            f"{len(waiting)} requests wait for the council, and a bond of {bond} units does not exceed the smallest, "
+            f"{smallest.bond}; ask again when it has decided on some, or propose a referendum"
+        )
+    _end_request(ctx, number, smallest, "displaced")
 
 
 # --- functions for the pallets that decide
@@ -248,9 +287,45 @@ def require_request(state: State, number: int) -> Request:
     return request
 
 
+def pin_request(state: State, number: int) -> None:
+    """Keep a request on the list while a motion names it."""
+    PINNED.put(state, (*PINNED.get(state), number))
+
+
+def unpin_request(state: State, number: int) -> None:
+    """Undo one `pin_request`."""
+    pinned = list(PINNED.get(state))
+    pinned.remove(number)
+    PINNED.put(state, tuple(pinned))
+
+
+def spending_at(state: State, clock: int) -> Spending:
+    """Return what the council has approved in the spend period of that clock height."""
+    last = SPENDING.get(state)
+    return last if clock < last.until else Spending(day_of_payment(state, clock + 1), 0)
+
+
+def council_budget(state: State, clock: int) -> int:
+    """Return what the council may still approve in the spend period of that clock height."""
+    cap = balances.spendable(state, treasury.ACCOUNT) * COUNCIL_SHARE // PARTS
+    return max(cap - spending_at(state, clock).amount, 0)
+
+
+def require_budget(ctx: Context, payment: Pay) -> None:
+    """Raise `OverBudget` unless the council may approve the payment. All its parts count now, whenever they are due."""
+    budget = council_budget(ctx.state, ctx.clock)
+    if total(payment) > budget:
+        raise OverBudget(
+            f"{total(payment)} units, where the council may approve {budget} more in this spend period; a larger "
+            "payment needs a referendum"
+        )
+
+
 def approve_request(ctx: Context, number: int) -> None:
-    """Let the treasury owe what somebody has asked for."""
-    request = require_request(ctx.state, number)
+    """Let the treasury owe what somebody has asked for, out of the council's budget. Raises `OverBudget`."""
+    request, spent = require_request(ctx.state, number), spending_at(ctx.state, ctx.clock)
+    require_budget(ctx, request.payment)
+    SPENDING.put(ctx.state, replace(spent, amount=spent.amount + total(request.payment)))
     _end_request(ctx, number, request, "approved")
     _owe(ctx, number, request.payment)
 

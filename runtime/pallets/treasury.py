@@ -1,4 +1,5 @@
 """Treasury: the network's own account. It receives a share of every fee and of every settled job.
+Part of the latter is held for validators (`solvent.runtime.pallets.staking.rewards`).
 
 Nobody holds its key: the account id is a hash of its name. Rounding is in favour of the other side: the treasury's
 share is rounded down and the author, or the payee, keeps the remainder.
@@ -10,7 +11,7 @@ from typing import Any
 
 from solvent.runtime.codec import U63, AccountId, Record
 from solvent.runtime.pallet import Context, InvariantBroken, Pallet
-from solvent.runtime.pallets import balances, system
+from solvent.runtime.pallets import balances, staking, system
 from solvent.runtime.parameters import PARTS
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
@@ -42,12 +43,13 @@ def distribute_fees(ctx: Context) -> None:
 
     An author whose account does not exist and would not be opened by its part leaves that to the treasury.
     """
-    if ctx.fees == 0:
-        return
     share = compute_share(ctx.state, ctx.fees)
     rest = ctx.fees - share
     if balances.free(ctx.state, ctx.author) + rest < balances.existential_deposit(ctx.state):
         share, rest = ctx.fees, 0
+    staking.count_block(ctx, rest)
+    if ctx.fees == 0:
+        return
     balances.credit(ctx, ACCOUNT, share)
     balances.credit(ctx, ctx.author, rest)
     ctx.deposit(FeesDistributed(ctx.author, rest, share))

@@ -21,7 +21,7 @@ RUNNERS_UP = ("//Dave", "//Eve")
 LOWER_FEE = democracy.SetParameters("fees", (Change("base", 50_000),))
 MORE_FOR_AUTHORS = democracy.SetParameters("fees", (Change("treasury_share", PARTS // 2),))
 LONGER_VOTES = democracy.SetParameters("governance", (Change("voting_blocks", 240), Change("term_blocks", 1_200)))
-GIFT = 2_000 * TOKEN
+GIFT = 10_000 * TOKEN
 
 
 def pay(suri: str, purpose: str, *parts: tuple[int, int]) -> Pay:

@@ -71,11 +71,11 @@ def test_a_ballot_can_be_changed_and_taken_back(town: Town) -> None:
     town.submit("//Ferdie", Elect((bob, eve), 50 * TOKEN))
     town.submit("//Ferdie", Elect((eve,), 20 * TOKEN))
     assert [council.support_of(town.state, who) for who in (bob, eve)] == [0, 20 * TOKEN]
+    town.submit("//Ferdie", Elect((), 0))
+    assert balances.held(town.state, account("//Ferdie"), governance.REASON) == 0, "no election has counted it"
     town.reject("//Ferdie", Elect((eve, eve), TOKEN), "BadBallot")
     town.reject("//Ferdie", Elect((eve,), 0), "BadBallot")
     town.reject("//Ferdie", Elect((), 5), "BadBallot")
-    town.submit("//Ferdie", Elect((), 0))
-    assert balances.held(town.state, account("//Ferdie"), governance.REASON) == 0
 
 
 def test_a_full_list_of_candidates_gives_way_to_more_support(town: Town) -> None:
@@ -128,7 +128,7 @@ def test_a_motion_that_too_few_want_is_dropped(seated: Town) -> None:
 def test_majorities_are_of_all_seats_so_that_few_members_decide_nothing_alone(town: Town) -> None:
     town.seat("//Eve")
     fill_treasury(town, 100)
-    town.submit("//Eve", Ask(pay((90, 0))))
+    town.submit("//Eve", Ask(pay((4, 0))))
     for action in (ApprovePayment(0), PutToVote(LOWER_FEE, True)):
         town.submit("//Eve", Move(action))
         (ended,) = town.events(MotionEnded)
@@ -184,9 +184,9 @@ def fill_treasury(town: Town, tokens: int) -> None:
 
 
 def test_three_fifths_approve_a_payment_which_comes_in_parts_on_its_days(seated: Town) -> None:
-    fill_treasury(seated, 100)
-    seated.submit("//Eve", Ask(pay((20, 0), (30, 8))))
-    assert balances.held(seated.state, account("//Eve"), payments.bond_reason(0)) == 50 * TOKEN // 20
+    fill_treasury(seated, 900)
+    seated.submit("//Eve", Ask(pay((20, 0), (24, 8))))
+    assert balances.held(seated.state, account("//Eve"), payments.bond_reason(0)) == 44 * TOKEN // 20
     before = balances.free(seated.state, account("//Dave"))
     seated.submit("//Alice", Move(ApprovePayment(0)))
     seated.submit("//Bob", Speak(0, True))
@@ -194,9 +194,9 @@ def test_three_fifths_approve_a_payment_which_comes_in_parts_on_its_days(seated:
     assert balances.held(seated.state, account("//Eve"), payments.bond_reason(0)) == 0
     paid = seated.until(payments.PartPaid)
     assert (paid.amount, seated.clock % seated.figures.spend_blocks) == (20 * TOKEN, 0)
-    assert seated.until(payments.PartPaid).amount == 30 * TOKEN
+    assert seated.until(payments.PartPaid).amount == 24 * TOKEN
     assert seated.clock >= approved + 8
-    assert balances.free(seated.state, account("//Dave")) == before + 50 * TOKEN
+    assert balances.free(seated.state, account("//Dave")) == before + 44 * TOKEN
 
 
 def test_a_rejected_request_costs_its_bond_and_a_withdrawn_one_nothing(seated: Town) -> None:
@@ -212,8 +212,7 @@ def test_a_rejected_request_costs_its_bond_and_a_withdrawn_one_nothing(seated: T
 
 
 def test_the_treasury_pays_what_it_has_and_at_last_owes_it_no_more(seated: Town) -> None:
-    seated.submit("//Eve", Ask(pay((900, 0))))
-    seated.author(("//Alice", Move(ApprovePayment(0))), ("//Bob", Speak(0, True)))
+    seated.vote("//Bob", 5, number=seated.put_to_vote(pay((900, 0))))
     for _ in range(payments.PATIENCE - 1):
         assert seated.until(payments.PartPostponed).until
     assert seated.until(payments.PartPostponed).until == 0

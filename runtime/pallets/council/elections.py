@@ -12,9 +12,11 @@ from solvent.runtime.pallets import governance, system
 from solvent.runtime.pallets.council.storage import (
     BALLOTS,
     CANDIDATES,
+    FIRST_ELECTION,
     MAXIMUM_CANDIDATES,
     MEMBERS,
     PALLET,
+    RUNNERS_UP,
     SEATS,
     SUPPORT,
     TERM_END,
@@ -44,7 +46,7 @@ class Retire(Record):
 
 
 class Elect(Record):
-    """Give ``amount`` to each of these accounts, in place of an earlier ballot; no names take it back."""
+    """Split ``amount`` among these accounts, in place of an earlier ballot; no names take it back."""
 
     names: Names
     amount: U63
@@ -69,7 +71,7 @@ def stand(ctx: Context, origin: AccountId, args: Stand) -> None:
 
 @PALLET.call(weight=CALLS["council.retire"])
 def retire(ctx: Context, origin: AccountId, args: Retire) -> None:
-    """Leave the list and the council; the next candidate whom anybody supports takes the seat."""
+    """Leave the list and the council; the first runner-up takes the seat."""
     members = MEMBERS.get(ctx.state)
     if origin not in CANDIDATES.get(ctx.state) and origin not in members:
         raise NotStanding("this account neither stands for the council nor sits in it")
@@ -77,30 +79,44 @@ def retire(ctx: Context, origin: AccountId, args: Retire) -> None:
     if origin not in members:
         return
     left = tuple(member for member in members if member != origin)
-    following = supported(ctx.state, [one for one in CANDIDATES.get(ctx.state) if one not in left])[:1]
+    runners_up = RUNNERS_UP.get(ctx.state)
+    following = runners_up[:1]
     MEMBERS.put(ctx.state, (*left, *following))
+    RUNNERS_UP.put(ctx.state, runners_up[1:])
     for account in following:
         ctx.deposit(GapFilled(origin, account))
 
 
 @PALLET.call(weight=CALLS["council.elect"])
 def elect(ctx: Context, origin: AccountId, args: Elect) -> None:
-    """Say who should be in the council. It may name accounts that do not stand yet."""
+    """Say who should be in the council. It may name accounts that do not stand yet. If the ballot that it replaces
+    counted in the last election, those tokens stay locked until the next one."""
     if len(set(args.names)) < len(args.names) or bool(args.names) != bool(args.amount):
-        raise BadBallot(
-            f"{len(set(args.names))} different accounts of {len(args.names)}, with {args.amount} units each"
-        )
-    before = BALLOTS.get(ctx.state, origin) or Ballot((), 0)
+        raise BadBallot(f"{len(set(args.names))} different accounts of {len(args.names)}, with {args.amount} units")
+    before, term_end = BALLOTS.get(ctx.state, origin), TERM_END.get(ctx.state)
+    if before is not None and FIRST_ELECTION.get(ctx.state, origin) != term_end:
+        governance.serve(ctx, origin, before.amount, term_end)
     governance.set_lock(ctx, origin, BALLOT, args.amount)
-    for name in before.names:
-        _support(ctx.state, name, -before.amount)
-    for name in args.names:
-        _support(ctx.state, name, args.amount)
-    if args.names:
-        BALLOTS.put(ctx.state, origin, Ballot(args.names, args.amount))
-    else:
-        BALLOTS.delete(ctx.state, origin)
+    FIRST_ELECTION.put(ctx.state, origin, term_end)
+    _put_ballot(ctx.state, origin, Ballot(args.names, args.amount))
     ctx.deposit(BallotCast(origin, len(args.names), args.amount))
+
+
+def _put_ballot(state: State, voter: bytes, ballot: Ballot) -> None:
+    """Replace an account's ballot and the support that it gives. A ballot without tokens is removed."""
+    for one, sign in ((BALLOTS.get(state, voter) or Ballot((), 0), -1), (ballot, 1)):
+        for name in one.names:
+            _support(state, name, sign * weight_per_name(one))
+    if ballot.amount:
+        BALLOTS.put(state, voter, ballot)
+    else:
+        BALLOTS.delete(state, voter)
+        FIRST_ELECTION.delete(state, voter)
+
+
+def weight_per_name(ballot: Ballot) -> int:
+    """Return the support that a ballot gives each of its names, rounded down."""
+    return ballot.amount // max(len(ballot.names), 1)
 
 
 def support_of(state: State, account: bytes) -> int:
@@ -128,6 +144,7 @@ def _support(state: State, account: bytes, change: int) -> None:
 
 def _stop_standing(ctx: Context, account: bytes) -> None:
     CANDIDATES.put(ctx.state, tuple(one for one in CANDIDATES.get(ctx.state) if one != account))
+    RUNNERS_UP.put(ctx.state, tuple(one for one in RUNNERS_UP.get(ctx.state) if one != account))
     governance.set_lock(ctx, account, CANDIDACY, 0)
     ctx.deposit(Retired(account))
 
@@ -143,13 +160,24 @@ def hold_election(ctx: Context) -> None:
         return
     figures, candidates = governance.figures(state), CANDIDATES.get(state)
     ctx.consume(CALLS["council.election.candidate"] * len(candidates))
-    members = tuple(supported(state, candidates)[: figures.seats])
+    ranked = tuple(supported(state, candidates))
+    members = ranked[: figures.seats]
+    RUNNERS_UP.put(state, ranked[figures.seats :])
     until = ctx.clock + (figures.term_blocks if members else min(figures.launch_blocks, figures.term_blocks))
     TERM_END.put(state, until)
     SEATS.put(state, figures.seats)
     if members or MEMBERS.get(state):
         MEMBERS.put(state, members)
         ctx.deposit(CouncilElected(members, until))
+
+
+@PALLET.on_finalize
+def reduce_ballots(ctx: Context) -> None:
+    """Reduce the ballots of accounts that lost pledged tokens: whoever has those now may vote with them."""
+    for who in ctx.unbacked:
+        ballot, left = BALLOTS.get(ctx.state, who), governance.backing(ctx.state, who)
+        if ballot is not None and ballot.amount > left:
+            _put_ballot(ctx.state, who, Ballot(ballot.names, left))
 
 
 @PALLET.genesis
@@ -168,17 +196,31 @@ def begin(state: State) -> None:
     TERM_END.put(state, system.CLOCK.get(state) + first)
 
 
+@PALLET.on_upgrade(4)
+def split_ballots(state: State) -> None:
+    """Split existing ballots among their names. Until the next election they can be withdrawn without a lock."""
+    for voter, ballot in BALLOTS.items(state):
+        FIRST_ELECTION.put(state, voter, TERM_END.get(state))
+        for name in ballot.names:
+            _support(state, name, weight_per_name(ballot) - ballot.amount)
+    members = MEMBERS.get(state)
+    if members:
+        RUNNERS_UP.put(state, tuple(supported(state, (one for one in CANDIDATES.get(state) if one not in members))))
+
+
 @PALLET.check
 def check_support(state: State) -> None:
     """Support is the sum of all ballots, nobody has two seats or stands twice, and no member lacks a seat."""
     sums = dict[bytes, int]()
-    for ballot in (ballot for _, ballot in BALLOTS.items(state)):
-        for name in ballot.names:
-            sums[name] = sums.get(name, 0) + ballot.amount
+    for voter, ballot in BALLOTS.items(state):
+        if ballot.amount > governance.backing(state, voter) or not FIRST_ELECTION.contains(state, voter):
+            raise InvariantBroken(f"the ballot of {voter.hex()} has more tokens than are locked, or no first election")
+        for name in ballot.names if weight_per_name(ballot) else ():
+            sums[name] = sums.get(name, 0) + weight_per_name(ballot)
     if sums != dict(SUPPORT.items(state)):
         raise InvariantBroken("what accounts have as support is not what the ballots give them")
-    for accounts in (MEMBERS.get(state), CANDIDATES.get(state)):
-        if len(set(accounts)) != len(accounts) or len(accounts) > MAXIMUM_CANDIDATES:
+    for accounts in ((*MEMBERS.get(state), *RUNNERS_UP.get(state)), CANDIDATES.get(state)):
+        if len(set(accounts)) != len(accounts) or len(CANDIDATES.get(state)) > MAXIMUM_CANDIDATES:
             raise InvariantBroken(f"{len(accounts)} members or candidates, one of them twice")
     if len(MEMBERS.get(state)) > SEATS.get(state) > 0:
         raise InvariantBroken(f"{len(MEMBERS.get(state))} members on {SEATS.get(state)} seats")

@@ -28,6 +28,7 @@ from solvent.runtime.pallets.council.storage import (
     TooManyMotions,
     UnknownMotion,
 )
+from solvent.runtime.pallets.governance.bounds import GOVERNANCE
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -50,17 +51,15 @@ def move(ctx: Context, origin: AccountId, args: Move) -> None:
     """Bring a motion before the council."""
     _require_member(ctx.state, origin)
     if isinstance(args.action, PutToVote):
-        if args.action.urgent and isinstance(args.action.decision, payments.Pay):
-            raise NotUrgent("a payment is no emergency: move it without urgency, or approve a request for it")
+        if args.action.urgent and _widens_power(args.action.decision):
+            raise NotUrgent("payments and governance parameters need the full voting period: move it without urgency")
         democracy.require_possible(ctx, args.action.decision)
     else:
-        payments.require_request(ctx.state, args.action.request)
-    movers = [waiting.mover for _, waiting in MOTIONS.items(ctx.state)]
-    if len(movers) >= MAXIMUM_MOTIONS or movers.count(origin) >= MOTIONS_OF_ONE:
-        raise TooManyMotions(
-            f"{len(movers)} motions wait for the council, {movers.count(origin)} of them of this member; it should "
-            "decide on them first"
-        )
+        request = payments.require_request(ctx.state, args.action.request)
+        if isinstance(args.action, ApprovePayment):
+            payments.require_budget(ctx, request.payment)
+        payments.pin_request(ctx.state, args.action.request)
+    _make_room(ctx, origin)
     number, end = MOTION_COUNT.get(ctx.state), ctx.clock + governance.figures(ctx.state).motion_blocks
     MOTION_COUNT.put(ctx.state, number + 1)
     motion = Motion(args.action, origin, (origin,), (), end)
@@ -82,6 +81,38 @@ def speak(ctx: Context, origin: AccountId, args: Speak) -> None:
     MOTIONS.put(ctx.state, args.motion, changed)
     ctx.deposit(Spoken(args.motion, origin, args.aye))
     _consider(ctx, args.motion, changed)
+
+
+def _widens_power(decision: democracy.Decision) -> bool:
+    """Whether a decision could get around the council's budget or its election: a payment, or a change of the spend
+    period, the term, the seats or another governance parameter. Voters must approve those themselves."""
+    is_governance = isinstance(decision, democracy.SetParameters) and decision.group == GOVERNANCE
+    return is_governance or isinstance(decision, payments.Pay)
+
+
+def _make_room(ctx: Context, mover: bytes) -> None:
+    """Make room for a motion. In a full list, one of a former member gives way, or else one of the member with the
+    most motions, so that no minority can block the council. Raises `TooManyMotions`."""
+    motions, members = dict(MOTIONS.items(ctx.state)), MEMBERS.get(ctx.state)
+    movers = [motion.mover for motion in motions.values()]
+    own = movers.count(mover)
+    if own < MOTIONS_OF_ONE and len(motions) < MAXIMUM_MOTIONS:
+        return
+    counts = {one: movers.count(one) if one in members else MAXIMUM_MOTIONS for one in movers}
+    number = max(motions, key=lambda one: (counts[motions[one].mover], -len(motions[one].ayes), one))
+    if own >= MOTIONS_OF_ONE or counts[motions[number].mover] <= own + 1:
+        raise TooManyMotions(
+            f"{len(movers)} motions wait for the council, {own} of them of this member; it should decide on them first"
+        )
+    _end(ctx, number, motions[number], "dropped")
+
+
+def _end(ctx: Context, number: int, motion: Motion, how: str) -> None:
+    MOTIONS.delete(ctx.state, number)
+    if not isinstance(motion.action, PutToVote):
+        payments.unpin_request(ctx.state, motion.action.request)
+    ayes = sum(member in motion.ayes for member in MEMBERS.get(ctx.state))
+    ctx.deposit(MotionEnded(number, how, ayes, SEATS.get(ctx.state)))
 
 
 def _require_member(state: State, account: bytes) -> None:
@@ -126,13 +157,14 @@ def _consider(ctx: Context, number: int, motion: Motion, is_over: bool = False) 
             how = "carried"
         except DispatchError as error:
             how = error.code
-    MOTIONS.delete(ctx.state, number)
-    ctx.deposit(MotionEnded(number, how, ayes, seats))
+    _end(ctx, number, motion, how)
 
 
 def _carry_out(ctx: Context, action: Action, is_unanimous: bool, is_urgent: bool) -> None:
     if isinstance(action, PutToVote):
         democracy.require_possible(ctx, action.decision)
+        if _widens_power(action.decision):
+            is_unanimous = is_urgent = False
         threshold = democracy.OBJECT if is_unanimous and not is_urgent else democracy.MAJORITY
         democracy.begin_referendum(ctx, action.decision, threshold, "council", is_urgent)
     elif isinstance(action, ApprovePayment):
@@ -141,9 +173,22 @@ def _carry_out(ctx: Context, action: Action, is_unanimous: bool, is_urgent: bool
         payments.reject_request(ctx, action.request)
 
 
+def _named_requests(state: State) -> list[int]:
+    return [motion.action.request for _, motion in MOTIONS.items(state) if not isinstance(motion.action, PutToVote)]
+
+
+@PALLET.on_upgrade(4)
+def pin_requests(state: State) -> None:
+    """Pin the requests that open motions name."""
+    for request in _named_requests(state):
+        payments.pin_request(state, request)
+
+
 @PALLET.check
 def check_motions(state: State) -> None:
-    """Every motion ends at some time."""
+    """Every motion ends at some time, and a request is pinned once for each motion that names it."""
+    if sorted(_named_requests(state)) != sorted(payments.PINNED.get(state)):
+        raise InvariantBroken("the pinned requests are not those that motions name")
     pending = {due.motion for _, due in DUES.pending(state)}
     if not pending.issuperset(MOTIONS.keys(state)):
         raise InvariantBroken("a motion has no end")

@@ -1,8 +1,9 @@
 """Council: people elected to look after the network between referenda.
 
-Anybody *stands* for it. A *ballot* names up to sixteen accounts and gives each the weight of the tokens that it locks.
-At the end of a term the candidates with the most support take the seats, and the next ones fill gaps. A member *moves*
-to put a decision to the vote, or to approve or reject a payment; motions end as soon as the council has decided.
+Anybody *stands* for it. A *ballot* names up to sixteen accounts and splits the tokens that it locks equally among them.
+At the end of a term the candidates with the most support take the seats, and the next ones are the *runners-up*, who
+fill gaps. Tokens that counted in an election stay locked for the term. A member *moves* to put a decision to the vote,
+or to approve or reject a payment; motions end as soon as the council has decided.
 """
 
 from __future__ import annotations
@@ -23,6 +24,7 @@ MAXIMUM_NAMES = 16
 MAXIMUM_CANDIDATES = 64
 """The one with the least support makes room for one who has more."""
 MAXIMUM_MOTIONS = 16
+"""In a full list, a motion of the member with the most gives way."""
 MOTIONS_OF_ONE = 4
 """Motions of one member that wait at the same time: nobody keeps the others from deciding on something else."""
 
@@ -30,7 +32,7 @@ Names = Annotated[tuple[AccountId, ...], Bounds(max_length=MAXIMUM_NAMES)]
 
 
 class Ballot(Record):
-    """Whom an account wants in the council, and the tokens that it gives each of them as weight."""
+    """Whom an account wants in the council, and the tokens that it splits among them."""
 
     names: Names
     amount: U63
@@ -38,14 +40,15 @@ class Ballot(Record):
 
 class PutToVote(Record):
     """Have a referendum about a decision. More than half of the council makes that a simple majority's, all of it one
-    that only a majority against can stop. Two thirds may make it ``urgent``, unless it is a payment."""
+    that only a majority against can stop. Two thirds may make it ``urgent``. A payment or a change of governance
+    parameters always takes the full time and a simple majority."""
 
     decision: Decision
     urgent: bool
 
 
 class ApprovePayment(Record):
-    """Let the treasury pay what somebody has asked for. It takes three fifths."""
+    """Let the treasury pay what somebody has asked for. It takes three fifths, and must fit the council's budget."""
 
     request: U63
 
@@ -86,7 +89,11 @@ TERM_END = PALLET.value("term_end", U63, 0)
 """The clock height of the next election."""
 CANDIDATES: Value[tuple[bytes, ...]] = PALLET.value("candidates", tuple[AccountId, ...], ())
 """Everybody who stands for the next council, members included."""
+RUNNERS_UP: Value[tuple[bytes, ...]] = PALLET.value("runners_up", tuple[AccountId, ...], ())
+"""Who fills gaps, in the order of the last election: a ballot that is changed afterwards wins no second seat."""
 BALLOTS: Map[bytes, Ballot] = PALLET.map("ballots", AccountId, Ballot)
+FIRST_ELECTION: Map[bytes, int] = PALLET.map("first_election", AccountId, U63)
+"""For each ballot, the clock height of the first election in which it counts."""
 SUPPORT: Map[bytes, int] = PALLET.map("support", AccountId, U63)
 """What all ballots together give an account, whether it stands or not."""
 MOTION_COUNT = PALLET.value("motion_count", U63, 0)
@@ -112,7 +119,7 @@ class Retired(Record):
 
 @PALLET.event
 class BallotCast(Record):
-    """An account gives ``amount`` to so many names."""
+    """An account splits ``amount`` among so many names."""
 
     voter: AccountId
     names: U63
@@ -129,7 +136,7 @@ class CouncilElected(Record):
 
 @PALLET.event
 class GapFilled(Record):
-    """The candidate with the most support took the seat of one who left."""
+    """The first runner-up took the seat of one who left."""
 
     left: AccountId
     account: AccountId
@@ -193,7 +200,7 @@ class NotAMember(DispatchError):
 
 @PALLET.error
 class NotUrgent(DispatchError):
-    """The treasury's money is in no hurry: let people vote about it for the whole time, or approve a request."""
+    """A payment or a change of governance parameters cannot be fast-tracked."""
 
 
 @PALLET.error

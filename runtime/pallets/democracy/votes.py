@@ -151,6 +151,23 @@ def _trust(state: State, to: bytes, stakes: Sequence[int], sign: int = 1) -> Non
     put_voter(state, to, replace(voter, trusted=add(voter.trusted, stakes, sign)))
 
 
+@PALLET.on_finalize
+def reduce_votes(ctx: Context) -> None:
+    """Reduce the votes and delegations of accounts that lost pledged tokens, which their new owner may use."""
+    state = ctx.state
+    for who in ctx.unbacked:
+        voter, left, running = voter_of(state, who), governance.backing(state, who), RUNNING.get(state)
+        for vote in voter.votes:
+            if vote.amount > left and vote.referendum in running:
+                lost = stakes_of(vote.amount - left, vote.conviction)
+                count_stakes(state, vote.referendum, vote.aye, lost if left else add(lost, voter.trusted), -1)
+        if voter.amount > left:
+            _trust(state, voter.delegate, stakes_of(voter.amount - left, voter.conviction), -1)
+        votes = tuple(replace(vote, amount=min(vote.amount, left)) for vote in voter.votes)
+        reduced = replace(voter, votes=votes, amount=min(voter.amount, left))
+        put_voter(state, who, reduced if left else replace(NOBODY, trusted=voter.trusted))
+
+
 @PALLET.check
 def check(state: State) -> None:
     """Every running vote counts what its voters and those who trust them have locked, once."""
@@ -160,6 +177,9 @@ def check(state: State) -> None:
         if voter.delegate:
             stakes = stakes_of(voter.amount, voter.conviction)
             trusted[voter.delegate] = add(trusted.get(voter.delegate, NOTHING), stakes)
+        live = (voter.amount, *(vote.amount for vote in voter.votes))
+        if max(live) > governance.backing(state, who):
+            raise InvariantBroken(f"{who.hex()} votes with {max(live)} units, and has locked fewer")
         if voter == NOBODY or (voter.delegate and any(vote.referendum in counted for vote in voter.votes)):
             raise InvariantBroken(f"{who.hex()} votes and delegates at once, or does neither")
         for vote in voter.votes:

@@ -6,7 +6,7 @@ the treasury pays in `payments`.
 """
 
 from solvent.runtime.pallets.governance.bounds import Bound, Change, apply_changes, bounds_for
-from solvent.runtime.pallets.governance.locks import largest, locks_of, refresh, serve, set_lock
+from solvent.runtime.pallets.governance.locks import backing, largest, locks_of, refresh, serve, set_lock
 from solvent.runtime.pallets.governance.storage import (
     FIGURES,
     LOCKS,
@@ -31,6 +31,7 @@ __all__ = [
     "OutOfBounds",
     "UnknownParameter",
     "apply_changes",
+    "backing",
     "bounds_for",
     "figures",
     "largest",

@@ -1,13 +1,14 @@
 """Tokens that voters and candidates lock: one lock for each purpose, and they overlap.
 
-An account's hold is as large as the largest of its locks, as in Substrate. So the same money may vote in ten referenda
-at once, but what backs a job or a validator is held for another reason, and cannot vote.
+An account locks as much as the largest of its locks, as in Substrate, so the same tokens may vote in ten referenda at
+once. Its bonds back the locks first (`balances.PLEDGED`); only the rest is held out of its free balance.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
+from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances
 from solvent.runtime.pallets.governance.storage import LOCKS, PALLET, REASON, Lock
@@ -15,7 +16,7 @@ from solvent.runtime.state import State
 
 BALLOT, CANDIDACY, VOTES, DELEGATION, CONVICTION = "ballot", "candidacy", "votes", "delegation", "conviction"
 """Purposes: a vote for the council, standing for it, votes in referenda, a vote that somebody else casts, and what
-stays locked after a vote that was won."""
+stays locked after a vote that was won or a ballot that was counted."""
 MAXIMUM_CONVICTIONS = 16
 """Convictions that one account serves at different times. The two longest are joined when there are more."""
 
@@ -28,7 +29,7 @@ def set_lock(ctx: Context, who: bytes, purpose: str, amount: int) -> None:
 
 
 def serve(ctx: Context, who: bytes, amount: int, until: int) -> None:
-    """Keep tokens locked until that height of the clock, for a conviction."""
+    """Keep tokens locked until that height of the clock, for a conviction or a council's term."""
     locks = _standing(ctx, who)
     kept = [lock for lock in locks if lock.purpose == CONVICTION]
     others = tuple(lock for lock in locks if lock.purpose != CONVICTION)
@@ -66,8 +67,15 @@ def largest(locks: Iterable[Lock]) -> int:
     return max((lock.amount for lock in locks), default=0)
 
 
+def backing(state: State, who: bytes) -> int:
+    """Return the tokens behind an account's locks: held and pledged."""
+    return balances.held(state, who, REASON) + balances.pledged(state, who)
+
+
 def _put(ctx: Context, who: bytes, locks: tuple[Lock, ...]) -> None:
-    needed, held = largest(locks), balances.held(ctx.state, who, REASON)
+    pledge = min(largest(locks), balances.bonded(ctx.state, who))
+    balances.set_pledge(ctx.state, who, pledge)
+    needed, held = largest(locks) - pledge, balances.held(ctx.state, who, REASON)
     if needed > held:
         balances.hold(ctx, who, REASON, needed - held)
     else:
@@ -78,12 +86,24 @@ def _put(ctx: Context, who: bytes, locks: tuple[Lock, ...]) -> None:
         LOCKS.delete(ctx.state, who)
 
 
+@PALLET.on_finalize
+def reduce_locks(ctx: Context) -> None:
+    """Reduce the locks of accounts that lost pledged tokens to what they have left. Their votes and ballots follow."""
+    for who in ctx.unbacked:
+        left = backing(ctx.state, who)
+        locks = (replace(lock, amount=min(lock.amount, left)) for lock in locks_of(ctx.state, who))
+        _put(ctx, who, tuple(lock for lock in locks if lock.amount))
+
+
 @PALLET.check
 def check(state: State) -> None:
-    """What is held for governance is what the largest lock needs."""
+    """What is held and pledged for governance is what the largest lock needs."""
     for who, locks in LOCKS.items(state):
-        if not locks or balances.held(state, who, REASON) != largest(locks):
-            raise InvariantBroken(f"{who.hex()} has the locks {locks}, and {balances.held(state, who, REASON)} held")
+        if not locks or backing(state, who) != largest(locks):
+            raise InvariantBroken(f"{who.hex()} has the locks {locks}, and {backing(state, who)} units behind them")
+    for who, amount in balances.PLEDGED.items(state):
+        if not 0 < amount <= balances.bonded(state, who) or not LOCKS.contains(state, who):
+            raise InvariantBroken(f"{who.hex()} pledges {amount} units that are not bonded, or for no lock")
     for (who, reason), amount in balances.HOLDS.items(state):
         if reason == REASON and not LOCKS.contains(state, who):
             raise InvariantBroken(f"{amount} units of {who.hex()} are held for no lock")

@@ -6,12 +6,12 @@ from solvent.runtime.codec import U63, AccountId, Record
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.governance_parameters import LIVE, GovernanceParameters, first_figures
 from solvent.runtime.pallet import Pallet
-from solvent.runtime.pallets import system
+from solvent.runtime.pallets import balances, system
 from solvent.runtime.state import Map, State
 
 PALLET = Pallet("governance")
 
-REASON = b"governance"
+REASON = balances.GOVERNANCE
 """Why voters' and candidates' tokens are held."""
 
 

@@ -1,11 +1,22 @@
 """Staking: whose money stands behind the blocks, the election of validators by it, and what a slash takes.
 
 `storage` explains the rules and declares records, storage, events and errors; `calls` is what an account may do with
-its stake; `stakes` are the functions with which stakes elect and are slashed; `elections` runs them once an era.
+its stake; `stakes` are the functions with which stakes elect and are slashed; `elections` runs them once an era;
+`rewards` pays validators for their blocks.
 """
 
 from solvent.runtime.pallets.staking.calls import Bond, BondMore, Chill, Unbond, Validate, Withdraw
 from solvent.runtime.pallets.staking.elections import hold_election
+from solvent.runtime.pallets.staking.rewards import (
+    EARNINGS,
+    REWARD_REASON,
+    Earnings,
+    count_block,
+    earnings_of,
+    pending_rewards,
+    reserve_reward,
+    validators_part,
+)
 from solvent.runtime.pallets.staking.stakes import elect, require_ledger, slash, stake_of, stop_validating
 from solvent.runtime.pallets.staking.storage import (
     CANDIDATES,
@@ -36,10 +47,12 @@ from solvent.runtime.pallets.staking.storage import (
 
 __all__ = [
     "CANDIDATES",
+    "EARNINGS",
     "LEDGERS",
     "MAXIMUM_CHUNKS",
     "PALLET",
     "REASON",
+    "REWARD_REASON",
     "AlreadyBonded",
     "AlreadyValidating",
     "Bond",
@@ -48,6 +61,7 @@ __all__ = [
     "Chill",
     "Chilled",
     "Chunk",
+    "Earnings",
     "Elected",
     "Ledger",
     "NotBonded",
@@ -64,11 +78,16 @@ __all__ = [
     "Validating",
     "Withdraw",
     "Withdrawn",
+    "count_block",
+    "earnings_of",
     "elect",
     "hold_election",
     "parameters",
+    "pending_rewards",
     "require_ledger",
+    "reserve_reward",
     "slash",
     "stake_of",
     "stop_validating",
+    "validators_part",
 ]

@@ -91,7 +91,7 @@ def test_a_referendum_shows_what_it_takes_and_when_its_voters_are_free(hall: Tow
 def test_the_council_its_motions_and_the_treasury_are_shown(hall: Townhall) -> None:
     town = hall.town
     town.seat("//Alice", "//Bob", "//Charlie")
-    town.submit("//Ferdie", balances.Transfer(treasury.ACCOUNT, 100 * TOKEN))
+    town.submit("//Ferdie", balances.Transfer(treasury.ACCOUNT, 500 * TOKEN))
     town.submit("//Eve", payments.Ask(Pay(account("//Eve"), (Part(20 * TOKEN, 0), Part(TOKEN, 99)), "a kernel")))
     town.submit("//Alice", council.Move(council.ApprovePayment(0)))
     town.submit("//Alice", council.Move(council.PutToVote(LOWER_FEE, True)))
