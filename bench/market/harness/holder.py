@@ -1,0 +1,110 @@
+"""The node's holder as a worker: `BlobHolder` decides, and only its sockets and its store are replaced."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Iterator
+from contextlib import suppress
+from pathlib import Path
+from types import SimpleNamespace
+from typing import Any, cast
+
+import trio
+
+from solvent.bench.market.harness.connection import Connection
+from solvent.client import BlobFailed
+from solvent.ml.adversaries.strategies import HONEST
+from solvent.ml.workers.common.session import CallFailed, KeptSilent, Session
+from solvent.node.blobs.holder import BlobHolder
+from solvent.node.blobs.units import UnitHasher
+from solvent.node.keystore import SeedSigner
+from solvent.runtime.codec import Record
+from solvent.runtime.pallets import blobs, groups, tasks
+
+LYING, DEAF = "lie", "deaf"
+"""A holder that signs for everything unseen, and one that holds what it signs for. Neither posts a chunk."""
+
+_JUDGED: dict[tuple[object, ...], bool | None] = {}
+"""What `BlobHolder` found of a task's data. Every holder finds the same, and each check starts a thread."""
+
+
+class _Store:
+    """What a holder uses of a node's blob store, in memory. Mutable."""
+
+    def __init__(self, folder: Path) -> None:
+        self.folder, self.kept = folder, dict[bytes, bytes]()
+
+    def size(self, root: bytes) -> int | None:
+        return len(self.kept[root]) if root in self.kept else None
+
+    def path(self, root: bytes) -> Path:
+        if root in self.kept:
+            self.folder.mkdir(parents=True, exist_ok=True)
+            (self.folder / root.hex()).write_bytes(self.kept[root])
+        return self.folder / root.hex()
+
+    def read(self, root: bytes, start: int, end: int) -> Iterator[bytes]:
+        yield self.kept[root][start:end]
+
+    def unit_roots(self, root: bytes) -> list[bytes]:
+        hasher = UnitHasher()
+        hasher.update(self.kept[root])
+        hasher.finish()
+        return hasher.unit_roots
+
+
+class Holder(BlobHolder):
+    """A holder that takes turns like a worker. Mutable: ``kept`` has the blobs that it fetched."""
+
+    def __init__(self, session: Session, bond: int, strategy: str = HONEST) -> None:
+        self.session, self.strategy = session, strategy
+        self._connection, store = cast(Connection, session.chain), _Store(session.folder)
+        self.kept = store.kept
+        self._due: list[Record] = []
+        node = SimpleNamespace(ledger=SimpleNamespace(state=lambda: self._connection.state), blobs=store)
+        super().__init__(cast(Any, node), SeedSigner(session.seed), bond)
+
+    def turn(self) -> bool:
+        """Send what is due; return whether anything was sent or fetched."""
+        self._due, kept = [], len(self.kept)
+        self._look(cast(trio.Nursery, self))
+        is_busy = len(self.kept) > kept
+        for args in self._due:
+            with suppress(CallFailed, KeptSilent):  # the node, too, looks again after the next block
+                self.session.call("blobs", args)
+                is_busy = True
+        return is_busy
+
+    def leave(self) -> None:
+        """A node that stops tells nobody."""
+
+    def start_soon(self, job: Callable[..., Coroutine[None, None, None]], *args: object) -> None:
+        """Stand in for the nursery: the jobs below never wait, so they run at once."""
+        with suppress(StopIteration):
+            job(*args).send(None)
+
+    def _has(self, item: blobs.Item) -> bool:
+        return self.strategy == LYING or super()._has(item)
+
+    async def _fetch(self, item: blobs.Item) -> None:
+        self._arriving.discard(item.root)
+        with suppress(BlobFailed):
+            self.kept[item.root] = self._connection.get_blob(item.root, max_bytes=item.size)
+            self._connection.put_blob(self.kept[item.root], self.session.seed)
+
+    async def _judge(self, name: bytes, spec: tasks.TaskSpec) -> None:
+        if self.strategy == LYING:
+            self._judged[name] = True
+            return
+        is_closed, is_here = groups.is_closed(self._connection.state, name), spec.data_blob in self.kept
+        key = (is_closed, is_here, spec.data, spec.data_blob, spec.scalar_names, spec.scalars_blob, spec.scalars_root)
+        if key not in _JUDGED:
+            trio.run(super()._judge, name, spec)
+            _JUDGED[key] = self._judged[name]
+        self._judged[name] = _JUDGED[key]
+
+    def _answer(self, key: blobs.ChallengeKey, items: tuple[blobs.Item, ...]) -> None:
+        if self.strategy == HONEST:
+            super()._answer(key, items)
+
+    def _send(self, call: str, args: Record) -> None:
+        self._due.append(args)

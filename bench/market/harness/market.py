@@ -1,0 +1,193 @@
+"""What every back end shares: enrolling the shipped workers, giving them turns, and reading their logs."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any, TypeVar
+
+from solvent.bench.market.harness.accounts import Books, account, seed
+from solvent.bench.market.harness.connection import Connection
+from solvent.bench.market.harness.holder import Holder
+from solvent.ml.adversaries.cheats import solver_strategy
+from solvent.ml.adversaries.garbling import garble
+from solvent.ml.adversaries.strategies import (
+    GARBLING,
+    HONEST,
+    SOLVER,
+    VERIFIER,
+    WHISTLEBLOWER,
+    falls_silent_at,
+    verifier_strategy,
+    whistleblower_strategy,
+)
+from solvent.ml.workers.common.jobs import Jobs, Work
+from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits
+from solvent.ml.workers.common.session import KeptSilent, Session, Worker
+from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.solver import Solver
+from solvent.ml.workers.verifier import Verifier
+from solvent.ml.workers.whistleblower import Whistleblower
+from solvent.reach import PUBLIC_ONLY, Reach
+from solvent.runtime.pallets import system, tasks
+from solvent.runtime.parameters import TOKEN
+
+W = TypeVar("W", bound=Worker)
+HOLDER = "holder"
+BALANCE, BOND, CAPACITY = 100_000 * TOKEN, 10_000 * TOKEN, 4
+
+
+class AtOnce:
+    """Runs a worker's jobs in its turn, so that a run is the same every time. Errors reach the caller."""
+
+    heavy = 0
+
+    def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
+        try:
+            return work()
+        except KeptSilent:
+            return False
+
+    def rest(self, seconds: float) -> bool:
+        """Nothing runs beside the turns."""
+        return False
+
+    def stop(self) -> None:
+        """Nothing runs beside the turns."""
+
+
+class Market(Books):
+    """A chain and the workers on it, who keep their files in ``folder``. Mutable.
+
+    A back end provides `state`, `connect` and `pass_block`.
+    """
+
+    price = 10
+    """What workers ask unless they are told otherwise."""
+
+    def __init__(self, folder: Path, reach: Reach = PUBLIC_ONLY) -> None:
+        self.folder, self.reach = folder, reach
+        self.workers: dict[str, Worker] = {}
+
+    def connect(self, name: str) -> Connection:
+        """Return an account's connection to the chain."""
+        raise NotImplementedError
+
+    def pass_block(self) -> None:
+        """Let time pass until there is another best block."""
+        raise NotImplementedError
+
+    @property
+    def number(self) -> int:
+        """The height of the best block."""
+        return system.NUMBER.get(self.state)
+
+    # --- people
+
+    def session(
+        self, name: str, role: str, limits: Limits = UNLIKELY_REACHED, strategy: str = "", silent_at: str = ""
+    ) -> Session:
+        """Return a session for an account. An adversary's falls silent where its ``strategy`` does."""
+        journal = self._journal(name, role)
+        return Session(
+            self.connect(name),
+            seed(name),
+            self.folder / name.strip("/"),
+            journal,
+            self._jobs(name, journal),
+            limits=limits,
+            silent_at=falls_silent_at(role, strategy, silent_at),
+            garble=garble if strategy == GARBLING else None,
+            reach=self.reach,
+        )
+
+    def _journal(self, name: str, role: str) -> Journal:
+        return Journal(role, stream=io.StringIO())
+
+    def _jobs(self, name: str, journal: Journal) -> Jobs:
+        return AtOnce()
+
+    def solver(
+        self, name: str, strategy: str = HONEST, price: int | None = None, step: int | None = None,
+        limits: Limits = UNLIKELY_REACHED, *, bond: int = BOND, capacity: int = CAPACITY,
+    ) -> Solver:  # fmt: skip
+        """Enrol a solver. ``step`` is where a ``corrupt`` one errs."""
+        offer = Offer(self.price if price is None else price, bond, capacity)
+        build = partial(Solver, offer=offer, strategy=solver_strategy(strategy, step))
+        return self.enrol(name, SOLVER, build, limits=limits, strategy=strategy)
+
+    def verifier(
+        self, name: str, strategy: str = HONEST, price: int | None = None, *, bond: int = BOND,
+        capacity: int = CAPACITY, silent_at: str = "", friend: str = "",
+    ) -> Verifier:  # fmt: skip
+        """Enrol a verifier. An ``accomplice`` passes the proofs of its ``friend``."""
+        offer = Offer(self.price if price is None else price, bond, capacity)
+        build = partial(Verifier, offer=offer, strategy=verifier_strategy(strategy, account(friend) if friend else b""))
+        return self.enrol(name, VERIFIER, build, strategy=strategy, silent_at=silent_at)
+
+    def whistleblower(
+        self, name: str, extra_segments: int = 1, price: int = 1, *, strategy: str = HONEST, silent_at: str = ""
+    ) -> Whistleblower:
+        """Enrol a whistleblower, to which a unit of gas costs ``price``."""
+        manner = whistleblower_strategy(strategy)
+        build = partial(Whistleblower, extra_segments=extra_segments, price=price, strategy=manner)
+        return self.enrol(name, WHISTLEBLOWER, build, strategy=strategy, silent_at=silent_at)
+
+    def holder(self, name: str, strategy: str = HONEST, *, bond: int = BOND) -> Holder:
+        """Enrol a holder."""
+        return self.enrol(name, HOLDER, partial(Holder, bond=bond, strategy=strategy))
+
+    def enrol(self, name: str, role: str, build: Callable[..., W], **options: Any) -> W:
+        """Start the worker that ``build`` makes of a `session` with these options, and let it register."""
+        worker = self._start(name, role, build, **options)
+        worker.turn()
+        return worker
+
+    def _start(self, name: str, role: str, build: Callable[..., W], **options: Any) -> W:
+        worker = self.workers[name] = build(self.session(name, role, **options))
+        if isinstance(worker, Verifier | Whistleblower):
+            worker.demander.grace = 0.0  # it counts seconds of the wall clock, and blobs take none here
+        return worker
+
+    def leave(self, *names: str) -> None:
+        """Let workers go, their asks paused."""
+        for name in names:
+            self.workers.pop(name).leave()
+
+    # --- time
+
+    def _round(self, last: int) -> None:
+        """Give everybody a turn. Where nobody has anything to do, time passes, but not beyond height ``last``."""
+        busy = [self._turn(worker) for worker in list(self.workers.values())]
+        if not any(busy):
+            self.pass_block()
+
+    def _turn(self, worker: Worker) -> bool:
+        return worker.turn()
+
+    def play(self, until: Callable[[], bool], blocks: int) -> bool:
+        """Let everybody work until a condition holds, or for so many blocks; return whether it holds."""
+        last = self.number + blocks
+        while not until():
+            if self.number >= last:
+                return False
+            self._round(last)
+        return True
+
+    def run(self, until: Callable[[], bool], blocks: int = 3_000) -> None:
+        """As `play`, and raise `AssertionError` with everybody's log where the condition does not come true."""
+        if not self.play(until, blocks):
+            raise AssertionError(f"nothing after {blocks} blocks:\n{self.log()}")
+
+    def run_until(self, task: bytes, *statuses: str, blocks: int = 3_000) -> tasks.Task:
+        """`run` until a task has one of these statuses, and return its record."""
+        self.run(lambda: (found := tasks.TASKS.get(self.state, task)) is not None and found.status in statuses, blocks)
+        return self.task(task)
+
+    def log(self) -> str:
+        """Return every worker's journal."""
+        streams = {name: worker.session.journal.stream for name, worker in self.workers.items()}
+        return "\n".join(f"--- {name}\n{s.getvalue()}" for name, s in streams.items() if isinstance(s, io.StringIO))

@@ -1,0 +1,251 @@
+"""The fastest back end: shipped workers on a `MemoryChain` of any preset and runtime version.
+
+All players act in the same block, idle blocks are skipped, and the same seed and calls give the same game.
+"""
+
+from __future__ import annotations
+
+import copy
+import shutil
+import tempfile
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any, Self, cast
+
+from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.chain import Act, MemoryChain, Sent
+from solvent.bench.market.harness.holder import Holder
+from solvent.bench.market.harness.market import Market, W
+from solvent.bench.market.harness.players import CountingJournal, Hosts, Line, Player
+from solvent.bench.market.harness.rules import VALIDATORS, Overrides, Rules
+from solvent.bench.market.harness.tasks import PRICE, Order, TaskPlan, build_order, build_task, key_of
+from solvent.client import Client
+from solvent.ml.privacy.blobs import SealedBlobs
+from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.results import find_end
+from solvent.ml.training.artifacts import Tensors
+from solvent.ml.training.proof import fetch_hashed
+from solvent.ml.workers.audit.witnessing import Witness
+from solvent.ml.workers.common.jobs import Jobs
+from solvent.ml.workers.common.journal import Journal
+from solvent.runtime.codec import Record
+from solvent.runtime.pallets import proofs, system
+from solvent.runtime.state import State
+
+MEMORY_DISK = Path("/dev/shm")
+"""Where workers' folders go if it exists: they sync every file that they write."""
+LOOKS = 8
+"""How often at least a player that waits for the clock looks at it during the shortest time to answer."""
+FAR = 2**62
+CLOCKS = {value.key for value in (system.NUMBER, system.FINALIZED, system.CLOCK, system.CLOCK_LIMIT)}
+
+
+class PalletMarket(Market):
+    """Players on a chain in memory. Mutable; a context manager, at whose end the players' files are deleted."""
+
+    price = PRICE
+
+    def __init__(
+        self, rules: Rules, preset: str, balances: Mapping[str, int], seed: int = 1, faster: int = 1,
+        parameters: Overrides | None = None,
+    ) -> None:  # fmt: skip
+        """See `Rules.genesis`. ``seed`` decides every beacon."""
+        self.rules = rules
+        self.names = {account(name): name for name in (*VALIDATORS, *balances)}
+        self._open(MemoryChain(rules, rules.genesis(preset, balances, faster, parameters), seed))
+
+    def _open(self, chain: MemoryChain) -> None:
+        self._files = tempfile.TemporaryDirectory(prefix="solvent-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None)
+        super().__init__(Path(self._files.name))
+        self.chain, self.hosts = chain, Hosts()
+        self.players: dict[str, Player] = {}
+        self._queued: list[Act] = []
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """Delete the players' files."""
+        self._files.cleanup()
+
+    def fork(self) -> Self:
+        """Return an independent copy, whose workers are restarted on copies of their folders."""
+        other = copy.copy(self)
+        other._open(self.chain.fork())
+        other.names, other._queued = dict(self.names), list(self._queued)
+        other.hosts.blobs.update(self.hosts.blobs)
+        other.hosts.of, other.hosts.offline = dict(self.hosts.of), set(self.hosts.offline)
+        shutil.copytree(self.folder, other.folder, copy_function=shutil.copyfile, dirs_exist_ok=True)
+        for name, player in self.players.items():
+            twin = other.players[name] = copy.copy(player)
+            twin.line = Line(name, other.chain, other.hosts)
+            twin.change()
+            other._restart(name)
+        return other
+
+    # --- reading
+
+    @property
+    def state(self) -> State:
+        return self.chain.state
+
+    @property
+    def number(self) -> int:
+        return self.chain.number
+
+    @property
+    def clock(self) -> int:
+        """The height that deadlines count."""
+        return self.chain.clock
+
+    def events(self) -> list[Any]:
+        """Return the events of the last block, as records of this runtime version."""
+        return self.chain.events()
+
+    def check(self) -> None:
+        """Raise the first mistake that the runtime has met in its own code, or a broken invariant."""
+        for defect in self.chain.defects:
+            raise defect.error
+        self.rules.check(self.state)
+
+    # --- players
+
+    def connect(self, name: str) -> Line:
+        return self.players[name].line if name in self.players else Line(name, self.chain, self.hosts)
+
+    def _journal(self, name: str, role: str) -> Journal:
+        return CountingJournal(self.players[name])
+
+    def _jobs(self, name: str, journal: Journal) -> Jobs:
+        return self.players[name]
+
+    def enrol(self, name: str, role: str, build: Callable[..., W], **options: Any) -> W:
+        """Start a worker, which registers in the next block."""
+        self.names[account(name)] = name
+        self.players[name] = Player(Line(name, self.chain, self.hosts), role, build, options)
+        self._restart(name)
+        return cast(W, self.workers[name])
+
+    def _restart(self, name: str) -> None:
+        player = self.players[name]
+        before = getattr(player, "worker", None)
+        player.worker = self._start(name, player.role, player.builder(), **player.options)
+        if isinstance(before, Holder) and isinstance(player.worker, Holder):
+            player.worker.kept.update(before.kept)
+
+    def leave(self, *names: str) -> None:
+        """Let workers go, in a block of their own in which they pause their asks."""
+        with self.chain.block():
+            super().leave(*names)
+        for name in names:
+            del self.players[name]
+
+    def set_conduct(self, name: str, **fields: Any) -> None:
+        """Change fields of a player's `Conduct`."""
+        player = self.players[name]
+        if player.change(**fields):
+            self._restart(name)
+        if "away" in fields:
+            self.set_offline(name, player.conduct.away)
+
+    def set_offline(self, name: str, is_offline: bool = True) -> None:
+        """Stop or resume serving the blobs of any account."""
+        (self.hosts.offline.add if is_offline else self.hosts.offline.discard)(name)
+        self.chain.changed.update(root for root, hosts in self.hosts.of.items() if name in hosts)
+
+    def wake(self, name: str) -> None:
+        """Give a player a turn in the next block."""
+        self.players[name].is_busy = True
+
+    def due(self, name: str) -> list[Record]:
+        """Return what a player would send next, the first call of each of its jobs. Nothing is sent."""
+        player, calls = self.players[name], list[Record]()
+        player.line.conduct = replace(player.conduct, filter=lambda _, call: calls.append(call))
+        player.turn()
+        player.change()
+        return calls
+
+    def is_forced(self, name: str, task: bytes) -> bool | None:
+        """Return whether a verifier must show a false witness; None before the beacon that decides it."""
+        board = proofs.AUDITS.get(self.state, task)
+        place = None if board is None else proofs.find_audit(board, account(name))
+        if board is None or place is None or not board.audits[place].decider.strip(b"\0"):
+            return None
+        return Witness(self.workers[name].session, task, board.attempt, ()).is_forced(board.audits[place])
+
+    # --- tasks
+
+    def order(self, name: str, plan: TaskPlan) -> Order:
+        """Return the calls and blobs of a task. Raises `NoResult` where its base has no proof."""
+        start = self.final_state(name, plan.base) if plan.base else {}
+        return build_order(self.rules, self.state, name, build_task(plan, start), start, plan.readers)
+
+    def publish(self, order: Order) -> None:
+        """Let the submitter serve an order's blobs."""
+        line = self.connect(order.submitter)
+        for blob in order.blobs:
+            line.put_blob(blob, seed(order.submitter))
+
+    def submit(self, name: str, plan: TaskPlan) -> bytes:
+        """Put a task on the market with the next block, and return its id."""
+        order = self.order(name, plan)
+        self.publish(order)
+        self._queued += [(name, call) for call in order.calls]
+        return order.task
+
+    def final_state(self, name: str, task: bytes) -> Tensors:
+        """Return the state in which a task's proof ends, as an account fetches it. Raises `NoResult`, `BlobFailed`."""
+        line = Line(name, self.chain, self.hosts)
+        end = find_end(cast(Client, line), task)
+        if end is None:
+            raise NoResult(f"task {task.hex()} has no proof that stands")
+        return fetch_hashed(SealedBlobs(line, lambda: (key_of(name),)), end.manifest, task, end.root)[0]
+
+    # --- time
+
+    def step(self, first: Iterable[Act] = (), last: Iterable[Act] = ()) -> list[Sent]:
+        """Make one block: the ``first`` calls, submitted tasks, the players' calls, the ``last`` calls."""
+        self._wake_readers()
+        queued, self._queued = self._queued, []
+        with self.chain.block():
+            for act in (*first, *queued):
+                self.chain.send(*act)
+            for player in self._present():
+                if player.is_busy or player.retries:
+                    player.turn()
+            for act in last:
+                self.chain.send(*act)
+        return self.chain.sent
+
+    def advance(self, limit: int = FAR) -> list[Sent]:
+        """Skip the blocks in which nothing would happen, and make the next one, at height ``limit`` at most."""
+        self._wake_readers()
+        if not self._queued and not any(player.is_busy for player in self._present()):
+            most = limit - self.number - 1
+            if any(player.retries for player in self._present()):
+                market = self.rules.workers.parameters(self.state)
+                most = min(most, min(market.acceptance_blocks, market.reveal_blocks) // LOOKS)
+            self.chain.jump(most)
+        return self.step()
+
+    def pass_block(self) -> None:
+        self.step()
+
+    def _round(self, last: int) -> None:
+        self.advance(last)
+
+    def _present(self) -> list[Player]:
+        return [player for player in self.players.values() if not player.conduct.away]
+
+    def _wake_readers(self) -> None:
+        """Wake the players that have read something which has changed since, the clock apart."""
+        changed = self.chain.changed - CLOCKS
+        self.chain.changed.clear()
+        for player in self.players.values():
+            read = player.line.recorder.read
+            player.is_busy = player.is_busy or not changed.isdisjoint(read)
+            player.retries = player.retries or not CLOCKS.isdisjoint(read)

@@ -1,0 +1,246 @@
+"""A shipped worker on a `MemoryChain`: its connection, when it takes a turn, and how it may be told to deviate.
+
+A player decides on the state of the last block, and its calls go into the open one, where others may have come first.
+After a call it reads the open block, as a real worker reads the block that included its call. It then sleeps until
+something changes that it has read.
+"""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable, Collection, Iterator
+from dataclasses import dataclass, replace
+from functools import partial
+from math import inf
+from pathlib import Path
+from typing import Any
+
+from solvent.bench.market.harness.chain import POOL, MemoryChain
+from solvent.bench.market.harness.connection import Connection
+from solvent.bench.market.harness.holder import LYING
+from solvent.bench.market.harness.market import HOLDER, AtOnce
+from solvent.bench.market.harness.storage import Recorder
+from solvent.client import Outcome, SubmissionRefused
+from solvent.errors import WouldFail
+from solvent.ml.adversaries.cheats import Forger, train_segment
+from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
+from solvent.ml.training.artifacts import Tensors
+from solvent.ml.training.replay import StepRunner
+from solvent.ml.workers.common.computing import Nowhere, SolverStrategy
+from solvent.ml.workers.common.jobs import Work
+from solvent.ml.workers.common.journal import Field, Journal
+from solvent.ml.workers.common.materials import Materials
+from solvent.ml.workers.common.session import HasLeft, KeptSilent, Session, Worker
+from solvent.ml.workers.common.strategy import VerifierStrategy, WhistleblowerStrategy
+from solvent.ml.workers.common.training import initial_state
+from solvent.outcomes import describe_failure
+from solvent.runtime.block import Header
+from solvent.runtime.codec import Record
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import tasks
+from solvent.runtime.state import State
+from solvent.runtime.vm.gas import gas_units
+
+Filter = Callable[[str, Record], Record | None]
+"""filter(name, call) returns the call to send instead, or None to send nothing for now."""
+
+
+@dataclass(frozen=True)
+class Conduct:
+    """How a player deviates from the shipped worker. By default it does not."""
+
+    away: bool = False
+    """It takes no turns, and serves no blobs."""
+    filter: Filter | None = None
+    false_segments: Collection[int] = ()
+    """A solver skips these training segments, which count from 1, and claims that they changed nothing."""
+    trains: bool = True
+    """Otherwise it skips them all."""
+    shares: bool = True
+    """Whether a solver serves its checkpoints before they are demanded."""
+    delivers: bool = True
+    """Whether it answers demands for them."""
+    verifier: VerifierStrategy | None = None
+    whistleblower: WhistleblowerStrategy | None = None
+    signs_blindly: bool = False
+    """A holder signs receipts without the blobs."""
+
+    def skipped(self, spec: tasks.TaskSpec) -> list[int]:
+        """Return the segments of a task that a solver does not train."""
+        return [one for one in range(1, tasks.segment_count(spec)) if not self.trains or one in self.false_segments]
+
+    def strategy(self, role: str) -> object:
+        """Return what replaces the strategy of a worker in this role, or None."""
+        deviates = self.false_segments or not (self.trains and self.delivers)
+        return {
+            SOLVER: Skipping(self) if deviates else None,
+            VERIFIER: self.verifier,
+            WHISTLEBLOWER: self.whistleblower,
+            HOLDER: LYING if self.signs_blindly else None,
+        }[role]
+
+
+class ExactKernels(SolverStrategy):
+    """An honest solver that trains tolerant tasks with the exact kernels too, so that PyTorch is never loaded."""
+
+    def training_runner(self, materials: Materials) -> StepRunner:
+        own = materials.trainer
+        return StepRunner(own.checked, own.job, own.inputs, executor=own.executor)
+
+
+class Skipping(ExactKernels):
+    """A solver with a `Conduct`. It defends skipped segments as well as that can be done."""
+
+    def __init__(self, conduct: Conduct) -> None:
+        self.delivers, self._conduct = conduct.delivers, conduct
+        self._forger = Forger(self._checkpoints)
+
+    def _checkpoints(self, session: Session, materials: Materials) -> Iterator[Tensors]:
+        state, skipped = initial_state(materials), self._conduct.skipped(materials.spec)
+        yield state
+        for segment in range(1, tasks.segment_count(materials.spec)):
+            state = state if segment in skipped else train_segment(materials, state, segment)
+            yield state
+
+    def prepare(self, session: Session, materials: Materials) -> None:
+        self._forger.prepare(session, materials)
+
+    def runner(self, materials: Materials, segment: int) -> StepRunner:
+        return self._forger.runner(materials, segment)
+
+
+class Hosts:
+    """All blobs of a market, and who serves each. Mutable."""
+
+    def __init__(self) -> None:
+        self.blobs: dict[bytes, bytes] = {}
+        self.of: dict[bytes, frozenset[str]] = {}
+        self.offline: set[str] = set()
+
+
+class Line(Connection):
+    """An account's connection to a `MemoryChain`. Mutable: it records the keys and blobs that were asked for."""
+
+    def __init__(self, name: str, chain: MemoryChain, hosts: Hosts) -> None:
+        super().__init__(hosts.blobs)
+        self.name, self.chain, self.hosts = name, chain, hosts
+        self.recorder = Recorder(chain.backend)
+        self._state = State(self.recorder)
+        self.conduct = Conduct()
+        self.has_tried = False
+        """Whether a call was made, or held back, since somebody last cleared this."""
+
+    @property
+    def state(self) -> State:
+        return self._state
+
+    def rewind(self) -> None:
+        """Read the last block's state again."""
+        self.recorder.below = self.chain.backend
+
+    def head(self) -> Header:
+        return self.chain.head
+
+    def submit(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Outcome:
+        """Put a call into the open block. One that would fail costs nothing, since workers try their calls first."""
+        self.has_tried = True
+        call = self.conduct.filter(self.name, args) if self.conduct.filter else args
+        if call is None:
+            raise KeptSilent(f"{self.name} holds back {pallet}.{type(args).__name__}")
+        sent = self.chain.send(self.name, call, unless_failing=True)
+        if sent.error is not None and sent.error.pallet == POOL:
+            raise SubmissionRefused(1010, sent.error.message, {"code": sent.code})
+        if sent.error is not None:
+            raise WouldFail(sent.error, describe_failure(sent.error))
+        self.recorder.below = self.chain.pending
+        return Outcome(self.chain.number + 1, b"", len(self.chain.sent), True, None, sent.fee, [])
+
+    def put_blob(self, data: bytes | Path, seed32: bytes, root: bytes | None = None) -> bytes:
+        if isinstance(data, Path) and not self.conduct.shares:
+            return Nowhere().put_blob(data, seed32, root)
+        root = super().put_blob(data, seed32, root)
+        self.hosts.of[root] = self.hosts.of.get(root, frozenset()) | {self.name}
+        self.chain.changed.add(root)
+        return root
+
+    def is_served(self, root: bytes) -> bool:
+        self.recorder.read.add(root)
+        return root in self.blobs and not self.hosts.of[root] <= self.hosts.offline
+
+
+class Player(AtOnce):
+    """A worker, its connection, and the runner of its jobs. Mutable."""
+
+    worker: Worker
+
+    def __init__(self, line: Line, role: str, build: Callable[..., Worker], options: dict[str, Any]) -> None:
+        self.line, self.role, self.build, self.options = line, role, build, options
+        self.conduct = Conduct()
+        self.gas = 0
+        """What it has trained, replayed and measured so far, without the replays for moves in disputes."""
+        self.is_busy = True
+        """Whether it takes a turn in the very next block."""
+        self.retries = False
+        """Whether it takes one in every block that is executed: something failed, or waits for the clock."""
+
+    def turn(self) -> None:
+        """Let the worker act in the open block."""
+        line, waking = self.line, self.worker.session.waking
+        line.recorder.read.clear()
+        line.has_tried = self.is_busy = self.retries = False
+        waking.begin()
+        self.run(b"", self.worker.turn)
+        line.rewind()
+        self.retries |= line.has_tried or waking.follows_blocks or waking.due < inf
+
+    def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
+        """Run a job. As with the threads of a real worker, an error ends only that job, and the turn goes on."""
+        calls = len(self.line.chain.sent)
+        self.line.rewind()
+        try:
+            self.is_busy = work() or self.is_busy
+        except (KeptSilent, HasLeft):
+            pass
+        except (SolventError, OSError) as error:
+            self.retries = True
+            self.worker.session.journal.warn("refused", task=task.hex(), error=f"{type(error).__name__}: {error}")
+        self.is_busy |= len(self.line.chain.sent) > calls
+        return False
+
+    def count(self, event: str, fields: dict[str, Field]) -> None:
+        """Add the gas of what an event of the journal reports."""
+        if event not in ("proof_registered", "segment_replayed", "segment_measured", "task_measured"):
+            return
+        task = tasks.require_task(self.line.chain.state, bytes.fromhex(str(fields["task"])))
+        if event == "proof_registered":
+            skipped = sum(tasks.segment_steps(task.spec, one) for one in self.conduct.skipped(task.spec))
+            self.gas += task.estimate.gas - gas_units(skipped * task.estimate.program_gas.gas)
+        elif event == "task_measured":
+            self.gas += task.estimate.profile_gas
+        else:
+            self.gas += tasks.replayed_gas(task.spec, task.estimate, [int(str(fields["segment"]))])
+
+    def builder(self) -> Callable[..., Worker]:
+        """Return what makes the worker of a session, with its present conduct."""
+        strategy = self.conduct.strategy(self.role)
+        if strategy is None and self.role == SOLVER and self.options.get("strategy") == "honest":
+            strategy = ExactKernels()
+        return self.build if strategy is None else partial(self.build, strategy=strategy)
+
+    def change(self, **fields: Any) -> bool:
+        """Change its conduct; return whether the worker must be started anew for that."""
+        before, self.conduct = self.conduct, replace(self.conduct, **fields)
+        self.line.conduct, self.is_busy = self.conduct, True
+        return any(getattr(before, name) != fields[name] for name in fields.keys() - {"away", "filter", "shares"})
+
+
+class CountingJournal(Journal):
+    """A journal that also tells a player of each event."""
+
+    def __init__(self, player: Player) -> None:
+        super().__init__(player.role, stream=io.StringIO())
+        self._player = player
+
+    def event(self, name: str, **fields: Field) -> None:
+        self._player.count(name, fields)
+        super().event(name, **fields)

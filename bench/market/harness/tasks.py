@@ -1,0 +1,186 @@
+"""Real tasks that take milliseconds, and the calls and blobs that put one on the market.
+
+Every amount of the market is gas times a price. So a small program at a high price pays, locks and fines what a large
+one does at the usual price, and workers really train, replay and dispute it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cache
+from typing import NamedTuple
+
+import numpy as np
+
+from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.rules import Rules
+from solvent.ml.privacy.keys import public_keys, seal_keys
+from solvent.ml.privacy.sealing import seal
+from solvent.ml.training.artifacts import Tensors, compute_state_root, encode_tensors, tensor_content
+from solvent.ml.training.data import data_tree_of
+from solvent.ml.training.replay import Inputs
+from solvent.runtime.codec import Record, encode, replace
+from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
+from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.parameters import TOKEN
+from solvent.runtime.state import State
+from solvent.runtime.trees import hash_tagged
+from solvent.runtime.vm.check import CheckedProgram, check_program
+from solvent.runtime.vm.gas import gas_units
+from solvent.runtime.vm.job import DataSource, Field
+from solvent.runtime.vm.program import Input, Named, Node, Program
+
+WIDTH, RATE = 32, 0.001
+SHAPE = (WIDTH, WIDTH)
+TRAINING = Program(
+    1,
+    (Input("state", "w", "f32", SHAPE), Input("batch", "x", "f32", SHAPE), Input("scalar", "lr", "f32", ())),
+    (Node("matmul", (0, 0), (1, 0)), Node("matmul", (1, 0), (1, 3)), Node("mul", (), (4, 2)), Node("sub", (), (0, 5))),
+    (Named("w", 6),),
+    (),
+)
+"""w <- w - lr x^T (x w). The products give tolerant tasks something to round. It reports no loss, so solvers send no
+heartbeats, whose number would depend on the wall clock."""
+START = Program(
+    1,
+    (Input("key", "key", "u32", (2,)),),
+    (Node("uniform", (0, 0xBF800000, 0x3F800000, *SHAPE), (0,)),),
+    (Named("w", 1),),
+    (),
+)
+"""Uniform weights between -1 and 1."""
+TOLERANCE = 300_000_000
+"""The usual one for bf16."""
+
+_checked = cache(check_program)
+
+
+@dataclass(frozen=True)
+class Tiny:
+    """A task and everything that its submitter holds."""
+
+    spec: TaskSpec
+    program: CheckedProgram
+    init_program: CheckedProgram
+    inputs: Inputs
+
+    @property
+    def data_blob(self) -> bytes:
+        return encode_tensors(self.inputs.fields)
+
+    @property
+    def scalars_blob(self) -> bytes:
+        return self.inputs.scalars.tobytes()
+
+
+def compute_gas(steps: int) -> int:
+    """Return the gas of initialising, and of training so many steps."""
+    return gas_units(_checked(START).gas) + gas_units(_checked(TRAINING).gas * steps)
+
+
+PRICE = 1_000 * TOKEN // compute_gas(40)
+"""The ask at which the default `TaskPlan` pays 1,000 tokens."""
+
+
+class TaskPlan(NamedTuple):
+    """What a submitter asks for. A task with a ``base`` continues that one; one with ``readers`` is private."""
+
+    mode: str = tasks.EXACT
+    segments: int = 10
+    interval: int = 4
+    audits: int = 3
+    verifiers: int = 1
+    price_limit: int = PRICE
+    fee: int = 0
+    """What the solver earns at the limit. Where it is given, it replaces ``price_limit``."""
+    salt: int = 0
+    base: bytes = b""
+    readers: tuple[str, ...] = ()
+    training_blocks: int = 60
+    program: Program = TRAINING
+
+    @property
+    def limit(self) -> int:
+        """The most that a unit of gas may cost."""
+        return max(self.fee // compute_gas(self.segments * self.interval), 1) if self.fee else self.price_limit
+
+
+@cache
+def _samples() -> tuple[Tensors, DataSource]:
+    fields = {"x": np.random.Generator(np.random.PCG64(7)).uniform(-1, 1, (2 * WIDTH, WIDTH)).astype("<f4")}
+    layout = (Field("x", "f32", (WIDTH,)),)
+    return fields, DataSource(data_tree_of(fields, layout).root, 2 * WIDTH, layout, bytes(32), WIDTH)
+
+
+def build_task(plan: TaskPlan, start: Tensors) -> Tiny:
+    """Return the task of a plan. ``start`` is the state in which its base ended."""
+    (fields, data), steps = _samples(), plan.segments * plan.interval
+    program, scalars = _checked(plan.program), np.full((steps, 1), RATE, "<f4")
+    is_tolerant, table = plan.mode == tasks.TOLERANT, tensor_root(scalars.tobytes())
+    spec = TaskSpec(
+        salt=plan.salt.to_bytes(32, "big"),
+        program=program.root,
+        init_program=b"" if plan.base else _checked(START).root,
+        base=plan.base,
+        start=compute_state_root(start) if plan.base else EMPTY_STATE_ROOT,
+        first_step=0,
+        seed=plan.salt,
+        data=data,
+        data_blob=tensor_root(encode_tensors(fields)),
+        scalar_names=tuple(one.name for one in plan.program.inputs if one.kind == "scalar"),
+        scalars_root=table,
+        scalars_blob=table,
+        scalar_rows=steps,
+        steps=steps,
+        checkpoint_interval=plan.interval,
+        mode=plan.mode,
+        precision="bf16" if is_tolerant else "",
+        tau_max=TOLERANCE if is_tolerant else 0,
+        audits=plan.audits,
+        verifiers=plan.verifiers,
+        price_limit=plan.limit,
+        training_blocks=plan.training_blocks,
+    )
+    return Tiny(spec, program, _checked(START), Inputs(fields, scalars))
+
+
+class Order(NamedTuple):
+    """What a ``submitter`` sends to put a task on the market, and the blobs that it must serve."""
+
+    submitter: str
+    spec: TaskSpec
+    calls: tuple[Record, ...]
+    blobs: tuple[bytes, ...]
+
+    @property
+    def task(self) -> bytes:
+        return tasks.task_id(self.spec)
+
+
+def key_of(submitter: str) -> bytes:
+    """Return the key of an account's private tasks."""
+    return hash_tagged(b"solvent:bench", seed(submitter))
+
+
+def build_order(
+    rules: Rules, state: State, submitter: str, tiny: Tiny, start: Tensors, readers: Sequence[str] = ()
+) -> Order:
+    """Return the order for a task that begins in the state ``start``. With ``readers`` it is private."""
+    if readers and start:
+        raise ValueError("the harness submits no private task that starts from a state: leave out one of the two")
+    key = key_of(submitter)
+    data = b"".join(seal(key, tiny.data_blob)) if readers else tiny.data_blob
+    spec = replace(tiny.spec, data_blob=tensor_root(data)) if readers else tiny.spec
+    tensors = [tensor_content(start[name]) for name in sorted(start)]
+    init = encode(tiny.init_program.program) if spec.init_program else b""
+    plain = tasks.Submit(encode(spec), encode(tiny.program.program), init, tuple(map(tensor_root, tensors)))
+    calls: list[Record] = [plain]
+    if readers:
+        counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, rules.workers.parameters(state)))
+        boxes = seal_keys((key,), dict.fromkeys(map(account, (submitter, *readers))))
+        calls = [tasks.SubmitFor(counted, "", boxes, (), public_keys((key,))[0])]
+    if rules.blobs.is_on(state):
+        calls.append(tasks.PlaceData(tasks.task_id(spec), len(data)))
+    return Order(submitter, spec, tuple(calls), (data, tiny.scalars_blob, *tensors))
