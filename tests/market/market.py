@@ -25,7 +25,8 @@ SOLVERS = [f"//Solver{number}" for number in range(8)]
 VERIFIERS = [f"//Verifier{number}" for number in range(6)]
 WHISTLEBLOWERS = ["//Whistleblower0", "//Whistleblower1"]
 PEOPLE = [SUBMITTER, *SOLVERS, *VERIFIERS, *WHISTLEBLOWERS]
-NAMES = {account(suri): suri for suri in PEOPLE}
+NAMES = {account(suri): suri for suri in (*PEOPLE, "//Alice", "//Bob", "//Charlie", "//Dave")}
+"""Account -> name, of the validators too: they hold demanded states."""
 BOND = 100 * TOKEN
 
 SHORT = {

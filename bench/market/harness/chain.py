@@ -28,6 +28,7 @@ from solvent.runtime.state import PREFIX_BYTES, State
 Act = tuple[str, Record]
 """An account's name, and the arguments of its call."""
 NO_SIGNATURE, NO_PROOF = bytes(64), bytes(80)
+NEVER = 2**62
 POOL = "pool"
 """Stands for the pallet in the `Failure` of a call that no block would include."""
 
@@ -60,7 +61,6 @@ class MemoryChain(Books):
     def __init__(self, rules: Rules, genesis: State, seed: int = 1) -> None:
         self.rules, self.seed, self.number = rules, seed, 0
         self.backend = SortedBackend()
-        self.backend.apply(genesis.changes())
         self.changed: set[bytes] = set()
         """Keys that were written, and their maps' prefixes, since somebody last cleared this."""
         self.defects: tuple[Defect, ...] = ()
@@ -68,12 +68,15 @@ class MemoryChain(Books):
         self.sent: list[Sent] = []
         """The calls of the open block, or else of the last one."""
         self._ctx: Any = None
-        self._queues = [
-            (pallet.storage[name], pallet.storage[name.replace("_counts", "_cursor")])
+        self._queues = {
+            pallet.storage[name].prefix: (pallet.storage[name], pallet.storage[name.replace("_counts", "_cursor")])
             for pallet in rules.registry.PALLETS
             for name in pallet.storage
             if name.endswith("_counts") and name.replace("_counts", "_cursor") in pallet.storage
-        ]
+        }
+        self._first_due: dict[bytes, int] = {}
+        """Prefix of a deadline queue's counts -> its earliest block."""
+        self.commit(genesis)
 
     @property
     def state(self) -> State:
@@ -103,6 +106,7 @@ class MemoryChain(Books):
         """Return an independent copy of the chain up to its head."""
         other = copy.copy(self)
         other.backend, other.changed, other.sent, other._ctx = self.backend.copy(), set(), [], None
+        other._first_due = dict(self._first_due)
         return other
 
     # --- blocks
@@ -170,23 +174,27 @@ class MemoryChain(Books):
         """Keep what was written to a view of the head's state."""
         changes = state.changes()
         self.backend.apply(changes)
-        self.changed.update(changes, (key[:PREFIX_BYTES] for key in changes))
+        prefixes = {key[:PREFIX_BYTES] for key in changes}
+        self.changed.update(changes, prefixes)
+        for prefix in prefixes & self._queues.keys():
+            counts = self._queues[prefix][0]
+            self._first_due[prefix] = min(map(counts.decode_key, self.backend.keys(prefix)), default=NEVER)
 
     # --- idle blocks
 
     def next_deadline(self) -> int:
         """Return the first clock height at which a hook has work: a queued item, an election or a launch."""
         state, rules = self.state, self.rules
-        due = [block for counts, _ in self._queues for block in counts.keys(state)]
+        due = list(self._first_due.values())
         if rules.version > system.FIRST_RULES:
             due += [rules.council.TERM_END.get(state), rules.democracy.NEXT_LAUNCH.get(state)]
-        return int(min(due, default=2**63 - 1))
+        return int(min(due, default=NEVER))
 
     def jump(self, most: int) -> int:
         """Pass up to ``most`` empty blocks without executing them, and return how many.
 
         It stops before the next deadline and before the next session. The result differs from executed blocks only in
-        the slot lottery's randomness, which nothing here reads, and in who is counted as their author.
+        how far the queues have looked ahead, in the slot lottery's randomness, and in that nobody has authored them.
         """
         state, rules = self.state, self.rules
         parameters, clock = rules.system.parameters(state), system.CLOCK.get(state)
@@ -205,9 +213,9 @@ class MemoryChain(Books):
         rules.timestamp.NOW.put(state, self.number * parameters.block.slot_milliseconds)
         fees, multiplier = rules.transaction_payment, rules.transaction_payment.MULTIPLIER.get(state)
         fees.MULTIPLIER.put(state, _lower(fees.compute_next_multiplier, parameters.fees, multiplier, count))
-        for _, cursor in self._queues:
-            if cursor.get(state).block < clock + count:
-                cursor.put(state, type(cursor.default)(clock + count, 0))
+        ahead = clock + count + getattr(rules.module("deadlines"), "AHEAD", 0)  # version 1 does not look ahead
+        for prefix, (_, cursor) in self._queues.items():
+            cursor.put(state, type(cursor.default)(min(self._first_due.get(prefix, NEVER), ahead), 0))
         self.commit(state)
         return count
 

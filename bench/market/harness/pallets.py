@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Any, Self, cast
 
 from solvent.bench.market.harness.accounts import account, seed
-from solvent.bench.market.harness.chain import Act, MemoryChain, Sent
+from solvent.bench.market.harness.chain import NEVER, Act, MemoryChain, Sent
 from solvent.bench.market.harness.holder import Holder
 from solvent.bench.market.harness.market import Market, W
 from solvent.bench.market.harness.players import CountingJournal, Hosts, Line, Player
@@ -37,7 +37,6 @@ MEMORY_DISK = Path("/dev/shm")
 """Where workers' folders go if it exists: they sync every file that they write."""
 LOOKS = 8
 """How often at least a player that waits for the clock looks at it during the shortest time to answer."""
-FAR = 2**62
 CLOCKS = {value.key for value in (system.NUMBER, system.FINALIZED, system.CLOCK, system.CLOCK_LIMIT)}
 
 
@@ -221,7 +220,7 @@ class PalletMarket(Market):
                 self.chain.send(*act)
         return self.chain.sent
 
-    def advance(self, limit: int = FAR) -> list[Sent]:
+    def advance(self, limit: int = NEVER) -> list[Sent]:
         """Skip the blocks in which nothing would happen, and make the next one, at height ``limit`` at most."""
         self._wake_readers()
         if not self._queued and not any(player.is_busy for player in self._present()):

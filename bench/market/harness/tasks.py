@@ -32,16 +32,16 @@ from solvent.runtime.vm.gas import gas_units
 from solvent.runtime.vm.job import DataSource, Field
 from solvent.runtime.vm.program import Input, Named, Node, Program
 
-WIDTH, RATE = 32, 0.001
-SHAPE = (WIDTH, WIDTH)
+WIDTH, BATCH, SAMPLES, RATE = 32, 4, 256, 0.004
+SHAPE, ROWS = (WIDTH, WIDTH), (BATCH, WIDTH)
 TRAINING = Program(
     1,
-    (Input("state", "w", "f32", SHAPE), Input("batch", "x", "f32", SHAPE), Input("scalar", "lr", "f32", ())),
-    (Node("matmul", (0, 0), (1, 0)), Node("matmul", (1, 0), (1, 3)), Node("mul", (), (4, 2)), Node("sub", (), (0, 5))),
+    (Input("state", "w", "f32", SHAPE), Input("batch", "x", "f32", ROWS), Input("scalar", "lr", "f32", ())),
+    (Node("matmul", (1, 0), (1, 1)), Node("matmul", (0, 0), (3, 0)), Node("mul", (), (4, 2)), Node("sub", (), (0, 5))),
     (Named("w", 6),),
     (),
 )
-"""w <- w - lr x^T (x w). The products give tolerant tasks something to round. It reports no loss, so solvers send no
+"""w <- w - lr (x^T x) w. The products give tolerant tasks something to round. It reports no loss, so solvers send no
 heartbeats, whose number would depend on the wall clock."""
 START = Program(
     1,
@@ -109,9 +109,9 @@ class TaskPlan(NamedTuple):
 
 @cache
 def _samples() -> tuple[Tensors, DataSource]:
-    fields = {"x": np.random.Generator(np.random.PCG64(7)).uniform(-1, 1, (2 * WIDTH, WIDTH)).astype("<f4")}
+    fields = {"x": np.random.Generator(np.random.PCG64(7)).uniform(-1, 1, (SAMPLES, WIDTH)).astype("<f4")}
     layout = (Field("x", "f32", (WIDTH,)),)
-    return fields, DataSource(data_tree_of(fields, layout).root, 2 * WIDTH, layout, bytes(32), WIDTH)
+    return fields, DataSource(data_tree_of(fields, layout).root, SAMPLES, layout, bytes(32), BATCH)
 
 
 def build_task(plan: TaskPlan, start: Tensors) -> Tiny:
