@@ -21,6 +21,7 @@ from solvent.runtime.pallets.jackpot.storage import (
 )
 from solvent.runtime.pallets.proofs import LOSSES, LossKey
 from solvent.runtime.pallets.proofs.board import end_window, open_window, put_audit, replace_verifier, tell_jackpot
+from solvent.runtime.pallets.proofs.endings import slash_verifier
 from solvent.runtime.pallets.proofs.losses import convict
 from solvent.runtime.pallets.proofs.rewards import jackpot_share
 from solvent.runtime.pallets.proofs.storage import PASSED as PASSED
@@ -107,7 +108,7 @@ def _refute(
     challengers = tuple(one.account for one in found.sealed) if loss is None else loss.winners
     for one in found.sealed:
         balances.release(ctx, one.account, bond_reason(key), one.bond)
-    task, spoils = tasks.end_refuted(ctx, task, audit.verifier, challengers)
+    task, board, spoils = slash_verifier(ctx, task, board, key.place, challengers)
     if loss is not None:
         LOSSES.put(ctx.state, case, replace(loss, share=spoils.share))
     ROUNDS.delete(ctx.state, key)

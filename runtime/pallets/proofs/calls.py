@@ -21,6 +21,7 @@ from solvent.runtime.pallets.proofs.board import (
 )
 from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment, required_segments
 from solvent.runtime.pallets.proofs.events import AuditAccepted, ProofRegistered, VerdictGiven, WitnessOpened
+from solvent.runtime.pallets.proofs.rewards import funded_jackpot
 from solvent.runtime.pallets.proofs.storage import (
     ACCEPTED,
     ACCUSING,
@@ -174,7 +175,8 @@ def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None
     changes |= {"seals": args.seals, "sealed": ctx.number}
     if not groups.is_closed(ctx.state, args.task):
         witnessed = witnessed_gas(task.spec, task.estimate, segments)
-        changes["jackpot"] = compute_jackpot(ctx.state, witnessed * task.spec.price_limit)
+        offered = compute_jackpot(ctx.state, witnessed * task.spec.price_limit)
+        changes["jackpot"] = min(offered, funded_jackpot(ctx.state, task, board.audits))
     given = replace(audit, status=FAILED if args.failed else SEALED, **changes)
     board = put_audit(ctx, args.task, board, place, given)
     ctx.deposit(VerdictGiven(args.task, origin, segments, args.failed, gas))

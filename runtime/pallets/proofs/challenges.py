@@ -28,7 +28,7 @@ from solvent.runtime.pallets.proofs.board import (
     with_audit,
 )
 from solvent.runtime.pallets.proofs.events import ClaimDisputed, ClaimRefuted, DisputeClosed
-from solvent.runtime.pallets.proofs.losses import LossKey, convict
+from solvent.runtime.pallets.proofs.losses import LOSSES, NOTHING, LossKey, convict
 from solvent.runtime.pallets.proofs.storage import (
     AUDITS,
     AUDITS_RUN,
@@ -174,10 +174,15 @@ def doom(  # noqa: PLR0913 - what users call keeps its arguments
     challenger: bytes,
     by_silence: bool,
     is_magnitude: bool = False,
+    is_spared: bool = False,
 ) -> None:
-    """Convict the solver. Others may still prove what they have begun to look into, but nothing new begins."""
-    judged = None if is_magnitude else segment
-    convict(ctx.state, LossKey(name, board.attempt, task.solver), challenger, judged, by_silence)
+    """Convict the solver, or only void its proof if it ``is_spared``. Others may still prove what they have begun to
+    look into, but nothing new begins."""
+    key = LossKey(name, board.attempt, task.solver)
+    if is_spared:
+        LOSSES.put(ctx.state, key, LOSSES.get(ctx.state, key) or NOTHING)
+    else:
+        convict(ctx.state, key, challenger, None if is_magnitude else segment, by_silence)
     place = find_audit(board, challenger)
     if place is not None and board.audits[place].status in MAY_OBJECT:
         board = with_audit(board, place, replace(board.audits[place], status=CONFIRMED, deadline=0))

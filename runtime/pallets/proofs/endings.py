@@ -1,19 +1,13 @@
 """What becomes of a proof when every dispute about it has ended: losers are punished, and winners are paid.
 
-A solver that lost any dispute loses its whole lock. Half of that, never more, is for the challengers that won
-(`tasks.end_refuted`), so that a sham game against oneself costs at least half of a stake. The rest repays the audits
-of the voided proof, which the submitter will need again, so that its escrow still covers the next attempt; the treasury
-keeps what is left. A verifier whose report was refuted loses its whole lock by the same rule.
+A solver that lost any dispute loses its whole stake (`tasks.end_refuted`). At most half is for the challengers. The
+rest repays the voided audits, so that the escrow still covers the next attempt, then the pot, then the submitter. A
+verifier whose own report or witness was refuted loses its stake in the same way.
 
-Verifiers that passed a segment which the game *computed* to be wrong, at a leaf or by an opening, lose their locks
-with the solver. They lose them to the treasury alone, and not to the challengers. A verdict by silence says nothing
-about the claim, since anyone can fall silent, about a true claim too: with it, those verifiers keep their locks, and
-their audits are *voided* and repaid like the others. Otherwise a solver could fall silent against its own sock puppet,
-and honest verifiers would have worked for nothing, or be ruined.
+Verifiers that passed the disputed segment keep their stakes, and their audits are *voided* and repaid. A solver can
+lose a dispute about a true segment on purpose, by silence or by a false move, so its loss proves nothing about them.
 
-Collusion still does not pay. A solver that is silent to spare a verifier that passed a false segment loses its whole
-lock, as it would have at the leaf, and that is at least twice what the task could have paid the two together
-(docs/disputes.md).
+A loss without winners voids the proof and slashes nobody: it is not the solver's fault, or cannot be shown to be.
 """
 
 from __future__ import annotations
@@ -22,7 +16,7 @@ from collections.abc import Collection, Sequence
 
 from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import system, tasks, workers
+from solvent.runtime.pallets import system, tasks, treasury, workers
 from solvent.runtime.pallets.proofs.board import (
     close,
     end_window,
@@ -34,10 +28,13 @@ from solvent.runtime.pallets.proofs.board import (
     reconsider,
     replace_verifier,
     require_board,
+    with_audit,
 )
 from solvent.runtime.pallets.proofs.draw import required_segments
 from solvent.runtime.pallets.proofs.events import ProofVoided, VerifierRefuted
+from solvent.runtime.pallets.proofs.lineage import take_wasted
 from solvent.runtime.pallets.proofs.losses import LOSSES, MAXIMUM_WINNERS, Loss, LossKey
+from solvent.runtime.pallets.proofs.rewards import pot_due
 from solvent.runtime.pallets.proofs.storage import (
     AUDITS,
     DELIVERIES,
@@ -54,6 +51,7 @@ from solvent.runtime.pallets.proofs.storage import (
     Result,
 )
 from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.pallets.tasks.money import Spoils
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -80,7 +78,7 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
 
 def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board, place: int) -> Board:
     """Take the lock of a verifier whose report was false, and have others audit the segment that it was about."""
-    task, spoils = tasks.end_refuted(ctx, task, key.loser, loss.winners)
+    task, board, spoils = slash_verifier(ctx, task, board, place, loss.winners)
     LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
     ctx.deposit(VerifierRefuted(key.task, key.loser, loss.winners, spoils.share, spoils.taken))
     _, proof, _ = require_board(ctx.state, key.task)
@@ -89,26 +87,33 @@ def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: 
     return replace_verifier(ctx, key.task, task, board, place, 0, "its report is false")[1]
 
 
+def slash_verifier(
+    ctx: Context, task: Task, board: Board, place: int, winners: Sequence[bytes]
+) -> tuple[Task, Board, Spoils]:
+    """Take a refuted verifier's stake. If that pays what the pot is due, the next audit can have a jackpot again."""
+    audit = board.audits[place]
+    due = pot_due(ctx.state, task, (audit,))
+    task, spoils = tasks.end_refuted(ctx, task, audit.verifier, winners, pot=due)
+    if 0 < due <= spoils.taken - spoils.share * len(winners):
+        board = with_audit(board, place, replace(audit, jackpot=0))
+    return task, board, spoils
+
+
 def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board) -> None:
-    """Slash the solver and every verifier that passed what was refuted, pay, and look for another solver."""
-    passed = [audit for audit in board.audits if contradicts(audit, (*loss.refuted, *loss.conceded))]
-    guilty = [audit for audit in passed if contradicts(audit, loss.refuted)]
-    owed = [
-        (audit.verifier, audit.gas * task.spec.price_limit)
-        for audit in board.audits
-        if audit.status != REPLACED and audit.segments and audit not in guilty
-    ]
-    task, spoils = tasks.end_refuted(ctx, task, key.loser, loss.winners, owed)
-    LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
-    slashed, left = spoils.taken, spoils.to_treasury
-    for audit in guilty:
-        task, more = tasks.end_refuted(ctx, task, audit.verifier, ())
-        slashed, left = slashed + more.taken, left + more.to_treasury
-    figures = (spoils.share, slashed, spoils.repaid, left)
+    """Slash the solver if somebody has won against it, pay what is owed, and look for another solver."""
+    due, wasted = pot_due(ctx.state, task, board.audits), take_wasted(ctx, key.task)
+    if loss.winners:
+        done = (audit for audit in board.audits if audit.status != REPLACED and audit.segments)
+        owed = [(audit.verifier, audit.gas * task.spec.price_limit) for audit in done]
+        task, spoils = tasks.end_refuted(ctx, task, key.loser, loss.winners, owed, pot=due, wasted=wasted)
+        LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
+    else:
+        task, spoils = tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due), Spoils(0, 0, 0, 0)
+    figures = (spoils.share, spoils.taken, spoils.repaid, spoils.to_treasury)
     ctx.deposit(ProofVoided(key.task, key.loser, loss.winners, *figures))
-    spared = [audit for audit in passed if audit not in guilty]
-    audits = (replace(audit, status=VOIDED) if audit in spared else audit for audit in board.audits)
-    _end_attempt(ctx, key.task, task, replace(board, audits=tuple(audits)), loss.winners, guilty)
+    lost = (*loss.refuted, *loss.conceded)
+    audits = (replace(audit, status=VOIDED) if contradicts(audit, lost) else audit for audit in board.audits)
+    _end_attempt(ctx, key.task, task, replace(board, audits=tuple(audits)), loss.winners)
 
 
 def contradicts(audit: Audit, segments: Collection[int]) -> bool:
@@ -118,16 +123,12 @@ def contradicts(audit: Audit, segments: Collection[int]) -> bool:
     return is_pass and any(segment in segments for segment in audit.segments)
 
 
-def _end_attempt(
-    ctx: Context, name: bytes, task: Task, board: Board, challengers: Sequence[bytes], guilty: Sequence[Audit]
-) -> None:
-    """Look for another solver. Verifiers and challengers of this one may not be it; guilty verifiers do nothing."""
+def _end_attempt(ctx: Context, name: bytes, task: Task, board: Board, challengers: Sequence[bytes]) -> None:
+    """Look for another solver, which may be none of this proof's verifiers and challengers."""
     close(ctx, name, board, VOID)
     roles = [*(audit.verifier for audit in board.audits), *challengers]
     fresh = [account for account in dict.fromkeys(roles) if account not in task.reviewers]
-    barred = (*task.excluded, *(audit.verifier for audit in guilty))
-    left = replace(task, reviewers=(*task.reviewers, *fresh), excluded=barred)
-    tasks.drop_solver(ctx, left, "proof refuted")
+    tasks.drop_solver(ctx, replace(task, reviewers=(*task.reviewers, *fresh)), "proof refuted")
 
 
 def forget_proof(state: State, name: bytes, task: Task) -> None:
@@ -151,12 +152,12 @@ tasks.FORGETTERS.append(forget_proof)
 
 @PALLET.check
 def check_losses(state: State) -> None:
-    """Nobody loses to nobody, and nobody was paid for a loss whose loser still has its lock."""
+    """Nobody was paid for a loss whose loser still has its lock."""
     for key, loss in LOSSES.items(state):
         board = AUDITS.get(state, key.task)
         place = None if board is None else find_audit(board, key.loser)
         is_over = board is None or (place is not None and board.audits[place].status == REPLACED)
         # Before there is a proof, verifiers lose disputes about the task's profile.
         is_open = board is not None and board.attempt == key.attempt and is_live(board) and not is_over
-        if not 0 < len(loss.winners) <= MAXIMUM_WINNERS or (is_open and loss.share):
+        if len(loss.winners) > MAXIMUM_WINNERS or (is_open and loss.share):
             raise InvariantBroken(f"{key} has {loss}")

@@ -6,8 +6,9 @@ path to the root. It may show that of any part of them; the rest is its own.
 
 The bases need not have settled: the end of a registered proof will do, else each round of a training in parts would
 wait for a whole challenge window. So what rests on them counts as proven once all have settled in the states that were
-taken, and falls with the first that does not (`find_footing`). No money follows from that. Who trained and audited the
-later task has done so truly, whatever its start is worth.
+taken, and falls with the first that does not (`find_footing`). A task inherits the footing of its bases, and of the
+task that it continues. Its workers are paid in any case. If a base's proof is refuted, the slash repays the submitter
+for the tasks that started from it, as far as it reaches (`take_wasted`).
 """
 
 from __future__ import annotations
@@ -21,7 +22,18 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import groups, tasks
 from solvent.runtime.pallets.proofs.storage import PALLET, PROOFS
 from solvent.runtime.pallets.tasks.spec import MAXIMUM_NAME
-from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, OVER, PROVED, SETTLED, TASKS, NotTheSubmitter
+from solvent.runtime.pallets.tasks.storage import (
+    ASSIGNED,
+    AUDITING,
+    DISPUTED,
+    OVER,
+    POOLED,
+    PROFILING,
+    PROVED,
+    SETTLED,
+    TASKS,
+    NotTheSubmitter,
+)
 from solvent.runtime.state import Map, State
 from solvent.runtime.trees import verify_path
 from solvent.runtime.weights import CALLS
@@ -47,6 +59,10 @@ ORIGINS: Map[bytes, tuple[Origin, ...]] = PALLET.map("origins", Hash, tuple[Orig
 Footing = Literal["proven", "open", "fallen"]
 """What becomes of a task with its bases: all have settled in the states that were taken, some have yet to, or one never
 will."""
+FOOTINGS: Map[bytes, bool] = PALLET.map("footings", Hash, bool)
+"""Settled task -> whether it is proven, if that was final when it settled. `find_footing` looks no further back."""
+DEPENDENTS: Map[bytes, tuple[bytes, ...]] = PALLET.map("dependents", Hash, tuple[Hash, ...])
+"""Unsettled base -> its submitter's first `MOST_ORIGINS` tasks that start from its current proof."""
 
 
 @PALLET.event
@@ -116,6 +132,10 @@ def trace_start(ctx: Context, origin: bytes, args: TraceStart) -> None:
         last = tensor.place
         _require_shared(task.spec.start, end, args, tensor)
     ORIGINS.put(ctx.state, args.task, (*known, Origin(args.base, end, len(args.tensors), last)))
+    base, others = tasks.require_task(ctx.state, args.base), DEPENDENTS.get(ctx.state, args.base) or ()
+    is_new = args.task != args.base and args.task not in others and len(others) < MOST_ORIGINS
+    if is_new and base.status != SETTLED and base.submitter == origin:
+        DEPENDENTS.put(ctx.state, args.base, (*others, args.task))
     ctx.deposit(StartTraced(args.task, args.base, len(args.tensors)))
 
 
@@ -139,20 +159,73 @@ def find_end(state: State, name: bytes) -> bytes:
 
 
 def find_footing(state: State, name: bytes) -> Footing:
-    """What has become of a task's own bases; a lineage is followed task by task. One without any stands by itself."""
+    """Return what has become of everything that a task descends from. One without bases is proven by itself."""
     footing: Footing = "proven"
-    for origin in ORIGINS.get(state, name) or ():
-        base = TASKS.get(state, origin.base)
-        if base is None or base.status in OVER:
-            if base is None or base.final_root != origin.end:
-                return "fallen"
-        else:
-            footing = "open"
+    waiting, seen = [name], {name}
+    while waiting:
+        found, undecided = _judge_bases(state, waiting.pop())
+        if found == "fallen":
+            return found
+        footing = "open" if found == "open" else footing
+        waiting += [base for base in undecided if base not in seen]
+        seen.update(undecided)
     return footing
+
+
+def _list_bases(state: State, name: bytes) -> list[tuple[bytes, bytes]]:
+    """Return the tasks that a task starts from, each with the state that was taken."""
+    task = TASKS.get(state, name)
+    continued = [(task.spec.base, task.spec.start)] if task is not None and task.spec.base else []
+    return continued + [(origin.base, origin.end) for origin in ORIGINS.get(state, name) or ()]
+
+
+def _judge_bases(state: State, name: bytes) -> tuple[Footing, list[bytes]]:
+    """Return a task's footing as far as its own bases decide it, and those whose ancestors have yet to be judged."""
+    footing: Footing = "proven"
+    undecided = []
+    for key, end in _list_bases(state, name):
+        base, is_proven = TASKS.get(state, key), FOOTINGS.get(state, key)
+        if base is None or is_proven is False or (base.status in OVER and base.final_root != end):
+            return "fallen", []
+        if base.status != SETTLED:
+            footing = "open"
+        if is_proven is None and (base.spec.base or ORIGINS.contains(state, key)):
+            undecided.append(key)
+    return footing, undecided
+
+
+def note_footing(ctx: Context, name: bytes) -> None:
+    """Store the footing of a task that settles, if it has bases and they decide it."""
+    DEPENDENTS.delete(ctx.state, name)
+    if bases := _list_bases(ctx.state, name):
+        ctx.consume(CALLS["proofs.lineage"] * len(bases))
+        footing, undecided = _judge_bases(ctx.state, name)
+        if footing == "fallen" or (footing == "proven" and not undecided):
+            FOOTINGS.put(ctx.state, name, footing == "proven")
+
+
+def take_wasted(ctx: Context, name: bytes) -> int:
+    """Return what the tasks cost that started from a proof which is void, and forget them: they count once."""
+    dependents = DEPENDENTS.get(ctx.state, name) or ()
+    DEPENDENTS.delete(ctx.state, name)
+    ctx.consume(CALLS["proofs.lineage"] * len(dependents))
+    return sum(_compute_cost(task) for one in dependents if (task := TASKS.get(ctx.state, one)) is not None)
+
+
+def _compute_cost(task: tasks.Task) -> int:
+    """Return what a task has cost its submitter, or will although it is cancelled as soon as possible."""
+    if task.status in OVER:
+        return max(
+            task.estimate.escrow - sum(one.amount for one in task.payments if one.role == tasks.PaymentRole.REFUND), 0
+        )
+    if task.status in (PROFILING, POOLED, ASSIGNED):
+        return task.estimate.escrow - task.escrow + task.estimate.listing_fee
+    return task.estimate.escrow - task.estimate.listing_fee - task.estimate.gas * (task.spec.price_limit - task.price)
 
 
 def _forget(state: State, name: bytes, task: tasks.Task) -> None:
     """A settled task's model was made of others for ever."""
+    DEPENDENTS.delete(state, name)
     if task.status != SETTLED:
         ORIGINS.delete(state, name)
 

@@ -1,20 +1,49 @@
-"""What finding somebody out pays, as pure functions: the pallets pay by them, and ``solvent.bench.market.economics``
-plays by them.
+"""Rewards for finding an error, and what funds them. ``solvent.bench.market.economics`` uses the same functions.
 
-Every reward is at most half of what the loser had staked on its own account, so that a game against oneself loses.
+A reward from a stake is at most half of it, so that a dispute against oneself loses.
+
+A jackpot is a lottery that a verifier can leave once it knows the outcome, and its solver can void the proof. So the
+pot's share is due from the moment a pass is sealed (`pot_due`), however the audit ends. A slash pays it if there is
+one, and otherwise the escrow. No jackpot is larger than what that share is sure to fund (`funded_jackpot`).
 """
 
 from __future__ import annotations
 
-from solvent.runtime.market_parameters import MarketParameters, parts_of
-from solvent.runtime.pallets.tasks.money import spoils_share
+from collections.abc import Sequence
 
-__all__ = ["jackpot_share", "offered_jackpot", "refuted_share", "spoils_share"]
+from solvent.runtime.market_parameters import MarketParameters, parts_of
+from solvent.runtime.pallets.proofs.storage import Audit
+from solvent.runtime.pallets.tasks import Task, task_id
+from solvent.runtime.pallets.tasks.money import pot_budget, predates_upgrade, spoils_share
+from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
+from solvent.runtime.pallets.tasks.terms import terms_of
+from solvent.runtime.state import State
+
+__all__ = ["funded_jackpot", "jackpot_share", "offered_jackpot", "pot_due", "refuted_share", "spoils_share"]
 
 
 def offered_jackpot(fee: int, spare: int, market: MarketParameters) -> int:
     """What a forced error of an audit with that fee pays: so many times the fee, and at most a tenth of the pot."""
     return min(parts_of(fee, market.jackpot), spare // 10)
+
+
+def pot_due(state: State, task: Task, audits: Sequence[Audit]) -> int:
+    """Return what the pot is owed for the jackpots of these audits: their expected value."""
+    market, offered = terms_of(state, task_id(task.spec)), sum(audit.jackpot for audit in audits if audit.seals)
+    if not offered or predates_upgrade(state, task):
+        return 0
+    return -(-offered * market.jackpot_share // market.jackpot)
+
+
+def funded_jackpot(state: State, task: Task, audits: Sequence[Audit]) -> int:
+    """Return the largest jackpot of one more audit besides these. Both the escrow and the solver's stake must cover
+    what is due for it; of the stake, half is for challengers, and the audits' fees come first."""
+    if predates_upgrade(state, task):
+        return MAXIMUM_AMOUNT
+    market, verifiers = terms_of(state, task_id(task.spec)), task.spec.verifiers
+    funds = min(pot_budget(task), task.estimate.solver_lock // 2 - verifiers * task.estimate.verifier_fee)
+    share = min(funds // verifiers, funds - pot_due(state, task, audits))
+    return share * market.jackpot // market.jackpot_share if share > 0 else 0
 
 
 def jackpot_share(jackpot: int, count: int) -> int:

@@ -53,10 +53,13 @@ def _stands(ctx: Context, key: ReportKey, report: Report) -> bool:
 
 
 def _uphold(ctx: Context, key: ReportKey) -> None:
-    """The solver has lost, as by silence: the chain has computed nothing, so that no other verifier is to blame."""
+    """Doom the proof. Honest segments fail now and then, and a submitter whose verifiers leave could have audits drawn
+    until one does. So the solver's stake answers only to the audits that it accepted, and to one more."""
     task, _, board = proofs.require_board(ctx.state, key.task)
     ctx.deposit(AccusationStood(key.task, key.verifier, key.segment, task.solver))
-    doom(ctx, key.task, task, board, key.segment, key.verifier, by_silence=True)
+    earlier = board.audits[: proofs.find_audit(board, key.verifier)]
+    is_spared = sum(bool(audit.beacon) for audit in earlier) > task.spec.verifiers
+    doom(ctx, key.task, task, board, key.segment, key.verifier, by_silence=True, is_spared=is_spared)
 
 
 def on_report_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:

@@ -26,7 +26,7 @@ from solvent.runtime.pallets.tasks.calls import (
     validate_submission,
     weigh_submission,
 )
-from solvent.runtime.pallets.tasks.closed import SubmitFor
+from solvent.runtime.pallets.tasks.closed import SubmitFor, may_audit_own
 from solvent.runtime.pallets.tasks.duties import DEFENCES, DUTIES, Defence, Duty
 from solvent.runtime.pallets.tasks.flow import (
     accept_by,
@@ -240,6 +240,7 @@ __all__ = [
     "kept_until",
     "list_open",
     "longest_replay",
+    "may_audit_own",
     "minimum_training_blocks",
     "most_distinct",
     "needed_rules",

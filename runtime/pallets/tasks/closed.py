@@ -13,7 +13,9 @@ from solvent.runtime.pallets import groups
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.groups.readers import weigh_keys
 from solvent.runtime.pallets.tasks.calls import SubmitCounted, enter, weigh_counted
-from solvent.runtime.pallets.tasks.storage import NEEDS, PALLET
+from solvent.runtime.pallets.tasks.spec import TOLERANT, task_id
+from solvent.runtime.pallets.tasks.storage import NEEDS, PALLET, Task
+from solvent.runtime.state import State
 
 CLOSED_SINCE = 2
 """The first version of the rules that has such tasks."""
@@ -41,3 +43,9 @@ def submit_for(ctx: Context, origin: AccountId, args: SubmitFor) -> None:
     name = enter(ctx, origin, args.counted.submission, args.counted.distinct_nodes)
     groups.enter_readers(ctx, name, groups.Readers(origin, args.group, args.keys, args.start, (args.public,)))
     NEEDS.put(ctx.state, name, max(NEEDS.get(ctx.state, name) or 0, CLOSED_SINCE))
+
+
+def may_audit_own(state: State, task: Task) -> bool:
+    """Return whether the submitter may be drawn to audit a proof that no verifier has passed. Only an audit can refute
+    a tolerant proof, and no outsider can audit a private one."""
+    return task.spec.mode == TOLERANT and groups.is_closed(state, task_id(task.spec))

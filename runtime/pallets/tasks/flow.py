@@ -14,7 +14,7 @@ from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, groups, system, treasury, workers
 from solvent.runtime.pallets.tasks.duties import Duty
-from solvent.runtime.pallets.tasks.money import end_silent, escrow_reason, note_payment, note_slash, pay
+from solvent.runtime.pallets.tasks.money import end_silent, escrow_reason, note_payment, note_slash, pay, pot_budget
 from solvent.runtime.pallets.tasks.pricing import carried_bytes, data_blocks
 from solvent.runtime.pallets.tasks.spec import task_id
 from solvent.runtime.pallets.tasks.storage import (
@@ -214,10 +214,15 @@ def fail(ctx: Context, task: Task, reason: str) -> Task:
 
 
 def settle(
-    ctx: Context, task: Task, audits: list[tuple[bytes, int]], final_root: bytes, witnessed: int | None = None
-) -> Task:
-    """Pay for a proof that stood: the solver for all gas, each verifier for the gas it replayed, the treasury, and the
-    pot for the gas that could win a jackpot, which was ``witnessed``; all of the audits' if that is not said."""
+    ctx: Context, task: Task, audits: list[tuple[bytes, int]], final_root: bytes, witnessed: int | None = None,
+    due: int = 0,
+) -> Task:  # fmt: skip
+    """Pay for a proof that stood: the solver for all gas, each verifier for the gas it replayed, and the treasury.
+
+    The pot is paid for the ``witnessed`` gas (by default that of all audits), and at least what it is ``due`` for the
+    jackpots that were offered, also those of verifiers that left.
+    """
+    budget = pot_budget(task)
     solver_paid = task.estimate.gas * task.price
     paid = pay(ctx, task, task.solver, workers.SOLVER, solver_paid)
     verifiers_paid = 0
@@ -230,6 +235,7 @@ def settle(
     paid = pay(ctx, paid, treasury.ACCOUNT, PaymentRole.TREASURY, min(share, paid.escrow))
     at_stake = verifiers_paid if witnessed is None else witnessed * task.spec.price_limit
     for_pot = 0 if groups.is_closed(ctx.state, task_id(task.spec)) else parts_of(at_stake, market.jackpot_share)
+    for_pot = min(max(for_pot, due), budget)
     paid = pay(ctx, paid, treasury.POT, PaymentRole.JACKPOT, min(for_pot, paid.escrow))
     over, refund = finish(ctx, replace(paid, final_root=final_root), SETTLED)
     figures = (solver_paid, verifiers_paid, share, for_pot, refund)

@@ -1,9 +1,12 @@
-"""How a task's money moves: out of its escrow, and out of the stakes of those who did not keep their word.
+"""How a task's money moves: out of its escrow, and out of its workers' stakes. Every fine and slash is taken here.
 
-A worker's part in a task ends in one of four ways. Its work stood, and it is paid (`pay`). It was *silent*, and loses a
-part of its fee (`end_silent`, `duties`). Its word was *refuted*, or not defended, and it loses its stake
-(`end_refuted`). Or it is *spared*, since it is not at fault. Whatever is left of its lock is free again
-(`workers.unlock`). What people lose first repays what others have spent in vain, and the treasury has the rest.
+The rule of fault: **a worker that did what it was asked never loses stake through what third parties do or omit.**
+Only two things take stake, and both are the worker's own:
+
+- It missed its own deadline (`end_silent`). The fine is a part of its fee and goes to the treasury, so nobody earns
+  from an outage. It is waived if the worker had not agreed to the job, or was locked out of it.
+- Its own claim was refuted, or it did not defend that claim (`end_refuted`). It loses the job's stake. Another party's
+  lost dispute says nothing about this worker, since anybody can lose one on purpose.
 
 No duty takes more free money than the fees of its calls: a worker that `is_short` pays from the job's reserve.
 """
@@ -13,13 +16,30 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
-from solvent.runtime.codec import replace
-from solvent.runtime.market_parameters import parts_of
+from solvent.runtime.codec import U63, replace
+from solvent.runtime.market_parameters import PARTS, parts_of
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import balances, workers
+from solvent.runtime.pallets import balances, groups, system, treasury, workers
 from solvent.runtime.pallets.tasks.spec import task_id
-from solvent.runtime.pallets.tasks.storage import PROFILING, TASKS, Paid, Payment, PaymentRole, Task
+from solvent.runtime.pallets.tasks.storage import ASSIGNED, PALLET, PROFILING, TASKS, Paid, Payment, PaymentRole, Task
+from solvent.runtime.pallets.tasks.terms import terms_of
+from solvent.runtime.pallets.workers import consent
+from solvent.runtime.pallets.workers.bonds import put_worker
 from solvent.runtime.state import State
+
+UPGRADED = PALLET.value("upgraded", U63, 0)
+"""The last block before runtime version 4."""
+
+
+@PALLET.on_upgrade(4)
+def note_upgrade(state: State) -> None:
+    """Record which attempts began under the previous runtime."""
+    UPGRADED.put(state, system.NUMBER.get(state))
+
+
+def predates_upgrade(state: State, task: Task) -> bool:
+    """Return whether this attempt began before runtime version 4, so that it keeps the refunds and jackpots of then."""
+    return task.pooled <= UPGRADED.get(state)
 
 
 def escrow_reason(task: bytes) -> bytes:
@@ -81,28 +101,64 @@ def hold_of_bond(ctx: Context, task: Task, who: bytes, reason: bytes, amount: in
     """Hold what a duty costs a worker out of its bond; returns what is held. The job has reserved that (`reserves`);
     for one that has not, what backs no job stands in as far as it goes."""
     workers.unlock_reserve(ctx, who, task_id(task.spec), amount)
-    found = workers.free_spare(ctx, who, workers.SOLVER if who == task.solver else workers.VERIFIER, amount)
+    found = workers.free_spare(ctx, who, _role_of(task, who), amount)
     balances.hold(ctx, who, reason, found)
     return found
 
 
-def end_silent(ctx: Context, task: Task, who: bytes, parts: int, repays: bool = False) -> tuple[Task, int]:
-    """End the part of a worker that let its time pass while nobody doubted it: it loses ``parts`` of its fee. One that
-    ``repays`` has broken a promise, and loses as much more as the submitter has spent in vain; never more than its fee.
-    Returns the task and what was taken."""
-    fee = fee_of(task, who)
-    amount = max(parts_of(fee, parts), spent_in_vain(task) if repays else 0)
-    task, taken, _ = _take(ctx, task, who, min(amount, fee), ())
+def end_silent(
+    ctx: Context, task: Task, who: bytes, parts: int, repays: bool = False, *, accepted: bool = True
+) -> tuple[Task, int]:
+    """Fine a worker ``parts`` of its fee for a missed deadline, and end its job. Returns the task and the fine.
+
+    If it had not ``accepted`` the job, its ask is paused. Only in an attempt that `predates_upgrade` does a fine refund
+    the profile, and is raised to that amount if the worker ``repays``.
+    """
+    is_absent = parts > 0 and (not accepted or (who == task.solver and task.status == ASSIGNED))
+    fee = _fee_at_risk(ctx.state, task, who, is_absent)
+    refund = spent_in_vain(task) if predates_upgrade(ctx.state, task) else 0
+    task, taken, _ = _take(ctx, task, who, min(max(parts_of(fee, parts), refund if repays else 0), fee), (), refund)
+    if is_absent:
+        _pause(ctx, who, _role_of(task, who))
     return task, taken
 
 
-def end_refuted(
-    ctx: Context, task: Task, who: bytes, winners: Sequence[bytes], owed: Sequence[tuple[bytes, int]] = ()
-) -> tuple[Task, Spoils]:
-    """End the part of a worker whose word was refuted, or not defended: it loses all that the job locks.
+def _role_of(task: Task, who: bytes) -> str:
+    return workers.SOLVER if who == task.solver else workers.VERIFIER
 
-    Half of that is for the ``winners``, by the rule of halves, so that a sham game against oneself costs at least half
-    of a stake. Of the rest, those are served in order to whom something is ``owed``.
+
+def _fee_at_risk(state: State, task: Task, who: bytes, is_absent: bool) -> int:
+    """Return the fee that a fine is a part of, or 0 if the worker is not at fault."""
+    name, role, fee = task_id(task.spec), _role_of(task, who), fee_of(task, who)
+    readers = groups.READERS.get(state, name)
+    if readers is not None:
+        has_keys = any(one.account == who for one in readers.keys)
+        if not has_keys or (is_absent and not consent.has_opted_in(state, who, role)):
+            return 0
+    if is_absent and role == workers.VERIFIER:
+        # A late search draws verifiers that cannot lock the full stake, for a fee of the submitter's choice.
+        return min(fee, workers.locked(state, who, name) * PARTS // terms_of(state, name).verifier_lock)
+    return fee
+
+
+def _pause(ctx: Context, who: bytes, role: str) -> None:
+    """Take an absent worker out of all draws, if its release can resume."""
+    worker = workers.require_worker(ctx.state, who, role)
+    if worker.capacity and consent.can_resume(ctx.state, who, role):
+        put_worker(ctx.state, replace(worker, capacity=0))
+        consent.PAUSED.put(ctx.state, (who, role), ctx.number)
+        ctx.deposit(workers.AskChanged(who, role, worker.price, 0))
+
+
+def end_refuted(
+    ctx: Context, task: Task, who: bytes, winners: Sequence[bytes], owed: Sequence[tuple[bytes, int]] = (),
+    *, pot: int = 0, wasted: int = 0,
+) -> tuple[Task, Spoils]:  # fmt: skip
+    """Slash the whole stake of a worker whose own claim was refuted, or not defended, and end its job.
+
+    The ``winners`` share at most half, so that a sham dispute does not return the stake. The rest pays, as far as it
+    reaches: the audits that are ``owed``; what the ``pot`` is due for them; the submitter's profile and what it
+    ``wasted`` on tasks that started from this one; and the treasury.
     """
     stake = workers.locked(ctx.state, who, task_id(task.spec))
     share = spoils_share(stake, len(winners)) if winners else 0
@@ -111,7 +167,8 @@ def end_refuted(
     for account, wanted in owed:
         paid.append((account, PaymentRole.AUDIT_REPAID, min(wanted, left)))
         left -= min(wanted, left)
-    task, taken, kept = _take(ctx, task, who, stake, paid)
+    paid.append((treasury.POT, PaymentRole.JACKPOT, min(pot, left)))
+    task, taken, kept = _take(ctx, task, who, stake, paid, spent_in_vain(task) + wasted)
     return task, Spoils(taken, share, stake - share * len(winners) - left, kept)
 
 
@@ -134,19 +191,24 @@ def spoils_share(stake: int, count: int) -> int:
 def spent_in_vain(task: Task) -> int:
     """What a submitter has paid out of the escrow of a task that is not settled, and nobody has repaid: its profile."""
     spent = sum(one.amount for one in task.payments if one.role in (PaymentRole.VERIFIER, PaymentRole.TREASURY))
-    return spent - sum(one.amount for one in task.payments if one.role == PaymentRole.REFUND)
+    return max(spent - sum(one.amount for one in task.payments if one.role == PaymentRole.REFUND), 0)
+
+
+def pot_budget(task: Task) -> int:
+    """Return what the escrow of an unsettled task still holds for the pot."""
+    profile = sum(one.amount for one in task.payments if one.role in (PaymentRole.VERIFIER, PaymentRole.TREASURY))
+    return max(task.estimate.jackpot_fee - (task.estimate.escrow - profile - task.escrow), 0)
 
 
 def _take(
-    ctx: Context, task: Task, who: bytes, amount: int, paid: Sequence[tuple[bytes, str, int]]
+    ctx: Context, task: Task, who: bytes, amount: int, paid: Sequence[tuple[bytes, str, int]], refund: int
 ) -> tuple[Task, int, int]:
-    """Take money out of a worker's lock, pay people with it in their order, then the submitter what it has spent in
-    vain, and the treasury the rest; and free what is left of the lock. Returns the task, what was taken, and the
-    rest."""
-    name, role = task_id(task.spec), workers.SOLVER if who == task.solver else workers.VERIFIER
+    """Take ``amount`` of a worker's stake and unlock the rest. It goes to those who are ``paid``, then up to ``refund``
+    to the submitter, then to the treasury. Returns the task, what was taken, and the treasury's part."""
+    name, role = task_id(task.spec), _role_of(task, who)
     amount = min(amount, workers.locked(ctx.state, who, name))
     left = amount - sum(one[2] for one in paid)
-    refund = min(spent_in_vain(task), left)
+    refund = min(refund, left)
     everybody = [*paid, (task.submitter, PaymentRole.REFUND, refund)]
     taken = workers.slash(ctx, who, name, amount, [(account, units) for account, _, units in everybody])
     workers.unlock(ctx, who, name)
