@@ -215,9 +215,8 @@ def take_wasted(ctx: Context, name: bytes) -> int:
 def _compute_cost(task: tasks.Task) -> int:
     """Return what a task has cost its submitter, or will although it is cancelled as soon as possible."""
     if task.status in OVER:
-        return max(
-            task.estimate.escrow - sum(one.amount for one in task.payments if one.role == tasks.PaymentRole.REFUND), 0
-        )
+        refunded = sum(one.amount for one in task.payments if one.role == tasks.PaymentRole.REFUND)
+        return max(task.estimate.escrow - refunded, 0)
     if task.status in (PROFILING, POOLED, ASSIGNED):
         return task.estimate.escrow - task.escrow + task.estimate.listing_fee
     return task.estimate.escrow - task.estimate.listing_fee - task.estimate.gas * (task.spec.price_limit - task.price)

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from solvent.runtime.codec import U63, replace
 from solvent.runtime.market_parameters import PARTS, parts_of
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import balances, groups, system, treasury, workers
+from solvent.runtime.pallets import balances, groups, staking, system, treasury, workers
 from solvent.runtime.pallets.tasks.spec import task_id
 from solvent.runtime.pallets.tasks.storage import ASSIGNED, PALLET, PROFILING, TASKS, Paid, Payment, PaymentRole, Task
 from solvent.runtime.pallets.tasks.terms import terms_of
@@ -82,6 +82,8 @@ def pay(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Tas
         balances.release(ctx, account, reason, amount)
     else:
         balances.move_held(ctx, task.submitter, reason, account, amount)
+    if role == PaymentRole.TREASURY:
+        staking.reserve_reward(ctx, amount)
     return note_payment(ctx, replace(task, escrow=task.escrow - amount), account, role, amount)
 
 
@@ -101,8 +103,9 @@ def hold_of_bond(ctx: Context, task: Task, who: bytes, reason: bytes, amount: in
     """Hold what a duty costs a worker out of its bond; returns what is held. The job has reserved that (`reserves`);
     for one that has not, what backs no job stands in as far as it goes."""
     workers.unlock_reserve(ctx, who, task_id(task.spec), amount)
-    found = workers.free_spare(ctx, who, _role_of(task, who), amount)
-    balances.hold(ctx, who, reason, found)
+    with balances.spending_bond(ctx, who):
+        found = workers.free_spare(ctx, who, _role_of(task, who), amount)
+        balances.hold(ctx, who, reason, found)
     return found
 
 
