@@ -18,7 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, TypeVar, get_type_hints
 
 from solvent.runtime.block import DigestItem
@@ -128,7 +128,7 @@ Operational = bool | Callable[[State, bytes, Any], bool]
 @dataclass(frozen=True, slots=True)
 class CallDefinition:
     """A call or an inherent as the executive needs it. ``arguments`` is its argument record. ``load`` is what the state
-    makes it do besides its ``weight``."""
+    makes it do besides its ``weight``; ``free`` says which uses of it pay no fee."""
 
     pallet: str
     name: str
@@ -138,6 +138,7 @@ class CallDefinition:
     operational: Operational
     mandatory: bool = False
     load: Load | None = None
+    free: Callable[[State, bytes, Any], bool] | None = None
 
     def compute_weight(self, state: State, args: Record) -> int:
         """Nanoseconds on the reference core."""
@@ -198,7 +199,12 @@ class Pallet:
         return cls
 
     def call(
-        self, weight: Weight, operational: Operational = False, name: str = "", load: Load | None = None
+        self,
+        weight: Weight,
+        operational: Operational = False,
+        name: str = "",
+        load: Load | None = None,
+        free: Callable[[State, bytes, Any], bool] | None = None,
     ) -> Callable[[Callable[..., None]], Callable[..., None]]:
         """Declare a call ``f(ctx, origin, args)``; it is named after the function unless ``name`` is given.
 
@@ -207,10 +213,12 @@ class Pallet:
 
         Give ``load`` (state, args) where a call does more the more the state holds, such as checking a program that a
         task names: the caller pays for that, too, whether the call succeeds or not.
+
+        ``free`` (state, origin, args) waives the fee. It must hold only if the call will succeed and cannot be repeated.
         """
 
         def register(handler: Callable[..., None]) -> Callable[..., None]:
-            definition = self._definition(handler, name, weight, operational, mandatory=False, load=load)
+            definition = replace(self._definition(handler, name, weight, operational, False, load), free=free)
             if any(other.arguments is definition.arguments for other in self.calls.values()):
                 raise TypeError(f"{self.name}.{definition.name} shares its argument record with another call")
             _add(self.calls, definition.name, definition)

@@ -124,8 +124,8 @@ def check_extrinsic(
     if item.nonce < expected:
         raise InvalidExtrinsic("stale_nonce", f"nonce {item.nonce} was used; the next is {expected}")
     public, signature, message = signature_of(state, number, parent_hash, item)
-    weight, operational = _classify(state, item.signer, definition, arguments, len(raw))
-    fee = transaction_payment.compute_fee(state, len(raw), weight, item.tip)
+    weight, operational, is_free = _classify(state, item.signer, definition, arguments, len(raw))
+    fee = item.tip if is_free else transaction_payment.compute_fee(state, len(raw), weight, item.tip)
     try:
         transaction_payment.require_means(state, item.signer, fee)
     except transaction_payment.Unaffordable as error:
@@ -152,11 +152,12 @@ def _resolve(item: Extrinsic) -> tuple[CallDefinition, Record]:
 
 def _classify(
     state: State, signer: bytes, definition: CallDefinition, arguments: Record, length: int
-) -> tuple[int, bool]:
-    """Weight and class of an extrinsic; one that no block has room for is refused here."""
+) -> tuple[int, bool, bool]:
+    """Weight and class of an extrinsic, and whether it is free; one that no block has room for is refused here."""
     try:
         weight = compute_extrinsic_weight(length, definition.compute_weight(state, arguments))
         operational = definition.is_operational(state, signer, arguments)
+        is_free = definition.free is not None and definition.free(state, signer, arguments)
     except DEFECTS as error:
         raise InvalidExtrinsic("malformed", f"arguments of {definition.pallet}.{definition.name}: {error}") from None
     weight_limit, length_limit = class_limits(state, operational)
@@ -164,7 +165,7 @@ def _classify(
         raise InvalidExtrinsic("too_heavy", f"{weight} ns of work; an extrinsic of its class may do {weight_limit}")
     if length > length_limit:
         raise InvalidExtrinsic("too_long", f"{length} bytes; an extrinsic of its class may have {length_limit}")
-    return weight, operational
+    return weight, operational, is_free
 
 
 def class_limits(state: State, operational: bool) -> tuple[int, int]:

@@ -63,7 +63,7 @@ def summarize(node: NodeView, indexes: Indexes, name: bytes) -> PlacementJson | 
         "pay": str(live.pay) if live else None,
         "lock": str(live.lock) if live else None,
         "deadline": str(live.deadline) if live and live.status == PLACING else None,
-        "needed": blobs.parameters(state).receipts,
+        "needed": blobs.receipts_needed(state, name),
         "seats": _seats(node, indexes, name, row, live),
     }
 

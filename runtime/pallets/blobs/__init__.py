@@ -3,21 +3,25 @@
 A *placement* names some blobs. A committee of holders is drawn for it by lot, weighted by bond; each fetches the blobs
 and signs a receipt on chain; enough receipts make the blobs *available* until the placement is released. A holder that
 signed must post any chunk of them that is challenged, or loses what its seat locks. `storage` is what is kept,
-`holders` who keeps blobs, `placements` how a committee comes and goes, `challenges` how its word is tested.
+`holders` who keeps blobs, `validators` who stands in for them, `placements` how a committee comes and goes,
+`challenges` how its word is tested.
 """
 
 from solvent.runtime.pallets.blobs.challenges import ChallengeChunk, PostChunk, challenge_reason
 from solvent.runtime.pallets.blobs.holders import LeaveHolder, RegisterHolder
 from solvent.runtime.pallets.blobs.placements import (
     SignReceipt,
+    charge_defaulter,
     compute_pot,
     compute_time,
     is_on,
     open_placement,
+    open_state,
     pot_for,
     release,
     release_all,
     require_holders,
+    require_size,
     status,
     transfer_time,
     weigh_holders,
@@ -26,6 +30,7 @@ from solvent.runtime.pallets.blobs.storage import (
     CHALLENGES,
     COMMITTEES,
     FAILED,
+    FALLBACKS,
     HOLDER_REASON,
     HOLDERS,
     ITEMS,
@@ -45,11 +50,13 @@ from solvent.runtime.pallets.blobs.storage import (
     parameters,
     pot_reason,
 )
+from solvent.runtime.pallets.blobs.validators import asked_validators, receipts_needed, weigh_validators
 
 __all__ = [
     "CHALLENGES",
     "COMMITTEES",
     "FAILED",
+    "FALLBACKS",
     "HOLDERS",
     "HOLDER_REASON",
     "ITEMS",
@@ -71,18 +78,24 @@ __all__ = [
     "RegisterHolder",
     "Seat",
     "SignReceipt",
+    "asked_validators",
     "challenge_reason",
+    "charge_defaulter",
     "compute_pot",
     "compute_time",
     "is_on",
     "open_placement",
+    "open_state",
     "parameters",
     "pot_for",
     "pot_reason",
+    "receipts_needed",
     "release",
     "release_all",
     "require_holders",
+    "require_size",
     "status",
     "transfer_time",
     "weigh_holders",
+    "weigh_validators",
 ]

@@ -2,30 +2,35 @@
 
 The challenger's bond goes to the holder that posts the chunk, so asking for nothing costs more than answering; the
 chunk is then on chain, for everybody to read. A holder that does not answer loses what its seat locked: half of it to
-the challenger, so that challenging one's own holder loses the other half. Open challenges of one placement are bounded.
+the challenger, so that challenging one's own holder loses the other half. If the blobs are lost by that, the other half
+first pays for placing them again. A validator loses only its seat. Open challenges of one placement are bounded.
 """
 
 from __future__ import annotations
 
 from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, encode
 from solvent.runtime.commitments import chunk_count, chunk_leaf
+from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, system
-from solvent.runtime.pallets.blobs.holders import slash_seat
-from solvent.runtime.pallets.blobs.placements import drop_seat
+from solvent.runtime.pallets.blobs.holders import draw_weight, slash_seat
+from solvent.runtime.pallets.blobs.placements import drop_seat, status
 from solvent.runtime.pallets.blobs.storage import (
     ANSWERS,
     CHALLENGED,
     CHALLENGES,
+    DEFAULTERS,
     DRAWING,
     DUES,
     HOLDER_REASON,
     HOLDERS,
     ITEMS,
+    LOST,
     OPEN,
     PALLET,
     PLACEMENTS,
     PLACING,
+    POOL,
     ROSTER,
     Challenge,
     ChallengeKey,
@@ -35,14 +40,17 @@ from solvent.runtime.pallets.blobs.storage import (
     Item,
     NoSuchChunk,
     NotHeld,
+    Placement,
     Seat,
     TooManyChallenges,
     UnknownChallenge,
     UnknownPlacement,
     WrongChunk,
+    default_reason,
     parameters,
     pot_reason,
 )
+from solvent.runtime.pallets.blobs.validators import asked_validators, is_session_key, seat_owner
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged, verify_path
 from solvent.runtime.weights import CALLS
@@ -104,25 +112,51 @@ def _require_chunk(state: State, placement: bytes, item: int, chunk: int) -> Ite
     return items[item]
 
 
+def _key_of(state: State, origin: bytes, args: PostChunk) -> ChallengeKey:
+    return ChallengeKey(args.placement, seat_owner(state, args.placement, origin), args.item, args.chunk)
+
+
 def _is_challenged(state: State, origin: bytes, args: PostChunk) -> bool:
-    """Whether the chunk is asked of the account: then it may use the reserved share of a block."""
-    return CHALLENGES.contains(state, ChallengeKey(args.placement, origin, args.item, args.chunk))
+    """Whether the chunk is asked of the signer: then it may use the reserved share of a block."""
+    return CHALLENGES.contains(state, _key_of(state, origin, args))
 
 
-@PALLET.call(weight=CALLS["blobs.post_chunk"], operational=_is_challenged)
-def post_chunk(ctx: Context, origin: AccountId, args: PostChunk) -> None:
-    """Answer a challenge; the challenger's bond pays for it."""
-    key = ChallengeKey(args.placement, origin, args.item, args.chunk)
-    challenge = CHALLENGES.get(ctx.state, key)
-    if challenge is None or ctx.clock >= challenge.deadline:
+def _is_free(state: State, origin: bytes, args: PostChunk) -> bool:
+    """Whether this is the right answer, from a validator's session key."""
+    if not is_session_key(state, args.placement, origin):
+        return False
+    try:
+        _require_answer(state, _key_of(state, origin, args), args, system.CLOCK.get(state))
+    except DispatchError:
+        return False
+    return True
+
+
+def _require_answer(state: State, key: ChallengeKey, args: PostChunk, clock: int) -> Challenge:
+    """The challenge that the chunk answers. Raises `UnknownChallenge`, `NoSuchChunk` or `WrongChunk`."""
+    challenge = CHALLENGES.get(state, key)
+    if challenge is None or clock >= challenge.deadline:
         raise UnknownChallenge("nobody asks this chunk of this account, or its time is over")
-    item = _require_chunk(ctx.state, args.placement, args.item, args.chunk)
+    item = _require_chunk(state, args.placement, args.item, args.chunk)
     length = min(MAXIMUM_CHUNK_BYTES, item.size - args.chunk * MAXIMUM_CHUNK_BYTES)
     if len(args.data) != length:
         raise WrongChunk(f"{len(args.data)} bytes; the chunk has {length}")
     if not verify_path(item.root, chunk_count(item.size), args.chunk, chunk_leaf(args.data), args.path):
         raise WrongChunk(f"the bytes do not lead to root {item.root.hex()}")
-    balances.move_held(ctx, challenge.challenger, challenge_reason(key), origin, challenge.bond)
+    return challenge
+
+
+def _weigh_answer(state: State, args: PostChunk) -> int:
+    """A validator's answer is checked twice."""
+    return CALLS["blobs.post_chunk"] if asked_validators(state, args.placement) else 0
+
+
+@PALLET.call(weight=CALLS["blobs.post_chunk"], operational=_is_challenged, load=_weigh_answer, free=_is_free)
+def post_chunk(ctx: Context, origin: AccountId, args: PostChunk) -> None:
+    """Answer a challenge; the challenger's bond pays for it."""
+    key = _key_of(ctx.state, origin, args)
+    challenge = _require_answer(ctx.state, key, args, ctx.clock)
+    balances.move_held(ctx, challenge.challenger, challenge_reason(key), key.holder, challenge.bond)
     _forget(ctx, key)
     ctx.deposit(ChunkPosted(*_fields(key), challenge.bond))
 
@@ -132,18 +166,30 @@ def process_answers(ctx: Context) -> None:
     """Slash holders that let a challenge pass. Where the placement was released meanwhile, nobody owes anything."""
     figures = parameters(ctx.state)
     for key in ANSWERS.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
-        ctx.consume(CALLS["blobs.deadline"])
+        ctx.consume(CALLS["system.stale"])
         challenge = CHALLENGES.get(ctx.state, key)
         if challenge is None or challenge.deadline > ctx.clock:
             continue
+        ctx.consume(CALLS["blobs.deadline"])
         balances.release(ctx, challenge.challenger, challenge_reason(key), challenge.bond)
         _forget(ctx, key)
         placement = PLACEMENTS.get(ctx.state, key.placement)
         if placement is None or Seat(key.holder, True) not in placement.seats:
             continue
-        reward = slash_seat(ctx, key.holder, placement.lock, challenge.challenger)
-        ctx.deposit(ChunkRefused(*_fields(key), challenge.challenger, placement.lock, reward))
         drop_seat(ctx, key.placement, placement, key.holder)
+        reward = 0 if asked_validators(ctx.state, key.placement) else _slash(ctx, key, placement, challenge.challenger)
+        ctx.deposit(ChunkRefused(*_fields(key), challenge.challenger, placement.lock, reward))
+
+
+def _slash(ctx: Context, key: ChallengeKey, before: Placement, challenger: bytes) -> int:
+    """Slash a seat that was dropped, and return the challenger's reward. If the blobs are lost by that, keep the pot of
+    another placement out of the treasury's half."""
+    kept = 0
+    if before.status != LOST and status(ctx.state, key.placement) == LOST:
+        kept = min(before.pot, before.lock // 2)
+        balances.move_hold(ctx, key.holder, HOLDER_REASON, default_reason(key.placement), kept)
+        DEFAULTERS.put(ctx.state, key.placement, key.holder)
+    return slash_seat(ctx, key.holder, before.lock, challenger, kept)
 
 
 def _fields(key: ChallengeKey) -> tuple[bytes, bytes, int, int]:
@@ -168,7 +214,7 @@ def check(state: State) -> None:
     waiting = {(due.placement, due.status, due.committees) for _, due in DUES.pending(state)}
     behind = any(block <= now for block, _ in (*DUES.pending(state), *ANSWERS.pending(state)))
     for name, placement in PLACEMENTS.items(state):
-        for seat in placement.seats:
+        for seat in () if asked_validators(state, name) else placement.seats:
             locks[seat.holder] = locks.get(seat.holder, 0) + placement.lock
             seats[seat.holder] = seats.get(seat.holder, 0) + 1
         is_open = placement.status in OPEN
@@ -187,6 +233,7 @@ def check(state: State) -> None:
             raise InvariantBroken(f"{holder} is not on the roster")
     if locks or len(ROSTER.get(state)) != sum(1 for _ in HOLDERS.keys(state)):
         raise InvariantBroken("somebody has a seat, or is on the roster, without being registered")
+    POOL.check(state, [(0, account, draw_weight(state, holder)) for account, holder in HOLDERS.items(state)])
     _check_challenges(state, now, behind)
 
 

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from solvent.runtime.codec import U63, AccountId, Record, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, treasury
 from solvent.runtime.pallets.blobs.storage import (
     HOLDER_REASON,
     HOLDERS,
+    MISSES,
     PALLET,
+    POOL,
     ROSTER,
     Holder,
     HolderBondTooSmall,
@@ -20,6 +24,9 @@ from solvent.runtime.pallets.blobs.storage import (
 )
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
+
+MOST_MISSES = 3
+"""How often missed receipts halve a holder's weight in draws."""
 
 
 class RegisterHolder(Record):
@@ -34,13 +41,16 @@ class LeaveHolder(Record):
 
 def _weigh_place(state: State, args: RegisterHolder) -> int:
     """Where all places are taken, finding who has to make room takes a look at everybody."""
-    count = len(ROSTER.get(state))
-    return (
-        CALLS["blobs.leave_holder"] + CALLS["blobs.holder"] * count if count >= parameters(state).maximum_holders else 0
-    )
+    is_full = len(ROSTER.get(state)) >= parameters(state).maximum_holders
+    return CALLS["blobs.leave_holder"] + CALLS["sortition.update"] + weigh_holders(state) if is_full else 0
 
 
-@PALLET.call(weight=CALLS["blobs.register_holder"], load=_weigh_place)
+def weigh_holders(state: State) -> int:
+    """Nanoseconds of going through all holders."""
+    return CALLS["blobs.holder"] * len(ROSTER.get(state))
+
+
+@PALLET.call(weight=CALLS["blobs.register_holder"] + CALLS["sortition.update"], load=_weigh_place)
 def register_holder(ctx: Context, origin: AccountId, args: RegisterHolder) -> None:
     """Join the holders, or add to the bond."""
     figures = parameters(ctx.state)
@@ -52,18 +62,18 @@ def register_holder(ctx: Context, origin: AccountId, args: RegisterHolder) -> No
     if bond < figures.minimum_bond:
         raise HolderBondTooSmall(f"the bond would be {bond} units; at least {figures.minimum_bond} are needed")
     balances.hold(ctx, origin, HOLDER_REASON, args.bond)
-    HOLDERS.put(ctx.state, origin, replace(holder, bond=bond, since=ctx.number, leaving=False))
+    _put(ctx, replace(holder, bond=bond, since=ctx.number, leaving=False))
     if known is None:
         ROSTER.put(ctx.state, (*ROSTER.get(ctx.state), origin))
     ctx.deposit(HolderRegistered(origin, bond))
 
 
-@PALLET.call(weight=CALLS["blobs.leave_holder"])
+@PALLET.call(weight=CALLS["blobs.leave_holder"] + CALLS["sortition.update"])
 def leave_holder(ctx: Context, origin: AccountId, args: LeaveHolder) -> None:
     """Leave the holders."""
     holder = replace(require_holder(ctx.state, origin), leaving=True)
     if holder.seats:
-        HOLDERS.put(ctx.state, origin, holder)
+        _put(ctx, holder)
         ctx.deposit(HolderLeft(origin, 0))
         return
     _dismiss(ctx, holder)
@@ -77,16 +87,41 @@ def require_holder(state: State, account: bytes) -> Holder:
     return holder
 
 
+def draw_weight(state: State, holder: Holder) -> int:
+    """A holder's weight in draws: its bond, halved for each receipt that it has missed in a row."""
+    return 0 if holder.leaving else holder.bond >> (MISSES.get(state, holder.account) or 0)
+
+
+def note_attendance(ctx: Context, signed: Iterable[bytes], absent: Iterable[bytes]) -> None:
+    """Lower the weight of holders that did not sign for blobs that others got, and restore that of the signers.
+
+    The chain cannot tell a lazy holder from one that was denied the bytes, so this costs future pay and never the bond.
+    """
+    for account, is_absent in {**dict.fromkeys(absent, True), **dict.fromkeys(signed, False)}.items():
+        before = MISSES.get(ctx.state, account) or 0
+        misses = min(before + 1, MOST_MISSES) if is_absent else 0
+        if misses == before or (holder := HOLDERS.get(ctx.state, account)) is None:
+            continue
+        if misses:
+            MISSES.put(ctx.state, account, misses)
+        else:
+            MISSES.delete(ctx.state, account)
+        ctx.consume(CALLS["sortition.update"])
+        _put(ctx, holder)
+
+
+def can_sit(state: State, account: bytes, lock: int, before: int) -> bool:
+    """Whether an account can take a seat now, with a bond that is no younger than block ``before``."""
+    holder = HOLDERS.get(state, account)
+    if holder is None or holder.leaving or holder.since > before:
+        return False
+    return holder.bond >= parameters(state).minimum_bond and holder.bond - holder.locked >= lock
+
+
 def list_candidates(state: State, lock: int, before: int, excluded: frozenset[bytes]) -> list[tuple[bytes, int]]:
-    """(account, bond) of all who could take a seat now, whose bond is no younger than block ``before``."""
-    minimum = parameters(state).minimum_bond
-    found = []
-    for account in ROSTER.get(state):
-        holder = require_holder(state, account)
-        able = holder.bond >= minimum and holder.bond - holder.locked >= lock and not holder.leaving
-        if able and holder.since <= before and account not in excluded:
-            found.append((account, holder.bond))
-    return found
+    """(account, bond) of all holders that `can_sit`. For readers of the chain: it looks at every holder."""
+    able = (one for one in ROSTER.get(state) if one not in excluded and can_sit(state, one, lock, before))
+    return [(account, require_holder(state, account).bond) for account in able]
 
 
 def take_seat(ctx: Context, account: bytes, lock: int) -> None:
@@ -105,15 +140,16 @@ def leave_seat(ctx: Context, account: bytes, lock: int) -> None:
         HOLDERS.put(ctx.state, account, freed)
 
 
-def slash_seat(ctx: Context, account: bytes, lock: int, challenger: bytes) -> int:
-    """Take what a seat locked: half to the challenger, whose reward is returned, the rest to the treasury. The holder
-    is drawn no more until it registers again."""
+def slash_seat(ctx: Context, account: bytes, lock: int, challenger: bytes, kept: int = 0) -> int:
+    """Take what a seat locked: half to the challenger, whose reward is returned, and the rest to the treasury, less
+    what the caller has ``kept`` for another placement. The holder is drawn no more until it registers again."""
     holder = require_holder(ctx.state, account)
     reward = lock // 2
     balances.move_held(ctx, account, HOLDER_REASON, challenger, reward)
-    balances.move_held(ctx, account, HOLDER_REASON, treasury.ACCOUNT, lock - reward)
+    balances.move_held(ctx, account, HOLDER_REASON, treasury.ACCOUNT, lock - reward - kept)
     left = {"bond": holder.bond - lock, "faults": holder.faults + 1, "slashed": holder.slashed + lock}
-    HOLDERS.put(ctx.state, account, replace(holder, leaving=True, **left))
+    ctx.consume(CALLS["sortition.update"])
+    _put(ctx, replace(holder, leaving=True, **left))
     leave_seat(ctx, account, lock)
     return reward
 
@@ -130,8 +166,23 @@ def _make_room(ctx: Context, bond: int) -> None:
     _dismiss(ctx, smallest)
 
 
+def _put(ctx: Context, holder: Holder) -> None:
+    """Store a holder whose weight in draws may have changed."""
+    HOLDERS.put(ctx.state, holder.account, holder)
+    POOL.update(ctx.state, ctx.number, holder.account, draw_weight(ctx.state, holder))
+
+
 def _dismiss(ctx: Context, holder: Holder) -> None:
     balances.release(ctx, holder.account, HOLDER_REASON, holder.bond)
     HOLDERS.delete(ctx.state, holder.account)
+    MISSES.delete(ctx.state, holder.account)
+    POOL.update(ctx.state, ctx.number, holder.account, 0)
     ROSTER.put(ctx.state, tuple(other for other in ROSTER.get(ctx.state) if other != holder.account))
     ctx.deposit(HolderLeft(holder.account, holder.bond))
+
+
+@PALLET.on_upgrade(4)
+def fill_pool(state: State) -> None:
+    """Enter the registered holders into the sortition."""
+    for account, holder in list(HOLDERS.items(state)):
+        POOL.update(state, 0, account, draw_weight(state, holder))

@@ -6,16 +6,18 @@ from collections.abc import Sequence
 
 from solvent.runtime.blob_parameters import BlobParameters
 from solvent.runtime.codec import AccountId, Hash, Record, encode, replace
-from solvent.runtime.drawing import draw_several
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import balances, system
-from solvent.runtime.pallets.blobs.holders import leave_seat, list_candidates, take_seat
+from solvent.runtime.pallets import balances, system, treasury
+from solvent.runtime.pallets.blobs.holders import can_sit, leave_seat, note_attendance, take_seat
+from solvent.runtime.pallets.blobs.holders import weigh_holders as weigh_holders
 from solvent.runtime.pallets.blobs.storage import (
     CHALLENGED,
     COMMITTEES,
+    DEFAULTERS,
     DRAWING,
     DUES,
     FAILED,
+    FALLBACKS,
     ITEMS,
     LOST,
     OPEN,
@@ -23,12 +25,14 @@ from solvent.runtime.pallets.blobs.storage import (
     PLACED,
     PLACEMENTS,
     PLACING,
+    POOL,
     RELEASES,
     ROSTER,
     AlreadyPlaced,
     AvailabilityOff,
     CommitteeDrawn,
     Due,
+    Fallback,
     Item,
     NotAsked,
     NotEnoughHolders,
@@ -42,8 +46,17 @@ from solvent.runtime.pallets.blobs.storage import (
     Pointless,
     ReceiptSigned,
     Seat,
+    default_reason,
     parameters,
     pot_reason,
+)
+from solvent.runtime.pallets.blobs.validators import (
+    asked_validators,
+    has_quorum,
+    is_session_key,
+    list_validators,
+    seat_owner,
+    weigh_validators,
 )
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
@@ -62,7 +75,7 @@ class SignReceipt(Record):
 
 
 def is_on(state: State) -> bool:
-    """Whether this network asks for availability at all."""
+    """Whether this network uses holders. Without them no data are placed, and validators hold demanded states."""
     return parameters(state).receipts > 0
 
 
@@ -93,45 +106,68 @@ def transfer_time(state: State, items: Sequence[Item]) -> int:
 
 
 def open_placement(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...], pot_is_held: bool = False) -> None:
-    """Ask for a committee that keeps these blobs, and hold its pay; a pot that is held already is all there is.
+    """Ask for a committee that keeps a task's data, and hold its pay; a pot that is held already is all there is.
 
     Raises `AvailabilityOff`, `AlreadyPlaced`, `PlacementTooLarge`, `NotEnoughHolders`, or what `balances.hold` raises.
     """
-    figures = parameters(ctx.state)
-    if not figures.receipts:
+    if not is_on(ctx.state):
         raise AvailabilityOff("nothing has to be placed on this network")
     if CHALLENGED.contains(ctx.state, name):
         raise AlreadyPlaced("chunks of an earlier committee are still challenged")
     if status(ctx.state, name) in (DRAWING, PLACING, PLACED):
         raise AlreadyPlaced(f"placement {name.hex()} is {status(ctx.state, name)}")
-    size = sum(item.size for item in items)
+    require_size(ctx.state, items)
+    require_holders(ctx.state)
+    defaulter = charge_defaulter(ctx, name, name)
+    release(ctx, name)
+    if not pot_is_held and not defaulter:
+        balances.hold(ctx, payer, pot_reason(name), compute_pot(ctx.state, items))
+    _await_draw(ctx, name, _open(ctx, name, defaulter or payer, items), ctx.number)
+
+
+def open_state(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...], to_holders: bool) -> None:
+    """Place a demanded state, for the pot that ``payer`` holds already, if any. It goes ``to_holders`` first, and to
+    the validators if those have no room or do not sign."""
+    placement = _open(ctx, name, payer, items)
+    if to_holders:
+        FALLBACKS.put(ctx.state, name, Fallback((), ()))
+        _await_draw(ctx, name, placement, ctx.number)
+    else:
+        _ask_validators(ctx, name, placement, ())
+
+
+def _open(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...]) -> Placement:
+    figures, pot = parameters(ctx.state), balances.held(ctx.state, payer, pot_reason(name))
+    ITEMS.put(ctx.state, name, items)
+    ctx.deposit(PlacementOpened(name, payer, len(items), sum(item.size for item in items), pot))
+    return Placement(payer, DRAWING, 0, ctx.number, 0, (), pot, pot // (COMMITTEES * figures.committee), figures.lock)
+
+
+def charge_defaulter(ctx: Context, lost: bytes, name: bytes) -> bytes | None:
+    """Make what was kept of a slash in the ``lost`` placement the pot of placement ``name``. Returns the slashed
+    holder, who is its payer; None if there is none."""
+    defaulter = DEFAULTERS.get(ctx.state, lost)
+    if defaulter is not None:
+        kept = balances.held(ctx.state, defaulter, default_reason(lost))
+        balances.move_hold(ctx, defaulter, default_reason(lost), pot_reason(name), kept)
+        DEFAULTERS.delete(ctx.state, lost)
+    return defaulter
+
+
+def require_size(state: State, items: Sequence[Item]) -> None:
+    """Raises `PlacementTooLarge`."""
+    figures, size = parameters(state), sum(item.size for item in items)
     if not 0 < len(items) <= figures.maximum_items or not 0 < size <= figures.maximum_bytes:
         raise PlacementTooLarge(
             f"{len(items)} blobs of {size} bytes; at most {figures.maximum_items} of {figures.maximum_bytes}"
         )
-    require_holders(ctx.state)
-    release(ctx, name)
-    if not pot_is_held:
-        balances.hold(ctx, payer, pot_reason(name), compute_pot(ctx.state, items))
-    pot = balances.held(ctx.state, payer, pot_reason(name))
-    ITEMS.put(ctx.state, name, items)
-    pay = pot // (COMMITTEES * figures.committee)
-    PLACEMENTS.put(ctx.state, name, Placement(payer, DRAWING, 0, ctx.number, 0, (), pot, pay, figures.lock))
-    DUES.schedule(ctx.state, ctx.number, Due(name, DRAWING, 0))
-    ctx.deposit(PlacementOpened(name, payer, len(items), size, pot))
-
-
-def weigh_holders(state: State) -> int:
-    """Nanoseconds of going through all holders."""
-    return CALLS["blobs.holder"] * len(ROSTER.get(state))
 
 
 def require_holders(state: State) -> None:
     """Raises `NotEnoughHolders` where no committee could ever sign enough receipts."""
-    figures = parameters(state)
-    able = len(list_candidates(state, figures.lock, system.NUMBER.get(state), frozenset()))
-    if able < figures.receipts:
-        raise NotEnoughHolders(f"{able} holders could take a seat; {figures.receipts} receipts are needed")
+    count, needed = len(ROSTER.get(state)), parameters(state).receipts
+    if count < needed:
+        raise NotEnoughHolders(f"{count} holders are registered; {needed} receipts are needed")
 
 
 def release(ctx: Context, name: bytes) -> None:
@@ -143,6 +179,11 @@ def release(ctx: Context, name: bytes) -> None:
         _close(ctx, name, placement)
     PLACEMENTS.delete(ctx.state, name)
     ITEMS.delete(ctx.state, name)
+    FALLBACKS.delete(ctx.state, name)
+    if (defaulter := DEFAULTERS.get(ctx.state, name)) is not None:
+        unused = balances.held(ctx.state, defaulter, default_reason(name))
+        balances.move_held(ctx, defaulter, default_reason(name), treasury.ACCOUNT, unused)
+        DEFAULTERS.delete(ctx.state, name)
 
 
 def release_all(ctx: Context, names: tuple[bytes, ...]) -> None:
@@ -159,21 +200,29 @@ def release_all(ctx: Context, names: tuple[bytes, ...]) -> None:
 
 
 def _is_asked(state: State, origin: bytes, args: SignReceipt) -> bool:
-    """Whether a receipt is asked of the account now: then it may use the reserved share of a block."""
-    placement = PLACEMENTS.get(state, args.placement)
-    return placement is not None and Seat(origin, False) in placement.seats
+    """Whether a receipt is asked of the signer now: then it may use the reserved share of a block."""
+    placement, seat = PLACEMENTS.get(state, args.placement), Seat(seat_owner(state, args.placement, origin), False)
+    return placement is not None and seat in placement.seats and system.CLOCK.get(state) < placement.deadline
 
 
-@PALLET.call(weight=CALLS["blobs.sign_receipt"], operational=_is_asked)
+def _is_free(state: State, origin: bytes, args: SignReceipt) -> bool:
+    return is_session_key(state, args.placement, origin) and _is_asked(state, origin, args)
+
+
+def _weigh_receipt(state: State, args: SignReceipt) -> int:
+    return CALLS["blobs.holder"] * len(asked_validators(state, args.placement))
+
+
+@PALLET.call(weight=CALLS["blobs.sign_receipt"], operational=_is_asked, load=_weigh_receipt, free=_is_free)
 def sign_receipt(ctx: Context, origin: AccountId, args: SignReceipt) -> None:
     """Sign for a seat; with enough receipts the blobs are available."""
-    placement = PLACEMENTS.get(ctx.state, args.placement)
-    if placement is None or Seat(origin, False) not in placement.seats or ctx.clock >= placement.deadline:
+    placement, holder = PLACEMENTS.get(ctx.state, args.placement), seat_owner(ctx.state, args.placement, origin)
+    if placement is None or Seat(holder, False) not in placement.seats or ctx.clock >= placement.deadline:
         raise NotAsked(f"no receipt of placement {args.placement.hex()} is asked of this account now")
-    seats = tuple(Seat(origin, True) if seat.holder == origin else seat for seat in placement.seats)
+    seats = tuple(Seat(holder, True) if seat.holder == holder else seat for seat in placement.seats)
     changed = replace(placement, seats=seats)
-    ctx.deposit(ReceiptSigned(args.placement, origin, count_receipts(changed)))
-    if placement.status == PLACING and count_receipts(changed) >= parameters(ctx.state).receipts:
+    ctx.deposit(ReceiptSigned(args.placement, holder, count_receipts(changed)))
+    if placement.status == PLACING and has_quorum(ctx.state, args.placement, changed):
         changed = replace(changed, status=PLACED)
         ctx.deposit(Placed(args.placement))
     PLACEMENTS.put(ctx.state, args.placement, changed)
@@ -188,7 +237,7 @@ def drop_seat(ctx: Context, name: bytes, placement: Placement, holder: bytes) ->
     """A seat was slashed: where too few receipts are left, the placement is lost. The others stay answerable, so that
     nobody escapes a challenge by falling together."""
     left = replace(placement, seats=tuple(seat for seat in placement.seats if seat.holder != holder))
-    if placement.status == PLACED and count_receipts(left) < parameters(ctx.state).receipts:
+    if placement.status == PLACED and not has_quorum(ctx.state, name, left):
         ctx.deposit(PlacementLost(name, count_receipts(left)))
         left = replace(left, status=LOST)
     PLACEMENTS.put(ctx.state, name, left)
@@ -202,7 +251,7 @@ def process_dues(ctx: Context) -> None:
     """Draw committees, and look at those whose time is over."""
     figures = parameters(ctx.state)
     for due in DUES.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
-        ctx.consume(CALLS["blobs.deadline"])
+        ctx.consume(CALLS["system.stale"])
         placement = PLACEMENTS.get(ctx.state, due.placement)
         # A placement that was lost and opened anew has another deadline than the one that this may be left from.
         if placement is None or placement.committees != due.committees or placement.deadline > ctx.clock:
@@ -221,49 +270,94 @@ def process_releases(ctx: Context) -> None:
         release_all(ctx, item.names)
 
 
+def _await_draw(ctx: Context, name: bytes, placement: Placement, since: int) -> None:
+    """Have a committee drawn with the beacon of block ``since``."""
+    PLACEMENTS.put(ctx.state, name, replace(placement, status=DRAWING, since=since, deadline=0))
+    DUES.schedule(ctx.state, system.beacon_due(ctx.state, since), Due(name, DRAWING, placement.committees))
+
+
 def _draw(ctx: Context, due: Due, placement: Placement) -> None:
-    identity = encode((due.placement, placement.committees))
-    randomness = system.beacon(ctx.state, placement.since, b"committee", identity)
-    if randomness is None:
-        DUES.schedule(ctx.state, ctx.clock + 1, due)
+    """Draw a committee. If too few holders have room, a state goes to the validators, and data wait for a new draw."""
+    name, figures = due.placement, parameters(ctx.state)
+    randomness = system.beacon(ctx.state, placement.since, b"committee", encode((name, placement.committees)))
+    if randomness is None:  # left from an earlier placement of this name
+        DUES.schedule(ctx.state, max(system.beacon_due(ctx.state, placement.since), ctx.clock + 1), due)
         return
-    ctx.consume(weigh_holders(ctx.state))
-    barred = frozenset((placement.payer, *(seat.holder for seat in placement.seats)))
-    able = list_candidates(ctx.state, placement.lock, placement.since, barred)
-    drawn = draw_several(able, parameters(ctx.state).committee, randomness, b"holder")
-    for account in drawn:
-        take_seat(ctx, account, placement.lock)
-    deadline = ctx.clock + compute_time(ctx.state, ITEMS.get(ctx.state, due.placement) or ())
-    seats = (*placement.seats, *(Seat(account, False) for account in drawn))
-    asked = replace(placement, status=PLACING, committees=placement.committees + 1, seats=seats, deadline=deadline)
-    PLACEMENTS.put(ctx.state, due.placement, asked)
-    DUES.schedule(ctx.state, deadline, Due(due.placement, PLACING, asked.committees))
-    ctx.deposit(CommitteeDrawn(due.placement, drawn, deadline))
+    ctx.consume(CALLS["blobs.deadline"])
+    barred = {placement.payer, *(seat.holder for seat in placement.seats)}
+
+    def qualifies(account: bytes) -> bool:
+        return account not in barred and can_sit(ctx.state, account, placement.lock, placement.since)
+
+    drawn = POOL.committed(ctx.state, placement.since).draw(ctx, randomness, figures.committee, qualifies)
+    if len(drawn) + count_receipts(placement) >= figures.receipts:
+        for account in drawn:
+            take_seat(ctx, account, placement.lock)
+        _ask(ctx, name, replace(placement, committees=placement.committees + 1), drawn)
+    elif FALLBACKS.contains(ctx.state, name):
+        ctx.consume(weigh_validators(ctx.state))
+        _ask_validators(ctx, name, placement, ())
+    else:
+        _await_draw(ctx, name, placement, ctx.number + figures.placement_blocks)
+
+
+def _ask(ctx: Context, name: bytes, placement: Placement, committee: tuple[bytes, ...]) -> None:
+    """Seat a committee, and start its time for receipts."""
+    deadline = ctx.clock + compute_time(ctx.state, ITEMS.get(ctx.state, name) or ())
+    seats = (*placement.seats, *(Seat(account, False) for account in committee))
+    PLACEMENTS.put(ctx.state, name, replace(placement, status=PLACING, seats=seats, deadline=deadline))
+    DUES.schedule(ctx.state, deadline, Due(name, PLACING, placement.committees))
+    ctx.deposit(CommitteeDrawn(name, committee, deadline))
+
+
+def _ask_validators(ctx: Context, name: bytes, placement: Placement, absent: tuple[bytes, ...]) -> None:
+    """Replace the holders of a state by its last committee."""
+    _free_seats(ctx, name, placement.seats, placement.lock)
+    validators = list_validators(ctx.state)
+    FALLBACKS.put(ctx.state, name, Fallback(validators, absent))
+    last = replace(placement, committees=COMMITTEES, seats=(), lock=0)
+    _ask(ctx, name, last, tuple(one.account for one in validators))
 
 
 def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
-    """The time for receipts is over: free the seats without one; draw again, or give up, where there are too few."""
-    for seat in placement.seats:
-        if not seat.signed:
-            leave_seat(ctx, seat.holder, placement.lock)
+    """The time for receipts is over: free the seats without one; ask others, or give up, where there are too few."""
+    ctx.consume(CALLS["blobs.deadline"])
+    unsigned = [seat for seat in placement.seats if not seat.signed]
+    absent, fallback = tuple(seat.holder for seat in unsigned), FALLBACKS.get(ctx.state, name)
+    _free_seats(ctx, name, unsigned, placement.lock)
     left = replace(placement, seats=tuple(seat for seat in placement.seats if seat.signed))
-    if placement.status == PLACING and placement.committees < COMMITTEES:
-        left = replace(left, status=DRAWING, since=ctx.number, deadline=0)
-        DUES.schedule(ctx.state, ctx.number, Due(name, DRAWING, placement.committees))
-    elif placement.status == PLACING:
+    PLACEMENTS.put(ctx.state, name, left)
+    if placement.status == PLACED and fallback is not None and fallback.validators:
+        note_attendance(ctx, (), fallback.absent)
+    elif placement.status == PLACED:
+        note_attendance(ctx, (seat.holder for seat in left.seats), absent)
+    elif placement.status == PLACING and placement.committees >= COMMITTEES:
         ctx.deposit(PlacementFailed(name, count_receipts(left)))
         _close(ctx, name, replace(left, pay=0))
-        left = replace(left, status=FAILED, seats=(), pot=0)
-    PLACEMENTS.put(ctx.state, name, left)
+        PLACEMENTS.put(ctx.state, name, replace(left, status=FAILED, seats=(), pot=0))
+    elif placement.status == PLACING and fallback is not None:
+        ctx.consume(weigh_validators(ctx.state))
+        _ask_validators(ctx, name, left, absent)
+    elif placement.status == PLACING:
+        _await_draw(ctx, name, left, ctx.number)
+
+
+def _free_seats(ctx: Context, name: bytes, seats: Sequence[Seat], lock: int) -> None:
+    """Unlock what these seats lock; those of validators lock nothing."""
+    if not asked_validators(ctx.state, name):
+        for seat in seats:
+            leave_seat(ctx, seat.holder, lock)
 
 
 def _close(ctx: Context, name: bytes, placement: Placement) -> None:
-    """Pay the seats that signed, free every seat, and return the rest of the pot."""
-    paid = 0
-    for seat in placement.seats:
-        if seat.signed:
-            balances.move_held(ctx, placement.payer, pot_reason(name), seat.holder, placement.pay)
-            paid += placement.pay
-        leave_seat(ctx, seat.holder, placement.lock)
+    """Pay the seats that signed, free every seat, and return the rest of the pot. Many validators share the pot."""
+    signers = [seat.holder for seat in placement.seats if seat.signed]
+    pay = min(placement.pay, placement.pot // max(len(signers), 1))
+    if pay and asked_validators(ctx.state, name):
+        ctx.consume(CALLS["balances.transfer"] * len(signers))
+    for holder in signers:
+        balances.move_held(ctx, placement.payer, pot_reason(name), holder, pay)
+    _free_seats(ctx, name, placement.seats, placement.lock)
+    paid = pay * len(signers)
     balances.release(ctx, placement.payer, pot_reason(name), placement.pot - paid)
     ctx.deposit(PlacementReleased(name, paid, placement.pot - paid))

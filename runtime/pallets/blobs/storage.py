@@ -10,6 +10,8 @@ from solvent.runtime.deadlines import DeadlineQueue
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Pallet
 from solvent.runtime.pallets import system
+from solvent.runtime.pallets.session.storage import Member
+from solvent.runtime.sortition import Sortition
 from solvent.runtime.state import Map, State, Value
 
 PALLET = Pallet("blobs")
@@ -81,6 +83,14 @@ class Placement(Record):
     lock: U63
 
 
+class Fallback(Record):
+    """The ``validators`` that hold a demanded state; none while it is the holders' turn. ``absent`` are the holders that
+    were drawn before them and did not sign."""
+
+    validators: tuple[Member, ...]
+    absent: tuple[AccountId, ...]
+
+
 class ChallengeKey(Record):
     """A chunk of an item of a placement, asked of one holder."""
 
@@ -116,10 +126,18 @@ class Pointless(Record):
 
 HOLDERS: Map[bytes, Holder] = PALLET.map("holders", AccountId, Holder)
 ROSTER: Value[tuple[bytes, ...]] = PALLET.value("roster", tuple[AccountId, ...], ())
-"""Everybody with a bond: what a draw goes through."""
+"""Everybody with a bond."""
+POOL = Sortition(PALLET, "stakes")
+"""The weights by which holders are drawn."""
+MISSES: Map[bytes, int] = PALLET.map("misses", AccountId, U32)
+"""Holder -> how many placements in a row succeeded without its receipt."""
 PLACEMENTS: Map[bytes, Placement] = PALLET.map("placements", Hash, Placement)
 ITEMS: Map[bytes, tuple[Item, ...]] = PALLET.map("items", Hash, tuple[Item, ...])
 """The blobs of each placement."""
+FALLBACKS: Map[bytes, Fallback] = PALLET.map("fallbacks", Hash, Fallback)
+"""Placements of demanded states, which go to the validators if holders do not take them."""
+DEFAULTERS: Map[bytes, bytes] = PALLET.map("defaulters", Hash, AccountId)
+"""Lost placement -> the holder whose slash pays for placing its blobs again."""
 CHALLENGES: Map[ChallengeKey, Challenge] = PALLET.map("challenges", ChallengeKey, Challenge)
 CHALLENGED: Map[bytes, int] = PALLET.map("challenged", Hash, U32)
 """Open challenges of each placement."""
@@ -326,6 +344,11 @@ HOLDER_REASON = b"bond:holder"
 def parameters(state: State) -> BlobParameters:
     """The figures of availability on this network."""
     return system.parameters(state).blobs
+
+
+def default_reason(placement: bytes) -> bytes:
+    """The reason under which a part of a slash is held, to pay for placing the lost blobs again."""
+    return b"default:" + placement
 
 
 def pot_reason(placement: bytes) -> bytes:

@@ -6,7 +6,7 @@ it owes. An empty clock loses. A challenger who wins dooms the proof; when all d
 won share what the defender loses. One who loses pays the bond, most of it to the defender, and clears nothing for
 others.
 
-A *demand* makes a solver place a state that it withholds, or lose as by silence.
+A *demand* makes a solver place a state that it withholds, or go unpaid.
 
 `storage` is what is kept, and `lines` lists what is open; `opening` is how people begin a dispute, `calls` how they
 play it, `clocks` keeps time, `outcome` says how disputes end, `demands` what becomes of withheld states, `sealed` of
@@ -14,7 +14,13 @@ those that not everybody may read, and `forgetting` how long one can read of eit
 """
 
 from solvent.runtime.pallets.disputes.calls import Play, is_turn_of
-from solvent.runtime.pallets.disputes.demands import DemandState, PlaceState, demand_reason, process_demands
+from solvent.runtime.pallets.disputes.demands import (
+    DemandState,
+    PlaceState,
+    allows_demands,
+    demand_reason,
+    process_demands,
+)
 from solvent.runtime.pallets.disputes.forgetting import forget_disputes
 from solvent.runtime.pallets.disputes.lines import walk
 from solvent.runtime.pallets.disputes.opening import (
@@ -39,6 +45,7 @@ from solvent.runtime.pallets.disputes.storage import (
     COMMITMENTS,
     DEFENDER_WON,
     DEMANDS,
+    DEMANDS_SINCE,
     DISPUTES,
     GAMES,
     LINES,
@@ -82,6 +89,7 @@ __all__ = [
     "COMMITMENTS",
     "DEFENDER_WON",
     "DEMANDS",
+    "DEMANDS_SINCE",
     "DISPUTES",
     "GAMES",
     "HEARINGS",
@@ -125,6 +133,7 @@ __all__ = [
     "RejectState",
     "Reveal",
     "Sealed",
+    "allows_demands",
     "bond_reason",
     "commitment_of",
     "commitment_reason",

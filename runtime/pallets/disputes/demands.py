@@ -1,15 +1,15 @@
-"""Demands: a worker that cannot get the state that a segment starts from makes the solver place it, or lose.
+"""Demands: a worker that cannot get the state that a segment starts from makes the solver place it, or go unpaid.
 
 Any segment's start may be *demanded* while its proof is at stake. The solver answers with the roots of the state's
-tensors, which must hash to the registered checkpoint, so that nothing but this very state can be placed; a committee of
-holders then fetches the tensors and signs (`solvent.runtime.pallets.blobs`). No answer in time, or no committee that
-could get what was promised, is silence: the solver has lost to the demander, as in a dispute. A solver delivers one
-state after the other, and has time for all: no line can carry a hundred in the time of one.
+tensors, which must hash to the registered checkpoint. A committee of holders or validators then fetches the tensors and
+signs (`solvent.runtime.pallets.blobs`). A solver delivers one state after the other, and has time for all.
 
-Who pays the holders: the solver, where a verifier demands a segment that it drew, since nobody can replay without; any
-other demander, where the solver delivers. That one also holds the bond of a dispute, and pays the solver a part of it
-(`TROUBLE`) for a state that is delivered. So nobody can hold up a settlement for nothing, or ask every solver for a
-state always, in the hope to meet one that is away and to win half of its stake.
+**A solver that fails a demand is not paid** (`_fail`). It also loses its stake if it did not answer, which depends on
+nobody else. If holders sign and do not serve, a second demand *appeals* to the validators.
+
+A solver pays the holders once for each state that a verifier drew. Any other demander pays them itself, and a part of a
+dispute's bond (`TROUBLE`) if the state is delivered. So nobody can delay a settlement for nothing, or demand states of
+every solver in the hope of finding one that is offline.
 
 Of a task that not everybody may read, its readers demand, and holders get sealed states
 (`solvent.runtime.pallets.disputes.sealed`).
@@ -23,12 +23,14 @@ from solvent.runtime.codec import U32, AccountId, Hash, Record, encode, replace
 from solvent.runtime.commitments import state_tree, tensor_bytes
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import balances, blobs, groups, proofs, system, tasks
+from solvent.runtime.pallets import balances, blobs, groups, proofs, system, tasks, treasury, workers
 from solvent.runtime.pallets.disputes.forgetting import forget_demand, forget_later
 from solvent.runtime.pallets.disputes.opening import compute_bond, is_at_stake, weigh_segment
 from solvent.runtime.pallets.disputes.storage import (
+    APPEALS,
     DEMAND_DUES,
     DEMANDS,
+    DEMANDS_SINCE,
     PALLET,
     SEALED,
     AlreadyDemanded,
@@ -42,7 +44,7 @@ from solvent.runtime.pallets.disputes.storage import (
     StateWithheld,
     WrongState,
 )
-from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks import Task, TaskSpec
 from solvent.runtime.pallets.tasks.duties import PLACE_STATE
 from solvent.runtime.pallets.tasks.money import hold_of_bond, is_short
 from solvent.runtime.sealed_tensors import sealed_tensor_bytes
@@ -54,7 +56,10 @@ BEACON_BLOCKS = 64
 """Time allowed for the draw of a committee, whose beacon must become final first."""
 TROUBLE = 50_000_000
 """Parts of its bond that a demander pays where it was not drawn. A dispute's bond is a fraction of most stakes, and a
-solver has an hour to answer: at a twentieth, to fish for those who are away loses."""
+solver has an hour to answer: at a twentieth, to fish for those who are away loses. Half goes to the solver and half to
+the treasury, so that the solver's friends pay, too."""
+DEMANDING_RULES = 4
+"""The runtime version from which states can be demanded on networks without holders."""
 LOOK_BLOCKS = 4
 """Between two looks at a placement that is under way."""
 
@@ -91,31 +96,45 @@ def may_demand(state: State, origin: bytes, args: DemandState) -> bool:
 
 
 def weigh_state(state: State, args: DemandState | PlaceState) -> int:
-    """The tensors of a state follow from the program; and all holders are gone through."""
-    return weigh_segment(state, args.task, 1) + blobs.weigh_holders(state)
+    """The tensors of a state follow from the program; and every validator may get a seat."""
+    return weigh_segment(state, args.task, 1) + blobs.weigh_validators(state)
+
+
+def allows_demands(receipts: int, since: int, task: Task) -> bool:
+    """Whether a task's states can be demanded on a network that needs so many ``receipts`` of holders, and whose
+    `DEMANDS_SINCE` is ``since``. An attempt that began without that duty ends without it."""
+    return receipts > 0 or 0 < since <= task.pooled
+
+
+@PALLET.on_upgrade(DEMANDING_RULES)
+def allow_demands(state: State) -> None:
+    """Let states be demanded of every task that enters the pool from the next block on."""
+    DEMANDS_SINCE.put(state, system.NUMBER.get(state) + 1)
 
 
 @PALLET.call(weight=CALLS["disputes.demand_state"], operational=may_demand, load=weigh_state)
 def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     """Demand a state; where nobody who drew it does, the pay of its holders is held until it is placed. A verifier that
     drew what somebody else has demanded only has the time to wait for it."""
-    if not blobs.is_on(ctx.state):
-        raise blobs.AvailabilityOff("nobody has to place anything on this network")
-    blobs.require_holders(ctx.state)
     groups.require_reader(ctx, args.task, origin)
     key = DemandKey(args.task, args.segment)
     task = tasks.require_task(ctx.state, args.task)
+    if not allows_demands(blobs.parameters(ctx.state).receipts, DEMANDS_SINCE.get(ctx.state), task):
+        raise blobs.AvailabilityOff("this attempt began before states could be demanded on this network")
     before = DEMANDS.get(ctx.state, key)
-    is_same = before is not None and before.attempt == task.attempt
+    earlier = before if before is not None and before.attempt == task.attempt else None
     sizes = state_items(ctx, task.spec, None, groups.is_closed(ctx.state, args.task))
+    blobs.require_size(ctx.state, sizes)
     committees = blobs.COMMITTEES * (blobs.compute_time(ctx.state, sizes) + BEACON_BLOCKS) + LOOK_BLOCKS
-    if before is not None and is_same and (before.open or blobs.status(ctx.state, before.placement) != blobs.LOST):
-        can_wait = before.open and origin != before.demander
-        until = before.deadline + committees
+    is_appeal = earlier is not None and _can_appeal(ctx.state, earlier)
+    if earlier is not None and not is_appeal and (earlier.open or not _is_lost(ctx.state, earlier)):
+        can_wait = earlier.open and origin != earlier.demander
+        until = earlier.deadline + committees
         if can_wait and proofs.on_state_awaited(ctx, args.task, args.segment, origin, args.secret, until):
             return
-        raise AlreadyDemanded(f"segment {args.segment} was demanded, by {before.demander.hex()}")
-    deadline = ctx.clock + proofs.delivery_wait(ctx, task.solver) + PLACE_STATE.blocks(system.parameters(ctx.state))
+        raise AlreadyDemanded(f"segment {args.segment} was demanded, by {earlier.demander.hex()}")
+    answering = PLACE_STATE.blocks(system.parameters(ctx.state))
+    deadline = ctx.clock + proofs.delivery_wait(ctx, task.solver) + answering
     until = deadline + committees
     _, _, is_audit = proofs.on_state_demanded(ctx, args.task, args.segment, origin, args.secret, until)
     number = before.number + 1 if before is not None else 0
@@ -125,10 +144,24 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     if not is_audit:
         balances.hold(ctx, origin, blobs.pot_reason(name), blobs.compute_pot(ctx.state, sizes))
         balances.hold(ctx, origin, demand_reason(name), compute_bond(ctx.state, 0))
-    proofs.queue_delivery(ctx, args.task, BEACON_BLOCKS + blobs.transfer_time(ctx.state, sizes))
+    if is_appeal:
+        APPEALS.put(ctx.state, name, True)
+    allowance = (answering + committees) * (1 if earlier is None else 2)
+    blocks = BEACON_BLOCKS + blobs.transfer_time(ctx.state, sizes)
+    proofs.queue_delivery(ctx, args.task, blocks, args.segment, allowance)
     DEMANDS.put(ctx.state, key, Demand(task.attempt, number, origin, is_audit, name, deadline, False, True))
     DEMAND_DUES.schedule(ctx.state, deadline, DemandDue(key, name))
     ctx.deposit(StateDemanded(args.task, args.segment, origin, is_audit, deadline))
+
+
+def _can_appeal(state: State, demand: Demand) -> bool:
+    """Whether a demand has ended with the receipts of holders, who may be the solver's friends and serve nobody."""
+    is_placed = not demand.open and blobs.status(state, demand.placement) == blobs.PLACED
+    return is_placed and not blobs.asked_validators(state, demand.placement)
+
+
+def _is_lost(state: State, demand: Demand) -> bool:
+    return blobs.status(state, demand.placement) == blobs.LOST
 
 
 def weigh_answer(tensors: Sequence[bytes]) -> int:
@@ -173,15 +206,30 @@ def answer(
     if public:
         items = state_items(ctx, task.spec, sealed, is_sealed=True)
         SEALED.put(ctx.state, demand.placement, Sealed(tuple(tensors), public))
-    payer = origin if demand.by_verifier else demand.demander
-    pot = blobs.compute_pot(ctx.state, items)
-    is_of_bond = demand.by_verifier and is_short(ctx.state, origin, pot)
-    if is_of_bond:
-        hold_of_bond(ctx, task, origin, blobs.pot_reason(demand.placement), pot)
-    blobs.open_placement(ctx, demand.placement, payer, items, pot_is_held=is_of_bond or not demand.by_verifier)
+    payer = _fund(ctx, task, key, demand, blobs.compute_pot(ctx.state, items))
+    to_holders = payer is not None and blobs.is_on(ctx.state) and not APPEALS.contains(ctx.state, demand.placement)
+    APPEALS.delete(ctx.state, demand.placement)
+    blobs.open_state(ctx, demand.placement, payer or origin, items, to_holders)
     proofs.note_placed_state(ctx, key.task, demand.placement)
     DEMANDS.put(ctx.state, key, replace(demand, answered=True))
     DEMAND_DUES.schedule(ctx.state, ctx.clock + LOOK_BLOCKS, DemandDue(key, demand.placement))
+
+
+def _fund(ctx: Context, task: Task, key: DemandKey, demand: Demand, pot: int) -> bytes | None:
+    """Hold the committee's pay, and return its payer; None where validators hold the state unpaid. The solver pays only
+    what its job has reserved: once for each state, on a network with holders."""
+    if not demand.by_verifier:
+        return demand.demander
+    earlier = placement_name(key, demand.attempt, demand.number - 1) if demand.number else None
+    if earlier is not None and blobs.status(ctx.state, earlier):
+        return blobs.charge_defaulter(ctx, earlier, demand.placement)
+    if not blobs.is_on(ctx.state):
+        return None
+    if is_short(ctx.state, task.solver, pot):
+        hold_of_bond(ctx, task, task.solver, blobs.pot_reason(demand.placement), pot)
+    else:
+        balances.hold(ctx, task.solver, blobs.pot_reason(demand.placement), pot)
+    return task.solver
 
 
 def state_items(
@@ -211,37 +259,53 @@ def process_demands(ctx: Context) -> None:
     """Look at the demands that are due: answered ones at their placement, the others have been met with silence."""
     figures = blobs.parameters(ctx.state)
     for due in DEMAND_DUES.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
-        ctx.consume(CALLS["disputes.timeout"])
+        ctx.consume(CALLS["system.stale"])
         demand = DEMANDS.get(ctx.state, due.key)
         if demand is None or demand.placement != due.placement:
             continue
+        found = blobs.status(ctx.state, demand.placement)
+        if demand.open and demand.answered and found not in (blobs.FAILED, blobs.PLACED, blobs.LOST):
+            DEMAND_DUES.schedule(ctx.state, ctx.clock + LOOK_BLOCKS, due)
+            continue
+        ctx.consume(CALLS["disputes.timeout"])
         if not demand.open:
             forget_demand(ctx, due.key, demand)
-            continue
-        found, where = blobs.status(ctx.state, demand.placement), (due.key.task, due.key.segment, demand.demander)
-        solver = tasks.require_task(ctx.state, due.key.task).solver
-        if not demand.answered or found == blobs.FAILED:
-            _end(ctx, due.key, demand, solver, trouble=0)
-            ctx.deposit(StateWithheld(due.key.task, due.key.segment, solver, demand.demander))
-            proofs.on_state_withheld(ctx, *where)
-        elif found in (blobs.PLACED, blobs.LOST):
-            _end(ctx, due.key, demand, solver, TROUBLE)
-            proofs.on_state_delivered(ctx, *where)
-            ctx.deposit(StateDelivered(due.key.task, due.key.segment, demand.placement))
+        elif not demand.answered or found == blobs.FAILED:
+            _fail(ctx, due.key, demand)
         else:
-            DEMAND_DUES.schedule(ctx.state, ctx.clock + LOOK_BLOCKS, due)
+            _end(ctx, due.key, demand, TROUBLE)
+            proofs.on_state_delivered(ctx, due.key.task, due.key.segment, demand.demander)
+            ctx.deposit(StateDelivered(due.key.task, due.key.segment, demand.placement))
 
 
-def _end(ctx: Context, key: DemandKey, demand: Demand, solver: bytes, trouble: int) -> None:
-    """Close a demand: the solver has so many parts of the bond for its ``trouble``. The rest goes back, and so does a
-    pot that no placement took."""
+def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
+    """Doom the proof of a solver that failed a demand. Its stake is lost only if it did not answer, and had agreed to
+    that risk: by working on a network with holders, or by declaring a runtime version with demands everywhere."""
+    solver = tasks.require_task(ctx.state, key.task).solver
+    _end(ctx, key, demand, trouble=0)
+    ctx.deposit(StateWithheld(key.task, key.segment, solver, demand.demander))
+    known = workers.KNOWLEDGE.get(ctx.state, (solver, workers.SOLVER))
+    has_agreed = blobs.is_on(ctx.state) or (known is not None and known.rules >= DEMANDING_RULES)
+    if has_agreed and not demand.answered:
+        proofs.on_state_withheld(ctx, key.task, key.segment, demand.demander)
+    else:
+        proofs.on_state_unavailable(ctx, key.task, key.segment, demand.demander)
+
+
+def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int) -> None:
+    """Close a demand, and take so many parts of its bond for the ``trouble``. The rest goes back, and so does a pot
+    that no placement took."""
     DEMANDS.put(ctx.state, key, replace(demand, open=False))
     forget_later(ctx, key, demand)
+    proofs.end_delivery(ctx, key.task, key.segment)
     who, reason = demand.demander, demand_reason(demand.placement)
     bond = balances.held(ctx.state, who, reason)
-    balances.move_held(ctx, who, reason, solver, parts_of(bond, trouble))
-    balances.release(ctx, who, reason, bond - parts_of(bond, trouble))
+    half = parts_of(bond, trouble) // 2
+    for receiver in (tasks.require_task(ctx.state, key.task).solver, treasury.ACCOUNT):
+        balances.move_held(ctx, who, reason, receiver, half)
+    balances.release(ctx, who, reason, bond - 2 * half)
     if not demand.answered:
+        APPEALS.delete(ctx.state, demand.placement)
         reason = blobs.pot_reason(demand.placement)
         balances.release(ctx, who, reason, balances.held(ctx.state, who, reason))
 

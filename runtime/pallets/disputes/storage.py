@@ -189,6 +189,10 @@ DEMANDS: Map[DemandKey, Demand] = PALLET.map("demands", DemandKey, Demand)
 """The last demand of each segment."""
 SEALED: Map[bytes, Sealed] = PALLET.map("sealed", Hash, Sealed)
 """Placement -> what its holders have sealed, as long as the demand for it is known."""
+APPEALS: Map[bytes, bool] = PALLET.map("appeals", Hash, bool)
+"""Placements of unanswered demands for a state that holders have already signed for: validators will hold these."""
+DEMANDS_SINCE = PALLET.value("demands_since", U63, 0)
+"""The first block in which states could be demanded without holders; 0 under runtimes that do not allow it."""
 DEMAND_DUES: DeadlineQueue[DemandDue] = DeadlineQueue(PALLET, "demand_dues", DemandDue)
 
 # --- events
@@ -248,7 +252,7 @@ class StateRejected(Record):
 
 @PALLET.event
 class StateWithheld(Record):
-    """The solver did not place a state, or nobody could get it: it has lost, as by silence in a dispute."""
+    """The solver did not answer a demand, or no committee could get the state: the proof will be void."""
 
     task: Hash
     segment: U32

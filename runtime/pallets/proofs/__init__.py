@@ -31,9 +31,11 @@ from solvent.runtime.pallets.proofs.challenges import (
     segment_claim,
 )
 from solvent.runtime.pallets.proofs.demands import (
+    end_delivery,
     note_placed_state,
     on_state_awaited,
     on_state_demanded,
+    on_state_unavailable,
     queue_delivery,
 )
 from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment, draw_randomness, draw_segments
@@ -179,6 +181,7 @@ __all__ = [
     "draw_commitment",
     "draw_randomness",
     "draw_segments",
+    "end_delivery",
     "find_audit",
     "find_end",
     "find_footing",
@@ -199,6 +202,7 @@ __all__ = [
     "on_state_delivered",
     "on_state_demanded",
     "on_state_rejected",
+    "on_state_unavailable",
     "on_state_withheld",
     "process_appointments",
     "queue_delivery",

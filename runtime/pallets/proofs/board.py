@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
-from solvent.runtime.codec import encode, replace
+from solvent.runtime.codec import U32, U63, Hash, Record, encode, replace
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, system, tasks, workers
@@ -19,6 +19,8 @@ from solvent.runtime.pallets.proofs.storage import (
     DONE,
     HEARING,
     MAY_OBJECT,
+    OPENED,
+    PALLET,
     PASSED,
     PLACED_STATES,
     PROOFS,
@@ -42,13 +44,28 @@ from solvent.runtime.pallets.proofs.witness import witnessed_gas
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import EXPOSE, OPEN_BET
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED
-from solvent.runtime.state import State
+from solvent.runtime.state import Map, State
 
 IS_DOUBTED: list[Callable[[State, bytes, Board, int], bool]] = []
 """What says whether somebody has bet against the witness of an audit. The jackpot pallet enters itself."""
 
 LIVE_STATUSES = (PROVED, AUDITING, DISPUTED)
 """Statuses of a task whose proof stands until now."""
+
+
+class Awaited(Record):
+    """The open demands on a proof: for the states before ``segments``, each of which takes ``blocks`` of its solver's
+    queue. A demander may have to wait for ``allowance`` blocks after its turn. The first was made at clock height
+    ``since``, when the challenge window was to end at ``window``; that is 0 if none was open."""
+
+    segments: tuple[U32, ...]
+    blocks: U63
+    allowance: U63
+    since: U63
+    window: U63
+
+
+AWAITED: Map[bytes, Awaited] = PALLET.map("awaited", Hash, Awaited)
 
 
 def require_board(state: State, name: bytes) -> tuple[Task, Proof, Board]:
@@ -136,8 +153,10 @@ def replace_verifier(
     ctx: Context, name: bytes, task: Task, board: Board, place: int, parts: int, reason: str
 ) -> tuple[Task, Board]:
     """Take an audit, and parts of its fee, from a verifier, and look for another one. Who was refuted has lost its
-    stake before."""
+    stake before. A missing verdict costs nothing while a demand is open: the verifier may lack a state, too."""
     audit = board.audits[place]
+    if audit.status == OPENED and AWAITED.contains(ctx.state, name):
+        parts = 0
     task, taken = tasks.end_silent(ctx, task, audit.verifier, parts)
     ctx.deposit(VerifierReplaced(name, audit.verifier, reason, taken))
     board = put_audit(ctx, name, board, place, replace(audit, status=REPLACED, deadline=0))
@@ -261,17 +280,28 @@ def delivery_wait(ctx: Context, solver: bytes) -> int:
 
 
 def lengthen_window(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
-    """Let a challenge window last longer by what its solver takes now to deliver all that is demanded of it, be it of
-    other tasks: else a cheat could have its friends demand that first, and deliver when nobody can commit any more."""
-    end = board.begun + task.estimate.challenge_blocks + delivery_wait(ctx, task.solver)
+    """Let a challenge window outlast the latest delivery of the open demands. That includes those on the solver's other
+    tasks: else a cheat could have its friends demand those first, and deliver when nobody can commit any more."""
+    awaited = AWAITED.get(ctx.state, name)
+    end = shortest_window(ctx.state, task, board) + (awaited.allowance if awaited else 0)
+    end += delivery_wait(ctx, task.solver) if board.disputes else 0
+    return move_window(ctx, name, board, end) if end > board.window else board
+
+
+def shortest_window(state: State, task: Task, board: Board) -> int:
+    """The clock height at which the challenge window ends if no state is demanded."""
+    end = board.begun + task.estimate.challenge_blocks
     if is_unaudited(board) and task.spec.mode == tasks.EXACT:
-        end += unaudited_blocks(workers.parameters(ctx.state), task)
-    if end <= board.window:
-        return board
-    longer = replace(board, window=end)
-    AUDITS.put(ctx.state, name, longer)
-    APPOINTMENTS.schedule(ctx.state, longer.window, Appointment(name, board.attempt, 0, WINDOW))
-    return longer
+        end += unaudited_blocks(workers.parameters(state), task)
+    return end
+
+
+def move_window(ctx: Context, name: bytes, board: Board, end: int) -> Board:
+    """Let the challenge window end at another clock height."""
+    moved = replace(board, window=end)
+    AUDITS.put(ctx.state, name, moved)
+    APPOINTMENTS.schedule(ctx.state, end, Appointment(name, board.attempt, 0, WINDOW))
+    return moved
 
 
 def settle(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) -> None:

@@ -3,34 +3,41 @@
 A state is named by the segment that starts from it. Audits of tolerant tasks need the state that a segment ends in,
 too, so that the last one can be demanded as the start of a segment that there is not.
 
-While a demand is open it counts as a dispute about the segment, so the task cannot settle; silence loses it as it loses
-a dispute. The states that were placed stay with their holders until the proof is settled or void.
+While a demand is open it counts as a dispute about the segment, so the task cannot settle, and the challenge window is
+paused. A demand that fails voids the proof. The states that were placed stay with their holders until the proof ends.
 """
 
 from __future__ import annotations
 
 from typing import NamedTuple
 
-from solvent.runtime.codec import Hash, replace
+from solvent.runtime.codec import U63, AccountId, Hash, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.proofs.board import (
+    AWAITED,
+    Awaited,
     delivery_wait,
     find_audit,
     is_doomed,
     lengthen_window,
+    move_window,
     put_audit,
     refresh_status,
     require_board,
+    shortest_window,
 )
+from solvent.runtime.pallets.proofs.challenges import on_state_withheld
 from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment
 from solvent.runtime.pallets.proofs.events import ClaimDisputed
+from solvent.runtime.pallets.proofs.losses import LOSSES, NOTHING, LossKey
 from solvent.runtime.pallets.proofs.storage import (
     AUDITS,
     AUDITS_RUN,
     DELIVERIES,
     DISPUTES,
     OPENED,
+    PALLET,
     PLACED_STATES,
     SEARCHING,
     WINDOW,
@@ -44,6 +51,10 @@ from solvent.runtime.pallets.proofs.storage import (
     WrongSecret,
 )
 from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.state import Map
+
+BACKLOG: Map[bytes, int] = PALLET.map("backlog", AccountId, U63)
+"""Solver -> the blocks that its open demands take to deliver."""
 
 
 def on_state_demanded(
@@ -113,13 +124,52 @@ def _extend_audit(ctx: Context, name: bytes, task: Task, board: Board, place: in
     return put_audit(ctx, name, board, place, replace(audit, deadline=deadline))
 
 
-def queue_delivery(ctx: Context, name: bytes, blocks: int) -> None:
-    """Put a delivery behind the others that the task's solver owes. A challenge window that is open lasts longer by
-    their time: nobody may be kept from a state until it is over by others who demanded theirs before."""
+def queue_delivery(ctx: Context, name: bytes, blocks: int, segment: int = 0, allowance: int = 0) -> None:
+    """Put a delivery of ``blocks`` behind the others that the task's solver owes, and extend an open challenge window
+    until the demander can have the state: ``allowance`` blocks after its turn."""
     task, _, board = require_board(ctx.state, name)
-    DELIVERIES.put(ctx.state, task.solver, ctx.clock + delivery_wait(ctx, task.solver) + blocks)
+    window = board.window if board.phase == WINDOW else 0
+    before = AWAITED.get(ctx.state, name) or Awaited((), blocks, 0, ctx.clock, window)
+    awaited = replace(before, segments=(*before.segments, segment), allowance=max(before.allowance, allowance))
+    AWAITED.put(ctx.state, name, awaited)
+    BACKLOG.put(ctx.state, task.solver, (BACKLOG.get(ctx.state, task.solver) or 0) + awaited.blocks)
+    DELIVERIES.put(ctx.state, task.solver, ctx.clock + delivery_wait(ctx, task.solver) + awaited.blocks)
     if board.phase == WINDOW:
         lengthen_window(ctx, name, task, board)
+
+
+def end_delivery(ctx: Context, name: bytes, segment: int) -> None:
+    """Take a demand that has ended off its solver's queue. After the last one on a proof, the challenge window keeps
+    only the time that was really spent waiting."""
+    awaited = AWAITED.get(ctx.state, name)
+    if awaited is None or segment not in awaited.segments:  # it was made under an earlier runtime
+        return
+    task, _, board = require_board(ctx.state, name)
+    backlog = (BACKLOG.get(ctx.state, task.solver) or 0) - awaited.blocks
+    if backlog:
+        BACKLOG.put(ctx.state, task.solver, backlog)
+    else:
+        BACKLOG.delete(ctx.state, task.solver)
+    DELIVERIES.put(ctx.state, task.solver, ctx.clock + min(delivery_wait(ctx, task.solver), backlog))
+    if others := tuple(one for one in awaited.segments if one != segment):
+        AWAITED.put(ctx.state, name, replace(awaited, segments=others))
+        return
+    AWAITED.delete(ctx.state, name)
+    if board.phase == WINDOW:
+        waited = ctx.clock - max(awaited.since, board.begun)
+        end = max(awaited.window, shortest_window(ctx.state, task, board)) + waited
+        if end < board.window:
+            move_window(ctx, name, board, end)
+
+
+def on_state_unavailable(ctx: Context, name: bytes, segment: int, demander: bytes) -> None:
+    """A demand failed, possibly through no fault of the solver. That dooms the proof like a withheld state, but the
+    demander wins nothing, and a loss without winners takes no stake (`endings`)."""
+    task = tasks.require_task(ctx.state, name)
+    key = LossKey(name, task.attempt, task.solver)
+    loss = LOSSES.get(ctx.state, key) or NOTHING
+    on_state_withheld(ctx, name, segment, demander)
+    LOSSES.put(ctx.state, key, loss)
 
 
 def note_placed_state(ctx: Context, name: bytes, placement: bytes) -> None:
