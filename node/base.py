@@ -26,7 +26,6 @@ from solvent.node.blobs.holder import BlobHolder
 from solvent.node.blobs.pins import find_pinned
 from solvent.node.blobs.store import BlobStore
 from solvent.node.config import VERSION, NodeConfig
-from solvent.node.keystore import SeedSigner
 from solvent.node.session_keys import RotationRefused
 from solvent.node.upgrades import warn_of_late_dates, warn_of_upgrades
 from solvent.rpc.bell import Bell
@@ -85,11 +84,12 @@ class BaseNode:
             self._listener.close()
             raise
         self.pool = Pool(self.ledger.validate, config.pool)
+        holder = config.holder.public if config.holder else b""
         self.blobs = BlobStore(
             config.blob_path,
             config.blob_capacity,
             config.blob_account_capacity,
-            lambda owners: find_pinned(self.ledger.state(), owners, config.holder.public if config.holder else b""),
+            lambda owners: find_pinned(self.ledger.state(), owners, holder, self.session_keys()),
         )
         self.bell = Bell()
         self.started_at = time.time()
@@ -111,6 +111,10 @@ class BaseNode:
     async def find_blob(self, root: bytes) -> FoundBlob:
         """A blob that this node holds."""
         return StoredBlob(self.blobs, root)
+
+    async def find_owed_blob(self, root: bytes) -> FoundBlob:
+        """A blob that this node is asked to hold."""
+        return await self.find_blob(root)
 
     def peer_count(self) -> int:
         """A node is alone unless it knows better."""
@@ -184,7 +188,7 @@ class BaseNode:
                 self._start_metrics(nursery)
                 await self._start(nursery)
                 if self.config.holder is not None:
-                    nursery.start_soon(self._hold_blobs, self.config.holder)
+                    nursery.start_soon(self._hold_blobs, BlobHolder(self, self.config.holder, self.config.holder_bond))
                 if self.indexes is not None:
                     nursery.start_soon(follow, self.indexes, self._stop)
                 task_status.started()
@@ -195,10 +199,10 @@ class BaseNode:
         if self._failure is not None:
             raise self._failure
 
-    async def _hold_blobs(self, signer: SeedSigner) -> None:
+    async def _hold_blobs(self, holder: BlobHolder) -> None:
         """Keep blobs for others until `stop`."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(BlobHolder(self, signer, self.config.holder_bond).run)
+            nursery.start_soon(holder.run)
             await self._stop.wait()
             nursery.cancel_scope.cancel()
 

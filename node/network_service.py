@@ -28,6 +28,7 @@ from solvent.chain.sync import SyncState
 from solvent.chain.warp import CheckpointNeeded, WarpOptions, WarpRefused, plan_warp
 from solvent.node.base import SLICE_SECONDS, SWAMPED_SLICE_SECONDS, BaseNode, log_defect, slice_is_over
 from solvent.node.blobs.exchange import BlobExchange
+from solvent.node.blobs.validator import ValidatorHolder
 from solvent.node.networks import QUIET_SLOTS, NetworkConfig, load_node_key, load_peers, save_peers
 from solvent.node.round_state import round_state
 from solvent.node.upgrades import UpgradeReminder, warn_of_upgrades
@@ -141,6 +142,9 @@ class NetworkNode(BaseNode):
         """A blob that this node holds, or one of its peers."""
         return await self.exchange.find(root)
 
+    async def find_owed_blob(self, root: bytes) -> FoundBlob:
+        return await self.exchange.find(root, is_owed=True)
+
     def peer_count(self) -> int:
         return len(self.host.peers())
 
@@ -167,6 +171,8 @@ class NetworkNode(BaseNode):
             return super().rotate_keys(owner)
         signer = self._keys.generate()
         self.chain.keys.add(signer)
+        if self._nursery is not None:
+            self._nursery.start_soon(ValidatorHolder(self, signer).run)
         logger.warning("made the session key %s; it signs nothing before it is in office", to_ss58(signer.public))
         consent = b"" if owner is None else signer.sign(possession_message(self.ledger.genesis_hash, owner))
         return signer.public, consent
@@ -202,6 +208,8 @@ class NetworkNode(BaseNode):
             self._nursery = nursery
             nursery.start_soon(self._receive)
             nursery.start_soon(self._drive)
+            for signer in self._keys.signers if self._keys else ():
+                nursery.start_soon(ValidatorHolder(self, signer).run)
             task_status.started()
             await self._stop.wait()
             nursery.cancel_scope.cancel()

@@ -19,6 +19,7 @@ from solvent.chain.author import BlockBuilder
 from solvent.chain.effects import Commit, Effect, NewBest, NewFinalized, ReportDefect
 from solvent.chain.views import Layer
 from solvent.node.base import BaseNode, log_defect, run_node, slice_is_over
+from solvent.node.blobs.validator import ValidatorHolder
 from solvent.node.config import NodeConfig
 from solvent.runtime.block import Extrinsic, Slot, decode_extrinsic
 from solvent.runtime.pallets import profiles, proofs, system
@@ -72,6 +73,7 @@ class Node(BaseNode):
 
     async def _start(self, nursery: trio.Nursery) -> None:
         nursery.start_soon(self._seal)
+        nursery.start_soon(self._hold_blobs, ValidatorHolder(self, self.config.author))
 
     async def _seal(self) -> None:
         """Make blocks. A block that could include none of the ready extrinsics does not call for another at once."""

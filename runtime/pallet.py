@@ -214,7 +214,7 @@ class Pallet:
         Give ``load`` (state, args) where a call does more the more the state holds, such as checking a program that a
         task names: the caller pays for that, too, whether the call succeeds or not.
 
-        ``free`` (state, origin, args) waives the fee. It must hold only if the call will succeed and cannot be repeated.
+        ``free`` (state, origin, args) waives the fee. It may hold only if the call succeeds and cannot be repeated.
         """
 
         def register(handler: Callable[..., None]) -> Callable[..., None]:

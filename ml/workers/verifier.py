@@ -153,7 +153,7 @@ class Verifier:
         except StateMissing as missing:
             if is_new:
                 ask_for_all(self.session, name, task.spec, proof, segments)
-            return self.demander.see_to(name, task.attempt, secret, missing)
+            return self.demander.see_to(name, task.attempt, secret, missing, audit.deadline)
         seals = () if failed else self._witness(name, task, proof, segments).seals()
         self.session.call("proofs", proofs.SubmitVerdict(name, secret, failed, seals))
         verdict = "fail" if failed else "pass"

@@ -136,7 +136,7 @@ class Whistleblower:
             else:
                 self._check_segments(name, task, board, proof)
         except StateMissing as missing:
-            return self.demander.see_to(name, task.attempt, b"", missing)
+            return self.demander.see_to(name, task.attempt, b"", missing, board.window)
         self.notebook.write(name, f"checked-{task.attempt}", b"")
         return True
 

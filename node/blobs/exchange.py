@@ -7,13 +7,14 @@ push, and a node fetches for its own users alone, so a question is never passed 
 from __future__ import annotations
 
 import logging
+import math
 from collections import OrderedDict
 from collections.abc import AsyncGenerator
 
 import trio
 
 from solvent.node.blobs.errors import BlobBusy, BlobMissing
-from solvent.node.blobs.fetch import IDLE_SECONDS, Fetch
+from solvent.node.blobs.fetch import IDLE_SECONDS, SENDERS, Fetch
 from solvent.node.blobs.server import BlobServer
 from solvent.node.blobs.store import BlobStore
 from solvent.p2p.interface import Host
@@ -75,20 +76,22 @@ class BlobExchange:
         finally:
             self._nursery = None
 
-    async def find(self, root: bytes) -> StoredBlob | ArrivingBlob:
-        """Return a blob to read, once its size is known. Raises `BlobError`."""
+    async def find(self, root: bytes, is_owed: bool = False) -> StoredBlob | ArrivingBlob:
+        """Return a blob to read, once its size is known. One that this node ``is_owed`` to hold does not wait for its
+        users' fetches. Raises `BlobError`."""
         if self._store.size(root) is not None:
             return StoredBlob(self._store, root)
-        fetch = self._fetches.get(root) or self._start(root)
+        fetch = self._fetches.get(root) or self._start(root, is_owed)
         fetch.touch()
         return ArrivingBlob(fetch, await fetch.size())
 
-    def _start(self, root: bytes) -> Fetch:
+    def _start(self, root: bytes, is_owed: bool) -> Fetch:
         if self._nursery is None or self._missing.get(root, 0.0) > trio.current_time():
             raise BlobMissing(f"neither this node nor a peer of it holds blob {root.hex()}")
-        if len(self._fetches) >= FETCHES:
+        if len(self._fetches) >= FETCHES and not is_owed:
             raise BlobBusy(f"{FETCHES} blobs are being fetched from peers already; try again")
-        fetch = self._fetches[root] = Fetch(root, self._host, self._store, self._idle_seconds)
+        senders = math.inf if is_owed else SENDERS  # else peers that stall could keep out the one that sends
+        fetch = self._fetches[root] = Fetch(root, self._host, self._store, self._idle_seconds, senders)
         self._nursery.start_soon(self._run, fetch)
         return fetch
 

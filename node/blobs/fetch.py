@@ -54,7 +54,9 @@ logger = logging.getLogger("solvent.blobs")
 class Fetch:
     """One blob on its way here. Mutable. `run` fetches; any number of readers wait for `size` and `read`."""
 
-    def __init__(self, root: bytes, host: Host, store: BlobStore, idle_seconds: float = IDLE_SECONDS) -> None:
+    def __init__(
+        self, root: bytes, host: Host, store: BlobStore, idle_seconds: float = IDLE_SECONDS, senders: float = SENDERS
+    ) -> None:
         self.root, self._host, self._store, self._idle_seconds = root, host, store, idle_seconds
         self._part: Part | None = None
         self._failure: BlobError | None = None
@@ -64,7 +66,7 @@ class Fetch:
         self._wanted = 0
         self._changed = trio.Event()
         self._opening = trio.Lock()
-        self._senders = trio.CapacityLimiter(SENDERS)
+        self._senders = trio.CapacityLimiter(senders)
         self._active: set[PeerId] = set()
         self._next_ask: dict[PeerId, float] = {}
         self._scope = trio.CancelScope()

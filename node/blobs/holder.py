@@ -13,20 +13,21 @@ from typing import Protocol
 
 import trio
 
-from solvent.node.blobs.errors import BlobError
+from solvent.chain.author import Signer
+from solvent.node.blobs.errors import BlobError, BlobMissing, BlobUnavailable
 from solvent.node.blobs.samples import WrongSamples, check_samples
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES, UNIT_CHUNKS, unit_length, unit_tree
-from solvent.node.keystore import SeedSigner
-from solvent.rpc.node_view import NodeView
-from solvent.runtime.block import Call, mortal_era, sign_extrinsic
-from solvent.runtime.codec import Record, encode
+from solvent.rpc.node_view import FoundBlob, NodeView
+from solvent.runtime.block import Call, Extrinsic, mortal_era, signing_message
+from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.commitments import CHUNK_BYTES, tensor_tree
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import balances, blobs, groups, system, tasks
 from solvent.runtime.pallets.blobs import ChallengeKey, Item, Seat
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.state import State
 from solvent.runtime.trees import FAN_LEVELS, PADDING
 
 ERA_BLOCKS = 64
@@ -34,6 +35,8 @@ AGAIN_BLOCKS = 8
 """A call that did not show its effect after so many blocks is sent again."""
 FETCHES = 2
 """Blobs that are fetched for others at once; the node's users come first."""
+LANES = 4
+"""Blobs of one placement that are fetched at once."""
 
 logger = logging.getLogger("solvent.holder")
 
@@ -54,25 +57,33 @@ class HoldingNode(NodeView, Protocol):
     def blobs(self) -> BlobStore:
         """Stored files."""
 
+    async def find_owed_blob(self, root: bytes) -> FoundBlob:
+        """As `find_blob`, however many blobs the node's users are fetching."""
+
 
 class BlobHolder:
     """The holder of one node. Mutable: it remembers what it sent and what it fetches."""
 
-    def __init__(self, node: HoldingNode, signer: SeedSigner, bond: int) -> None:
+    def __init__(self, node: HoldingNode, signer: Signer, bond: int) -> None:
         self._node, self._signer, self._bond = node, signer, bond
         self._sent: dict[Record, int] = {}
-        self._arriving: set[bytes] = set()
+        self._fetches = trio.CapacityLimiter(FETCHES)
+        self._arriving: set[tuple[bytes, int]] = set()
+        """(placement, lane) of the fetches that run."""
+        self._hindered: set[bytes] = set()
+        """Blobs whose fetch was delayed by this node's own limits."""
         self._judged: dict[bytes, bool | None] = {}
         """Task -> whether its data are the samples that it names; None while they are read."""
         self._was_registered = self._is_told = False
 
     async def run(self) -> None:
         """Do what is owed after every block, until cancelled."""
-        heard = 0
+        heard, head = 0, None
         async with trio.open_nursery() as nursery:
             while True:
                 try:
-                    self._look(nursery)
+                    if head != (head := self._node.ledger.head):
+                        self._look(nursery)
                 except (SolventError, OSError) as error:
                     logger.warning("the holder cannot do what it owes: %s", error)
                 heard = await self._node.bell.wait(heard)
@@ -85,19 +96,21 @@ class BlobHolder:
             self._register()
             return
         self._was_registered = True
+        self._hindered.clear()
         self._judged = {name: found for name, found in self._judged.items() if blobs.status(state, name)}
         for name, placement in blobs.PLACEMENTS.items(state):
             if Seat(account, False) not in placement.seats:
                 continue
             missing = [item for item in blobs.ITEMS.get(state, name) or () if not self._has(item)]
-            for item in missing:
-                if len(self._arriving) < FETCHES and item.root not in self._arriving:
-                    self._arriving.add(item.root)
-                    nursery.start_soon(self._fetch, item)
+            self._fetch_all(nursery, name, missing)
             if not missing and self._is_true(nursery, name, tasks.TASKS.get(state, name)):
                 self._send("sign_receipt", blobs.SignReceipt(name))
+        self._answer_all(state, account)
+
+    def _answer_all(self, state: State, account: bytes, name: bytes = b"") -> None:
+        """Answer the challenges to an account: all, or those in one placement."""
         for key, _ in blobs.CHALLENGES.items(state):
-            if key.holder == account:
+            if key.holder == account and name in (b"", key.placement):
                 self._answer(key, (blobs.ITEMS.get(state, key.placement) or ())[key.item : key.item + 1])
 
     def _register(self) -> None:
@@ -151,17 +164,42 @@ class BlobHolder:
             self._judged.pop(name, None)
             logger.warning("the data of task %s cannot be read: %s", name.hex(), error)
 
-    async def _fetch(self, item: Item) -> None:
-        """Let a blob come from a peer; a blob of another size than promised is not read to its end."""
+    def _fetch_all(self, nursery: trio.Nursery, name: bytes, missing: list[Item]) -> None:
+        """Begin to fetch what is missing of a placement, in those of its lanes that are idle."""
+        for lane in range(LANES):
+            items = [item for item in missing if item.root[0] % LANES == lane]
+            if items and (name, lane) not in self._arriving:
+                self._arriving.add((name, lane))
+                nursery.start_soon(self._fetch_lane, name, lane, items)
+
+    async def _fetch_lane(self, name: bytes, lane: int, items: list[Item]) -> None:
+        """Fetch blobs one after the other, until one does not come: the next block starts the lane again."""
         try:
-            found = await self._node.find_blob(item.root)
-            if found.size == item.size:
+            for item in items:
+                if not await self._fetch(item):
+                    return
+        finally:
+            self._arriving.discard((name, lane))
+
+    async def _fetch(self, item: Item) -> bool:
+        """Let a blob come from a peer, and return whether it did. One of another size than promised is not read."""
+        if not self._fetches.available_tokens:
+            self._hindered.add(item.root)
+        try:
+            async with self._fetches:
+                found = await self._node.find_owed_blob(item.root)
+                if found.size != item.size:
+                    return False
                 async for _ in found.read(0, item.size):
                     pass
-        except BlobError as error:
+        except (BlobMissing, BlobUnavailable) as error:
             logger.info("blob %s did not come: %s", item.root.hex(), error)
-        finally:
-            self._arriving.discard(item.root)
+            return False
+        except (BlobError, OSError) as error:
+            logger.warning("this node cannot keep blob %s: %s", item.root.hex(), error)
+            self._hindered.add(item.root)
+            return False
+        return True
 
     def _answer(self, key: ChallengeKey, items: tuple[Item, ...]) -> None:
         store = self._node.blobs
@@ -193,6 +231,7 @@ class BlobHolder:
         era = mortal_era(ERA_BLOCKS, birth)
         born = ledger.hash_at(era.birth(birth)) or ledger.genesis_hash
         called = Call(blobs.PALLET.name, call, encode(args))
-        raw = encode(sign_extrinsic(self._signer.seed, called, nonce, 0, era, ledger.genesis_hash, born, spec))
-        self._node.submit(raw)
+        unsigned = Extrinsic(called, account, nonce, era, 0, bytes(64))
+        signature = self._signer.sign(signing_message(unsigned, ledger.genesis_hash, born, spec))
+        self._node.submit(encode(replace(unsigned, signature=signature)))
         logger.info("sent blobs.%s", call)

@@ -32,7 +32,8 @@ from solvent.runtime.trees import Tree
 
 STREAMS_PER_PEER = 8
 STREAMS = 24
-"""Answers under way at once; more are refused as "busy"."""
+"""Answers under way at once; more are refused as "busy". A peer's only one never is: else a few slow readers could keep
+validators from a demanded state."""
 BYTES_PER_SECOND = 64 * 1024 * 1024
 """What one peer is given on average; `BURST_BYTES` more at first."""
 BURST_BYTES = 16 * 1024 * 1024
@@ -88,7 +89,7 @@ class BlobServer:
 
     async def _send_units(self, peer: PeerId, data: bytes) -> AsyncGenerator[bytes, None]:
         request = self._read(BlobUnitsRequest, peer, data)
-        if self._open[peer] >= STREAMS_PER_PEER or self._open.total() >= STREAMS:
+        if self._open[peer] >= STREAMS_PER_PEER or (self._open[peer] and self._open.total() >= STREAMS):
             raise RequestRefused("busy")
         self._open[peer] += 1
         try:

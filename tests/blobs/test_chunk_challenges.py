@@ -39,20 +39,33 @@ def test_a_holder_that_signed_without_having_the_blob_loses_its_seats_lock(keepi
     [refused] = keeping.events(ChunkRefused)
     assert (refused.slashed, refused.reward) == (LOCK, LOCK // 2)
     assert keeping.owned(CHALLENGER) - before == LOCK // 2, "and the bond is free again"
-    assert balances.free(keeping.state, treasury.ACCOUNT) - kept == LOCK // 2
+    assert balances.free(keeping.state, treasury.ACCOUNT) - kept == LOCK // 2 - keeping.placement.pot
     assert blobs.HOLDERS.get(keeping.state, account(holder)) is None, "with its only seat it is dismissed"
     assert not balances.held(keeping.state, account(holder), blobs.HOLDER_REASON)
     assert not balances.held(keeping.state, account(CHALLENGER), b"chunk:")
 
 
 def test_too_few_true_receipts_and_the_data_count_as_lost_until_they_are_placed_anew(keeping: Keeping) -> None:
-    keeping.challenge(CHALLENGER, keeping.signed[0])
+    slashed, pot = keeping.signed[0], keeping.placement.pot
+    keeping.challenge(CHALLENGER, slashed)
     while not keeping.events(PlacementLost):
         keeping.skip(1)
     assert keeping.placement.status == "lost"
     assert keeping.placement.pot > 0, "the others are answerable, and to be paid"
     keeping.submit(SUBMITTER, tasks.PlaceData(keeping.task, 10_240))
-    assert keeping.placement.status == "drawing"
+    assert (keeping.placement.status, keeping.placement.payer) == ("drawing", account(slashed))
+    assert keeping.placement.pot == pot
+    assert not balances.held(keeping.state, account(SUBMITTER), blobs.pot_reason(keeping.task))
+
+
+def test_what_is_kept_of_a_slash_goes_to_the_treasury_if_nothing_is_placed_again(keeping: Keeping) -> None:
+    slashed = keeping.signed[0]
+    before = keeping.owned(slashed)
+    keeping.challenge(CHALLENGER, slashed)
+    while not keeping.events(PlacementLost):
+        keeping.skip(1)
+    keeping.submit(SUBMITTER, tasks.Cancel(keeping.task))
+    assert balances.free(keeping.state, account(slashed)) == keeping.owned(slashed) == before - LOCK
 
 
 def test_a_new_committee_has_all_its_time_whatever_became_of_the_one_before() -> None:

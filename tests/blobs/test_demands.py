@@ -153,18 +153,6 @@ def test_a_proof_of_which_many_states_were_placed_releases_them_in_portions(mark
     assert not any(blobs.PLACEMENTS.contains(state, other) for other in others)
 
 
-def test_a_state_that_no_committee_could_get_is_withheld_too(market: Withholding) -> None:
-    verifier = market.to_drawn()
-    solver, segment = market.solver, market.drawn(verifier)
-    market.submit(verifier, market.demand(verifier))
-    market.submit(solver, market.answer_demand(segment))
-    market.sign_state(segment, receipts=2)
-    withheld = market.until_event(StateWithheld)
-    assert withheld.solver == account(solver)
-    market.until_void()
-    assert not balances.held(market.state, account(solver), blobs.pot_reason(market.record_of(segment).placement))
-
-
 def test_a_solver_that_gives_a_state_to_its_demander_alone_does_not_keep_it_from_disputing(market: Withholding) -> None:
     """Else it would only have to place the state late: the verifier would be punished for a dispute that it could not
     begin, and the false segment would pass."""
@@ -226,7 +214,7 @@ def test_who_did_not_draw_a_segment_pays_its_holders_if_the_solver_delivers(mark
     market.until_event(StateDelivered)
     for verifier in market.auditors("opened"):
         market.give_verdict(verifier)
-    assert market.owned(solver) == earned + bond // 20, "it is paid for its trouble"
+    assert market.owned(solver) == earned + bond // 40, "it is paid for its trouble"
     market.until("settled")
     assert market.owned(OUTSIDER) == before - fee - 3 * placement.pay - bond // 20
 
@@ -284,13 +272,6 @@ def test_demands_that_end_one_after_the_other_are_all_heard_before_the_solver_pa
     assert not list(proofs.DISPUTES.items(market.state))
 
 
-def test_where_nobody_holds_blobs_no_state_can_be_demanded() -> None:
-    market = Withholding(receipts=0)
-    market.to_opened()
-    verifier = market.auditors("opened")[0]
-    market.reject(verifier, market.demand(verifier), "AvailabilityOff")
-
-
 def owe_deliveries(market: Withholding, blocks: int) -> None:
     """Let friends of the solver demand states of other tasks that it solves, until it has to deliver for so long."""
     state = market.state
@@ -329,16 +310,18 @@ def test_states_demanded_at_once_are_delivered_one_after_the_other_and_the_windo
     market.to_window()
     segments = range(1, tasks.segment_count(market.spec))
     outsiders = [suri for suri in WHISTLEBLOWERS if suri not in market.auditors("passed")][: len(segments)]
-    window, deadlines = market.board.window, []
+    window, first, deadlines = market.board.window, market.number + 1, []
     for segment, suri in zip(segments, outsiders, strict=False):
         market.submit(suri, disputes.DemandState(market.task, segment, b""))
         deadlines.append(market.record_of(segment).deadline)
-    lengthened = market.board.window - window
     waits = {later - earlier for earlier, later in itertools.pairwise(deadlines)}
     assert waits == {BEACON_BLOCKS}, "the one before takes that long"
-    passed = len(deadlines) - 1
-    assert lengthened == len(deadlines) * BEACON_BLOCKS - passed, "a few bytes take no time but that of the draw"
+    assert market.board.window - deadlines[-1] > window - first, "the last demander can still replay"
     for segment, _ in zip(segments, outsiders, strict=False):
         market.submit(market.solver, market.answer_demand(segment))
         market.sign_state(segment)
-    market.until("settled", blocks=400)
+    while market.board.disputes:
+        market.skip(1)
+    assert market.board.window == window + market.number - first, "only the time that was spent waiting"
+    assert proofs.delivery_wait(market.start_block(), account(market.solver)) == 0
+    market.until("settled")

@@ -85,11 +85,11 @@ class Holder(BlobHolder):
     def _has(self, item: blobs.Item) -> bool:
         return self.strategy == LYING or super()._has(item)
 
-    async def _fetch(self, item: blobs.Item) -> None:
-        self._arriving.discard(item.root)
+    async def _fetch(self, item: blobs.Item) -> bool:
         with suppress(BlobFailed):
             self.kept[item.root] = self._connection.get_blob(item.root, max_bytes=item.size)
             self._connection.put_blob(self.kept[item.root], self.session.seed)
+        return item.root in self.kept
 
     async def _judge(self, name: bytes, spec: tasks.TaskSpec) -> None:
         if self.strategy == LYING:

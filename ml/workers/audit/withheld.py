@@ -1,8 +1,8 @@
 """States that cannot be got: demanding them on chain, delivering them, and testing the word of their holders.
 
-A verifier first asks its node for the solver's own files. When those do not come for a while, and the network has
-holders, it demands the state; once a committee holds it, the tensors come from there, each a blob of its own. Where
-they do not come from there either, the verifier challenges every holder that signed for them.
+A verifier first asks its node for the solver's own files. When those do not come for a while, it demands the
+state; once a committee holds it, the tensors come from there, each a blob of its own. Where they do not come from there
+either, the verifier challenges every holder that signed for them, and demands the state again: then validators hold it.
 """
 
 from __future__ import annotations
@@ -52,6 +52,8 @@ GRACE_SECONDS = 20.0
 may be between peers."""
 GRACE_BYTES = 16 * 1024 * 1024
 """A state has as long again for each of these: a large one takes long to come."""
+LAST_BLOCKS = 16
+"""So many blocks before the demander's own deadline, a state is demanded without further grace."""
 
 
 NOT_THERE = (BlobFailed, BadAnswer, FetchFailed, ArtifactError)
@@ -151,7 +153,7 @@ def _fetch_placed(
         try:
             data = session.chain.get_blob(item.root, max_bytes=item.size)
         except (BlobFailed, BadAnswer) as error:
-            raise StateMissing(key.segment, str(error), demand.placement, place) from None
+            raise StateMissing(key.segment, str(error), demand.placement, place, item.size) from None
         if sealed is not None:
             size = tensor_bytes(dtype, shape)
             data = _unseal(seed, key, demand.placement, place, data, size, sealed.tensors[place])
@@ -179,7 +181,7 @@ class Demander:
 
     session: Session
     grace: float = GRACE_SECONDS
-    _since: dict[tuple[bytes, int, int], float] = field(default_factory=dict)
+    _since: dict[tuple[bytes, int, int, bytes], float] = field(default_factory=dict)
     _challenged: set[tuple[bytes, bytes]] = field(default_factory=set)
     _awaited: set[bytes] = field(default_factory=set)
     _again: dict[bytes, float] = field(default_factory=dict)
@@ -191,31 +193,43 @@ class Demander:
             self.session.waking.within(left)
         return left > 0
 
-    def see_to(self, name: bytes, attempt: int, secret: bytes, missing: StateMissing) -> bool:
-        """Do what can be done about a missing state; whether anything was. Where nobody holds blobs, that is to wait,
-        and to raise it again when that was in vain."""
+    def see_to(self, name: bytes, attempt: int, secret: bytes, missing: StateMissing, deadline: int = 0) -> bool:
+        """Do what can be done about a missing state, which is needed before clock height ``deadline``; whether anything
+        was. Where it cannot be demanded, that is to wait, and to raise it again when that was in vain."""
         pause = min(AGAIN_SECONDS, self.grace)
         self._again[name] = time.monotonic() + pause
         self.session.waking.within(pause)
         if isinstance(missing, StateForged):
             return self._reject(name, attempt, missing)
-        if missing.placement:
-            return self._challenge(missing)
-        since = self._since.setdefault((name, attempt, missing.segment), time.monotonic())
+        if missing.placement and self._challenge(missing):
+            return True
+        since = self._since.setdefault((name, attempt, missing.segment, missing.placement), time.monotonic())
         is_early = time.monotonic() - since < self.grace * (1 + missing.size / GRACE_BYTES)
-        if not self.session.chain.read(system.PARAMETERS).blobs.receipts:
+        if not self._allows_demands(name):
             if is_early:
                 return False
             raise missing
         demand = _find_demand(self.session, name, attempt, missing.segment)
-        if demand is not None and demand.open and secret and self._wait_for(name, missing.segment, secret, demand):
-            return True
-        is_asked = demand is not None and (demand.open or _status(self.session, demand) != blobs.LOST)
-        if is_asked or is_early or self._is_doomed(name, attempt):
+        if demand is not None and demand.open:
+            return bool(secret) and self._wait_for(name, missing.segment, secret, demand)
+        if demand is not None and _status(self.session, demand) != blobs.LOST and not self._can_appeal(missing):
+            return False
+        is_urgent = 0 < deadline <= self.session.clock() + LAST_BLOCKS
+        if (is_early and not is_urgent) or self._is_doomed(name, attempt):
             return False
         self.session.call("disputes", disputes.DemandState(name, missing.segment, secret))
         self.session.journal.warn("state_demanded", task=name.hex(), segment=missing.segment, reason=str(missing))
         return True
+
+    def _allows_demands(self, name: bytes) -> bool:
+        read = self.session.chain.read
+        receipts = read(system.PARAMETERS).blobs.receipts
+        return disputes.allows_demands(receipts, read(disputes.DEMANDS_SINCE), read(tasks.TASKS, name))
+
+    def _can_appeal(self, missing: StateMissing) -> bool:
+        """Whether holders signed for the state, and this chain lets validators hold it instead."""
+        fallback = self.session.chain.read(blobs.FALLBACKS, missing.placement) if missing.placement else None
+        return fallback is not None and not fallback.validators
 
     def _wait_for(self, name: bytes, segment: int, secret: bytes, demand: disputes.Demand) -> bool:
         """Have the chain give a verifier the time until a state is there that somebody else has demanded, once."""

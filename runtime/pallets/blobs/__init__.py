@@ -50,7 +50,16 @@ from solvent.runtime.pallets.blobs.storage import (
     parameters,
     pot_reason,
 )
-from solvent.runtime.pallets.blobs.validators import asked_validators, receipts_needed, weigh_validators
+from solvent.runtime.pallets.blobs.validators import (
+    ReportMissing,
+    asked_validators,
+    is_withheld,
+    list_validator_seats,
+    may_report,
+    receipts_needed,
+    seat_owner,
+    weigh_validators,
+)
 
 __all__ = [
     "CHALLENGES",
@@ -76,6 +85,7 @@ __all__ = [
     "PlacementStatus",
     "PostChunk",
     "RegisterHolder",
+    "ReportMissing",
     "Seat",
     "SignReceipt",
     "asked_validators",
@@ -84,6 +94,9 @@ __all__ = [
     "compute_pot",
     "compute_time",
     "is_on",
+    "is_withheld",
+    "list_validator_seats",
+    "may_report",
     "open_placement",
     "open_state",
     "parameters",
@@ -94,6 +107,7 @@ __all__ = [
     "release_all",
     "require_holders",
     "require_size",
+    "seat_owner",
     "status",
     "transfer_time",
     "weigh_holders",

@@ -51,11 +51,13 @@ from solvent.runtime.pallets.blobs.storage import (
     pot_reason,
 )
 from solvent.runtime.pallets.blobs.validators import (
+    REPORT_BLOCKS,
     asked_validators,
     has_quorum,
     is_session_key,
     list_validators,
     seat_owner,
+    weigh_seats,
     weigh_validators,
 )
 from solvent.runtime.state import State
@@ -63,6 +65,8 @@ from solvent.runtime.weights import CALLS
 
 MIB = 1024 * 1024
 RELEASED_AT_ONCE = 4
+ITEMS_PER_BLOCK = 4
+"""Blobs that a committee fetches in a block however small they are: each takes some round trips."""
 
 
 class SignReceipt(Record):
@@ -97,7 +101,7 @@ def pot_for(figures: BlobParameters, size: int) -> int:
 
 def compute_time(state: State, items: Sequence[Item]) -> int:
     """Blocks that one committee has for its receipts."""
-    return parameters(state).placement_blocks + transfer_time(state, items)
+    return parameters(state).placement_blocks + transfer_time(state, items) + len(items) // ITEMS_PER_BLOCK
 
 
 def transfer_time(state: State, items: Sequence[Item]) -> int:
@@ -130,7 +134,7 @@ def open_state(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...],
     the validators if those have no room or do not sign."""
     placement = _open(ctx, name, payer, items)
     if to_holders:
-        FALLBACKS.put(ctx.state, name, Fallback((), ()))
+        FALLBACKS.put(ctx.state, name, Fallback((), (), ()))
         _await_draw(ctx, name, placement, ctx.number)
     else:
         _ask_validators(ctx, name, placement, ())
@@ -210,7 +214,7 @@ def _is_free(state: State, origin: bytes, args: SignReceipt) -> bool:
 
 
 def _weigh_receipt(state: State, args: SignReceipt) -> int:
-    return CALLS["blobs.holder"] * len(asked_validators(state, args.placement))
+    return weigh_seats(state, args.placement)
 
 
 @PALLET.call(weight=CALLS["blobs.sign_receipt"], operational=_is_asked, load=_weigh_receipt, free=_is_free)
@@ -304,6 +308,7 @@ def _draw(ctx: Context, due: Due, placement: Placement) -> None:
 def _ask(ctx: Context, name: bytes, placement: Placement, committee: tuple[bytes, ...]) -> None:
     """Seat a committee, and start its time for receipts."""
     deadline = ctx.clock + compute_time(ctx.state, ITEMS.get(ctx.state, name) or ())
+    deadline += REPORT_BLOCKS if asked_validators(ctx.state, name) else 0
     seats = (*placement.seats, *(Seat(account, False) for account in committee))
     PLACEMENTS.put(ctx.state, name, replace(placement, status=PLACING, seats=seats, deadline=deadline))
     DUES.schedule(ctx.state, deadline, Due(name, PLACING, placement.committees))
@@ -314,7 +319,7 @@ def _ask_validators(ctx: Context, name: bytes, placement: Placement, absent: tup
     """Replace the holders of a state by its last committee."""
     _free_seats(ctx, name, placement.seats, placement.lock)
     validators = list_validators(ctx.state)
-    FALLBACKS.put(ctx.state, name, Fallback(validators, absent))
+    FALLBACKS.put(ctx.state, name, Fallback(validators, absent, ()))
     last = replace(placement, committees=COMMITTEES, seats=(), lock=0)
     _ask(ctx, name, last, tuple(one.account for one in validators))
 

@@ -4,17 +4,42 @@ Holders need only a bond, so a party to a task may control them. The chain alrea
 validators' stake is dishonest. So all validators are asked, and receipts of more than a third of the stake place the
 state: dishonest validators can neither block that nor reach it alone.
 
+Validators that could not fetch the state report that. Reports of more than two thirds of the stake show that it was
+withheld: as many validators could censor the solver's answer anyway. Their silence shows nothing.
+
 A validator's node has only its session key, whose account owns nothing. That key may sign for the validator's seat, and
 pays no fee for it. These seats lock no bond.
 """
 
 from __future__ import annotations
 
+from collections.abc import Collection
+
+from solvent.runtime.codec import AccountId, Hash, Record, replace
+from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import session, system
-from solvent.runtime.pallets.blobs.storage import FALLBACKS, Placement, parameters
+from solvent.runtime.pallets.blobs.storage import (
+    FALLBACKS,
+    PALLET,
+    PLACEMENTS,
+    PLACING,
+    NotAsked,
+    Placement,
+    Seat,
+    parameters,
+)
 from solvent.runtime.pallets.session.storage import Member
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
+
+REPORT_BLOCKS = 32
+"""The time for reports, which follows the validators' time for receipts. A late receipt still counts."""
+
+
+class ReportMissing(Record):
+    """Say that this validator's node has tried to fetch a demanded state for the whole period, and did not get it."""
+
+    placement: Hash
 
 
 def list_validators(state: State) -> tuple[Member, ...]:
@@ -35,6 +60,12 @@ def asked_validators(state: State, name: bytes) -> tuple[Member, ...]:
     return fallback.validators if fallback else ()
 
 
+def list_validator_seats(state: State, signers: Collection[bytes]) -> list[bytes]:
+    """The placements that a validator with one of these accounts or session keys was asked to hold. For nodes."""
+    listed = FALLBACKS.items(state)
+    return [name for name, one in listed if any(v.key in signers or v.account in signers for v in one.validators)]
+
+
 def seat_owner(state: State, name: bytes, signer: bytes) -> bytes:
     """The account that a signer speaks for in a placement: the validator with that session key, or the signer."""
     return next((one.account for one in asked_validators(state, name) if one.key == signer), signer)
@@ -51,10 +82,52 @@ def has_quorum(state: State, name: bytes, placement: Placement) -> bool:
     validators = asked_validators(state, name)
     if not validators:
         return len(signed) >= parameters(state).receipts
-    return 3 * sum(one.weight for one in validators if one.account in signed) > sum(one.weight for one in validators)
+    return _exceed(validators, signed, thirds=1)
+
+
+def is_withheld(state: State, name: bytes) -> bool:
+    """Whether more than two thirds of the validators' stake have reported a state as missing."""
+    fallback = FALLBACKS.get(state, name)
+    return fallback is not None and _exceed(fallback.validators, set(fallback.reporters), thirds=2)
+
+
+def _exceed(validators: tuple[Member, ...], some: set[bytes], thirds: int) -> bool:
+    stake = sum(one.weight for one in validators if one.account in some)
+    return 3 * stake > thirds * sum(one.weight for one in validators)
 
 
 def receipts_needed(state: State, name: bytes) -> int:
     """The receipts that make a placement available; for validators, if their stakes are equal."""
     validators = asked_validators(state, name)
     return len(validators) // 3 + 1 if validators else parameters(state).receipts
+
+
+def may_report(state: State, origin: bytes, args: ReportMissing) -> bool:
+    """Whether the signer speaks for a validator that has neither signed nor reported, and the time for reports runs."""
+    placement, fallback = PLACEMENTS.get(state, args.placement), FALLBACKS.get(state, args.placement)
+    if placement is None or placement.status != PLACING or fallback is None or not fallback.validators:
+        return False
+    account, left = seat_owner(state, args.placement, origin), placement.deadline - system.CLOCK.get(state)
+    return 0 < left <= REPORT_BLOCKS and Seat(account, False) in placement.seats and account not in fallback.reporters
+
+
+def weigh_seats(state: State, name: bytes) -> int:
+    """Nanoseconds of going through the validators of a placement."""
+    return CALLS["blobs.holder"] * len(asked_validators(state, name))
+
+
+def _weigh_report(state: State, args: ReportMissing) -> int:
+    return weigh_seats(state, args.placement)
+
+
+@PALLET.call(weight=CALLS["blobs.report_missing"], operational=may_report, load=_weigh_report, free=may_report)
+def report_missing(ctx: Context, origin: AccountId, args: ReportMissing) -> None:
+    """Report that a demanded state did not arrive."""
+    fallback = FALLBACKS.get(ctx.state, args.placement)
+    if fallback is None or not may_report(ctx.state, origin, args):
+        raise NotAsked(
+            f"only a validator that has not signed for placement {args.placement.hex()} can report it, once, in the "
+            f"last {REPORT_BLOCKS} blocks before its deadline"
+        )
+    reporters = (*fallback.reporters, seat_owner(ctx.state, args.placement, origin))
+    FALLBACKS.put(ctx.state, args.placement, replace(fallback, reporters=reporters))

@@ -4,8 +4,9 @@ Any segment's start may be *demanded* while its proof is at stake. The solver an
 tensors, which must hash to the registered checkpoint. A committee of holders or validators then fetches the tensors and
 signs (`solvent.runtime.pallets.blobs`). A solver delivers one state after the other, and has time for all.
 
-**A solver that fails a demand is not paid** (`_fail`). It also loses its stake if it did not answer, which depends on
-nobody else. If holders sign and do not serve, a second demand *appeals* to the validators.
+**A solver that fails a demand is not paid** (`_fail`). It also loses its stake if it did not answer, or if the
+validators report that it served no bytes; never because a committee is full or silent. If holders sign and do not
+serve, a second demand *appeals* to the validators.
 
 A solver pays the holders once for each state that a verifier drew. Any other demander pays them itself, and a part of a
 dispute's bond (`TROUBLE`) if the state is delivered. So nobody can delay a settlement for nothing, or demand states of
@@ -279,14 +280,15 @@ def process_demands(ctx: Context) -> None:
 
 
 def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
-    """Doom the proof of a solver that failed a demand. Its stake is lost only if it did not answer, and had agreed to
-    that risk: by working on a network with holders, or by declaring a runtime version with demands everywhere."""
+    """Doom the proof of a solver that failed a demand. Its stake is lost only if the fault is shown to be its own, and
+    it had agreed to that risk: by working on a network with holders, or by declaring a version with demands everywhere.
+    """
     solver = tasks.require_task(ctx.state, key.task).solver
     _end(ctx, key, demand, trouble=0)
     ctx.deposit(StateWithheld(key.task, key.segment, solver, demand.demander))
     known = workers.KNOWLEDGE.get(ctx.state, (solver, workers.SOLVER))
     has_agreed = blobs.is_on(ctx.state) or (known is not None and known.rules >= DEMANDING_RULES)
-    if has_agreed and not demand.answered:
+    if has_agreed and (not demand.answered or blobs.is_withheld(ctx.state, demand.placement)):
         proofs.on_state_withheld(ctx, key.task, key.segment, demand.demander)
     else:
         proofs.on_state_unavailable(ctx, key.task, key.segment, demand.demander)
