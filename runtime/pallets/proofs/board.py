@@ -10,13 +10,16 @@ from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, system, tasks, workers
 from solvent.runtime.pallets.proofs.events import HearingBegan, RevealingBegan, VerifierReplaced, WindowOpened
+from solvent.runtime.pallets.proofs.lineage import note_footing
 from solvent.runtime.pallets.proofs.losses import LOSSES, LossKey
+from solvent.runtime.pallets.proofs.rewards import pot_due
 from solvent.runtime.pallets.proofs.storage import (
     APPOINTMENTS,
     AUDITS,
     AUDITS_RUN,
     DELIVERIES,
     DONE,
+    DRAWN,
     HEARING,
     MAY_OBJECT,
     OPENED,
@@ -157,7 +160,7 @@ def replace_verifier(
     audit = board.audits[place]
     if audit.status == OPENED and AWAITED.contains(ctx.state, name):
         parts = 0
-    task, taken = tasks.end_silent(ctx, task, audit.verifier, parts)
+    task, taken = tasks.end_silent(ctx, task, audit.verifier, parts, accepted=audit.status != DRAWN)
     ctx.deposit(VerifierReplaced(name, audit.verifier, reason, taken))
     board = put_audit(ctx, name, board, place, replace(audit, status=REPLACED, deadline=0))
     if board.phase != SEARCHING and not is_doomed(ctx.state, name, task):
@@ -310,7 +313,8 @@ def settle(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) ->
     passed = [audit for audit in board.audits if audit.status == PASSED]
     witnessed = sum(witnessed_gas(task.spec, task.estimate, audit.segments) for audit in passed)
     paid = [(audit.verifier, audit.gas) for audit in passed]
-    tasks.settle(ctx, task, paid, proof.checkpoints[-1], witnessed)
+    tasks.settle(ctx, task, paid, proof.checkpoints[-1], witnessed, pot_due(ctx.state, task, board.audits))
+    note_footing(ctx, name)
 
 
 def is_live(board: Board) -> bool:
