@@ -16,6 +16,7 @@ from solvent.ml.adversaries.strategies import HONEST
 from solvent.ml.workers.common.session import CallFailed, KeptSilent, Session
 from solvent.node.blobs.holder import BlobHolder
 from solvent.node.blobs.units import UnitHasher
+from solvent.node.blobs.validator import ValidatorHolder
 from solvent.node.keystore import SeedSigner
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import blobs, groups, tasks
@@ -108,3 +109,10 @@ class Holder(BlobHolder):
 
     def _send(self, call: str, args: Record) -> None:
         self._due.append(args)
+
+
+class Validator(Holder, ValidatorHolder):
+    """A validator's node, as far as it holds demanded states. It signs with the validator's account."""
+
+    def _is_connected(self) -> bool:
+        return True

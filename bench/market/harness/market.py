@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 from solvent.bench.market.harness.accounts import Books, account, seed
 from solvent.bench.market.harness.connection import Connection
-from solvent.bench.market.harness.holder import Holder
+from solvent.bench.market.harness.holder import Holder, Validator
 from solvent.ml.adversaries.cheats import solver_strategy
 from solvent.ml.adversaries.garbling import garble
 from solvent.ml.adversaries.strategies import (
@@ -139,6 +139,10 @@ class Market(Books):
     def holder(self, name: str, strategy: str = HONEST, *, bond: int = BOND) -> Holder:
         """Enrol a holder."""
         return self.enrol(name, HOLDER, partial(Holder, bond=bond, strategy=strategy))
+
+    def validator(self, name: str, strategy: str = HONEST) -> Validator:
+        """Let the node of a validator, or of a development chain's author, hold demanded states."""
+        return self.enrol(name, HOLDER, partial(Validator, bond=0, strategy=strategy))
 
     def enrol(self, name: str, role: str, build: Callable[..., W], **options: Any) -> W:
         """Start the worker that ``build`` makes of a `session` with these options, and let it register."""

@@ -15,7 +15,7 @@ from typing import Any, Self, cast
 
 from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.chain import NEVER, Act, MemoryChain, Sent
-from solvent.bench.market.harness.holder import Holder
+from solvent.bench.market.harness.holder import Holder, Validator
 from solvent.bench.market.harness.market import Market, W
 from solvent.bench.market.harness.players import CountingJournal, Hosts, Line, Player
 from solvent.bench.market.harness.rules import VALIDATORS, Overrides, Rules
@@ -31,6 +31,7 @@ from solvent.ml.workers.common.jobs import Jobs
 from solvent.ml.workers.common.journal import Journal
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import proofs, system
+from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
 from solvent.runtime.state import State
 
 MEMORY_DISK = Path("/dev/shm")
@@ -228,6 +229,8 @@ class PalletMarket(Market):
             if any(player.retries for player in self._present()):
                 market = self.rules.workers.parameters(self.state)
                 most = min(most, min(market.acceptance_blocks, market.reveal_blocks) // LOOKS)
+            if any(player.retries and isinstance(player.worker, Validator) for player in self._present()):
+                most = min(most, REPORT_BLOCKS // 2)
             self.chain.jump(most)
         return self.step()
 
