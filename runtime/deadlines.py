@@ -91,6 +91,10 @@ class DeadlineQueue(Generic[T]):
             yield items[0]
         ctx.drop_handled = None
 
+    def lag(self, state: State, now: int) -> int:
+        """For how many blocks the oldest item has been due."""
+        return max(now - self.cursor.get(state).block, 0)
+
     def _drop(self, state: State, place: tuple[int, int]) -> None:
         self.entries.delete(state, place)
 

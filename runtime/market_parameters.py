@@ -18,7 +18,7 @@ class MarketParameters(Record):
     minimum_bond: U63
     """A worker below this bond gets no job."""
     maximum_workers: U32
-    """Registered workers of one role; every draw looks at all of them, so the number is bounded."""
+    """Registered workers of one role; `ROSTER` lists them in one value, so the number is bounded."""
     maximum_capacity: U32
     """Jobs that one worker may hold at once."""
     unbonding_blocks: U63

@@ -13,7 +13,6 @@ from __future__ import annotations
 from bisect import bisect_right, insort
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from operator import attrgetter
 
 from solvent.runtime.codec import U32, U63, AccountId, Record
 from solvent.runtime.deadlines import Cursor, DeadlineQueue
@@ -74,7 +73,12 @@ class Obsolete(Record):
     nodes: tuple[U63, ...]
 
 
-_by_block, _by_key = attrgetter("block"), attrgetter("price", "account")
+def _by_block(record: Version | Offer) -> int:
+    return record.block
+
+
+def _by_key(entry: Entry) -> tuple[int, bytes]:
+    return entry.price, entry.account
 
 
 class Stakes:
@@ -108,7 +112,7 @@ class Stakes:
         all_stake, all_count = self.total(limit)
         if all_stake < stake or all_count < count:
             return limit
-        return max(self._find(stake - 1, "stake")[1].price, self._find(count - 1, "count")[1].price)
+        return max(self._find(stake - 1)[1].price, self._find(count - 1, by_count=True)[1].price)
 
     def order(self, randomness: bytes, limit: int = ANY_PRICE) -> Iterator[Entry]:
         """Every account whose price is at most ``limit``, sampled by stake without replacement."""
@@ -120,7 +124,7 @@ class Stakes:
                 if start > ticket:
                     break
                 ticket += stake
-            start, entry = self._find(ticket, "stake")
+            start, entry = self._find(ticket)
             insort(taken, (start, entry.stake))
             left -= entry.stake
             yield entry
@@ -143,14 +147,15 @@ class Stakes:
         for entry in self._root if node is None else node:
             yield from self.entries(self._child(entry)) if entry.child else (entry,)
 
-    def _find(self, position: int, measure: str) -> tuple[int, Entry]:
-        """The account that covers ``position`` when the entries are summed by ``measure``, and where it starts."""
-        node, start, size = self._root, 0, attrgetter(measure)
+    def _find(self, position: int, by_count: bool = False) -> tuple[int, Entry]:
+        """The account that holds the ticket at ``position``, or has that rank, and where its tickets start."""
+        node, start = self._root, 0
         while True:
             for entry in node:
-                if position < start + size(entry):
+                size = entry.count if by_count else entry.stake
+                if position < start + size:
                     break
-                start += size(entry)
+                start += size
             if not entry.child:
                 return start, entry
             node = self._child(entry)

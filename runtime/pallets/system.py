@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from solvent.runtime.block import Call, Inherent
-from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, encode
+from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, encode, replace
 from solvent.runtime.crypto import from_ss58
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context, EventRecord, InvariantBroken, Pallet
@@ -42,6 +42,8 @@ REHEARSING = ("dev", "testnet")
 MAX_REMARK_BYTES = 64 * 1024
 FASTEST = 2
 """Heights that the clock of deadlines moves in one block at most."""
+CAPACITY = {"maximum_workers": 10_240, "deadlines_per_block": 128}
+"""Market parameters from runtime version 4 on."""
 
 # --- storage
 
@@ -210,6 +212,16 @@ def pace_clock(ctx: Context) -> None:
 def renew_figures(state: State) -> None:
     """Take over the network's figures as these rules have them."""
     PARAMETERS.put(state, renew(PARAMETERS.get(state)))
+
+
+@PALLET.on_upgrade(4)
+def raise_capacity(state: State) -> None:
+    """Allow more workers and more deadlines a block, unless the network has chosen its own limits."""
+    network = PARAMETERS.get(state)
+    raised = {
+        name: value for name, value in CAPACITY.items() if getattr(network.market, name) == getattr(DEV.market, name)
+    }
+    PARAMETERS.put(state, replace(network, market=replace(network.market, **raised)))
 
 
 @PALLET.genesis

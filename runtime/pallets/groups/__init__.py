@@ -7,6 +7,7 @@ says who can read a task, and what follows from that for the pallets that draw w
 from solvent.runtime.pallets.groups.members import Admit, Ask, Create, Disband, Remove
 from solvent.runtime.pallets.groups.readers import (
     ChangeKeys,
+    allowlist,
     among,
     enter_readers,
     is_closed,
@@ -48,6 +49,7 @@ __all__ = [
     "Remove",
     "Request",
     "SealedKeys",
+    "allowlist",
     "among",
     "enter_readers",
     "is_closed",

@@ -111,16 +111,23 @@ def _find(ctx: Context, task: bytes) -> Readers | None:
     return readers
 
 
-def among(ctx: Context, task: bytes, asks: list[Ask]) -> list[Ask]:
-    """Of these workers, those that may be drawn for a task."""
+def allowlist(ctx: Context, task: bytes) -> list[bytes] | None:
+    """The accounts that may be drawn for a private task, its submitter included; None for any other task."""
     readers = _find(ctx, task)
     if readers is None:
-        return asks
-    trusted = frozenset(one.account for one in readers.keys)
-    if readers.group:
-        group = GROUPS.get(ctx.state, readers.group)
-        trusted &= frozenset(group.members if group else ())
-    return [ask for ask in asks if ask.account in trusted]
+        return None
+    accounts = [one.account for one in readers.keys]
+    if not readers.group:
+        return accounts
+    group = GROUPS.get(ctx.state, readers.group)
+    members = frozenset((readers.submitter, *(group.members if group else ())))
+    return [account for account in accounts if account in members]
+
+
+def among(ctx: Context, task: bytes, asks: list[Ask]) -> list[Ask]:
+    """Of these workers, those that may be drawn for a task."""
+    allowed = allowlist(ctx, task)
+    return [ask for ask in asks if allowed is None or ask.account in allowed]
 
 
 def require_reader(ctx: Context, task: bytes, who: bytes) -> None:

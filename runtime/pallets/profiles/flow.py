@@ -11,7 +11,7 @@ from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Reason, Verdict
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import disputes, groups, system, tasks, treasury, workers
+from solvent.runtime.pallets import disputes, system, tasks, treasury, workers
 from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.pallets.profiles.storage import (
     ACCEPTED,
@@ -40,6 +40,7 @@ from solvent.runtime.pallets.profiles.storage import (
 from solvent.runtime.pallets.proofs.losses import LOSSES, Loss, LossKey, convict
 from solvent.runtime.pallets.tasks import Duty, Task
 from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, PROFILE
+from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.state import State
 from solvent.runtime.vm.tolerance import MAX_DISTANCE
 from solvent.runtime.weights import CALLS
@@ -54,25 +55,22 @@ def put_profile(ctx: Context, key: ProfileKey, profile: Profile) -> None:
 
 def draw_profiler(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bool:
     """Give a task to a verifier that has had no part in it yet; whether there was one."""
-    ctx.consume(workers.draw_weight(ctx.state, workers.VERIFIER))
-    market, limit = workers.parameters(ctx.state), task.spec.price_limit
     barred = (task.submitter, *task.excluded, *task.reviewers)
-    lock = parts_of(task.estimate.profile_fee, market.verifier_lock)
-    rules = tasks.needed_rules(ctx.state, name)
-    asks = workers.standing_asks(ctx.state, workers.VERIFIER, limit, lock, task.since, barred, rules)
-    asks = tasks.with_room(ctx.state, name, workers.VERIFIER, asks)
-    drawn = workers.choose_verifiers(groups.among(ctx, name, asks), limit, 1, randomness)
+    lock = parts_of(task.estimate.profile_fee, workers.parameters(ctx.state).verifier_lock)
+    verifiers = tasks.Candidates(ctx, task, workers.VERIFIER, task.since, Reservation(lock, 0), barred)
+    drawn = verifiers.draw(randomness, 1)
     for verifier in drawn:
         workers.lock(ctx, verifier, workers.VERIFIER, name, lock)
         deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
         tasks.put_task(ctx.state, replace(task, reviewers=(*task.reviewers, verifier)))
         LATEST.put(ctx.state, name, verifier)
         put_profile(ctx, ProfileKey(name, verifier), Profile(DRAWN, 0, b"", deadline, 0, 0))
-        ctx.deposit(ProfilerDrawn(name, verifier, len(asks), lock, deadline))
+        ctx.deposit(ProfilerDrawn(name, verifier, verifiers.count(), lock, deadline))
     return bool(drawn)
 
 
 tasks.DRAWS[tasks.PROFILING] = draw_profiler
+tasks.LATER_STAGES.append(APPOINTMENTS)
 
 
 @PALLET.on_initialize
@@ -80,10 +78,11 @@ def process_profiles(ctx: Context) -> None:
     """Do what is due, oldest first; whatever no longer fits the state is passed over."""
     market = workers.parameters(ctx.state)
     for item in APPOINTMENTS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
-        ctx.consume(CALLS["profiles.deadline"])
+        ctx.consume(CALLS["system.stale"])
         profile, task = PROFILES.get(ctx.state, item.key), tasks.TASKS.get(ctx.state, item.key.task)
         if profile is None or task is None or profile.status != item.status:
             continue
+        ctx.consume(CALLS["profiles.deadline"])
         if profile.status == ACCEPTED:
             _open(ctx, item, task, profile)
         elif profile.status == REPORTED:
@@ -96,7 +95,7 @@ def _open(ctx: Context, item: Appointment, task: Task, profile: Profile) -> None
     """Give a verifier the randomness that its noise follows from."""
     beacon = system.beacon(ctx.state, profile.accepted, b"profile", encode(item.key))
     if beacon is None:
-        APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, item)
+        APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, profile.accepted), item)
         return
     deadline = ctx.clock + task.estimate.verdict_blocks
     put_profile(ctx, item.key, replace(profile, status=OPENED, beacon=beacon, deadline=deadline))
@@ -104,7 +103,8 @@ def _open(ctx: Context, item: Appointment, task: Task, profile: Profile) -> None
 
 
 def _replace_silent(ctx: Context, key: ProfileKey, task: Task, profile: Profile, duty: Duty) -> None:
-    task, taken = tasks.end_silent(ctx, task, key.verifier, duty.parts(workers.parameters(ctx.state)))
+    parts = duty.parts(workers.parameters(ctx.state))
+    task, taken = tasks.end_silent(ctx, task, key.verifier, parts, accepted=duty is PROFILE)
     ctx.deposit(ProfilerReplaced(key.task, key.verifier, duty.missed, taken))
     _end(ctx, key, profile, SILENT)
     tasks.seek_profile(ctx, task, f"the verifier {duty.missed}")

@@ -5,7 +5,7 @@ from __future__ import annotations
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import balances, groups, system, tasks, treasury, workers
+from solvent.runtime.pallets import balances, system, tasks, treasury, workers
 from solvent.runtime.pallets.proofs.board import (
     advance,
     begin_hearing,
@@ -14,6 +14,7 @@ from solvent.runtime.pallets.proofs.board import (
     forcing_beacon,
     is_doomed,
     is_quiet,
+    is_unaudited,
     put_audit,
     refresh_status,
     replace_verifier,
@@ -54,37 +55,60 @@ OWED = {DRAWN: ACCEPT_AUDIT, OPENED: REPLAY, CALLED: OPEN_WITNESS, FAILED: FOLLO
 says to know why."""
 
 
+tasks.LATER_STAGES.append(APPOINTMENTS)
+
+
 @PALLET.on_initialize
 def process_appointments(ctx: Context) -> None:
-    """Do what is due, oldest first; whatever no longer fits the state is passed over."""
+    """Do what is due, oldest first. What no longer fits the state, or waits for a beacon, takes little of the block."""
     market = workers.parameters(ctx.state)
     for item in APPOINTMENTS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
-        ctx.consume(CALLS["proofs.deadline"])
-        task, board = tasks.TASKS.get(ctx.state, item.task), AUDITS.get(ctx.state, item.task)
-        if task is None or board is None or board.attempt != item.attempt:
+        ctx.consume(CALLS["system.stale"])
+        board = AUDITS.get(ctx.state, item.task)
+        if board is None or not _is_current(ctx, item, board):
             continue
+        since = _beacon_block(item, board)
+        if since is not None and ctx.clock < system.beacon_due(ctx.state, since):
+            APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, since), item)
+            continue
+        ctx.consume(CALLS["proofs.deadline" if since is None else "proofs.beacon"])
+        task = tasks.require_task(ctx.state, item.task)
         if item.status == SEARCHING:
-            if board.phase == SEARCHING and board.since == item.place:
-                _search(ctx, item, task, board, market)
+            _search(ctx, item, task, board, market)
         elif item.status == QUIET:
             conclude(ctx, item.task, board)
-        elif item.status == WINDOW:
-            proof = PROOFS.get(ctx.state, item.task)
-            if board.phase != WINDOW or board.window > ctx.clock or proof is None:
-                continue
-            if is_quiet(board):
-                end_window(ctx, item.task, task, proof, board)
-            else:
-                begin_hearing(ctx, item.task, board)
-        elif board.phase in (SEARCHING, AUDITS_RUN):
+        elif item.status != WINDOW:
             _attend(ctx, item, task, board, market)
+        elif not is_quiet(board):
+            begin_hearing(ctx, item.task, board)
+        elif (proof := PROOFS.get(ctx.state, item.task)) is not None:
+            end_window(ctx, item.task, task, proof, board)
+
+
+def _is_current(ctx: Context, item: Appointment, board: Board) -> bool:
+    if board.attempt != item.attempt:
+        return False
+    if item.status == SEARCHING:
+        return board.phase == SEARCHING and board.since == item.place
+    if item.status == WINDOW:
+        return board.phase == WINDOW and board.window <= ctx.clock
+    if item.status == QUIET:
+        return True
+    audit = board.audits[item.place]
+    return board.phase in (SEARCHING, AUDITS_RUN) and audit.status == item.status and audit.deadline <= ctx.clock
+
+
+def _beacon_block(item: Appointment, board: Board) -> int | None:
+    """The block whose beacon an appointment needs, if it needs one."""
+    if item.status in (ACCEPTED, SEALED):
+        audit = board.audits[item.place]
+        return audit.accepted if item.status == ACCEPTED else audit.sealed
+    return board.since if item.status == SEARCHING else None
 
 
 def _attend(ctx: Context, item: Appointment, task: Task, board: Board, market: MarketParameters) -> None:
     """A deadline of one audit."""
     audit = board.audits[item.place]
-    if audit.status != item.status or audit.deadline > ctx.clock:
-        return
     if audit.status == ACCEPTED:
         _open(ctx, item, task, board, audit)
         return
@@ -127,14 +151,13 @@ def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: M
     if randomness is None:
         APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, item)
         return
-    ctx.consume(workers.draw_weight(ctx.state, workers.VERIFIER))
     board = _draw_verifiers(ctx, item.task, task, board, randomness)
     task = refresh_status(ctx, task, board)
     missing, waited = count_missing(task, board), ctx.clock - board.begun
     if missing and waited < search_blocks(market, task, board) and len(board.audits) < MAXIMUM_BOARD:
-        AUDITS.put(ctx.state, item.task, replace(board, since=ctx.number))
-        again = max(ctx.number, ctx.clock + tasks.retry_after(market, waited))
-        APPOINTMENTS.schedule(ctx.state, again, replace(item, place=ctx.number))
+        since = tasks.next_draw(ctx, market, waited)
+        AUDITS.put(ctx.state, item.task, replace(board, since=since))
+        APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, since), replace(item, place=since))
         return
     if missing:
         passed = sum(audit.status == PASSED for audit in board.audits)
@@ -152,23 +175,24 @@ def compute_jackpot(state: State, fee: int) -> int:
 
 def _draw_verifiers(ctx: Context, name: bytes, task: Task, board: Board, randomness: bytes) -> Board:
     """Fill the board as far as verifiers can be found that have no other role on the task. When half of the time is
-    over, those may come who have less at stake than they should: that is better than nobody."""
-    barred = (task.submitter, task.solver, *task.excluded, *(audit.verifier for audit in board.audits))
-    market, limit = workers.parameters(ctx.state), task.spec.price_limit
-    lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
+    over, those may come who have less at stake than they should: that is better than nobody. So may the
+    submitter of a proof that nobody else can refute."""
+    market, lock = workers.parameters(ctx.state), tasks.reservation_of(ctx.state, task, workers.VERIFIER)
     is_early = ctx.clock - board.begun < market.verifier_search_blocks // 2
+    barred = [task.solver, *task.excluded, *(audit.verifier for audit in board.audits)]
+    if is_early or not is_unaudited(board) or not tasks.may_audit_own(ctx.state, task):
+        barred.append(task.submitter)
     least = lock.total if is_early else min(lock.total, market.minimum_bond)
-    rules = tasks.needed_rules(ctx.state, name)
-    asks = workers.standing_asks(ctx.state, workers.VERIFIER, limit, least, board.since, barred, rules)
-    asks = tasks.with_room(ctx.state, name, workers.VERIFIER, groups.among(ctx, name, asks))
+    verifiers = tasks.Candidates(ctx, task, workers.VERIFIER, board.since, lock, barred, least)
     wanted = min(count_missing(task, board), MAXIMUM_BOARD - len(board.audits))
     deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
-    for verifier in workers.choose_verifiers(asks, limit, wanted, randomness):
+    for verifier in verifiers.draw(randomness, wanted):
+        ctx.consume(CALLS["proofs.beacon.verifier"])
         spare = workers.spare_bond(ctx.state, verifier, workers.VERIFIER)
         stake = min(lock.stake, spare)
         workers.lock(ctx, verifier, workers.VERIFIER, name, stake, min(lock.reserve, spare - stake))
         figures = (0, False, board.required, ())
         audit = Audit(verifier, DRAWN, b"", 0, b"", b"", (), (), 0, deadline, b"", (), 0, b"", b"", *figures)
         board = put_audit(ctx, name, board, len(board.audits), audit)
-        ctx.deposit(VerifierDrawn(name, verifier, len(asks), stake, deadline))
+        ctx.deposit(VerifierDrawn(name, verifier, verifiers.count(), stake, deadline))
     return board

@@ -10,7 +10,14 @@ locks, `needs` what its workers must know, `duties` what everybody must do in ti
 task, and `money` every move of its money. From *proved* on, the proofs pallet keeps time.
 """
 
-from solvent.runtime.pallets.tasks.assignment import DRAWS, process_looks, process_turns, retry_after
+from solvent.runtime.pallets.tasks.assignment import (
+    DRAWS,
+    LATER_STAGES,
+    next_draw,
+    process_looks,
+    process_turns,
+    retry_after,
+)
 from solvent.runtime.pallets.tasks.calls import (
     Accept,
     Cancel,
@@ -26,6 +33,7 @@ from solvent.runtime.pallets.tasks.calls import (
     validate_submission,
     weigh_submission,
 )
+from solvent.runtime.pallets.tasks.candidates import Candidates
 from solvent.runtime.pallets.tasks.closed import SubmitFor, may_audit_own
 from solvent.runtime.pallets.tasks.duties import DEFENCES, DUTIES, Defence, Duty
 from solvent.runtime.pallets.tasks.flow import (
@@ -119,6 +127,7 @@ from solvent.runtime.pallets.tasks.storage import (
     InvalidSpec,
     Located,
     Location,
+    MarketFull,
     NotTheSolver,
     NotTheSubmitter,
     Paid,
@@ -149,6 +158,7 @@ __all__ = [
     "EXACT",
     "FOOTPRINTS",
     "FORGETTERS",
+    "LATER_STAGES",
     "LOCATIONS",
     "NAMES",
     "NAMES_SINCE",
@@ -173,6 +183,7 @@ __all__ = [
     "BadProgress",
     "Cancel",
     "Cancelled",
+    "Candidates",
     "Continued",
     "Decline",
     "Defence",
@@ -188,6 +199,7 @@ __all__ = [
     "Locate",
     "Located",
     "Location",
+    "MarketFull",
     "Mode",
     "Name",
     "Named",
@@ -245,6 +257,7 @@ __all__ = [
     "most_distinct",
     "needed_rules",
     "newest_part",
+    "next_draw",
     "note_payment",
     "note_slash",
     "pay",

@@ -3,17 +3,17 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.deadlines import DeadlineQueue
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import blobs, groups, system, transaction_payment, workers
+from solvent.runtime.pallets import blobs, system, transaction_payment, workers
+from solvent.runtime.pallets.tasks.candidates import Candidates
 from solvent.runtime.pallets.tasks.duties import ACCEPT_TASK, TRAIN
 from solvent.runtime.pallets.tasks.flow import accept_by, drop_solver, finish, pass_on, penalise_solver, put_task
-from solvent.runtime.pallets.tasks.footprints import with_room
 from solvent.runtime.pallets.tasks.money import end_silent
-from solvent.runtime.pallets.tasks.needs import needed_rules
 from solvent.runtime.pallets.tasks.reserves import reservation_of, reserves_of
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
@@ -31,12 +31,12 @@ from solvent.runtime.pallets.tasks.storage import (
     Cancelled,
     Expired,
     Look,
+    MarketFull,
     Task,
     TrainingMissed,
     Turn,
 )
 from solvent.runtime.pallets.tasks.wages import least_solver_price
-from solvent.runtime.pallets.workers.draws import Ask
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -46,6 +46,20 @@ DRAWS: dict[str, Draw] = {}
 one. Pallets after this one enter themselves."""
 LOOKED_AT = 256
 """Tasks that a block looks at which wait for a worker."""
+LATER_STAGES: list[DeadlineQueue[Any]] = []
+"""The queues of profiles and proofs, which pallets after this one enter."""
+MAXIMUM_LAG = 32
+"""Blocks by which a queue may be behind. Beyond that the market is full, and admits no more work into it."""
+
+
+def require_room(ctx: Context) -> None:
+    """Raises `MarketFull` while the chain is behind with the tasks that it has."""
+    lag = max(queue.lag(ctx.state, ctx.clock) for queue in (TURNS, blobs.storage.DUES, *LATER_STAGES))
+    if lag > MAXIMUM_LAG:
+        raise MarketFull(
+            f"the network is {lag} blocks behind with the tasks that it has, and takes new ones at {MAXIMUM_LAG} or "
+            "fewer: submit again in a few minutes"
+        )
 
 
 @PALLET.on_initialize
@@ -67,13 +81,15 @@ def process_turns(ctx: Context) -> None:
     """Look at the tasks that are due: assign those in the pool, end what timed out."""
     market, before = workers.parameters(ctx.state), ctx.weight
     for item in TURNS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
-        ctx.consume(CALLS["tasks.deadline"])
+        ctx.consume(CALLS["system.stale"])
         task = TASKS.get(ctx.state, item.task)
         if task is None or task.turn != item.turn:
             continue
         if task.status in DRAWS:
             _look_for_worker(ctx, item, task, market)
-        elif task.status == ASSIGNED:
+            continue
+        ctx.consume(CALLS["tasks.deadline"])
+        if task.status == ASSIGNED:
             task, taken = penalise_solver(ctx, task, ACCEPT_TASK.parts(market))
             ctx.deposit(AcceptanceMissed(item.task, task.solver, taken))
             # Where holders keep the data, nobody but the solver is at fault: rivals cannot use up a task's attempts.
@@ -91,7 +107,7 @@ def _retry(ctx: Context, market: MarketParameters, weight: int) -> None:
     """Draw again where nobody was found, in the time that is left. Whatever keeps workers from a crowd of tasks, such
     as too many verifiers or too large a stake, each of them is in the way of new tasks once."""
     for item in RETRIES.drain(ctx, market.deadlines_per_block, weight):
-        ctx.consume(CALLS["tasks.deadline"])
+        ctx.consume(CALLS["system.stale"])
         task = TASKS.get(ctx.state, item.task)
         if task is not None and task.turn == item.turn:
             _look_for_worker(ctx, Turn(item.task, item.turn), task, market)
@@ -102,39 +118,70 @@ def retry_after(market: MarketParameters, waited: int) -> int:
     return market.retry_blocks + waited // 16
 
 
+def next_draw(ctx: Context, market: MarketParameters, waited: int) -> int:
+    """The block whose beacon draws again after a draw has found nobody: one that is due when the next look is."""
+    again = ctx.clock + retry_after(market, waited)
+    return max(ctx.number, again - system.beacon_due(ctx.state, 0))
+
+
 def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParameters) -> None:
+    """Draw if the task is ready for it. Holders decide when its data are placed, so the beacon is one after that;
+    meanwhile ``since`` is the task's deadline."""
+    state, placed = ctx.state, blobs.status(ctx.state, item.task) if blobs.is_on(ctx.state) else blobs.PLACED
+    is_over = ctx.clock >= task.deadline or placed == blobs.FAILED
+    wait = 0 if is_over else _wait_until(ctx, item.task, task, placed)
+    if wait:
+        TURNS.schedule(state, min(wait, task.deadline), item)
+        return
+    ctx.consume(CALLS["tasks.deadline"])
+    role = workers.SOLVER if task.status == POOLED else workers.VERIFIER
     if ctx.clock >= task.deadline:
-        _, refund = finish(ctx, task, EXPIRED)
-        ctx.deposit(Expired(item.task, refund))
-        return
-    if _waits_for_data(ctx, item, task, market):
-        return
-    randomness = system.beacon(ctx.state, task.since, b"assignment", encode((item.task, task.attempt)))
-    if randomness is None:
-        TURNS.schedule(ctx.state, ctx.clock + 1, item)
-        return
-    if not DRAWS[task.status](ctx, item.task, task, randomness):
-        _look_again(ctx, task, market, RETRIES)
+        ctx.deposit(Expired(item.task, finish(ctx, task, EXPIRED)[1]))
+    elif placed == blobs.FAILED:
+        ctx.deposit(Cancelled(item.task, finish(ctx, task, CANCELLED)[1]))
+    elif placed != blobs.PLACED:
+        put_task(state, replace(task, since=task.deadline), task.deadline, ctx.clock + 1)
+    elif task.since == task.deadline or not workers.STAKES[role].remembers(state, task.since):
+        _draw_later(ctx, task, ctx.number, LOOKS)
+    else:
+        randomness = system.beacon(state, task.since, b"assignment", encode((item.task, task.attempt)))
+        if randomness is None or not DRAWS[task.status](ctx, item.task, task, randomness):
+            _draw_later(ctx, task, min(next_draw(ctx, market, ctx.clock - task.pooled), task.deadline - 1), RETRIES)
 
 
-def _look_again(ctx: Context, task: Task, market: MarketParameters, queue: DeadlineQueue[Look]) -> None:
-    again = max(ctx.number, ctx.clock + retry_after(market, ctx.clock - task.pooled))
-    put_task(ctx.state, replace(task, since=ctx.number), task.deadline, again, queue)
+def _wait_until(ctx: Context, name: bytes, task: Task, placed: str) -> int:
+    """The clock height until which a task just waits: for its data, its beacon, or room for its proof; else 0."""
+    state = ctx.state
+    if task.since == task.deadline:
+        if placed == blobs.PLACED:
+            return 0
+        placement = blobs.PLACEMENTS.get(state, name)
+        drawn = system.beacon_due(state, placement.since if placement else ctx.clock)
+        return max(drawn, ctx.clock + max(retry_after(workers.parameters(state), ctx.clock - task.pooled), 1))
+    if placed != blobs.PLACED:
+        return 0
+    if ctx.clock < system.beacon_due(state, task.since):
+        return system.beacon_due(state, task.since)
+    is_full = task.status == POOLED and any(queue.lag(state, ctx.clock) > MAXIMUM_LAG for queue in LATER_STAGES)
+    return ctx.clock + MAXIMUM_LAG if is_full else 0
+
+
+def _draw_later(ctx: Context, task: Task, since: int, queue: DeadlineQueue[Look]) -> None:
+    put_task(ctx.state, replace(task, since=since), task.deadline, system.beacon_due(ctx.state, since), queue)
 
 
 def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bool:
     """Assign a task of the pool."""
-    ctx.consume(workers.draw_weight(ctx.state, workers.SOLVER) + workers.draw_weight(ctx.state, workers.VERIFIER))
-    asks = _candidates(ctx, name, task)
-    choice = workers.choose_solver(asks, task.spec.price_limit, randomness)
-    if choice is None or not _can_be_audited(ctx, name, task, choice.account):
+    solvers = _solvers(ctx, task)
+    choice = solvers.auction(randomness)
+    if choice is None or not _can_be_audited(ctx, task, choice.account, randomness):
         return False
     lock, deadline = reservation_of(ctx.state, task, workers.SOLVER), accept_by(ctx, task, ACCEPT_TASK)
     workers.lock(ctx, choice.account, workers.SOLVER, name, *lock)
     price = max(choice.price, min(_least_price(ctx.state, task), task.spec.price_limit))
     drawn = replace(task, status=ASSIGNED, attempt=task.attempt + 1, solver=choice.account, price=price)
     put_task(ctx.state, drawn, deadline)
-    figures = (drawn.attempt, len(asks), price, lock.stake, deadline)
+    figures = (drawn.attempt, solvers.count(), price, lock.stake, deadline)
     ctx.deposit(Assigned(name, choice.account, *figures))
     return True
 
@@ -145,12 +192,12 @@ DRAWS[POOLED] = _draw_solver
 def _is_lot_legible(state: State, task: Task) -> bool:
     """Whether people can compute the lot of a task in the pool. Among several validators they can before the chain
     does, which waits until the blocks behind it are final."""
-    last = task.since + system.parameters(state).consensus.beacon_outputs
+    last = system.beacon_due(state, task.since)
     return task.status == POOLED and not system.has_one_author(state) and system.NUMBER.get(state) >= last
 
 
 def weigh_lot(state: State, name: bytes) -> int:
-    """Nanoseconds of `is_being_drawn`."""
+    """Nanoseconds that a call pays for `is_being_drawn`."""
     task = TASKS.get(state, name)
     if task is None or task.status != POOLED or system.has_one_author(state):
         return 0
@@ -162,7 +209,7 @@ def is_being_drawn(ctx: Context, name: bytes, task: Task) -> bool:
     has_data = not blobs.is_on(ctx.state) or blobs.status(ctx.state, name) == blobs.PLACED
     if not has_data or not _is_lot_legible(ctx.state, task):
         return False
-    return len(_candidates(ctx, name, task)) > 1 and _can_be_audited(ctx, name, task, b"")
+    return len(_solvers(ctx, task).draw(name, 2)) > 1 and _can_be_audited(ctx, task, b"", name)
 
 
 def _least_price(state: State, task: Task) -> int:
@@ -172,33 +219,14 @@ def _least_price(state: State, task: Task) -> int:
     return least_solver_price(task.estimate, prices, multiplier, reserves_of(state, task).demands)
 
 
-def _waits_for_data(ctx: Context, item: Turn, task: Task, market: MarketParameters) -> bool:
-    """Whether the draw has to wait until holders have the task's data. A task whose data nobody could get is cancelled:
-    the submitter has its escrow back, less the listing fee."""
-    found = blobs.status(ctx.state, item.task)
-    if not blobs.is_on(ctx.state) or found == blobs.PLACED:
-        return False
-    if found == blobs.FAILED:
-        _, refund = finish(ctx, task, CANCELLED)
-        ctx.deposit(Cancelled(item.task, refund))
-        return True
-    _look_again(ctx, task, market, LOOKS)
-    return True
+def _solvers(ctx: Context, task: Task) -> Candidates:
+    """The solvers that have no other role on the task."""
+    barred, lock = (task.submitter, *task.excluded, *task.reviewers), reservation_of(ctx.state, task, workers.SOLVER)
+    return Candidates(ctx, task, workers.SOLVER, task.since, lock, barred)
 
 
-def _candidates(ctx: Context, name: bytes, task: Task) -> list[Ask]:
-    """Standing asks of solvers that have no other role on the task."""
-    barred = (task.submitter, *task.excluded, *task.reviewers)
-    limit, lock = task.spec.price_limit, reservation_of(ctx.state, task, workers.SOLVER).total
-    rules = needed_rules(ctx.state, name)
-    asks = workers.standing_asks(ctx.state, workers.SOLVER, limit, lock, task.since, barred, rules)
-    return with_room(ctx.state, name, workers.SOLVER, groups.among(ctx, name, asks))
-
-
-def _can_be_audited(ctx: Context, name: bytes, task: Task, solver: bytes) -> bool:
+def _can_be_audited(ctx: Context, task: Task, solver: bytes, randomness: bytes) -> bool:
     """Whether enough verifiers are there now: no solver should train what nobody will audit."""
-    barred = (task.submitter, solver, *task.excluded)
-    limit, lock = task.spec.price_limit, reservation_of(ctx.state, task, workers.VERIFIER).total
-    rules = needed_rules(ctx.state, name)
-    asks = workers.standing_asks(ctx.state, workers.VERIFIER, limit, lock, ctx.number, barred, rules)
-    return len(with_room(ctx.state, name, workers.VERIFIER, groups.among(ctx, name, asks))) >= task.spec.verifiers
+    barred, lock = (task.submitter, solver, *task.excluded), reservation_of(ctx.state, task, workers.VERIFIER)
+    verifiers = Candidates(ctx, task, workers.VERIFIER, ctx.number, lock, barred)
+    return len(verifiers.draw(randomness, task.spec.verifiers)) == task.spec.verifiers

@@ -10,7 +10,7 @@ from solvent.runtime.errors import CodecError, ProgramError
 from solvent.runtime.market_parameters import PARTS, MarketParameters, parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, blobs, groups, system, workers
-from solvent.runtime.pallets.tasks.assignment import is_being_drawn, weigh_lot
+from solvent.runtime.pallets.tasks.assignment import is_being_drawn, require_room, weigh_lot
 from solvent.runtime.pallets.tasks.duties import TRAIN
 from solvent.runtime.pallets.tasks.flow import (
     enter_pool,
@@ -177,6 +177,7 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int) -> bytes
     name = task_id(spec)
     if TASKS.contains(ctx.state, name):
         raise DuplicateTask(f"task {name.hex()}")
+    require_room(ctx)
     if spec.base:
         groups.require_reader(ctx, spec.base, origin)
     program, init = check_bytes(args.program), check_bytes(args.init_program) if spec.init_program else None
@@ -231,8 +232,8 @@ def start_items(state: State, task: bytes) -> tuple[blobs.Item, ...]:
 
 
 def _weigh_placement(state: State, args: PlaceData) -> int:
-    """Going through all holders, and through the tensors that the task starts from."""
-    return blobs.weigh_holders(state) + CALLS["tasks.submit.tensor"] * len(STARTS.get(state, args.task) or ())
+    """Going through the tensors that the task starts from."""
+    return CALLS["tasks.submit.tensor"] * len(STARTS.get(state, args.task) or ())
 
 
 @PALLET.call(weight=CALLS["tasks.place_data"], load=_weigh_placement)

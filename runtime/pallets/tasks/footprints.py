@@ -54,8 +54,10 @@ def compute_footprint(spec: TaskSpec, programs: Sequence[CheckedProgram], start:
 def with_room(state: State, task: bytes, role: str, asks: list[workers.Ask]) -> list[workers.Ask]:
     """Of these workers in a role, those whose limits a task fits into, and those who have stated none."""
     footprint = FOOTPRINTS.get(state, task)
-    if footprint is None:
-        return asks
-    needed = footprint.of(role)
-    stated = ((ask, workers.LIMITS.get(state, (ask.account, role))) for ask in asks)
-    return [ask for ask, limits in stated if limits is None or limits.covers(needed)]
+    return [ask for ask in asks if has_room(state, footprint, ask.account, role)]
+
+
+def has_room(state: State, footprint: Footprint | None, account: bytes, role: str) -> bool:
+    """Whether a task fits into a worker's limits, or either is unknown."""
+    limits = workers.LIMITS.get(state, (account, role))
+    return footprint is None or limits is None or limits.covers(footprint.of(role))

@@ -24,7 +24,7 @@ from solvent.runtime.pallets.tasks.spec import task_id
 from solvent.runtime.pallets.tasks.storage import ASSIGNED, PALLET, PROFILING, TASKS, Paid, Payment, PaymentRole, Task
 from solvent.runtime.pallets.tasks.terms import terms_of
 from solvent.runtime.pallets.workers import consent
-from solvent.runtime.pallets.workers.bonds import put_worker
+from solvent.runtime.pallets.workers.bonds import change_weight, put_worker
 from solvent.runtime.state import State
 
 UPGRADED = PALLET.value("upgraded", U63, 0)
@@ -148,6 +148,7 @@ def _pause(ctx: Context, who: bytes, role: str) -> None:
     """Take an absent worker out of all draws, if its release can resume."""
     worker = workers.require_worker(ctx.state, who, role)
     if worker.capacity and consent.can_resume(ctx.state, who, role):
+        ctx.consume(change_weight(ctx.state, role))
         put_worker(ctx.state, replace(worker, capacity=0))
         consent.PAUSED.put(ctx.state, (who, role), ctx.number)
         ctx.deposit(workers.AskChanged(who, role, worker.price, 0))

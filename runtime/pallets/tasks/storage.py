@@ -363,6 +363,11 @@ class DuplicateTask(DispatchError):
 
 
 @PALLET.error
+class MarketFull(DispatchError):
+    """The chain is behind with the tasks that it has: submit again later."""
+
+
+@PALLET.error
 class UnknownTask(DispatchError):
     """There is no task with this id."""
 

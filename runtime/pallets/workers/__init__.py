@@ -1,12 +1,13 @@
 """Workers: who offers to train or to verify, at which price, and the bonds that back their jobs.
 
 `storage` declares records, storage, events and errors; `calls` is what a worker may do with its offer; `bonds` are the
-functions with which jobs lock, unlock and slash; `draws` are the pure rules by which a job finds its worker.
+functions with which jobs lock, unlock and slash; `auction` is how a job finds its worker and its price.
 """
 
 from solvent.runtime.pallets.workers.bonds import (
     draw_weight,
     free_spare,
+    is_available,
     lock,
     locked,
     lowest_ask,
@@ -30,6 +31,7 @@ from solvent.runtime.pallets.workers.storage import (
     ROLES,
     ROSTER,
     SOLVER,
+    STAKES,
     UNBONDING,
     VERIFIER,
     WORKERS,
@@ -70,6 +72,7 @@ __all__ = [
     "ROLES",
     "ROSTER",
     "SOLVER",
+    "STAKES",
     "TERMS",
     "UNBONDING",
     "VERIFIER",
@@ -113,6 +116,7 @@ __all__ = [
     "choose_verifiers",
     "draw_weight",
     "free_spare",
+    "is_available",
     "lock",
     "locked",
     "lowest_ask",

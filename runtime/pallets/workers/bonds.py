@@ -13,7 +13,9 @@ from solvent.runtime.pallets.workers.storage import (
     LOCKS,
     PALLET,
     RESERVED,
+    ROLES,
     ROSTER,
+    STAKES,
     UNBONDING,
     WORKERS,
     BondInUse,
@@ -28,11 +30,14 @@ from solvent.runtime.pallets.workers.storage import (
     bond_reason,
     parameters,
 )
+from solvent.runtime.sortition import most_candidates
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
 MAXIMUM_PRICE = 2**63 - 1
 """Where nobody asks."""
+ROSTER_ENTRY_BYTES = 34
+"""The encoded size of an account."""
 
 
 def roster(state: State, role: str) -> tuple[bytes, ...]:
@@ -57,33 +62,29 @@ def standing_asks(
     excluded: Collection[bytes],
     rules: int = system.FIRST_RULES,
 ) -> list[Ask]:
-    """Asks of all who could take a job now: under the price limit, with capacity and enough unlocked bond, knowing that
-    version of the ``rules``, not excluded, and unchanged since block ``before``."""
-    minimum = parameters(state).minimum_bond
-    asks = []
-    for account in roster(state, role):
-        worker = require_worker(state, account, role)
-        able = worker.bond >= minimum and worker.bond - worker.locked >= lock_amount
-        if able and worker.price <= limit and len(worker.jobs) < worker.capacity and worker.since <= before:
-            asks.append(Ask(worker.price, account, worker.bond))
-    asks = [ask for ask in asks if ask.account not in excluded]
-    if rules > system.FIRST_RULES:
-        asks = [ask for ask in asks if _knows(state, (ask.account, role), rules, before)]
-    return asks
+    """Asks of all who could take a job now, for clients: under the price limit, not excluded, and `is_available`."""
+    found = (require_worker(state, account, role) for account in roster(state, role) if account not in excluded)
+    able = (one for one in found if one.price <= limit and is_available(state, one, lock_amount, before, rules))
+    return [Ask(worker.price, worker.account, worker.bond) for worker in able]
 
 
-def _knows(state: State, worker: tuple[bytes, str], rules: int, before: int) -> bool:
-    """Whether a worker has said by block ``before`` that its release can work by these rules."""
-    known = KNOWLEDGE.get(state, worker)
+def is_available(state: State, worker: Worker, lock_amount: int, before: int, rules: int) -> bool:
+    """Whether a worker has capacity and enough unlocked bond, had declared runtime version ``rules`` by block
+    ``before``, and has not changed its offer since."""
+    has_bond = worker.bond >= parameters(state).minimum_bond and worker.bond - worker.locked >= lock_amount
+    if not has_bond or len(worker.jobs) >= worker.capacity or worker.since > before:
+        return False
+    if rules <= system.FIRST_RULES:
+        return True
+    known = KNOWLEDGE.get(state, (worker.account, worker.role))
     return known is not None and known.rules >= rules and known.since <= before
 
 
 def lowest_ask(ctx: Context, role: str) -> int:
-    """The least that anybody in a role asks for a unit of gas, for hooks: everybody is looked at once in a block."""
+    """The least that anybody in a role asks for a unit of gas, for hooks; it is looked up once in a block."""
     if role not in ctx.lowest_asks:
-        ctx.consume(draw_weight(ctx.state, role))
-        found = (require_worker(ctx.state, account, role) for account in roster(ctx.state, role))
-        ctx.lowest_asks[role] = min((worker.price for worker in found if worker.capacity), default=MAXIMUM_PRICE)
+        ctx.consume(CALLS["sortition.draw"])
+        ctx.lowest_asks[role] = STAKES[role].committed(ctx.state, ctx.number).price_reaching(1, 1, MAXIMUM_PRICE)
     return ctx.lowest_asks[role]
 
 
@@ -98,6 +99,7 @@ def free_spare(ctx: Context, who: bytes, role: str, most: int) -> int:
     worker = WORKERS.get(ctx.state, (who, role))
     if worker is None or not (amount := min(most, worker.bond - worker.locked)):
         return 0
+    ctx.consume(change_weight(ctx.state, role, amount == worker.bond))
     balances.release(ctx, who, bond_reason(role), amount)
     put_worker(ctx.state, replace(worker, bond=worker.bond - amount, since=ctx.number))
     ctx.deposit(Unbonded(who, role, amount, worker.bond - amount, ctx.clock))
@@ -106,8 +108,18 @@ def free_spare(ctx: Context, who: bytes, role: str, most: int) -> int:
 
 
 def draw_weight(state: State, role: str) -> int:
-    """Nanoseconds of going through the standing asks of a role, for hooks to count."""
-    return CALLS["workers.ask"] * len(roster(state, role))
+    """Nanoseconds that the first round of a draw of one worker in a role takes at most."""
+    return CALLS["sortition.draw"] + CALLS["sortition.candidate"] * min(roster_size(state, role), most_candidates(1))
+
+
+def roster_size(state: State, role: str) -> int:
+    """How many accounts have a bond in the role, without decoding them."""
+    return len(state.get(ROSTER.key(role)) or b"") // ROSTER_ENTRY_BYTES
+
+
+def change_weight(state: State, role: str, joins_or_leaves: bool = False) -> int:
+    """Nanoseconds of committing a worker's new bond or ask, and of rewriting the roster if it joins or leaves."""
+    return CALLS["sortition.update"] + (CALLS["workers.roster"] * roster_size(state, role) if joins_or_leaves else 0)
 
 
 def lock(ctx: Context, who: bytes, role: str, job: bytes, amount: int, reserve: int = 0) -> None:
@@ -170,6 +182,7 @@ def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequ
         left -= share
     balances.move_held(ctx, who, reason, treasury.ACCOUNT, left)
     worker = require_worker(ctx.state, who, found.role)
+    ctx.consume(change_weight(ctx.state, found.role, taken == worker.bond))
     LOCKS.put(ctx.state, (who, job), Lock(found.role, found.amount - taken))
     figures = {"bond": worker.bond - taken, "locked": worker.locked - taken}
     put_worker(ctx.state, replace(worker, **figures, faults=worker.faults + 1, slashed=worker.slashed + taken))
@@ -178,13 +191,27 @@ def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequ
 
 
 def put_worker(state: State, worker: Worker) -> None:
-    """Store a worker, and keep the roster to those who have a bond."""
-    WORKERS.put(state, (worker.account, worker.role), worker)
-    accounts = roster(state, worker.role)
-    if worker.bond > 0 and worker.account not in accounts:
-        ROSTER.put(state, worker.role, (*accounts, worker.account))
-    elif worker.bond == 0 and worker.account in accounts:
-        ROSTER.put(state, worker.role, tuple(other for other in accounts if other != worker.account))
+    """Store a worker, commit a changed bond or ask for later draws, and keep the roster to those who have a bond."""
+    who, role = worker.account, worker.role
+    before = WORKERS.get(state, (who, role)) or replace(worker, bond=0)
+    WORKERS.put(state, (who, role), worker)
+    if (_stake(before), before.price) != (_stake(worker), worker.price):
+        STAKES[role].update(state, system.NUMBER.get(state), who, _stake(worker), worker.price)
+    if bool(before.bond) != bool(worker.bond):
+        others = tuple(other for other in roster(state, role) if other != who)
+        ROSTER.put(state, role, (*others, who) if worker.bond else others)
+
+
+def _stake(worker: Worker) -> int:
+    return worker.bond if worker.capacity else 0
+
+
+@PALLET.on_upgrade(4)
+def commit_stakes(state: State) -> None:
+    """Enter all workers into the sortition, also for the draws that are waiting."""
+    for role in ROLES:
+        for worker in (require_worker(state, account, role) for account in roster(state, role)):
+            STAKES[role].update(state, 0, worker.account, _stake(worker), worker.price)
 
 
 @PALLET.check
@@ -198,13 +225,18 @@ def check(state: State) -> None:
         sums[key], counts[key] = sums.get(key, 0) + total, counts.get(key, 0) + 1
     if reserves:
         raise InvariantBroken(f"{len(reserves)} reserves of jobs that lock nothing")
-    for key, worker in WORKERS.items(state):
+    everybody, rosters = dict(WORKERS.items(state)), {role: frozenset(roster(state, role)) for role in ROLES}
+    for role in ROLES:
+        STAKES[role].check(
+            state, ((one.price, one.account, _stake(one)) for one in everybody.values() if one.role == role)
+        )
+    for key, worker in everybody.items():
         waiting = sum(chunk.amount for chunk in UNBONDING.get(state, key) or ())
         if worker.locked != sums.pop(key, 0) or len(worker.jobs) != counts.get(key, 0) or worker.locked > worker.bond:
             raise InvariantBroken(f"{worker} does not add up to its locks")
         if balances.held(state, worker.account, bond_reason(worker.role)) != worker.bond + waiting:
             raise InvariantBroken(f"the bond of {worker} with {waiting} unbonding is not what is held")
-        if (worker.bond > 0) != (worker.account in roster(state, worker.role)):
+        if (worker.bond > 0) != (worker.account in rosters[worker.role]):
             raise InvariantBroken(f"{worker} is wrongly on or off the roster")
     if sums:
         raise InvariantBroken(f"locks of {len(sums)} workers that are not registered")

@@ -3,10 +3,19 @@
 from __future__ import annotations
 
 from solvent.runtime.codec import U32, U63, AccountId, Record, replace
+from solvent.runtime.drawing import derive_number
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances
-from solvent.runtime.pallets.workers.bonds import draw_weight, free_spare, put_worker, require_worker, roster
+from solvent.runtime.pallets.workers import consent
+from solvent.runtime.pallets.workers.bonds import (
+    change_weight,
+    free_spare,
+    put_worker,
+    require_worker,
+    roster,
+    roster_size,
+)
 from solvent.runtime.pallets.workers.storage import (
     KNOWLEDGE,
     LIMITS,
@@ -37,6 +46,9 @@ from solvent.runtime.pallets.workers.storage import (
 )
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
+
+EVICTION_WINDOW = 256
+"""Workers of a full role among whom a newcomer looks for one to replace."""
 
 
 class Register(Record):
@@ -92,9 +104,10 @@ class Withdraw(Record):
 
 
 def weigh_place(state: State, args: Register | BondMore) -> int:
-    """Where a role is full, finding who has to make room takes a look at everybody in it."""
-    is_full = len(roster(state, args.role)) >= parameters(state).maximum_workers
-    return draw_weight(state, args.role) if is_full else 0
+    """Joining the roster; in a full role also finding who has to make room."""
+    is_full = roster_size(state, args.role) >= parameters(state).maximum_workers
+    looking = CALLS["workers.ask"] * min(roster_size(state, args.role), EVICTION_WINDOW) if is_full else 0
+    return change_weight(state, args.role, joins_or_leaves=True) + looking
 
 
 @PALLET.call(weight=CALLS["workers.register"], load=weigh_place)
@@ -113,15 +126,17 @@ def register(ctx: Context, origin: AccountId, args: Register) -> None:
     fresh = known or Worker(origin, args.role, 0, 0, 0, 0, 0, (), 0, 0, 0)
     changes = {"price": args.price, "capacity": args.capacity, "bond": args.bond, "since": ctx.number}
     put_worker(ctx.state, replace(fresh, **changes))
+    consent.PAUSED.delete(ctx.state, (origin, args.role))
     ctx.deposit(Registered(origin, args.role, args.bond, args.price, args.capacity))
 
 
-@PALLET.call(weight=CALLS["workers.set_ask"])
+@PALLET.call(weight=CALLS["workers.set_ask"] + CALLS["sortition.update"])
 def set_ask(ctx: Context, origin: AccountId, args: SetAsk) -> None:
     """Change the standing ask."""
     worker = require_worker(ctx.state, origin, args.role)
     _require_ask(parameters(ctx.state), args.price, args.capacity)
     put_worker(ctx.state, replace(worker, price=args.price, capacity=args.capacity, since=ctx.number))
+    consent.PAUSED.delete(ctx.state, (origin, args.role))
     ctx.deposit(AskChanged(origin, args.role, args.price, args.capacity))
 
 
@@ -155,7 +170,7 @@ def bond_more(ctx: Context, origin: AccountId, args: BondMore) -> None:
     ctx.deposit(Bonded(origin, args.role, args.amount, bond))
 
 
-@PALLET.call(weight=CALLS["workers.unbond"])
+@PALLET.call(weight=CALLS["workers.unbond"], load=lambda state, args: change_weight(state, args.role, True))
 def unbond(ctx: Context, origin: AccountId, args: Unbond) -> None:
     """Lower the bond. What jobs lock must stay."""
     market, key = parameters(ctx.state), (origin, args.role)
@@ -193,16 +208,22 @@ def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
 
 
 def _take_place(ctx: Context, role: str, bond: int) -> None:
-    """Make room in a role that is full: the smallest worker without a job leaves for one with a larger bond, and has
-    its own back at once, since it answers for nothing. Else accounts with the least bond, which need never work, could
-    keep everybody else out. Raises `RosterFull`."""
-    accounts, most = roster(ctx.state, role), parameters(ctx.state).maximum_workers
-    if len(accounts) < most:
+    """Make room in a role that is full: the smallest worker without a job, of `EVICTION_WINDOW` that differ from block
+    to block, leaves for one with a larger bond. It has its bond back at once, since that backs nothing. Otherwise
+    accounts with the minimum bond, which need never work, could keep everybody else out. Raises `RosterFull`."""
+    most = parameters(ctx.state).maximum_workers
+    if roster_size(ctx.state, role) < most:
         return
-    idle = [worker for who in accounts if not (worker := require_worker(ctx.state, who, role)).jobs]
+    accounts = roster(ctx.state, role)
+    first = derive_number(ctx.parent_hash, b"eviction", len(accounts)) if len(accounts) > EVICTION_WINDOW else 0
+    window = (*accounts[first:], *accounts[:first])[:EVICTION_WINDOW]
+    idle = [worker for who in window if not (worker := require_worker(ctx.state, who, role)).jobs]
     smallest = min(idle, key=lambda worker: worker.bond, default=None)
     if smallest is None or smallest.bond >= bond:
-        raise RosterFull(f"{most} accounts are registered as {role}, and none without a job has less than {bond} units")
+        raise RosterFull(
+            f"{most} accounts are registered as {role}, and of {len(window)} that were looked at, none without a job "
+            f"has less than {bond} units: bond more, or try again"
+        )
     free_spare(ctx, smallest.account, role, smallest.bond)
     _forget(ctx.state, smallest.account, role)
 
@@ -214,6 +235,7 @@ def _forget(state: State, who: bytes, role: str) -> None:
         WORKERS.delete(state, (who, role))
         KNOWLEDGE.delete(state, (who, role))
         LIMITS.delete(state, (who, role))
+        consent.forget(state, who, role)
 
 
 @PALLET.check

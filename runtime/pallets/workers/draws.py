@@ -1,11 +1,6 @@
-"""Who gets a job: pure rules over standing asks, stakes and one random string.
+"""The draws of runtime versions 1 and 2 as pure functions, with which clients estimate prices and chances.
 
-Solvers: one of the *cheapest* asks under the limit is drawn, weighted linearly by stake: of at least `ELIGIBLE`, and of
-as many as hold half of all stake, so that nobody can fill the places with identities that have little to lose. It is
-paid the highest ask with which it would still have been among them (the limit where there is none). A worker's own ask
-therefore never moves its own price, so that asking the true cost is best.
-Verifiers: all whose ask is under the limit take part, weighted the same way, and are paid the limit; a draw among
-the cheapest few would be cheap to capture.
+The chain draws by `auction`. If every worker qualifies, that gives the same prices, and the same chances but for ties.
 """
 
 from __future__ import annotations

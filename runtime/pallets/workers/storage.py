@@ -3,7 +3,7 @@
 A worker registers for a *role* with a *bond*, a held sum. Its *ask* is the price of a unit of gas and a *capacity*,
 the jobs it will hold at once. A job *locks* part of the bond until nobody can dispute it any more; a *slash* takes from
 that lock. Only what no job locks can be unbonded, and it can still not be withdrawn for longer than any window. A draw
-counts only workers whose ask, bond and limits are older than its randomness, so nobody can fit themselves to it.
+goes by the bonds and asks that were committed before its beacon, and skips workers that have changed theirs since.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from solvent.runtime.errors import DispatchError
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Pallet
 from solvent.runtime.pallets import system
+from solvent.runtime.sortition import Sortition
 from solvent.runtime.state import Map, State
 
 PALLET = Pallet("workers")
@@ -85,7 +86,9 @@ class Limits(Record):
 
 WORKERS: Map[tuple[bytes, str], Worker] = PALLET.map("workers", tuple[AccountId, str], Worker)
 ROSTER: Map[str, tuple[bytes, ...]] = PALLET.map("roster", str, tuple[AccountId, ...])
-"""The accounts with a bond in each role: what a draw goes through."""
+"""The accounts with a bond in each role, for clients. Draws do not read it."""
+STAKES = {role: Sortition(PALLET, f"{role}_stakes") for role in ROLES}
+"""The bonds and prices of the workers in each role whose ask is not paused."""
 LOCKS: Map[tuple[bytes, bytes], Lock] = PALLET.map("locks", tuple[AccountId, Hash], Lock)
 """(account, job) -> lock. A key never has two roles on the same job."""
 RESERVED: Map[tuple[bytes, bytes], int] = PALLET.map("reserved", tuple[AccountId, Hash], U63)
