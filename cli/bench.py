@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from solvent.bench.report import Progress, Report, machine_line, silent
-from solvent.cli.output import console, fail, print_json, print_table
+from solvent.cli.output import AMOUNT, console, fail, print_json, print_table
 from solvent.runtime.pallets.system import RULES_VERSION
 from solvent.runtime.releases import DIGESTS
 
@@ -224,6 +224,16 @@ def profit(quick: bool, as_json: bool, seed: int, minutes: float, rules: str, co
 def growth(quick: bool, as_json: bool, seed: int) -> None:
     """How large the chain's state becomes over 100,000 blocks of steady work, by pallet."""
     measure("market.growth", quick, as_json, seed=seed)
+
+
+@command.command()
+@bench_options
+@click.option("--task-fee", type=AMOUNT, default="0", help="Tokens that a task pays its workers; default: 1000.")
+@click.option("--validators", "count", type=click.IntRange(1), help="Active validators; default: a full set.")
+@click.option("--stake", type=AMOUNT, default="0", help="Tokens that each validator stakes; default: the minimum.")
+def validators(quick: bool, as_json: bool, task_fee: int, count: int | None, stake: int) -> None:
+    """Validators' yearly return from task fees on mainnet, at three levels of use (runtime version 4)."""
+    measure("market.validator_pay", quick, as_json, task_fee=task_fee, validators=count or 0, stake=stake)
 
 
 @command.command()

@@ -146,6 +146,8 @@ def tell_voter(client: Client, voter: dict[str, Any]) -> None:
     """An account's votes, and when each token is free."""
     clock = Clock(client)
     say(f"Can vote with {format_amount(int(voter['usable']))}; locked {format_amount(int(voter['held']))}")
+    if pledged := int(voter.get("pledged", 0)):  # older nodes lack this field
+        say(f"  {format_amount(pledged)} of these are bonded, and stay locked if they are unbonded")
     if voter["delegate"]:
         blocks = PERIODS[voter["conviction"]] * client.read(FIGURES).enactment_blocks
         free = f"free {clock.span(blocks)} after" if blocks else "free with"
@@ -159,12 +161,17 @@ def tell_voter(client: Client, voter: dict[str, Any]) -> None:
         say(f"  {cast} referendum {vote['referendum']}: free {clock.until(vote['free'])}{condition}")
     for lock in voter["locks"]:
         if lock["until"]:
-            say(f"  {format_amount(int(lock['amount']))} of votes that are over: free {clock.until(lock['until'])}")
+            say(
+                f"  {format_amount(int(lock['amount']))} of earlier votes or ballots: free {clock.until(lock['until'])}"
+            )
         elif lock["purpose"] == CANDIDACY:
             say(f"  {format_amount(int(lock['amount']))} for standing for the council: free with solvent gov retire")
     if voter["ballot"]:
         weight, names = format_amount(int(voter["ballotAmount"])), ", ".join(voter["ballot"])
-        say(f"  {weight} for each of {names} in the council: free with solvent gov elect, without names")
+        say(f"  {weight} for each of {names} in the council: withdraw with solvent gov elect, without names")
+        if voter.get("ballotFree"):
+            total, free = format_amount(int(voter["ballotTotal"])), clock.until(voter["ballotFree"])
+            say(f"  The ballot counted in the last election: its {total} unlock {free} at the earliest")
     if int(voter["held"]):
         say("  Locks overlap: the largest counts. solvent gov unlock frees what is over")
     for proposal in client.call("governance_proposals"):

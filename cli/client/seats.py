@@ -22,11 +22,12 @@ def council(url: str, as_json: bool) -> None:
     if as_json:
         print_json(found)
         return
+    places = {account: f"runner-up {place}" for place, account in enumerate(found.get("runnersUp", ()), 1)}
     rows = [
         (
             one["account"],
             format_amount(int(one["support"])),
-            "member" if one["isMember"] else "",
+            "member" if one["isMember"] else places.get(one["account"], ""),
             "stands" if one["isCandidate"] else "",
         )
         for one in found["accounts"]
@@ -59,10 +60,14 @@ def retire(sending: Sending) -> None:
 
 @click.command()
 @sending_options
-@click.option("--amount", type=AMOUNT, default="0", help="Tokens that each name gets as weight.")
+@click.option("--amount", type=AMOUNT, default="0", help="Tokens behind the ballot.")
 @click.argument("names", nargs=-1, type=ACCOUNT)
 def elect(sending: Sending, amount: int, names: tuple[bytes, ...]) -> None:
-    """Say who should be in the council, up to 16 NAMES; without any, take the ballot back."""
+    """Say who should be in the council, up to 16 NAMES; without any, take the ballot back.
+
+    From runtime version 4 on, the amount is split equally among the names, and tokens that counted in an election stay
+    locked for the term. Before that, each name gets the full amount.
+    """
     if bool(names) != bool(amount):
         fail("a ballot takes names and the tokens behind them, as in solvent gov elect --amount 100 //Alice //Bob")
     what = f"a ballot for {len(names)}" if names else "the end of the ballot"

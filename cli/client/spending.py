@@ -30,6 +30,8 @@ def treasury(url: str, as_json: bool) -> None:
     say(f"The treasury has {balance} and owes {owed}; it pays {clock.until(found['nextPayment'])}")
     if int(found["owed"]) > int(found["balance"]):
         say(f"What it lacks then it pays later; after {payments.PATIENCE} days of payment a part has lapsed")
+    if found.get("councilBudget") is not None:
+        say(f"Until then the council may approve {format_amount(int(found['councilBudget']))}; more needs a referendum")
     say(f"Its address is {found['account']}")
     rows = [
         (
@@ -60,13 +62,18 @@ def ask(sending: Sending, to: bytes | None, purpose: str, parts: int, every: int
     for asked in events_of(sending.send("payments", payments.Ask(payment), what), payments.PaymentAsked):
         say(f"It is payment {asked.request}; the council decides by solvent gov approve {asked.request}, or reject")
         say(f"{format_amount(asked.bond)} are bound until then, and lost if it is rejected")
+        with Client(sending.url, patience=2.0) as client:
+            budget = client.call("governance_treasury").get("councilBudget")
+        if budget is not None and amount > int(budget):
+            say(f"The council may approve only {format_amount(int(budget))} more in this spend period")
+            say(f"For a referendum instead: solvent gov withdraw {asked.request}, then solvent gov propose pay")
 
 
 @click.command()
 @sending_options
 @NUMBER
 def withdraw(sending: Sending, number: int) -> None:
-    """Ask for payment NUMBER no more, and have the bond back."""
+    """Ask for payment NUMBER no more, and have the bond back. Not while the council votes on it."""
     sending.send("payments", payments.Withdraw(number), f"the withdrawal of request {number}")
 
 

@@ -147,6 +147,29 @@ def status(account: bytes, url: str, as_json: bool) -> None:
             say(f"Old key   {document['oldKey']}, until then")
 
 
+@command.command()
+@click.argument("account", type=ACCOUNT)
+@NODE_URL
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+def earnings(account: bytes, url: str, as_json: bool) -> None:
+    """The blocks that the validator ACCOUNT has authored, and what it has earned from task and transaction fees."""
+    with Client(url, patience=2.0) as client:
+        earned = (client.call("explorer_account", to_ss58(account))["validator"] or {}).get("earnings")
+    if earned is None:
+        fail(
+            f"no earnings are recorded for {to_ss58(account)}: they are counted from a validator's first block under "
+            "runtime version 4, on networks with validators; see solvent validator status and solvent upgrade"
+        )
+    if as_json:
+        print_json(earned)
+        return
+    say(f"Blocks authored   {earned['blocks']:,}")
+    say(f"Task fees         {format_amount(int(earned['taskFees']))}")
+    say(f"Transaction fees  {format_amount(int(earned['transactionFees']))}")
+    pending = format_amount(int(earned["pending"]))
+    say(f"This session      {pending} so far, paid at its end; blocks: {earned['unpaidBlocks']:,}")
+
+
 def describe(client: Client, account: bytes) -> dict[str, Any]:
     """The state of a validator as JSON, all of it as of one block."""
     at = client.finalized_hash()

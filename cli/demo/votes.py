@@ -26,7 +26,7 @@ from solvent.runtime.parameters import TOKEN
 
 COUNCIL = ALICE, BOB, CHARLIE = "//Alice", "//Bob", "//Charlie"
 BLOCK_SECONDS = 0.4
-GIFT = 1_000 * TOKEN
+GIFT = 5_000 * TOKEN
 COURSE = Pay(account(PARTNER), (Part(60 * TOKEN, 0), Part(40 * TOKEN, 60)), "a course for newcomers")
 HALF = democracy.SetParameters(
     "fees", (Change("base", 50_000), Change("per_byte", 500), Change("weight_price", PARTS // 2))

@@ -189,12 +189,24 @@ class HoldJson(TypedDict):
     role: Annotated[str, Word(Role, ("holder",))] | None
 
 
+class ValidatorEarningsJson(TypedDict):
+    """The ``blocks`` that a validator has authored since runtime version 4, and what it was paid out of ``taskFees``
+    and ``transactionFees``. ``pending`` is what its ``unpaidBlocks`` would earn if the session ended now."""
+
+    blocks: int
+    taskFees: AmountJson
+    transactionFees: AmountJson
+    unpaidBlocks: int
+    pending: AmountJson
+
+
 class StakeJson(TypedDict):
     """An account as a validator; ``active``: its session key votes in the present session."""
 
     stake: AmountJson
     sessionKey: AccountJson | None
     active: bool
+    earnings: ValidatorEarningsJson | None
 
 
 class AccountDetailJson(TypedDict):

@@ -135,11 +135,12 @@ class MotionJson(TypedDict):
 
 class CouncilJson(TypedDict):
     """The council of so many ``seats``, its members first among ``accounts``, which are ranked by support. The next
-    election is at clock height ``termEnd``."""
+    election is at clock height ``termEnd``. ``runnersUp`` fill vacant seats, in this order."""
 
     seats: int
     termEnd: AmountJson
     accounts: list[CouncilSeatJson]
+    runnersUp: list[AccountJson]
     motions: list[MotionJson]
 
 
@@ -173,12 +174,15 @@ class DuePartJson(TypedDict):
 
 class TreasuryJson(TypedDict):
     """The treasury: what it can pay (``balance``), what it owes, the clock height of its next day of payment, all
-    requests and payments, the newest first (100 at most), and the parts that are ``due`` next (100 at most)."""
+    requests and payments, the newest first (100 at most), and the parts that are ``due`` next (100 at most).
+    ``councilBudget`` is what the council may still approve before ``nextPayment``; null before runtime version 4, where
+    there is no limit."""
 
     account: AccountJson
     balance: AmountJson
     owed: AmountJson
     nextPayment: AmountJson
+    councilBudget: AmountJson | None
     payments: list[TreasuryPaymentJson]
     due: list[DuePartJson]
 
@@ -232,7 +236,8 @@ class VoterJson(TypedDict):
     """What an account does with its votes. ``usable`` is the most that it can vote with, and ``held`` what its
     ``locks`` need, which overlap. ``delegate`` votes for it with ``delegated`` units and that ``conviction``;
     ``trusted`` are the units that others have delegated to it. ``ballot`` are those it wants in the council, with
-    ``ballotAmount`` each."""
+    ``ballotAmount`` each, out of the ``ballotTotal`` that the ballot locks. If it is withdrawn now, those tokens are
+    free at clock height ``ballotFree``, or at once (null). ``pledged`` is the part of ``held`` that is bonded."""
 
     account: AccountJson
     usable: AmountJson
@@ -245,3 +250,6 @@ class VoterJson(TypedDict):
     trusted: AmountJson
     ballot: list[AccountJson]
     ballotAmount: AmountJson
+    ballotTotal: AmountJson
+    ballotFree: AmountJson | None
+    pledged: AmountJson

@@ -22,7 +22,9 @@ const seat = (one, most) =>
 /** Members, seats that are free, and runners-up, each with its support. */
 export function seats(council) {
   const members = council.accounts.filter((one) => one.isMember);
-  const others = council.accounts.filter((one) => !one.isMember);
+  const next = council.runnersUp ?? [];
+  const place = (one) => (next.includes(one.account) ? next.indexOf(one.account) : next.length);
+  const others = council.accounts.filter((one) => !one.isMember).sort((one, other) => place(one) - place(other));
   const most = Math.max(...council.accounts.map((one) => Number(one.support)), 0);
   const free = Math.max(council.seats - members.length, 0);
   return [
@@ -34,7 +36,7 @@ export function seats(council) {
     ),
     others.length
       ? [
-          h("h3", { class: "next-in-line" }, "Runners-up"),
+          h("h3", { class: "next-in-line" }, "Runners-up and other candidates"),
           h(
             "ol",
             { class: "members", "aria-label": "Runners-up" },

@@ -31,6 +31,7 @@ const REASONS = {
   witness: "bet on a witness",
   stake: "stake of a validator",
   governance: "votes and candidacies",
+  rewards: "validators' pay for this session",
   proposal: "deposit of a proposal",
   payment: "bond of a request to the treasury",
 };
@@ -98,12 +99,20 @@ function parts(account) {
               ["stake", p.amount(validator.stake)],
               ["session key", p.hash(validator.sessionKey, { copy: "session key" })],
               ["active", validator.active ? "yes" : "no"],
+              ...(validator.earnings ? earningsFacts(validator.earnings) : []),
             ]),
           )
         : null,
     ),
   );
 }
+
+const earningsFacts = (earnings) => [
+  ["blocks authored", f.count(earnings.blocks, "block")],
+  ["from task fees", p.amount(earnings.taskFees)],
+  ["from transaction fees", p.amount(earnings.transactionFees)],
+  ["due at the session's end", p.amount(earnings.pending)],
+];
 
 /** Names reports about trainings that follow one another alike: they are one item of a history. */
 function nameReports() {

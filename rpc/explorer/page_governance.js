@@ -133,7 +133,11 @@ const paymentColumns = [
 const treasurySection = ({ treasury, income }, clock) =>
   p.section(
     "Treasury",
-    ["has ", p.amount(treasury.balance, { rough: true })],
+    [
+      "has ",
+      p.amount(treasury.balance, { rough: true }),
+      treasury.councilBudget ? [" · the council may approve ", p.amount(treasury.councilBudget, { rough: true })] : null,
+    ],
     h(
       "div",
       { class: "halves" },

@@ -10,7 +10,7 @@ const PURPOSES = {
   candidacy: "standing for the council",
   votes: "votes in referenda",
   delegation: "votes that somebody else casts",
-  conviction: "conviction in a vote that was won",
+  conviction: "a vote that was won, or a ballot that was counted",
 };
 /** What a vote weighs, by its conviction. */
 const WEIGHTS = ["0.1", "1", "2", "3", "4", "5", "6"];
@@ -58,6 +58,8 @@ export function voterSection(one, clock) {
       "wants in the council",
       [people(one.ballot), ", each with ", p.amount(one.ballotAmount, { rough: true })],
     ],
+    one.ballotFree && ["ballot locked until", ["the next election, ", when(clock, one.ballotFree)]],
+    Number(one.pledged) > 0 && ["votes with its bonds", p.amount(one.pledged, { rough: true })],
   ].filter(Boolean);
   return p.section(
     "Votes",

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 from solvent.runtime.codec import U63, Record, replace
-from solvent.runtime.pallets import balances, treasury
+from solvent.runtime.pallets import balances, staking, treasury
 
 ESCROW = b"task:"
 """What the reason of every hold begins with that a task is paid from."""
 
 
 class Purse(Record):
-    """All that the treasury received and paid so far, in units: its share of ``fees`` and of ``tasks``, what came from
-    ``others`` (gifts, and stakes that were lost), and what it ``paid``."""
+    """All that the treasury received and paid so far, in units: its share of ``fees`` and of ``tasks`` (without the
+    validators' part), what came from ``others`` (gifts, and lost stakes), and what it ``paid``."""
 
     fees: U63
     tasks: U63
@@ -31,6 +31,8 @@ def count(before: Purse, record: Record) -> Purse:
             return replace(before, tasks=before.tasks + record.amount)
         case balances.HeldMoved(to=treasury.ACCOUNT) | balances.Transferred(to=treasury.ACCOUNT):
             return replace(before, others=before.others + record.amount)
+        case balances.Held(account=treasury.ACCOUNT, reason=staking.REWARD_REASON):
+            return replace(before, tasks=before.tasks - record.amount)
         case balances.Transferred(source=treasury.ACCOUNT):
             return replace(before, paid=before.paid + record.amount)
     return before

@@ -25,6 +25,7 @@ from solvent.rpc.table import MethodTable
 from solvent.rpc.views import blocks
 from solvent.rpc.views.pages import CURSOR, LIMIT, require_index, rows_page
 from solvent.rpc.views.render import hex_of
+from solvent.rpc.views.rewards import render_earnings
 from solvent.rpc.views.workers import workers_of
 from solvent.runtime.block import Slot
 from solvent.runtime.crypto import to_ss58
@@ -39,7 +40,8 @@ MAX_HOLDS = 200
 
 @TABLE.method("explorer_account", account=ACCOUNT)
 def account(node: NodeView, account: bytes) -> AccountDetailJson:
-    """An account's money and what its holds are for, its next nonce, and its roles as a worker or validator."""
+    """An account's money and what its holds are for, its next nonce, and its roles as a worker or validator.
+    A validator's entry includes its earnings."""
     state = node.ledger.state()
     found = balances.ACCOUNTS.get(state, account)
     money = found or balances.EMPTY
@@ -59,7 +61,7 @@ def account(node: NodeView, account: bytes) -> AccountDetailJson:
 def _holds(node: NodeView, state: State, account: bytes, held: int) -> Iterator[tuple[bytes, int]]:
     """(reason, amount) of all that is held; what only an index would find is one sum of an unnamed reason."""
     bonds = (workers.bond_reason(role) for role in workers.ROLES)
-    reasons = [staking.REASON, *bonds, blobs.HOLDER_REASON, governance.REASON]
+    reasons = [staking.REASON, *bonds, blobs.HOLDER_REASON, governance.REASON, staking.REWARD_REASON]
     if node.indexes is not None:
         node.indexes.refresh()
         prefix = b"f" + account
@@ -89,12 +91,14 @@ def _hold(reason: bytes, amount: int) -> HoldJson:
 
 def _validator(state: State, account: bytes) -> StakeJson | None:
     ledger, keys = staking.LEDGERS.get(state, account), session.KEYS.get(state, account)
-    if ledger is None and keys is None:
+    earnings = render_earnings(state, account)
+    if ledger is None and keys is None and earnings is None:
         return None
     return {
         "stake": str(ledger.stake if ledger else 0),
         "sessionKey": to_ss58(keys.key) if keys else None,
         "active": any(member.account == account for member in session.MEMBERS.get(state)),
+        "earnings": earnings,
     }
 
 

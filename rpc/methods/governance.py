@@ -41,6 +41,11 @@ SHOWN_PAYMENTS = 100
 SPANS = 50
 
 
+def _is_version_4(state: State) -> bool:
+    """Whether ballots are split, bonds vote, and the council has a budget."""
+    return system.RUNTIME_VERSION.get(state) >= 4
+
+
 @TABLE.method("governance_status")
 def status(node: NodeView) -> GovernanceJson:
     """Whether this chain has votes, what can be voted in, and the clock that all of it goes by."""
@@ -106,7 +111,8 @@ def members(node: NodeView) -> CouncilJson:
     """The council, who stands for the next one, and what it is deciding on."""
     state = node.ledger.state()
     seated, standing = council.MEMBERS.get(state), council.CANDIDATES.get(state)
-    others = [account for account in standing if account not in seated]
+    others = council.rank(state, [account for account in standing if account not in seated])
+    supported = (account for account in others if council.support_of(state, account))
     return {
         "seats": council.SEATS.get(state),
         "termEnd": str(council.TERM_END.get(state)),
@@ -117,8 +123,9 @@ def members(node: NodeView) -> CouncilJson:
                 "isMember": account in seated,
                 "isCandidate": account in standing,
             }
-            for account in (*council.rank(state, list(seated)), *council.rank(state, others))
+            for account in (*council.rank(state, list(seated)), *others)
         ],
+        "runnersUp": list(map(to_ss58, council.RUNNERS_UP.get(state) if _is_version_4(state) else supported)),
         "motions": [render_motion(state, *one) for one in sorted(council.MOTIONS.items(state), key=lambda one: one[0])],
     }
 
@@ -132,12 +139,13 @@ def treasury_(node: NodeView) -> TreasuryJson:
         render_payment(*one) for one in payments.PAYMENTS.items(state)
     ]
     shown.sort(key=lambda one: one["number"], reverse=True)
-    due = _due_parts(state)
+    due, clock = _due_parts(state), system.CLOCK.get(state)
     return {
         "account": to_ss58(treasury.ACCOUNT),
         "balance": str(balances.spendable(state, treasury.ACCOUNT)),
         "owed": str(sum(int(part["amount"]) for part in due)),
-        "nextPayment": str(payments.day_of_payment(state, system.CLOCK.get(state) + 1)),
+        "nextPayment": str(payments.day_of_payment(state, clock + 1)),
+        "councilBudget": str(payments.council_budget(state, clock)) if _is_version_4(state) else None,
         "payments": shown[:SHOWN_PAYMENTS],
         "due": due[:SHOWN_PAYMENTS],
     }
@@ -199,11 +207,11 @@ def voter(node: NodeView, account: bytes) -> VoterJson:
     """An account's votes, its delegate, its ballot for the council, and when its tokens are free."""
     state = node.ledger.state()
     found, ballot = democracy.voter_of(state, account), council.BALLOTS.get(state, account) or Ballot((), 0)
-    held = balances.held(state, account, governance.REASON)
+    bonded = balances.bonded(state, account) if _is_version_4(state) else 0
     return {
         "account": to_ss58(account),
-        "usable": str(balances.spendable(state, account) + held),
-        "held": str(held),
+        "usable": str(balances.spendable(state, account) + balances.held(state, account, governance.REASON) + bonded),
+        "held": str(governance.backing(state, account)),
         "locks": [
             {"purpose": lock.purpose, "amount": str(lock.amount), "until": str(lock.until) if lock.until else None}
             for lock in governance.locks_of(state, account)
@@ -223,7 +231,10 @@ def voter(node: NodeView, account: bytes) -> VoterJson:
         "conviction": found.conviction,
         "trusted": str(sum(found.trusted)),
         "ballot": [to_ss58(name) for name in ballot.names],
-        "ballotAmount": str(ballot.amount),
+        "ballotAmount": str(council.weight_per_name(ballot) if _is_version_4(state) else ballot.amount),
+        "ballotTotal": str(ballot.amount),
+        "ballotFree": str(council.TERM_END.get(state)) if council.was_counted(state, account) else None,
+        "pledged": str(balances.pledged(state, account)),
     }
 
 

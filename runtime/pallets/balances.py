@@ -341,6 +341,7 @@ def release(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
     ACCOUNTS.put(ctx.state, who, Account(before.free + amount, before.held))
     ctx.deposit(Released(who, reason, amount))
     if reason in BONDS and (uncovered := _cut_pledge(ctx.state, who)):
+        ctx.consume(CALLS["balances.transfer"])  # a hold and a pledge write as much
         hold(ctx, who, GOVERNANCE, uncovered)
 
 

@@ -11,14 +11,17 @@ from solvent.chain.upgrades import upgrades_to_come
 from solvent.node.upgrades import BLOCKS_BETWEEN_WARNINGS, UpgradeReminder
 from solvent.runtime.block import IMMORTAL, sign_extrinsic
 from solvent.runtime.codec import Record, encode, replace
+from solvent.runtime.executive import upgrade
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import democracy, session, system
+from solvent.runtime.pallets.democracy.effects import enact
 from solvent.runtime.pallets.democracy.storage import BadRules
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.versions import draft_version
 from solvent.runtime.state import State
 from tests.rpc.story import LedgerChain
 from tests.scenarios.market import SUBMITTER
+from tests.staking.network import Network
 from tests.support.chain import TestChain, account, build_call, seed
 from tests.support.validators import FIRST_SLOT, Authorities
 
@@ -91,3 +94,16 @@ def test_validators_follow_a_vote_once_two_thirds_of_them_have_noted_its_rules(t
         height = system.UPGRADE.get(ledger.state()).height
         until(lambda state: system.RUNTIME_VERSION.get(state) == system.REHEARSAL)
         assert ledger.head_number == height
+
+
+@pytest.mark.parametrize("version", [system.REHEARSAL, system.RULES_VERSION + 1])
+def test_a_rehearsal_leaves_the_real_next_version_open_to_a_vote(version: int) -> None:
+    state = Network().state
+    ctx = Context(state, 1, 0, bytes(32), bytes(32))
+    enact(ctx, REHEARSE)
+    upgrade(state)
+    assert (system.RUNTIME_VERSION.get(state), system.UPGRADE.get(state).version) == (system.RULES_VERSION, 0)
+    with pytest.raises(BadRules):
+        enact(ctx, democracy.ScheduleRules(system.RULES_VERSION, 0))
+    enact(ctx, democracy.ScheduleRules(version, 0))
+    assert system.UPGRADE.get(state).version == version

@@ -101,7 +101,10 @@ export interface MethodTypes {
   "disputes_list": { params: [status?: "open" | "challenger_won" | "defender_won" | null, task?: string | null, limit?: number | null, cursor?: string | null] | { status?: "open" | "challenger_won" | "defender_won" | null; task?: string | null; limit?: number | null; cursor?: string | null }; result: PageOfDisputeSummary };
   /** End a subscription of `disputes_subscribe`; whether there was one. */
   "disputes_unsubscribe": { params: [subscription: string] | { subscription: string }; result: boolean };
-  /** An account's money and what its holds are for, its next nonce, and its roles as a worker or validator. */
+  /**
+   * An account's money and what its holds are for, its next nonce, and its roles as a worker or validator. A
+   * validator's entry includes its earnings.
+   */
   "explorer_account": { params: [account: string] | { account: string }; result: AccountDetail };
   /**
    * What an account signed and what named it, the newest first: one item for each extrinsic, or for the hooks of a
@@ -345,12 +348,16 @@ export interface CallTypes {
   "blobs.register_holder": { bond: Integer };
   /** Be drawn no more, and have the bond back: at once without a seat, else with the last one. */
   "blobs.leave_holder": {};
+  /** Say that this validator's node has tried to fetch a demanded state for the whole period, and did not get it. */
+  "blobs.report_missing": { placement: Bytes };
   /** Say that this account's node holds every blob of a placement, and will until it is released. */
   "blobs.sign_receipt": { placement: Bytes };
   /** Ask a holder for a chunk of a blob that it signed a receipt for. */
   "blobs.challenge_chunk": { placement: Bytes; holder: AccountId; item: Integer; chunk: Integer };
   /** The chunk that was asked for, and its path to the blob's root. */
   "blobs.post_chunk": { placement: Bytes; item: Integer; chunk: Integer; data: Bytes; path: Array<Bytes> };
+  /** Be drawn in `role` only for jobs that stake at most `maximum_stake`, and for private tasks if `private`. */
+  "workers.set_terms": { role: string; maximum_stake: Integer; private: boolean };
   /** Offer to work in `role` with a bond; `price` is for a unit of gas, `capacity` the jobs held at once. */
   "workers.register": { role: string; bond: Integer; price: Integer; capacity: Integer };
   /** Ask for another price or capacity. A capacity of 0 pauses. */
@@ -365,8 +372,6 @@ export interface CallTypes {
   "workers.unbond": { role: string; amount: Integer };
   /** Free everything that was unbonded long enough ago. */
   "workers.withdraw": { role: string };
-  /** Be drawn in `role` only for jobs that stake at most `maximum_stake`, and for private tasks if `private`. */
-  "workers.set_terms": { role: string; maximum_stake: Integer; private: boolean };
   /** Begin a group without members. */
   "groups.create": { group: string };
   /** Ask to join a group. */
@@ -420,6 +425,12 @@ export interface CallTypes {
    */
   "tasks.locate": { task: Bytes; locations: Array<{ root: Bytes; url: string }> };
   /**
+   * Show which tensors that a task starts from are those in which another one ended. The task calls them `prefix` and
+   * their name there. `width` and `base_width` are how many tensors the two states have. Tensors come in the order of
+   * their places, and after those of the bases that were shown before.
+   */
+  "proofs.trace_start": { task: Bytes; base: Bytes; prefix: string; width: Integer; base_width: Integer; tensors: Array<{ name: string; dtype: string; shape: Array<Integer>; root: Bytes; place: Integer; path: Array<Bytes>; base_place: Integer; base_path: Array<Bytes> }> };
+  /**
    * State roots after the initialisation and at every checkpoint, and the blob root of the artifacts' manifest. Where
    * there is no initialisation, the first root is that of the task's start, which the chain knows. A tolerant proof
    * also says how far each training segment moved the state (`solvent.runtime.vm.tolerance.magnitude_program`).
@@ -441,12 +452,6 @@ export interface CallTypes {
   "proofs.submit_verdict": { task: Bytes; secret: Bytes; failed: Array<Integer>; seals: Array<Bytes> };
   /** Open one of the seals: the false one if `is_forced`, else the true one. */
   "proofs.open_witness": { task: Bytes; witness: Bytes; salt: Bytes };
-  /**
-   * Show which tensors that a task starts from are those in which another one ended. The task calls them `prefix` and
-   * their name there. `width` and `base_width` are how many tensors the two states have. Tensors come in the order of
-   * their places, and after those of the bases that were shown before.
-   */
-  "proofs.trace_start": { task: Bytes; base: Bytes; prefix: string; width: Integer; base_width: Integer; tensors: Array<{ name: string; dtype: string; shape: Array<Integer>; root: Bytes; place: Integer; path: Array<Bytes>; base_place: Integer; base_path: Array<Bytes> }> };
   /** One move in a dispute. `number` counts the moves before it, so that no move is ever taken for a later one. */
   "disputes.play": { dispute: Integer; number: Integer; move: { tag: "SegmentRoot"; root: Bytes; first_path: Array<Bytes>; last_path: Array<Bytes> } | { tag: "StepRoot"; root: Bytes; last_path: Array<Bytes>; before: Bytes; before_path: Array<Bytes> } | { tag: "TraceRoot"; root: Bytes; first_path: Array<Bytes>; registers: Bytes; last_path: Array<Bytes> } | { tag: "Reveal"; nodes: Array<Bytes> } | { tag: "Select"; position: Integer } | { tag: "PostChunk"; chunk: Bytes } | { tag: "SelectElement"; element: Integer } | { tag: "PostGroup"; before: Bytes; before_path: Array<Bytes>; after: Bytes; operands: Array<Integer> } | { tag: "SelectOperand"; operand: Integer } | { tag: "OpenOperand"; chunk: Bytes; chunk_path: Array<Bytes>; tensor: Bytes; tensor_path: Array<Bytes> } | { tag: "OpenValue"; tensor: Bytes; tensor_path: Array<Bytes> } };
   /** Commit to a challenge of the proof of `task`: `commitment_of` the segment, a salt and the own account. */
@@ -531,7 +536,7 @@ export interface CallTypes {
   "council.stand": {};
   /** Stand no more, and leave the council. */
   "council.retire": {};
-  /** Give `amount` to each of these accounts, in place of an earlier ballot; no names take it back. */
+  /** Split `amount` among these accounts, in place of an earlier ballot; no names take it back. */
   "council.elect": { names: Array<AccountId>; amount: Integer };
   /** Want the council to do something. The mover is for it. */
   "council.move": { action: { tag: "PutToVote"; decision: { tag: "SetParameters"; group: string; changes: Array<{ name: string; value: Integer }> } | { tag: "ScheduleRules"; version: Integer; height: Integer } | { tag: "Pay"; to: AccountId; parts: Array<{ amount: Integer; after: Integer }>; purpose: string } | { tag: "CancelReferendum"; referendum: Integer }; urgent: boolean } | { tag: "ApprovePayment"; request: Integer } | { tag: "RejectPayment"; request: Integer } };
@@ -621,9 +626,9 @@ export interface Constant { name: string; value: unknown }
 
 /**
  * The council of so many `seats`, its members first among `accounts`, which are ranked by support. The next election
- * is at clock height `termEnd`.
+ * is at clock height `termEnd`. `runnersUp` fill vacant seats, in this order.
  */
-export interface Council { seats: number; termEnd: string; accounts: Array<CouncilSeat>; motions: Array<Motion> }
+export interface Council { seats: number; termEnd: string; accounts: Array<CouncilSeat>; runnersUp: Array<string>; motions: Array<Motion> }
 
 /** A member of the council or a candidate, and the units that all ballots give it. */
 export interface CouncilSeat { account: string; support: string; isMember: boolean; isCandidate: boolean }
@@ -1088,7 +1093,7 @@ export interface Source { kind?: "register" | "load" | "load_at"; register?: num
 export interface Stage { currentWeight: number; missing: Array<string> }
 
 /** An account as a validator; `active`: its session key votes in the present session. */
-export interface Stake { stake: string; sessionKey: string | null; active: boolean }
+export interface Stake { stake: string; sessionKey: string | null; active: boolean; earnings: ValidatorEarnings | null }
 
 /** A worker in one role: `obstacle` says why it can be drawn for nothing, and is null where it can. */
 export interface Standing { role: string; obstacle: string | null; passedBy: Array<PassedBy> }
@@ -1146,9 +1151,10 @@ export interface TimelineNews { task: TaskSummary | null; entries: Array<Timelin
 
 /**
  * The treasury: what it can pay (`balance`), what it owes, the clock height of its next day of payment, all requests
- * and payments, the newest first (100 at most), and the parts that are `due` next (100 at most).
+ * and payments, the newest first (100 at most), and the parts that are `due` next (100 at most). `councilBudget` is
+ * what the council may still approve before `nextPayment`; null before runtime version 4, where there is no limit.
  */
-export interface Treasury { account: string; balance: string; owed: string; nextPayment: string; payments: Array<TreasuryPayment>; due: Array<DuePart> }
+export interface Treasury { account: string; balance: string; owed: string; nextPayment: string; councilBudget: string | null; payments: Array<TreasuryPayment>; due: Array<DuePart> }
 
 /**
  * What somebody asks of the treasury, or what it owes. `status`: `asked` waits for the council; `owed` has parts to
@@ -1183,6 +1189,12 @@ export interface Upgrade { version: number; height: string; isKnown: boolean; re
  */
 export interface Validator { account: string | null; sessionKey: string; weight: string; share: number; newestRules: number }
 
+/**
+ * The `blocks` that a validator has authored since runtime version 4, and what it was paid out of `taskFees` and
+ * `transactionFees`. `pending` is what its `unpaidBlocks` would earn if the session ended now.
+ */
+export interface ValidatorEarnings { blocks: number; taskFees: string; transactionFees: string; unpaidBlocks: number; pending: string }
+
 /** The present session. A chain of one author has no sessions, and nobody votes there. */
 export interface Validators { hasOneAuthor: boolean; session: number; epoch: number; era: number; setId: number; validators: Array<Validator>; finality: RoundState | null }
 
@@ -1193,9 +1205,11 @@ export interface Verdict { winner: "defender" | "challenger"; reason: string; ev
 /**
  * What an account does with its votes. `usable` is the most that it can vote with, and `held` what its `locks` need,
  * which overlap. `delegate` votes for it with `delegated` units and that `conviction`; `trusted` are the units that
- * others have delegated to it. `ballot` are those it wants in the council, with `ballotAmount` each.
+ * others have delegated to it. `ballot` are those it wants in the council, with `ballotAmount` each, out of the
+ * `ballotTotal` that the ballot locks. If it is withdrawn now, those tokens are free at clock height `ballotFree`, or
+ * at once (null). `pledged` is the part of `held` that is bonded.
  */
-export interface Voter { account: string; usable: string; held: string; locks: Array<Lock>; votes: Array<Cast>; delegate: string | null; delegated: string; conviction: number; trusted: string; ballot: Array<string>; ballotAmount: string }
+export interface Voter { account: string; usable: string; held: string; locks: Array<Lock>; votes: Array<Cast>; delegate: string | null; delegated: string; conviction: number; trusted: string; ballot: Array<string>; ballotAmount: string; ballotTotal: string; ballotFree: string | null; pledged: string }
 
 /**
  * An account in one role. It is drawn for tasks that need no newer rules than version `rules`. `earned` needs the

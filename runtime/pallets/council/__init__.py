@@ -3,7 +3,15 @@
 `storage` explains the vocabulary; `elections` is how somebody gets in, and `motions` what the council decides.
 """
 
-from solvent.runtime.pallets.council.elections import Elect, Retire, Stand, rank, support_of
+from solvent.runtime.pallets.council.elections import (
+    Elect,
+    Retire,
+    Stand,
+    rank,
+    support_of,
+    was_counted,
+    weight_per_name,
+)
 from solvent.runtime.pallets.council.motions import Move, Speak, needed_ayes
 from solvent.runtime.pallets.council.storage import (
     BALLOTS,
@@ -49,4 +57,6 @@ __all__ = [
     "needed_ayes",
     "rank",
     "support_of",
+    "was_counted",
+    "weight_per_name",
 ]

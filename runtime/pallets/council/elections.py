@@ -94,7 +94,7 @@ def elect(ctx: Context, origin: AccountId, args: Elect) -> None:
     if len(set(args.names)) < len(args.names) or bool(args.names) != bool(args.amount):
         raise BadBallot(f"{len(set(args.names))} different accounts of {len(args.names)}, with {args.amount} units")
     before, term_end = BALLOTS.get(ctx.state, origin), TERM_END.get(ctx.state)
-    if before is not None and FIRST_ELECTION.get(ctx.state, origin) != term_end:
+    if before is not None and was_counted(ctx.state, origin):
         governance.serve(ctx, origin, before.amount, term_end)
     governance.set_lock(ctx, origin, BALLOT, args.amount)
     FIRST_ELECTION.put(ctx.state, origin, term_end)
@@ -112,6 +112,11 @@ def _put_ballot(state: State, voter: bytes, ballot: Ballot) -> None:
     else:
         BALLOTS.delete(state, voter)
         FIRST_ELECTION.delete(state, voter)
+
+
+def was_counted(state: State, voter: bytes) -> bool:
+    """Return whether the account has a ballot that counted in the last election."""
+    return FIRST_ELECTION.get(state, voter) not in (None, TERM_END.get(state))
 
 
 def weight_per_name(ballot: Ballot) -> int:

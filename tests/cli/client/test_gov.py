@@ -73,6 +73,7 @@ def test_the_council_and_the_treasury_are_shown(url: str) -> None:
     asked = gov(url, "ask", "50", "--for", "a [/faster]\x1b\nkernel", "--parts", "3", *ALICE)
     assert "solvent gov approve 0" in asked
     assert "2.5 SOLV are bound" in asked
+    assert "For a referendum instead: solvent gov withdraw 0" in asked
     assert "a [/faster]  kernel" in gov(url, "treasury"), "what people write stays one line of text"
     parts = read(url, "treasury")["payments"][0]["pay"]["parts"]
     assert sum(int(part["amount"]) for part in parts) == 50 * 10**9

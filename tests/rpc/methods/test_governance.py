@@ -11,7 +11,7 @@ from solvent.rpc.views.votes import render_payment
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.governance_parameters import WATCHED
-from solvent.runtime.pallets import balances, council, democracy, payments, treasury
+from solvent.runtime.pallets import balances, council, democracy, payments, system, treasury, workers
 from solvent.runtime.pallets.democracy import ScheduleRules, SetParameters
 from solvent.runtime.pallets.governance import Change
 from solvent.runtime.pallets.payments import Part, Pay, Payment
@@ -108,6 +108,29 @@ def test_the_council_its_motions_and_the_treasury_are_shown(hall: Townhall) -> N
     town.until(payments.PartPaid)
     found = hall.result("treasury")
     assert (found["owed"], found["payments"][0]["paid"]) == (str(TOKEN), str(20 * TOKEN))
+
+
+@pytest.mark.parametrize("version", [2, 4])
+def test_ballots_bonds_and_the_budget_are_shown_by_the_chains_version(hall: Townhall, version: int) -> None:
+    town, eve = hall.town, account("//Eve")
+    town.author(
+        ("//Eve", workers.Register("solver", 100 * TOKEN, 400_000, 1)),
+        ("//Eve", balances.Transfer(treasury.ACCOUNT, 400 * TOKEN)),
+        ("//Eve", council.Elect((eve, account("//Bob")), 60 * TOKEN)),
+    )
+    state = town.state
+    system.RUNTIME_VERSION.put(state, version)
+    town.backend.apply(state.changes())
+    voter, budget = hall.result("voter", to_ss58(eve)), hall.result("treasury")["councilBudget"]
+    bonded = int(voter["usable"]) - balances.spendable(state, eve)
+    if version == 2:
+        assert (voter["ballotAmount"], bonded, budget) == (str(60 * TOKEN), 0, None)
+        return
+    assert (voter["ballotAmount"], bonded, int(budget) // TOKEN) == (str(30 * TOKEN), 100 * TOKEN, 20)
+    assert voter["ballotTotal"] == voter["held"] == voter["pledged"] == str(60 * TOKEN)
+    assert voter["ballotFree"] is None
+    town.skip(4)
+    assert hall.result("voter", to_ss58(eve))["ballotFree"] == hall.result("council")["termEnd"]
 
 
 def test_every_parameter_of_the_list_lies_within_its_bounds(hall: Townhall) -> None:
