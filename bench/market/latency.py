@@ -1,7 +1,7 @@
 """How long a dispute takes by the time between blocks: real workers play it on a simulated network of validators.
 
 What a move waits for is its block, which some validator has to draw, make and send around; then the other side has to
-see it. All of that happens in virtual time (`solvent.bench.market.simulated`). What the players think comes on top.
+see it. All of that happens in virtual time (`solvent.bench.market.harness.network`). What the players think comes on top.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from solvent.bench.market.characters import EXACT, FAMILY, HONEST_PEOPLE, PEOPLE
-from solvent.bench.market.simulated import Market, first_morning
+from solvent.bench.market.harness.network import NetworkMarket, first_morning
 from solvent.bench.market.stories import small_bundle, submit
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER
 from solvent.ml.training.bundle import Bundle
@@ -28,7 +28,7 @@ class Latency:
     seconds: int
 
 
-def begin_dispute(market: Market, bundle: Bundle) -> bytes:
+def begin_dispute(market: NetworkMarket, bundle: Bundle) -> bytes:
     """Let a solver get one multiplication wrong, until a verifier disputes that; returns the task's name."""
     market.join(FAMILY[SOLVER], SOLVER, "corrupt")
     market.join(HONEST_PEOPLE[VERIFIER][0], VERIFIER)
@@ -37,7 +37,7 @@ def begin_dispute(market: Market, bundle: Bundle) -> bytes:
     return name
 
 
-def is_disputed(market: Market) -> bool:
+def is_disputed(market: NetworkMarket) -> bool:
     """Whether a dispute is open."""
     return any(True for _ in disputes.GAMES.items(market.state))
 
@@ -45,7 +45,7 @@ def is_disputed(market: Market) -> bool:
 def measure_latency(folder: Path, slot_seconds: int) -> Latency:
     """Play a dispute on a network with a slot every so many seconds."""
     parameters = {"block": {"slot_milliseconds": 1000 * slot_seconds}}
-    market = Market(folder / "market", first_morning(PEOPLE, parameters))
+    market = NetworkMarket(folder / "market", first_morning(PEOPLE, parameters))
     begin_dispute(market, small_bundle(folder / "bundle"))
     market.run(lambda: not is_disputed(market))
     history = list(market.history())

@@ -12,7 +12,7 @@ from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, NamedTuple, Protocol, cast
 
-from solvent.bench.market.simulated import account
+from solvent.bench.market.harness.accounts import account
 from solvent.ml.adversaries.cheats import Corrupt, FalseStart
 from solvent.ml.submitter.parts import Rule
 from solvent.ml.submitter.terms import Request

@@ -1,6 +1,6 @@
 """Stories of adversaries on the market: who finds each of them out, how soon, and what that costs it.
 
-Each plays its part with the real worker program on a simulated network (`solvent.bench.market.simulated`), beside
+Each plays its part with the real worker program on a simulated network (`solvent.bench.market.harness.network`), beside
 honest workers. The task is settled in the end, whatever was tried; what everybody then has more or less than in the
 morning is the result.
 """
@@ -28,7 +28,9 @@ from solvent.bench.market.characters import (
     Case,
     Setting,
 )
-from solvent.bench.market.simulated import HOLDER, Market, Morning, account, first_morning, seed
+from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.market import HOLDER
+from solvent.bench.market.harness.network import Morning, NetworkMarket, first_morning
 from solvent.client import Client
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER
 from solvent.ml.capture.file import build_record
@@ -98,7 +100,7 @@ def small_bundle(folder: Path) -> Bundle:
     return Bundle.open(folder)
 
 
-def submit(market: Market, bundle: Bundle, title: str, setting: Setting) -> bytes:
+def submit(market: NetworkMarket, bundle: Bundle, title: str, setting: Setting) -> bytes:
     """Put a task on the market; returns its name."""
     salt = hash_tagged(b"solvent:bench", title.encode())
     terms = Terms(
@@ -138,7 +140,7 @@ def prepare(folder: Path, setting: Setting = EXACT) -> Stage:
     """Settle a first task among honest people, so that there is a model to steal and a pot to win."""
     bundle = small_bundle(folder / "bundle")
     parameters = {"blobs": {"receipts": 2}} if setting.holders else {}
-    market = Market(folder / "morning", first_morning(PEOPLE, parameters))
+    market = NetworkMarket(folder / "morning", first_morning(PEOPLE, parameters))
     for one in HOLDERS if setting.holders else ():
         market.join(one, HOLDER)
     line = market.session(SUBMITTER, "submitter")
@@ -166,7 +168,7 @@ def play(stage: Stage, case: Case) -> Outcome:
 def tell(stage: Stage, case: Case, title: str) -> Outcome | None:
     """One story; None where a false alarm happened to be forced, and so was none. The honest come at once where the
     adversary does not want their place, else when it has it."""
-    market = Market(stage.folder / title.replace(" ", "-"), stage.morning)
+    market = NetworkMarket(stage.folder / title.replace(" ", "-"), stage.morning)
     before = {one: market.wealth(one) for one in PEOPLE}
     for one in HOLDERS if case.setting.holders else ():
         market.join(one, HOLDER)
@@ -194,13 +196,13 @@ def tell(stage: Stage, case: Case, title: str) -> Outcome | None:
     return judge(market, case, name, {one: market.wealth(one) - before[one] for one in PEOPLE})
 
 
-def has_place(market: Market, name: bytes, role: str, profiles_it: bool) -> bool:
+def has_place(market: NetworkMarket, name: bytes, role: str, profiles_it: bool) -> bool:
     """Whether the adversary was drawn, be it to profile the task or for what comes after that."""
     is_profiled = tasks.require_task(market.state, name).status == tasks.PROFILING
     return is_profiled == profiles_it and workers.LOCKS.contains(market.state, (account(FAMILY[role]), name))
 
 
-def is_over(market: Market, name: bytes) -> bool:
+def is_over(market: NetworkMarket, name: bytes) -> bool:
     """Whether a task has ended, and nothing about it is open any more."""
     state = market.state
     task = tasks.TASKS.get(state, name)
@@ -223,7 +225,7 @@ REWARDS = ("challenger", "whistleblower", "audit_repaid")
 """Roles of payments that come out of somebody's slash."""
 
 
-def judge(market: Market, case: Case, name: bytes, gains: dict[str, int]) -> Outcome:
+def judge(market: NetworkMarket, case: Case, name: bytes, gains: dict[str, int]) -> Outcome:
     """Read from the chain's events what became of an adversary."""
     names, task = {account(one): one for one in PEOPLE}, tasks.require_task(market.state, name)
     finding = Finding(NOBODY, "within the tolerance") if case.escapes else find_verdict(market, case, names)
@@ -247,7 +249,7 @@ class Finding(NamedTuple):
     seconds: float = 0.0
 
 
-def find_verdict(market: Market, case: Case, names: Mapping[bytes, str]) -> Finding:
+def find_verdict(market: NetworkMarket, case: Case, names: Mapping[bytes, str]) -> Finding:
     """The first event in which the adversary or a friend of it loses anything, and what led there."""
     me, family = account(FAMILY[case.role]), [account(one) for one in FAMILY.values()]
     history = list(market.history())

@@ -11,9 +11,11 @@ from typing import NamedTuple
 from unittest import mock
 
 from solvent.amounts import format_amount
-from solvent.bench.market.node_line import NodeLine
+from solvent.bench.market.harness.accounts import seed
+from solvent.bench.market.harness.market import BOND
+from solvent.bench.market.harness.network import NetworkMarket, first_morning
+from solvent.bench.market.harness.node_line import NodeLine
 from solvent.bench.market.shards import HONEST, MALLORY, SOURCE, SUBMITTER, TALES, VERIFIERS, Play, make_workload
-from solvent.bench.market.simulated import BOND, Market, first_morning, seed
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training import workloads
 from solvent.ml.submitter.files import capture
@@ -31,7 +33,7 @@ class SimulatedStage:
     """A market among validators in virtual time, as a `Stage`. Mutable."""
 
     def __init__(self, folder: Path) -> None:
-        self.market = Market(folder, first_morning((SUBMITTER, MALLORY, *HONEST, *VERIFIERS), PARAMETERS))
+        self.market = NetworkMarket(folder, first_morning((SUBMITTER, MALLORY, *HONEST, *VERIFIERS), PARAMETERS))
         for name in VERIFIERS:
             self.market.join(name, "verifier")
 

@@ -1,7 +1,7 @@
 """Machines, the links between them, and one clock: what every simulated network has, whatever befalls it.
 
 Everything happens on one heap of timed events and in the order of the packets, so that the same seed gives the same
-history. `Simulation` draws trouble on top; `solvent.bench.market.simulated` puts a market for training on it.
+history. `Simulation` draws trouble on top; `solvent.bench.market.harness.network` puts a market for training on it.
 """
 
 from __future__ import annotations

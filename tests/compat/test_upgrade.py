@@ -14,8 +14,9 @@ from typing import Any
 import pytest
 
 from solvent.bench.market.characters import EXACT, HONEST_PEOPLE, PEOPLE
+from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.network import START, VALIDATORS, Morning, NetworkMarket, build_genesis
 from solvent.bench.market.latency import begin_dispute
-from solvent.bench.market.simulated import START, VALIDATORS, Market, Morning, account, build_genesis, seed
 from solvent.bench.market.stories import small_bundle, submit
 from solvent.chain import slots
 from solvent.chain.db import Database
@@ -45,7 +46,7 @@ NOTICE = 8
 """Blocks from the operators' restart to the upgrade."""
 
 
-class Mixed(Market):
+class Mixed(NetworkMarket):
     """A market whose first nodes run today's code, and ``released`` more of its validators a release. Mutable."""
 
     def __init__(self, folder: Path, released: int, name: str = "0.1.0", genesis: dict[str, Any] | None = None) -> None:
@@ -107,7 +108,7 @@ class OnDisk(Machine):
         super().start()
 
 
-def replay(market: Market, ledger: Ledger) -> None:
+def replay(market: NetworkMarket, ledger: Ledger) -> None:
     """Import the finalized chain into a fresh database: every state root must come out again."""
     genesis: dict[str, Any] = market.genesis
     database = MemoryDatabase("replay")

@@ -9,9 +9,10 @@ from functools import cache
 from struct import pack, unpack
 from typing import Any
 
+from solvent.bench.market.harness.accounts import wealth
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
-from solvent.runtime.pallets import balances, jackpot, proofs, tasks, workers
+from solvent.runtime.pallets import jackpot, proofs, tasks, workers
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.gas import gas_units
@@ -176,8 +177,7 @@ class Market(CountedChain):
 
     def owned(self, suri: str) -> int:
         """Everything an account has, held or free."""
-        units = balances.account(self.state, account(suri))
-        return units.free + units.held
+        return wealth(self.state, suri)
 
     def segments(self, verifier: str) -> tuple[int, ...]:
         return proofs.audit_segments(self.spec, self.audit(verifier), secret_of(verifier))

@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
+from solvent.bench.market.harness.storage import SortedBackend
 from solvent.runtime.codec import U63
 from solvent.runtime.errors import CodecError
 from solvent.runtime.state import Map, MemoryBackend, State, Value
-from tests.support.backend import SortedBackend
 
 KEYS = st.sampled_from([prefix * 16 + suffix for prefix in (b"a", b"b") for suffix in (b"", b"1", b"2", b"33")])
 

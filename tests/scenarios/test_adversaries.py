@@ -1,6 +1,6 @@
 """Every adversary on a network of validators, beside honest workers: who finds it out, and what it costs whom.
 
-`solvent.bench.market.simulated` checks every pallet's invariants and the total issuance after every block;
+`solvent.bench.market.harness.network` checks every pallet's invariants and the total issuance after every block;
 `solvent.bench.market.stories` ends only when the task is settled and nothing about it is open.
 """
 

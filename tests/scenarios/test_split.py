@@ -8,19 +8,20 @@ from pathlib import Path
 import pytest
 
 from solvent.bench.market.characters import FAMILY, PEOPLE
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.network import NetworkMarket, first_morning
 from solvent.bench.market.latency import begin_dispute
-from solvent.bench.market.simulated import Market, account, first_morning
 from solvent.bench.market.stories import small_bundle
 from solvent.ml.adversaries.strategies import SOLVER
 from solvent.node.simulation.machine import Machine
 from solvent.runtime.block import header_hash
 from solvent.runtime.pallets import disputes, tasks
-from solvent.runtime.pallets.disputes import CHALLENGER_WON, Dispute
+from solvent.runtime.pallets.disputes import CHALLENGER_WON
 
 APART_SECONDS = 40.0
 
 
-class Torn(Market):
+class Torn(NetworkMarket):
     """A market whose first validator may lose sight of the others. Mutable."""
 
     is_torn = False
@@ -38,12 +39,6 @@ class Torn(Market):
         for first, second in combinations(self.machines, 2):
             self.connect(first, second)
 
-    @property
-    def dispute(self) -> Dispute:
-        found = disputes.DISPUTES.get(self.state, 0)
-        assert found is not None
-        return found
-
 
 @pytest.mark.extended
 def test_a_dispute_outlives_a_fork_with_moves_in_it_and_the_crash_of_a_node(tmp_path: Path) -> None:
@@ -51,11 +46,11 @@ def test_a_dispute_outlives_a_fork_with_moves_in_it_and_the_crash_of_a_node(tmp_
     money are checked after every block, those of the fork that is left included."""
     market = Torn(tmp_path / "market", first_morning(PEOPLE))
     name = begin_dispute(market, small_bundle(tmp_path / "bundle"))
-    market.run(lambda: market.dispute.moves >= 4 and market.dispute.waits_for == "defender")
+    market.run(lambda: market.dispute().moves >= 4 and market.dispute().waits_for == "defender")
 
-    moves = market.dispute.moves
+    moves = market.dispute().moves
     market.tear()
-    market.run(lambda: market.dispute.moves > moves)
+    market.run(lambda: market.dispute().moves > moves)
     lonely = market.machines[0].ledger.head_header()
     market.run_until(market.now + APART_SECONDS)
     market.heal()
@@ -63,9 +58,9 @@ def test_a_dispute_outlives_a_fork_with_moves_in_it_and_the_crash_of_a_node(tmp_
 
     market.machines[0].crash()
     market.machines[0].start()
-    market.run(lambda: market.dispute.status != "open")
+    market.run(lambda: market.dispute().status != "open")
 
-    assert (market.dispute.status, disputes.VERDICTS.get(market.state, 0).reason) == (CHALLENGER_WON, "wrong_result")
+    assert (market.dispute().status, disputes.VERDICTS.get(market.state, 0).reason) == (CHALLENGER_WON, "wrong_result")
     market.run(lambda: bool(tasks.require_task(market.state, name).slashes))
     task = tasks.require_task(market.state, name)
     assert {one.account: one.amount for one in task.slashes} == {account(FAMILY[SOLVER]): task.estimate.solver_lock}

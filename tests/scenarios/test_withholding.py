@@ -11,7 +11,7 @@ from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.commitments import tensor_root
-from solvent.runtime.pallets import balances, blobs, disputes
+from solvent.runtime.pallets import blobs, disputes
 from solvent.runtime.pallets.proofs.storage import PLACED_STATES
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import BALANCE, BOND, HOLDERS, SUBMITTER, DirectChain, Market
@@ -37,17 +37,12 @@ def market(tmp_path: Path) -> Market:
     return market
 
 
-def owned(market: Market, suri: str) -> int:
-    money = balances.account(market.chain.chain.state, account(suri))
-    return money.free + money.held
-
-
 def gain(market: Market, suri: str) -> int:
-    return owned(market, suri) - BALANCE
+    return market.wealth(suri) - BALANCE
 
 
 def join_solver(market: Market, suri: str, strategy: SolverStrategy) -> Solver:
-    return market._join(suri, Solver(market.session(suri, "solver"), Offer(10, BOND), strategy))  # type: ignore[no-any-return]
+    return market._join(suri, Solver(market.session(suri, "solver"), Offer(10, BOND), strategy))
 
 
 @pytest.mark.extended
@@ -102,7 +97,7 @@ def test_holders_that_sign_for_a_withholding_solver_are_slashed_and_do_not_save_
     name = market.submit(tiny_task())
     market.run_until(name, "disputed")
     lock = market.task(name).estimate.solver_lock
-    market.run(lambda: market.task(name).status == "pooled", rounds=4000)
+    market.run(lambda: market.task(name).status == "pooled", blocks=4000)
     liars, honest = HOLDERS[:3], HOLDERS[3:]
     lost = [-gain(market, suri) // LOCK for suri in liars]
     assert sum(lost) >= 1
@@ -140,10 +135,10 @@ def test_without_its_data_no_task_is_assigned_and_the_submitter_pays_the_listing
     for suri in HOLDERS:
         market.holder(suri)
     market.solver("//Solver1")
-    before = owned(market, SUBMITTER)
+    before = market.wealth(SUBMITTER)
     name = market.submit(tiny_task())
     market.chain.blobs.clear()
     task = market.run_until(name, "cancelled")
     assert task.attempt == 0
-    assert before - owned(market, SUBMITTER) < task.estimate.listing_fee + FEES
+    assert before - market.wealth(SUBMITTER) < task.estimate.listing_fee + FEES
     assert gain(market, "//Solver1") > -FEES

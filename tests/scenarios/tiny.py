@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import cache
 
 import numpy as np
 
+from solvent.bench.market.harness.tasks import Tiny
 from solvent.ml.training.artifacts import encode_tensors
 from solvent.ml.training.data import data_tree_of
 from solvent.ml.training.replay import Inputs
@@ -22,24 +23,6 @@ from tests.dispute.toy import Builder, bits
 
 BATCH, PIXELS, HIDDEN, CLASSES = 80, 12, 6, 3
 SAMPLES, STEPS, INTERVAL = 160, 12, 4
-
-
-@dataclass(frozen=True)
-class Tiny:
-    """A task and everything its submitter holds."""
-
-    spec: TaskSpec
-    program: CheckedProgram
-    init_program: CheckedProgram
-    inputs: Inputs
-
-    @property
-    def data_blob(self) -> bytes:
-        return encode_tensors(self.inputs.fields)
-
-    @property
-    def scalars_blob(self) -> bytes:
-        return self.inputs.scalars.tobytes()
 
 
 def train_program() -> CheckedProgram:

@@ -11,12 +11,14 @@
 
 from __future__ import annotations
 
-from functools import cache
 from pathlib import Path
 from typing import Any, TypeVar
 
 import pytest
 
+from solvent.bench.market.harness.accounts import account as account
+from solvent.bench.market.harness.accounts import seed as seed
+from solvent.bench.market.harness.storage import SortedBackend
 from solvent.runtime import crypto, merkle, registry
 from solvent.runtime.block import (
     IMMORTAL,
@@ -47,23 +49,10 @@ from solvent.runtime.genesis import build_genesis, parse_genesis
 from solvent.runtime.pallet import Context, Pallet
 from solvent.runtime.pallets import balances, system
 from solvent.runtime.state import Map, State
-from tests.support.backend import SortedBackend
 from tests.support.untouched import assert_only_fee_and_nonce_changed
 
 R = TypeVar("R", bound=Record)
 GENESIS_FILE = Path(__file__).resolve().parent.parent.parent / "genesis.json"
-
-
-@cache
-def seed(suri: str) -> bytes:
-    """The seed of a development account such as ``//Alice``."""
-    return crypto.derive_seed(suri)
-
-
-@cache
-def account(suri: str) -> bytes:
-    """The account id of a development account."""
-    return crypto.public_key(seed(suri))
 
 
 def pallet_of(args: Record) -> Pallet:

@@ -4,9 +4,10 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from solvent.bench.market.harness.ledger import carry_out
 from solvent.chain.author import BlockBuilder
 from solvent.chain.db import Database
-from solvent.chain.effects import Commit, Effect, NewBest
+from solvent.chain.effects import Effect
 from solvent.chain.execution import Execution
 from solvent.chain.ledger import Ledger, open_ledger
 from solvent.chain.pool import Pool
@@ -21,18 +22,6 @@ from solvent.runtime.releases.versions import newest_version
 from solvent.runtime.state import State
 
 ALICE, BOB, CHARLIE = (derive_seed(f"//{name}") for name in ("Alice", "Bob", "Charlie"))
-
-
-def carry_out(effects: list[Effect], database: Database, ledger: Ledger, pool: Pool) -> None:
-    """What a node does with the effects of a ledger: write what is committed, and tell the pool what is in blocks."""
-    for effect in effects:
-        if isinstance(effect, Commit):
-            database.write(effect.batch)
-        elif isinstance(effect, NewBest):
-            for hash_ in effect.enacted:
-                block = ledger.block(hash_)
-                assert block is not None
-                pool.on_block(block.body, effect.number)
 
 
 class DevChain:

@@ -1,5 +1,5 @@
 """One market for tests and benchmarks: the shipped workers (`market`) on one of three back ends.
 
-`pallets` runs the runtime alone and is the fastest, `ledger` makes a block for each call on one node's ledger, and
+`pallets` runs the runtime alone and is the fastest, `in_process` signs every call and makes a block for it, and
 `network` has several validators in virtual time.
 """

@@ -56,7 +56,7 @@ class BlobsInMemory:
 
 
 class Connection(BlobsInMemory):
-    """A connection to a chain without forks, whose `submit` returns once the call is in a block. Mutable."""
+    """An account's view of a chain. By default there are no forks, and `submit` returns the `Outcome`. Mutable."""
 
     @property
     def state(self) -> State:
@@ -107,3 +107,11 @@ class Connection(BlobsInMemory):
 
     def submit_and_wait(self, seed32: bytes, pallet: str, args: Record) -> Outcome:
         return self.wait(self.submit(seed32, pallet, args))
+
+
+class InstantConnection(Connection):
+    """A connection that is also its chain's only author: each call makes a block. Mutable."""
+
+    def skip(self, blocks: int) -> None:
+        """Make empty blocks."""
+        raise NotImplementedError

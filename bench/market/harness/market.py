@@ -62,7 +62,7 @@ class AtOnce:
 class Market(Books):
     """A chain and the workers on it, who keep their files in ``folder``. Mutable.
 
-    A back end provides `state`, `connect` and `pass_block`.
+    A back end provides `state`, `connection` and `pass_block`.
     """
 
     price = 10
@@ -72,7 +72,7 @@ class Market(Books):
         self.folder, self.reach = folder, reach
         self.workers: dict[str, Worker] = {}
 
-    def connect(self, name: str) -> Connection:
+    def connection(self, name: str) -> Connection:
         """Return an account's connection to the chain."""
         raise NotImplementedError
 
@@ -93,7 +93,7 @@ class Market(Books):
         """Return a session for an account. An adversary's falls silent where its ``strategy`` does."""
         journal = self._journal(name, role)
         return Session(
-            self.connect(name),
+            self.connection(name),
             seed(name),
             self.folder / name.strip("/"),
             journal,
@@ -144,9 +144,23 @@ class Market(Books):
         """Let the node of a validator, or of a development chain's author, hold demanded states."""
         return self.enrol(name, HOLDER, partial(Validator, bond=0, strategy=strategy))
 
+    def join(self, name: str, role: str, strategy: str = HONEST, silent_at: str = "", friend: str = "") -> Worker:
+        """Enrol a worker of any role that asks the usual price. A whistleblower checks every segment, at no cost."""
+        if role == SOLVER:
+            build = partial(Solver, offer=Offer(self.price, BOND, CAPACITY), strategy=solver_strategy(strategy))
+            return self.enrol(name, role, build, strategy=strategy, silent_at=silent_at)
+        if role == VERIFIER:
+            return self.verifier(name, strategy, silent_at=silent_at, friend=friend)
+        if role == HOLDER:
+            return self.holder(name, strategy)
+        return self.whistleblower(name, extra_segments=64, price=0, strategy=strategy, silent_at=silent_at)
+
     def enrol(self, name: str, role: str, build: Callable[..., W], **options: Any) -> W:
         """Start the worker that ``build`` makes of a `session` with these options, and let it register."""
-        worker = self._start(name, role, build, **options)
+        return self._join(name, self._start(name, role, build, **options))
+
+    def _join(self, name: str, worker: W) -> W:
+        self.workers[name] = worker
         worker.turn()
         return worker
 
@@ -175,18 +189,20 @@ class Market(Books):
     def play(self, until: Callable[[], bool], blocks: int) -> bool:
         """Let everybody work until a condition holds, or for so many blocks; return whether it holds."""
         last = self.number + blocks
-        while not until():
+        for _ in range(2 * blocks):  # a round in which somebody only computes makes no block
+            if until():
+                return True
             if self.number >= last:
                 return False
             self._round(last)
-        return True
+        return until()
 
     def run(self, until: Callable[[], bool], blocks: int = 3_000) -> None:
         """As `play`, and raise `AssertionError` with everybody's log where the condition does not come true."""
         if not self.play(until, blocks):
             raise AssertionError(f"nothing after {blocks} blocks:\n{self.log()}")
 
-    def run_until(self, task: bytes, *statuses: str, blocks: int = 3_000) -> tasks.Task:
+    def run_to_status(self, task: bytes, *statuses: str, blocks: int = 3_000) -> tasks.Task:
         """`run` until a task has one of these statuses, and return its record."""
         self.run(lambda: (found := tasks.TASKS.get(self.state, task)) is not None and found.status in statuses, blocks)
         return self.task(task)

@@ -45,6 +45,7 @@ class PalletMarket(Market):
     """Players on a chain in memory. Mutable; a context manager, at whose end the players' files are deleted."""
 
     price = PRICE
+    run_until = Market.run_to_status
 
     def __init__(
         self, rules: Rules, preset: str, balances: Mapping[str, int], seed: int = 1, faster: int = 1,
@@ -114,7 +115,7 @@ class PalletMarket(Market):
 
     # --- players
 
-    def connect(self, name: str) -> Line:
+    def connection(self, name: str) -> Line:
         return self.players[name].line if name in self.players else Line(name, self.chain, self.hosts)
 
     def _journal(self, name: str, role: str) -> Journal:
@@ -186,7 +187,7 @@ class PalletMarket(Market):
 
     def publish(self, order: Order) -> None:
         """Let the submitter serve an order's blobs."""
-        line = self.connect(order.submitter)
+        line = self.connection(order.submitter)
         for blob in order.blobs:
             line.put_blob(blob, seed(order.submitter))
 

@@ -155,7 +155,7 @@ class Asked:
 def cheated(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[LedgerChain, Asked]]:
     """A task whose first solver cheated and lost, and whose second one was paid."""
     folder = tmp_path_factory.mktemp("cheated")
-    market: Any = Market(folder, chain=LedgerChain())  # type: ignore[arg-type]
+    market: Any = Market(folder, chain=LedgerChain())
     market.verifier("//Verifier1")
     market.solver("//Mallory", "corrupt")
     name = market.submit(tiny_task())
@@ -201,7 +201,7 @@ def test_an_earnings_report_names_tasks_roles_and_penalties(
 
 
 def test_the_bond_of_a_false_accusation_counts_in_the_report_and_in_the_sums_of_the_node(tmp_path: Path) -> None:
-    market: Any = Market(tmp_path, chain=LedgerChain())  # type: ignore[arg-type]
+    market: Any = Market(tmp_path, chain=LedgerChain())
     market.verifier("//Verifier1", "accuse")
     market.solver("//Solver1")
     name = market.submit(tiny_task())
@@ -221,7 +221,7 @@ def test_the_bond_of_a_false_accusation_counts_in_the_report_and_in_the_sums_of_
 @pytest.mark.extended
 def test_bonds_of_demands_and_of_challenges_and_the_pay_of_holders_are_counted(tmp_path: Path) -> None:
     chain = LedgerChain({"blobs": BLOBS}, rules=newest_version())
-    market: Any = Market(tmp_path, chain=chain)  # type: ignore[arg-type]
+    market: Any = Market(tmp_path, chain=chain)
     for suri in HOLDERS:
         market.holder(suri)
     market.verifier("//Verifier1")
@@ -248,7 +248,7 @@ def test_bonds_of_demands_and_of_challenges_and_the_pay_of_holders_are_counted(t
 
 
 def test_a_worker_is_not_drawn_for_what_it_has_no_room_for_and_any_node_tells_why(tmp_path: Path) -> None:
-    market: Any = Market(tmp_path, chain=LedgerChain(rules=newest_version()))  # type: ignore[arg-type]
+    market: Any = Market(tmp_path, chain=LedgerChain(rules=newest_version()))
     market.verifier("//Verifier1")
     session = market.solver("//Solver1", limits=Limits(memory=2**30, disk=2**20)).session
     market.solver("//Solver2", price=2)

@@ -124,7 +124,7 @@ def test_a_solver_that_comes_back_with_lower_limits_refuses_the_task_it_was_draw
     name = market.submit(tiny_task())
     market.run_until(name, "assigned")
     solver = market.solver("//Solver1", limits=Limits(memory=1000, disk=2**30))
-    market.run(lambda: "declined" in solver.session.journal.names(), rounds=10)
+    market.run(lambda: "declined" in solver.session.journal.names(), blocks=10)
     assert "MiB of memory; the limit is 0.0 MiB (--max-memory)" in market.log()
     assert market.task(name).status == "pooled", "at once: waiting would not make it fit"
     assert not list(solver.session.folder.glob("blobs/*"))

@@ -27,7 +27,7 @@ GONE = {"proof": None, "program": None, "excluded": [], "reviewers": []}
 @pytest.fixture
 def market(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
     monkeypatch.setattr(storage, "RETENTION", SPACE)
-    market = Market(tmp_path, chain=LedgerChain(rules=newest_version()))  # type: ignore[arg-type]
+    market = Market(tmp_path, chain=LedgerChain(rules=newest_version()))
     market.verifier("//Verifier1")
     market.solver("//Solver1")
     return market
@@ -81,7 +81,7 @@ def test_a_forgotten_dispute_is_told_from_the_blocks_move_by_move(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(storage, "RETENTION", LONG)
-    market = Market(tmp_path, chain=LedgerChain(rules=newest_version()))  # type: ignore[arg-type]
+    market = Market(tmp_path, chain=LedgerChain(rules=newest_version()))
     market.verifier("//Verifier1")
     market.solver("//Mallory", "corrupt")
     name = market.submit(tiny_task())

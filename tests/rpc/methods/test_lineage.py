@@ -21,7 +21,7 @@ from tests.scenarios.tiny import HIDDEN, PIXELS, STEPS, program_bytes
 
 @pytest.fixture
 def market(tmp_path: Path) -> Market:
-    market = Market(tmp_path, chain=LedgerChain(rules=newest_version()))  # type: ignore[arg-type]
+    market = Market(tmp_path, chain=LedgerChain(rules=newest_version()))
     market.verifier("//Verifier1")
     market.solver("//Solver1")
     return market

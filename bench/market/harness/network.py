@@ -1,0 +1,214 @@
+"""The back end with a simulated network: real nodes and real workers in virtual time.
+
+The nodes are the `ChainNode` objects that run everywhere, as validators that draw lots, gossip and vote. Each worker
+speaks to one of them through a `NodeLine`, which offers what ``solvent.Client`` does, without sockets. While a worker
+waits for its call to be in a block, time passes for everybody. After every block of the best chain every pallet's
+invariants are checked, and that no money was made or lost.
+
+A *morning* is where stories begin: a network on which one honest task has been settled, kept as the nodes' disks. So
+any number of stories start from the same state, each on nodes of its own that come back as after a power cut.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from pathlib import Path
+from random import Random
+from typing import Any
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.market import BALANCE, AtOnce, Market
+from solvent.bench.market.harness.node_line import NodeLine
+from solvent.bench.market.harness.rules import Rules
+from solvent.chain import slots
+from solvent.chain.ledger import open_ledger
+from solvent.ml.workers.common.jobs import FIRST_PAUSE, LONGEST_PAUSE, Jobs, Work
+from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.session import Worker
+from solvent.node.simulation.disk import MemoryDatabase
+from solvent.node.simulation.genesis import session_signer, validator_genesis
+from solvent.node.simulation.machine import Machine, Setup
+from solvent.node.simulation.plan import SLOT_SECONDS, Plan
+from solvent.node.simulation.world import SimulatedWorld, VerifiedSignatures
+from solvent.p2p.memory import Link
+from solvent.runtime import registry
+from solvent.runtime.codec import Record
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import balances, system
+from solvent.runtime.parameters import TOKEN
+from solvent.runtime.state import State
+
+VALIDATORS = 3
+START = 1_000 * SLOT_SECONDS
+TICK = SLOT_SECONDS / 4
+"""Seconds between two looks at the chain."""
+PARAMETERS: dict[str, dict[str, Any]] = {
+    "consensus": {"epoch_slots": 600, "beacon_outputs": 2},
+    "market": {
+        "acceptance_blocks": 20,
+        "audit_acceptance_blocks": 20,
+        "verdict_blocks": 30,
+        "dispute_opening_blocks": 20,
+        "accusation_blocks": 12,
+        "profile_blocks": 12,
+        "challenge_blocks": 12,
+        "reveal_blocks": 20,
+    },
+    "disputes": {"clock_blocks": 40, "reveal_blocks": 40},
+    "blobs": {"lock": 10 * TOKEN, "placement_blocks": 30, "answer_blocks": 20, "challenge_blocks": 20},
+}
+"""Short windows, so that stories end soon: a network among strangers has an hour where this one has a minute."""
+
+
+@dataclass(frozen=True)
+class Morning:
+    """Where stories begin: the disks of all nodes, what time it is, and the blobs that lie around."""
+
+    genesis: dict[str, Any]
+    disks: tuple[MemoryDatabase, ...]
+    now: float
+    blobs: dict[bytes, bytes]
+
+
+def build_genesis(
+    people: tuple[str, ...], parameters: dict[str, dict[str, Any]], validators: int = VALIDATORS
+) -> dict[str, Any]:
+    """A network on which these people are rich."""
+    genesis = validator_genesis(Plan(1, (100_000,) * validators, 0))
+    rich = {to_ss58(account(name)): str(BALANCE) for name in people}
+    figures = {group: PARAMETERS.get(group, {}) | parameters.get(group, {}) for group in PARAMETERS | parameters}
+    return {**genesis, "balances": genesis["balances"] | rich, "parameters": figures}
+
+
+def first_morning(people: tuple[str, ...], parameters: dict[str, dict[str, Any]] | None = None) -> Morning:
+    """A network on which nothing has happened yet."""
+    genesis, disk = build_genesis(people, parameters or {}), MemoryDatabase("genesis")
+    open_ledger(disk, genesis, is_primary=slots.is_primary)
+    return Morning(genesis, (disk,) * VALIDATORS, START, {})
+
+
+@dataclass(frozen=True)
+class Seen:
+    """A block of the best chain, and its events."""
+
+    number: int
+    slot: int
+    events: tuple[Record, ...]
+
+
+class NetworkMarket(SimulatedWorld, Market):
+    """A network and the workers on it. Mutable."""
+
+    price = 1
+    signatures = VerifiedSignatures()
+    """Shared by all: what one node of any story has verified, nobody else need."""
+
+    def __init__(self, folder: Path, morning: Morning) -> None:
+        SimulatedWorld.__init__(self, 1, Link(), morning.now)
+        Market.__init__(self, folder)
+        self.genesis, self.blobs = morning.genesis, dict(morning.blobs)
+        setup = Setup(self.genesis, self.signatures.verify, work_seconds=0.001)
+        for index, disk in enumerate(morning.disks):
+            name = f"node{index}"
+            self.machines.append(Machine(self, name, session_signer(index), disk.copy(name), Random(index), setup))
+        for machine in self.machines:
+            machine.start()
+        self._seen: dict[bytes, Seen] = {}
+        self._first = self.machines[0].ledger.head
+        self._issuance = balances.ISSUANCE.get(self.state)
+
+    def connection(self, name: str) -> NodeLine:
+        """Return a line to one of the nodes: workers are spread over them in turn."""
+        return NodeLine(self, self.machines[len(self.workers) % VALIDATORS])
+
+    def _jobs(self, name: str, journal: Journal) -> Jobs:
+        return Turns(self, journal)
+
+    # --- time
+
+    @property
+    def state(self) -> State:
+        """After the best block that the first node knows."""
+        return self.machines[0].ledger.state()
+
+    def pass_block(self, machine: Machine | None = None) -> None:
+        """Let time pass until a node, by default the first, has another best block."""
+        ledger = (machine or self.machines[0]).ledger
+        head = ledger.head
+        while ledger.head == head:
+            self.run_until(self.now + TICK)
+            self._watch()
+
+    def _turn(self, worker: Worker) -> bool:
+        try:
+            return worker.turn()
+        except SolventError as error:
+            worker.session.journal.warn("refused", error=str(error))
+            return False
+
+    def dawn(self) -> Morning:
+        """Keep this network as the beginning of stories."""
+        return Morning(self.genesis, tuple(machine.disk for machine in self.machines), self.now, dict(self.blobs))
+
+    # --- what must hold after every block
+
+    def _watch(self) -> None:
+        """Check every block that is new on the best chain of the first node."""
+        ledger = self.machines[0].ledger
+        hash_ = ledger.head
+        while hash_ not in self._seen and hash_ != self._first:
+            header, outcome = ledger.header(hash_), ledger.outcome(hash_)
+            assert header is not None
+            assert outcome is not None
+            self._check(State(ledger.state_at(hash_)))
+            events = tuple(registry.decode_event(event) for event in outcome.events)
+            self._seen[hash_] = Seen(header.number, slots.slot_of_header(header), events)
+            hash_ = header.parent
+
+    def _check(self, state: State) -> None:
+        Rules.of(system.RULES_VERSION).check(state)
+        issuance = balances.ISSUANCE.get(state)
+        assert issuance == self._issuance, f"{issuance - self._issuance} units came from nowhere"
+
+    def history(self) -> Iterator[tuple[Seen, Record]]:
+        """The events since the morning on the best chain, oldest first, each with its block."""
+        ledger = self.machines[0].ledger
+        hash_, blocks = ledger.head, list[Seen]()
+        while hash_ != self._first:
+            header = ledger.header(hash_)
+            assert header is not None
+            blocks.append(self._seen[hash_])
+            hash_ = header.parent
+        for block in reversed(blocks):
+            for event in block.events:
+                yield block, event
+
+
+@dataclass
+class Turns(AtOnce):
+    """Runs a worker's jobs in its turns, so that a story is told in the same order every time. Mutable.
+
+    A job that fails is tried again after a pause that doubles, as `solvent.ml.workers.common.jobs.ThreadedJobs` has it.
+    """
+
+    market: NetworkMarket
+    journal: Journal
+    _pauses: dict[bytes, tuple[float, float]] = field(default_factory=dict)
+    """Task -> (seconds, until when)."""
+
+    def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
+        """See `solvent.ml.workers.common.jobs.Jobs`."""
+        pause, until = self._pauses.get(task, (FIRST_PAUSE / 2, 0.0))
+        if self.market.now < until:
+            return False
+        try:
+            done = work()
+        except SolventError as error:
+            self.journal.warn("refused", task=task.hex(), error=f"{type(error).__name__}: {error}")
+            pause = min(2 * pause, LONGEST_PAUSE)
+            self._pauses[task] = pause, self.market.now + pause
+            return False
+        self._pauses.pop(task, None)
+        return done

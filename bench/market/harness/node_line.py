@@ -1,0 +1,114 @@
+"""What workers use of ``solvent.Client``, spoken to a simulated node without sockets."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Protocol
+
+from solvent.bench.market.harness.connection import Connection
+from solvent.bench.market.harness.rules import build_call
+from solvent.chain.pool import PoolError
+from solvent.client import ExtrinsicExpired, Outcome, SubmissionRefused, WaitTimedOut
+from solvent.node.simulation.machine import Machine
+from solvent.runtime.block import Header, header_hash, mortal_era, sign_extrinsic
+from solvent.runtime.codec import Record, encode
+from solvent.runtime.crypto import public_key
+from solvent.runtime.errors import InvalidExtrinsic
+from solvent.runtime.pallets import system
+from solvent.runtime.state import State
+
+ERA_BLOCKS = 64
+PATIENCE = 60
+"""Blocks that a call may take into the chain."""
+
+
+class Passing(Protocol):
+    """The market in which the node stands: its blobs, and its time."""
+
+    blobs: dict[bytes, bytes]
+
+    def pass_block(self, machine: Machine) -> None: ...
+
+
+@dataclass(frozen=True)
+class Sent:
+    """An extrinsic that a node's pool took when its ``head`` was so high."""
+
+    raw: bytes
+    head: int
+    anchor: Header | None
+
+
+class NodeLine(Connection):
+    """What workers use of ``solvent.Client``, spoken to a simulated node. Mutable: time passes while it waits."""
+
+    def __init__(self, market: Passing, machine: Machine) -> None:
+        super().__init__(market.blobs)
+        self.market, self.machine = market, machine
+
+    def genesis_hash(self) -> bytes:
+        return self.machine.ledger.genesis_hash
+
+    def head(self) -> Header:
+        return self.machine.ledger.head_header()
+
+    @property
+    def state(self) -> State:
+        return self.machine.ledger.state()
+
+    def state_at(self, block: bytes) -> State:
+        return State(self.machine.ledger.state_at(block))
+
+    def finalized_hash(self) -> bytes:
+        return self.machine.ledger.finalized
+
+    def submit(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Sent:
+        """Sign a call and hand it to the node's pool."""
+        raw = self.sign(seed32, args, anchor)
+        try:
+            self.machine.submit(raw)
+        except (PoolError, InvalidExtrinsic) as error:
+            raise SubmissionRefused(1010, str(error)) from None
+        return Sent(raw, self.head().number, anchor)
+
+    def sign(self, seed32: bytes, args: Record, anchor: Header | None = None) -> bytes:
+        ledger, chain = self.machine.ledger, self.machine.chain
+        assert chain is not None
+        signer, birth = public_key(seed32), anchor or self._final()
+        nonce = chain.pool.next_nonce(signer, system.nonce(ledger.state(), signer))
+        era, born = mortal_era(ERA_BLOCKS, birth.number), header_hash(birth)
+        call, genesis = build_call(args), ledger.genesis_hash
+        return encode(sign_extrinsic(seed32, call, nonce, 0, era, genesis, born, system.SPEC_VERSION))
+
+    def _final(self) -> Header:
+        header = self.machine.ledger.header(self.machine.ledger.finalized)
+        assert header is not None
+        return header
+
+    def wait(self, submitted: Sent, timeout: float = 60.0) -> Outcome:
+        """Let time pass until a block includes an extrinsic; none with a ``timeout`` of 0."""
+        for _ in range(PATIENCE):
+            if (found := self._find(submitted.raw, submitted.head)) is not None:
+                return found
+            if not timeout:
+                raise WaitTimedOut("it is in no block yet")
+            if submitted.anchor is not None and not self.machine.ledger.is_live(header_hash(submitted.anchor)):
+                break
+            self.market.pass_block(self.machine)
+        raise ExtrinsicExpired(
+            f"no block from {submitted.head} to {self.head().number} included {submitted.raw.hex()[:200]}"
+        )
+
+    def _find(self, raw: bytes, first: int) -> Outcome | None:
+        """What became of an extrinsic in a block of the best chain above ``first``."""
+        ledger = self.machine.ledger
+        hash_ = ledger.head
+        while (block := ledger.block(hash_)) is not None and block.header.number > first:
+            if raw in block.body:
+                index, outcome = block.body.index(raw), ledger.outcome(hash_)
+                assert outcome is not None
+                receipt = outcome.receipts[index]
+                error = None if receipt.ok else receipt.error
+                return Outcome(block.header.number, hash_, index, receipt.ok, error, receipt.fee, [])
+            hash_ = block.header.parent
+        return None

@@ -1,0 +1,152 @@
+"""The pallets-only market: shipped workers finish every kind of task, and its shortcuts change no outcome."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any
+
+import pytest
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.chain import MemoryChain
+from solvent.bench.market.harness.pallets import PalletMarket
+from solvent.bench.market.harness.rules import VERSIONS, Rules
+from solvent.bench.market.harness.tasks import TaskPlan
+from solvent.runtime.pallets import balances, disputes, proofs, system, tasks, transaction_payment
+from solvent.runtime.parameters import PRESETS, TOKEN
+
+SUBMITTER, SOLVER, VERIFIERS, WATCHER = "//Submitter", "//Solver", ("//Verifier0", "//Verifier1"), "//Watcher"
+HOLDERS = tuple(f"//Holder{number}" for number in range(3))
+PEOPLE = (SUBMITTER, SOLVER, *VERIFIERS, WATCHER, *HOLDERS)
+DRAFT = system.RULES_VERSION
+
+
+def open_market(version: int = DRAFT, preset: str = "mainnet", **options: Any) -> PalletMarket:
+    market = PalletMarket(Rules.of(version), preset, dict.fromkeys(PEOPLE, 200_000 * TOKEN), **options)
+    market.solver(SOLVER, bond=50_000 * TOKEN)
+    for name in VERIFIERS:
+        market.verifier(name, bond=50_000 * TOKEN)
+    market.whistleblower(WATCHER)
+    for name in HOLDERS if preset == "mainnet" else ():
+        market.holder(name)
+    for _ in range(4):
+        market.step()
+    return market
+
+
+@pytest.fixture
+def market() -> Iterator[PalletMarket]:
+    with open_market(faster=10) as opened:
+        yield opened
+        opened.check()
+
+
+def wealths(market: PalletMarket) -> dict[str, int]:
+    return {name: market.wealth(name) for name in PEOPLE}
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(
+    ("version", "preset"), [*((one, "mainnet") for one in VERSIONS), (2, "testnet"), (DRAFT, "dev")]
+)
+def test_the_default_task_pays_its_solver_a_thousand_tokens(version: int, preset: str) -> None:
+    with open_market(version, preset) as market:
+        name = market.submit(SUBMITTER, TaskPlan())
+        task = market.run_until(name, *tasks.OVER)
+        market.check()
+    assert task.status == "settled"
+    assert market.payments(name)[account(SOLVER), "solver"] == pytest.approx(1_000 * TOKEN, rel=1e-6)
+    assert market.players[SOLVER].gas == task.estimate.gas
+    assert sum(market.players[one].gas for one in VERIFIERS) == task.estimate.audit_gas
+
+
+@pytest.mark.extended
+def test_tolerant_private_and_continued_tasks_settle(market: PalletMarket) -> None:
+    base = market.submit(SUBMITTER, TaskPlan())
+    market.run_until(base, "auditing")
+    plans = TaskPlan(mode="tolerant"), TaskPlan(readers=(SOLVER, *VERIFIERS)), TaskPlan(base=base)
+    names = [market.submit(SUBMITTER, plan) for plan in plans]
+    assert [market.run_until(name, *tasks.OVER).status for name in (base, *names)] == ["settled"] * 4
+    assert not any(market.slashes(name) for name in names)
+
+
+@pytest.mark.extended
+def test_a_skipped_segment_is_refuted_in_a_real_dispute(market: PalletMarket) -> None:
+    market.set_conduct(SOLVER, false_segments={2})
+    name = market.submit(SUBMITTER, TaskPlan(segments=3))
+    task = market.run_until(name, "disputed")
+    market.run(lambda: bool(market.slashes(name)))
+    assert (market.dispute().segment, market.dispute().status) == (2, disputes.CHALLENGER_WON)
+    assert market.dispute().moves > 0
+    assert market.slashes(name) == {account(SOLVER): task.estimate.solver_lock}
+
+
+@pytest.mark.extended
+def test_a_solver_that_shares_nothing_answers_demands_through_the_holders(market: PalletMarket) -> None:
+    market.set_conduct(SOLVER, shares=False)
+    name = market.submit(SUBMITTER, TaskPlan(audits=1))
+    assert market.run_until(name, *tasks.OVER).status == "settled"
+    assert "state_placed" in market.workers[SOLVER].session.journal.names()
+    assert not market.slashes(name)
+
+
+@pytest.mark.extended
+def test_a_player_can_hold_back_a_call_and_knows_of_its_forced_error() -> None:
+    with open_market(preset="dev", parameters={"market": {"forced_rarity": 1}}) as market:
+        for one in VERIFIERS:
+            market.set_conduct(one, filter=lambda _, call: None if isinstance(call, proofs.OpenWitness) else call)
+        name = market.submit(SUBMITTER, TaskPlan())
+        market.run_until(name, "auditing")
+        (audit,) = proofs.AUDITS.get(market.state, name).audits
+        verifier = market.names[audit.verifier]
+        assert market.is_forced(verifier, name) is None
+        market.run(lambda: market.is_forced(verifier, name) is not None)
+        assert market.is_forced(verifier, name)
+        assert not market.step()
+        (due,) = market.due(verifier)
+        assert isinstance(due, proofs.OpenWitness)
+        market.set_conduct(verifier, filter=None)
+        assert [(sent.who, sent.call, sent.ok) for sent in market.step()] == [(verifier, due, True)]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("version", "preset"), [(2, "mainnet"), (DRAFT, "mainnet"), (DRAFT, "dev")])
+def test_a_fork_that_executes_every_block_ends_like_one_that_skips_idle_ones(version: int, preset: str) -> None:
+    with open_market(version, preset, faster=10) as skipping:
+        name = skipping.submit(SUBMITTER, TaskPlan())
+        with skipping.fork() as executing:
+            skipping.run_until(name, "settled")
+            while executing.number < skipping.number:
+                executing.step()
+    assert executing.task(name) == skipping.task(name)
+    assert wealths(executing) == wealths(skipping)
+
+
+@pytest.mark.parametrize("preset", PRESETS)
+def test_a_jump_leaves_the_state_of_empty_blocks(preset: str) -> None:
+    rules = Rules.of(DRAFT)
+    jumping = MemoryChain(rules, rules.genesis(preset, {}, parameters={"block": {"hash_count": 8}}))
+    for _ in range(4):
+        jumping.step()
+    executing = jumping.fork()
+    assert jumping.jump(24) == 24
+    for _ in range(24):
+        executing.step()
+    rules.check(jumping.state)
+    for value in (system.NUMBER, system.FINALIZED, system.CLOCK, system.CLOCK_LIMIT, transaction_payment.MULTIPLIER):
+        assert value.get(jumping.state) == value.get(executing.state)
+    assert list(system.LINKS.items(jumping.state)) == list(system.LINKS.items(executing.state))
+
+
+def test_calls_cost_fees_unless_they_are_only_tried_and_a_fork_changes_nothing() -> None:
+    rules = Rules.of(2)
+    chain = MemoryChain(rules, rules.genesis("mainnet", {SUBMITTER: 10 * TOKEN}))
+    too_much = balances.Transfer(account(SOLVER), 20 * TOKEN)
+    assert chain.foresee(SUBMITTER, too_much).code == "InsufficientBalance"
+    with chain.block():
+        assert not chain.send(SUBMITTER, too_much, unless_failing=True).ok
+    assert (chain.wealth(SUBMITTER), chain.sent) == (10 * TOKEN, [])
+    failed, unpaid = chain.step([(SUBMITTER, too_much), (SOLVER, too_much)])
+    assert (failed.code, unpaid.code, unpaid.fee) == ("InsufficientBalance", "unaffordable", 0)
+    assert chain.wealth(SUBMITTER) == 10 * TOKEN - failed.fee < 10 * TOKEN
+    rules.check(chain.state)
