@@ -1,7 +1,8 @@
 """How long a dispute takes by the time between blocks: real workers play it on a simulated network of validators.
 
 What a move waits for is its block, which some validator has to draw, make and send around; then the other side has to
-see it. All of that happens in virtual time (`solvent.bench.market.harness.network`). What the players think comes on top.
+see it. All of that happens in virtual time (`solvent.bench.market.harness.network`). What the players think comes
+on top.
 """
 
 from __future__ import annotations

@@ -2,14 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any
-
 import pytest
 
-from solvent.bench.market.growth import PERIOD, ROUND, Work, forgetting_after
-from solvent.bench.market.profit_chain import TOKEN, account
-from solvent.bench.market.profit_scene import SUBMITTER
+from solvent.bench.market.growth import ROUND, SUBMITTER, Work, forgetting_after
+from solvent.bench.market.harness.accounts import account
 from solvent.runtime.pallets import balances, system
+from solvent.runtime.parameters import TOKEN
 
 REMAINS = {("tasks", "tasks"), ("proofs", "results")}
 """What is left of each settled task."""
@@ -20,21 +18,22 @@ BOUNDED = {("system", "links"), ("disputes", "replays")}
 class Visited(Work):
     """With each task comes somebody new, who sends something and closes the account. Mutable."""
 
-    def submit(self, ctx: Any) -> None:
-        super().submit(ctx)
-        who, rich = ctx.number.to_bytes(32, "big"), account(SUBMITTER)
-        balances.transfer(ctx, rich, who, TOKEN)
-        system.NONCES.put(ctx.state, who, system.nonce(ctx.state, who) + 1)
-        balances.transfer(ctx, who, rich, TOKEN)
+    def work(self) -> None:
+        who, rich = self.number.to_bytes(32, "big"), account(SUBMITTER)
+        with self.chain.block() as ctx:
+            balances.transfer(ctx, rich, who, TOKEN)
+            system.NONCES.put(ctx.state, who, system.nonce(ctx.state, who) + 1)
+            balances.transfer(ctx, who, rich, TOKEN)
+        super().work()
 
 
 @pytest.mark.extended
 def test_nothing_grows_with_the_tasks_that_have_ended_but_what_remains_of_settled_ones() -> None:
-    with forgetting_after(system.RULES_VERSION, 300):
-        work, seen = Visited(system.RULES_VERSION, seed=1), []
+    with forgetting_after(system.RULES_VERSION, 300), Visited(system.RULES_VERSION, seed=1, segments=10) as work:
+        seen = []
         for _ in range(2):
-            for _ in range(4 * PERIOD * ROUND):
-                work.step()
+            for _ in range(ROUND):
+                work.work()
             seen.append((work.sizes(), work.ended["settled"]))
     (before, few), (after, many) = seen
     grown = {item for item, size in after.items() if size.entries > before[item].entries}

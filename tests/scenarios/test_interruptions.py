@@ -29,7 +29,7 @@ from tests.support.chain import TestChain, account
 class Mortal(Market):
     """A market whose workers are killed after every single turn: they begin anew with their folder and the chain."""
 
-    def run(self, until: Callable[[], bool], blocks: int = 3_000) -> None:
+    def run(self, until: Callable[[], bool], blocks: int = 0) -> None:
         def killed_after_its_turn() -> bool:
             self.workers = {suri: reborn(worker) for suri, worker in self.workers.items()}
             return until()

@@ -67,6 +67,8 @@ class Market(Books):
 
     price = 10
     """What workers ask unless they are told otherwise."""
+    patience = 3_000
+    """Blocks after which `run` gives up, unless it is told otherwise."""
 
     def __init__(self, folder: Path, reach: Reach = PUBLIC_ONLY) -> None:
         self.folder, self.reach = folder, reach
@@ -197,12 +199,13 @@ class Market(Books):
             self._round(last)
         return until()
 
-    def run(self, until: Callable[[], bool], blocks: int = 3_000) -> None:
+    def run(self, until: Callable[[], bool], blocks: int = 0) -> None:
         """As `play`, and raise `AssertionError` with everybody's log where the condition does not come true."""
+        blocks = blocks or self.patience
         if not self.play(until, blocks):
             raise AssertionError(f"nothing after {blocks} blocks:\n{self.log()}")
 
-    def run_to_status(self, task: bytes, *statuses: str, blocks: int = 3_000) -> tasks.Task:
+    def run_to_status(self, task: bytes, *statuses: str, blocks: int = 0) -> tasks.Task:
         """`run` until a task has one of these statuses, and return its record."""
         self.run(lambda: (found := tasks.TASKS.get(self.state, task)) is not None and found.status in statuses, blocks)
         return self.task(task)

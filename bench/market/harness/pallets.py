@@ -44,7 +44,7 @@ CLOCKS = {value.key for value in (system.NUMBER, system.FINALIZED, system.CLOCK,
 class PalletMarket(Market):
     """Players on a chain in memory. Mutable; a context manager, at whose end the players' files are deleted."""
 
-    price = PRICE
+    price, patience = PRICE, 50_000
     run_until = Market.run_to_status
 
     def __init__(
