@@ -55,6 +55,9 @@ class PalletMarket(Market):
         self.rules = rules
         self.names = {account(name): name for name in (*VALIDATORS, *balances)}
         self._open(MemoryChain(rules, rules.genesis(preset, balances, faster, parameters), seed))
+        if hasattr(rules.blobs, "ReportMissing"):  # in this version, validators hold demanded states
+            for name in VALIDATORS[: 1 if system.has_one_author(self.state) else None]:
+                self.validator(name)
 
     def _open(self, chain: MemoryChain) -> None:
         self._files = tempfile.TemporaryDirectory(prefix="solvent-", dir=MEMORY_DISK if MEMORY_DISK.is_dir() else None)
