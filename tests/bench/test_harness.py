@@ -34,9 +34,9 @@ def open_market(version: int = DRAFT, preset: str = "mainnet", **options: Any) -
     return market
 
 
-@pytest.fixture
-def market() -> Iterator[PalletMarket]:
-    with open_market(faster=10) as opened:
+@pytest.fixture(params=[2, DRAFT])
+def market(request: pytest.FixtureRequest) -> Iterator[PalletMarket]:
+    with open_market(request.param, faster=10) as opened:
         yield opened
         opened.check()
 

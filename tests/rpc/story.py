@@ -78,6 +78,7 @@ class GuardedStory:
         market.run(lambda: all(seat.signed for seat in self._seats(self.first)))
         self.chain.submit(SUBMITTER, blobs.ChallengeChunk(self.first, account(HOLDERS[0]), 0, 0))
         market.run_until(self.first, "settled")
+        market.holder(HOLDERS[0], "deaf")  # it was dismissed, and registers again when its node is restarted
         market.leave("//Solver1")
         market.solver("//Mallory", "withhold")
         self.second = market.submit(tiny_task(1))
