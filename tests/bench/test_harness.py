@@ -66,7 +66,12 @@ def test_tolerant_private_and_continued_tasks_settle(market: PalletMarket) -> No
     market.run_until(base, "auditing")
     plans = TaskPlan(mode="tolerant"), TaskPlan(readers=(SOLVER, *VERIFIERS)), TaskPlan(base=base)
     names = [market.submit(SUBMITTER, plan) for plan in plans]
-    assert [market.run_until(name, *tasks.OVER).status for name in (base, *names)] == ["settled"] * 4
+    assert all(sent.ok for sent in market.step())
+    market.run_until(base, "settled")
+    names.append(market.submit(SUBMITTER, TaskPlan(base=base)))
+    assert [market.run_until(name, *tasks.OVER).status for name in names] == ["settled"] * 4
+    assert [market.task(name).spec.base for name in names[2:]] == [b"", base]
+    assert {market.task(name).spec.start for name in names[2:]} == {market.task(base).final_root}
     assert not any(market.slashes(name) for name in names)
 
 

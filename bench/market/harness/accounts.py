@@ -7,6 +7,7 @@ from functools import cache
 
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import balances, disputes, tasks, workers
+from solvent.runtime.pallets.disputes.storage import UnknownDispute
 from solvent.runtime.state import State
 
 
@@ -61,8 +62,8 @@ class Books:
         return {slash.account: slash.amount for slash in self.task(task).slashes}
 
     def dispute(self, number: int = 0) -> disputes.Dispute:
-        """Return a dispute's record. Raises `disputes.UnknownDispute`."""
+        """Return a dispute's record. Raises `UnknownDispute`."""
         found = disputes.DISPUTES.get(self.state, number)
         if found is None:
-            raise disputes.UnknownDispute(f"dispute {number}")
+            raise UnknownDispute(f"dispute {number}")
         return found

@@ -19,7 +19,7 @@ from solvent.bench.market.harness.holder import Holder, Validator
 from solvent.bench.market.harness.market import Market, W
 from solvent.bench.market.harness.players import CountingJournal, Hosts, Line, Player
 from solvent.bench.market.harness.rules import VALIDATORS, Overrides, Rules
-from solvent.bench.market.harness.tasks import PRICE, Order, TaskPlan, build_order, build_task, key_of
+from solvent.bench.market.harness.tasks import PRICE, Order, TaskPlan, build_order, build_task, key_of, trace_start
 from solvent.client import Client
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.submitter.errors import NoResult
@@ -32,6 +32,7 @@ from solvent.ml.workers.common.journal import Journal
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import proofs, system
 from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
+from solvent.runtime.pallets.tasks.storage import SETTLED
 from solvent.runtime.state import State
 
 MEMORY_DISK = Path("/dev/shm")
@@ -184,9 +185,16 @@ class PalletMarket(Market):
     # --- tasks
 
     def order(self, name: str, plan: TaskPlan) -> Order:
-        """Return the calls and blobs of a task. Raises `NoResult` where its base has no proof."""
+        """Return the calls and blobs of a task. Raises `NoResult` where its base has no proof.
+
+        Only a settled task can be continued. From the proof of any other, the task brings the weights and traces them,
+        as a shard of data-parallel training does.
+        """
         start = self.final_state(name, plan.base) if plan.base else {}
-        return build_order(self.rules, self.state, name, build_task(plan, start), start, plan.readers)
+        is_traced = bool(plan.base) and self.task(plan.base).status != SETTLED
+        tiny = build_task(plan._replace(base=b"") if is_traced else plan, start)
+        order = build_order(self.rules, self.state, name, tiny, start, plan.readers)
+        return order._replace(calls=(*order.calls, trace_start(order.task, plan.base, start))) if is_traced else order
 
     def publish(self, order: Order) -> None:
         """Let the submitter serve an order's blobs."""

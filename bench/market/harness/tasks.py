@@ -22,7 +22,8 @@ from solvent.ml.training.data import data_tree_of
 from solvent.ml.training.replay import Inputs
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
-from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets.proofs import lineage
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
@@ -51,6 +52,14 @@ START = Program(
     (),
 )
 """Uniform weights between -1 and 1."""
+RESUME = Program(
+    1,
+    (Input("state", "w", "f32", SHAPE),),
+    (Node("fill", (0x3F800000,), ()), Node("mul", (), (0, 1))),
+    (Named("w", 2),),
+    (),
+)
+"""The weights that a task brings, times 1."""
 TOLERANCE = 300_000_000
 """The usual one for bf16."""
 
@@ -85,7 +94,8 @@ PRICE = 1_000 * TOKEN // compute_gas(40)
 
 
 class TaskPlan(NamedTuple):
-    """What a submitter asks for. A task with a ``base`` continues that one; one with ``readers`` is private."""
+    """What a submitter asks for. A task with a ``base`` starts where that one's proof ends; one with ``readers`` is
+    private."""
 
     mode: str = tasks.EXACT
     segments: int = 10
@@ -115,16 +125,17 @@ def _samples() -> tuple[Tensors, DataSource]:
 
 
 def build_task(plan: TaskPlan, start: Tensors) -> Tiny:
-    """Return the task of a plan. ``start`` is the state in which its base ended."""
+    """Return the task of a plan. ``start`` is the state in which its base ended, or else the weights that it brings."""
+    init = _checked(RESUME if start else START)
     (fields, data), steps = _samples(), plan.segments * plan.interval
     program, scalars = _checked(plan.program), np.full((steps, 1), RATE, "<f4")
     is_tolerant, table = plan.mode == tasks.TOLERANT, tensor_root(scalars.tobytes())
     spec = TaskSpec(
         salt=plan.salt.to_bytes(32, "big"),
         program=program.root,
-        init_program=b"" if plan.base else _checked(START).root,
+        init_program=b"" if plan.base else init.root,
         base=plan.base,
-        start=compute_state_root(start) if plan.base else EMPTY_STATE_ROOT,
+        start=compute_state_root(start) if start else EMPTY_STATE_ROOT,
         first_step=0,
         seed=plan.salt,
         data=data,
@@ -143,7 +154,7 @@ def build_task(plan: TaskPlan, start: Tensors) -> Tiny:
         price_limit=plan.limit,
         training_blocks=plan.training_blocks,
     )
-    return Tiny(spec, program, _checked(START), Inputs(fields, scalars))
+    return Tiny(spec, program, init, Inputs(fields, scalars))
 
 
 class Order(NamedTuple):
@@ -157,6 +168,12 @@ class Order(NamedTuple):
     @property
     def task(self) -> bytes:
         return tasks.task_id(self.spec)
+
+
+def trace_start(task: bytes, base: bytes, start: Tensors) -> proofs.TraceStart:
+    """Return the call which shows that a task brings the weights in which the proof of ``base`` ends."""
+    shared = lineage.Shared("w", "f32", SHAPE, tensor_root(tensor_content(start["w"])), 0, (), 0, ())
+    return proofs.TraceStart(task, base, "", 1, 1, (shared,))
 
 
 def key_of(submitter: str) -> bytes:
