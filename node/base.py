@@ -23,7 +23,7 @@ from solvent.chain.rules import import_later_runtimes, rules_of_block
 from solvent.chain.sync import SyncState
 from solvent.node.blobs.exchange import StoredBlob
 from solvent.node.blobs.holder import BlobHolder
-from solvent.node.blobs.pins import find_pinned
+from solvent.node.blobs.pins import find_pinned, owes_states
 from solvent.node.blobs.store import BlobStore
 from solvent.node.config import VERSION, NodeConfig
 from solvent.node.session_keys import RotationRefused
@@ -90,6 +90,7 @@ class BaseNode:
             config.blob_capacity,
             config.blob_account_capacity,
             lambda owners: find_pinned(self.ledger.state(), owners, holder, self.session_keys()),
+            lambda owner: owes_states(self.ledger.state(), owner),
         )
         self.bell = Bell()
         self.started_at = time.time()

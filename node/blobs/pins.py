@@ -6,6 +6,7 @@ from collections.abc import Collection, Mapping
 
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import blobs, proofs, tasks
+from solvent.runtime.pallets.proofs.demands import BACKLOG
 from solvent.runtime.state import State
 
 
@@ -14,7 +15,8 @@ def find_pinned(
 ) -> set[bytes]:
     """Of the stored blobs (root -> owner's address), those that an open task names, and those that its submitter or its
     solver stored: the chain names a proof's manifest, and only the manifest names the checkpoints. What the node's
-    ``holder`` or its ``session_keys`` have a seat for stays, too."""
+    ``holder`` or its ``session_keys`` have a seat for stays, too. A solver's copy of a demanded state may go once a
+    committee holds it: else strangers could fill its node by demanding every state."""
     named: set[bytes] = set()
     parties: set[str] = set()
     for task in tasks.list_open(state):
@@ -31,4 +33,19 @@ def find_pinned(
             named |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
     for name in blobs.list_validator_seats(state, session_keys):
         named |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
-    return {root for root, owner in owners.items() if root in named or owner in parties}
+    spare = _find_delivered(state)
+    return {root for root, owner in owners.items() if root in named or (owner in parties and root not in spare)}
+
+
+def _find_delivered(state: State) -> set[bytes]:
+    """The tensors of demanded states that committees hold, and that no other placement waits for."""
+    delivered, awaited = set[bytes](), set[bytes]()
+    for name, placement in blobs.PLACEMENTS.items(state):
+        is_delivered = placement.status == blobs.PLACED and blobs.FALLBACKS.contains(state, name)
+        (delivered if is_delivered else awaited).update(item.root for item in blobs.ITEMS.get(state, name) or ())
+    return delivered - awaited
+
+
+def owes_states(state: State, address: str) -> bool:
+    """Whether a demand for a state is open against an account."""
+    return any(to_ss58(solver) == address for solver in BACKLOG.keys(state))

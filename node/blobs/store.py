@@ -35,7 +35,8 @@ class _Entry:
 
 
 class BlobStore:
-    """The blobs of one node. Mutable. ``find_pinned`` asks the chain which of (root -> owner) must stay."""
+    """The blobs of one node. Mutable. ``find_pinned`` asks the chain which of (root -> owner) must stay; ``is_owing``
+    whether an owner must deliver a demanded state, which its quota must not prevent."""
 
     def __init__(
         self,
@@ -43,9 +44,10 @@ class BlobStore:
         capacity: int,
         account_capacity: int,
         find_pinned: Callable[[dict[bytes, str]], set[bytes]] = lambda owners: set(),
+        is_owing: Callable[[str], bool] = lambda owner: False,
     ) -> None:
         self.folder, self.capacity, self.account_capacity = folder, capacity, account_capacity
-        self._find_pinned = find_pinned
+        self._find_pinned, self._is_owing = find_pinned, is_owing
         self._incoming, self._fetching = folder / "incoming", folder / "fetching"
         for arrivals in (self._incoming, self._fetching):
             arrivals.mkdir(parents=True, exist_ok=True)
@@ -117,7 +119,7 @@ class BlobStore:
         return upload
 
     def _check_account(self, owner: str, size: int) -> None:
-        if self.used(owner) + size > self.account_capacity:
+        if self.used(owner) + size > self.account_capacity and not self._is_owing(owner):
             raise BlobQuotaExceeded(
                 f"{size} bytes more than the {self.account_capacity} that one account may keep here"
             )

@@ -1,0 +1,206 @@
+"""Demands on every preset, with its real amounts, played by the shipped workers and holders."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.pallets import PalletMarket
+from solvent.bench.market.harness.rules import VALIDATORS, Rules
+from solvent.bench.market.harness.tasks import TaskPlan
+from solvent.runtime.executive import upgrade
+from solvent.runtime.pallets import blobs, disputes, proofs, system
+from solvent.runtime.parameters import TOKEN
+
+pytestmark = pytest.mark.extended
+
+SUBMITTER, SOLVER, VERIFIER, STRANGER = "//Submitter", "//Solver", "//Verifier", "//Stranger"
+HOLDERS = [f"//Holder{number}" for number in range(6)]
+PEOPLE = dict.fromkeys((SUBMITTER, SOLVER, VERIFIER, STRANGER, *HOLDERS), 20_000 * TOKEN)
+PRESETS = ("dev", "testnet", "mainnet")
+FEES = TOKEN // 2
+"""More than anybody here pays for calls and holders."""
+
+
+@contextmanager
+def playing(preset: str, version: int = system.RULES_VERSION, **parameters: Any) -> Iterator[PalletMarket]:
+    """A market with one solver and one verifier, whose validators run their nodes."""
+    with PalletMarket(Rules.of(version), preset, PEOPLE, faster=10, parameters=parameters) as market:
+        market.solver(SOLVER)
+        market.verifier(VERIFIER)
+        for name in VALIDATORS:
+            market.validator(name)
+        for name in HOLDERS if preset == "mainnet" else ():
+            market.holder(name, bond=1_000 * TOKEN)
+        market.play(lambda: False, 4)
+        yield market
+        market.check()
+
+
+def gain(market: PalletMarket, name: str) -> int:
+    return market.wealth(name) - PEOPLE[name]
+
+
+def phase(market: PalletMarket, task: bytes) -> str:
+    board = proofs.AUDITS.get(market.state, task)
+    return board.phase if board else ""
+
+
+def to_window(market: PalletMarket, **plan: Any) -> bytes:
+    task = market.submit(SUBMITTER, TaskPlan(**plan))
+    market.run(lambda: phase(market, task) == "window")
+    return task
+
+
+def demand(market: PalletMarket, task: bytes, *segments: int) -> list[str]:
+    """The stranger demands states; returns the error codes."""
+    sent = market.step([(STRANGER, disputes.DemandState(task, segment, b"")) for segment in segments])
+    return [one.code for one in sent[: len(segments)]]
+
+
+def serve_on_demand(market: PalletMarket, task: bytes) -> None:
+    """Let the solver register its proof, and take back all that it has served."""
+    market.run_until(task, "proved")
+    for root in [root for root, hosts in market.hosts.of.items() if hosts == {SOLVER}]:
+        del market.hosts.blobs[root]
+
+
+def serve_nothing(market: PalletMarket, task: bytes) -> None:
+    """Let the solver register its proof, and from then on answer demands without serving a byte."""
+    market.run_until(task, "proved")
+    market.set_offline(SOLVER)
+
+
+def require_paid(market: PalletMarket, task: bytes) -> None:
+    record = market.run_until(task, "settled")
+    assert (record.attempt, record.slashes) == (1, ())
+    assert gain(market, SOLVER) > record.estimate.solver_fee - FEES
+
+
+def require_slashed(market: PalletMarket, task: bytes) -> None:
+    market.run(lambda: phase(market, task) == "void")
+    stake = market.task(task).estimate.solver_lock
+    assert market.slashes(task) == {account(SOLVER): stake}
+    assert gain(market, SOLVER) < -stake
+    assert gain(market, VERIFIER) > stake // 2 - FEES
+
+
+@pytest.mark.parametrize("preset", PRESETS)
+def test_a_solver_that_serves_states_only_on_demand_is_audited_and_paid(preset: str) -> None:
+    with playing(preset) as market:
+        task = market.submit(SUBMITTER, TaskPlan())
+        serve_on_demand(market, task)
+        require_paid(market, task)
+        assert "state_demanded" in market.log()
+        assert market.payments(task)[account(VERIFIER), "verifier"] > 0
+
+
+@pytest.mark.parametrize("answers", [False, True], ids=["silent", "roots"])
+@pytest.mark.parametrize("preset", PRESETS)
+def test_a_solver_that_trains_nothing_and_serves_nothing_loses_its_stake(preset: str, answers: bool) -> None:
+    with playing(preset) as market:
+        market.set_conduct(SOLVER, trains=False, delivers=answers)
+        task = market.submit(SUBMITTER, TaskPlan())
+        serve_nothing(market, task)
+        require_slashed(market, task)
+        assert all(gain(market, name) > -FEES for name in HOLDERS)
+
+
+def test_holders_that_sign_for_a_cheat_and_serve_nothing_do_not_save_it() -> None:
+    with playing("mainnet") as market:
+        market.set_conduct(SOLVER, trains=False)
+        task = market.submit(SUBMITTER, TaskPlan())
+        serve_nothing(market, task)
+        for name in HOLDERS:
+            market.set_conduct(name, signs_blindly=True)
+        require_slashed(market, task)
+
+
+def test_a_submitter_that_owns_all_holders_and_a_validator_does_not_get_the_model_for_nothing() -> None:
+    with playing("mainnet") as market:
+        task = to_window(market)
+        for name in (*HOLDERS, VALIDATORS[0]):
+            market.set_conduct(name, away=True)
+        assert demand(market, task, 2, 3) == ["", ""]
+        require_paid(market, task)
+
+
+def test_an_honest_solver_keeps_its_stake_when_every_committee_is_silent() -> None:
+    with playing("mainnet") as market:
+        task = to_window(market)
+        for name in (*HOLDERS, *VALIDATORS):
+            market.set_conduct(name, away=True)
+        demand(market, task, 2)
+        market.run(lambda: phase(market, task) == "void")
+        assert market.slashes(task) == {}
+        assert -FEES < gain(market, SOLVER) < 0
+        assert -FEES < gain(market, STRANGER) < 0
+
+
+def test_junk_that_takes_every_seat_neither_blocks_a_demand_nor_cancels_a_task() -> None:
+    with playing("mainnet", blobs={"lock": 500 * TOKEN}) as market:
+        task = to_window(market)
+        junk = [market.submit(STRANGER, TaskPlan(salt=salt, price_limit=10_000)) for salt in range(1, 4)]
+        market.play(lambda: False, 30)
+        assert sum(holder.seats < 2 for _, holder in blobs.HOLDERS.items(market.state)) < 3
+        assert demand(market, task, 2) == [""]
+        require_paid(market, task)
+        assert {market.task(name).status for name in junk} == {"pooled"}
+
+
+def test_demands_for_every_state_cost_the_solvers_friend_and_delay_only_as_long_as_they_take() -> None:
+    with playing("mainnet") as market:
+        task = to_window(market)
+        window = proofs.AUDITS.get(market.state, task).window
+        before = market.wealth(SOLVER) + market.wealth(STRANGER)
+        assert set(demand(market, task, *range(1, 11))) == {""}
+        start = market.clock
+        market.run(lambda: not proofs.AUDITS.get(market.state, task).disputes)
+        assert proofs.AUDITS.get(market.state, task).window == window + market.clock - start
+        assert 25 * TOKEN < before - market.wealth(SOLVER) - market.wealth(STRANGER) < 25 * TOKEN + FEES
+        require_paid(market, task)
+
+
+@pytest.mark.parametrize("preset", PRESETS)
+def test_a_whistleblower_demands_in_time_and_refutes_a_proof_that_a_lazy_verifier_passed(preset: str) -> None:
+    with playing(preset) as market:
+        market.leave(VERIFIER)
+        market.verifier(HOLDERS[0], "rubber-stamp")
+        market.whistleblower(STRANGER, extra_segments=10).demander.grace = 1e9
+        market.workers[STRANGER].demander.waits = lambda name: False
+        market.set_conduct(SOLVER, false_segments=[2])
+        task = market.submit(SUBMITTER, TaskPlan(segments=2))
+        serve_on_demand(market, task)
+        market.run(lambda: phase(market, task) in ("void", "done"))
+        assert market.slashes(task)[account(SOLVER)] == market.task(task).estimate.solver_lock
+        assert gain(market, STRANGER) > 0
+
+
+def upgraded(market: PalletMarket) -> None:
+    """Migrate the chain to the draft; the players go on."""
+    state = market.state
+    upgrade(state)
+    market.chain.commit(state)
+    market.chain.rules = market.rules = Rules.of(system.RULES_VERSION)
+
+
+def test_without_holders_an_attempt_from_before_the_upgrade_cannot_be_demanded_of() -> None:
+    with playing("testnet", version=2) as market:
+        task = to_window(market)
+        market.set_conduct(SOLVER, away=True)
+        upgraded(market)
+        assert demand(market, task, 2) == ["AvailabilityOff"]
+        require_paid(market, task)
+
+
+def test_a_demand_that_is_open_at_the_upgrade_is_delivered_by_holders_from_before_it() -> None:
+    with playing("mainnet", version=2) as market:
+        task = to_window(market)
+        demand(market, task, 2)
+        market.step()
+        upgraded(market)
+        require_paid(market, task)

@@ -1,0 +1,225 @@
+"""Validators as the last committee of a demanded state, and what missed receipts cost holders."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from solvent.runtime.codec import replace
+from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, workers
+from solvent.runtime.pallets.blobs.storage import MISSES, POOL, CommitteeDrawn, PlacementLost
+from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
+from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
+from solvent.runtime.parameters import TOKEN
+from tests.blobs.keeping import BOND, Keeping
+from tests.blobs.test_demands import OUTSIDER, Withholding, tensor
+from tests.market.market import NAMES
+from tests.staking.network import Network
+from tests.support.chain import TestChain, account
+
+ALICE, BOB, CHARLIE = "//Alice", "//Bob", "//Charlie"
+STAKES = {ALICE: 4_000 * TOKEN, BOB: 3_000 * TOKEN, CHARLIE: 2_000 * TOKEN}
+"""Bob has exactly a third, and the others exactly two thirds."""
+
+
+def key(validator: str) -> str:
+    return f"{validator}//session"
+
+
+class Validated(Withholding, Network):
+    """Three validators, no holders, and a state that a verifier has demanded and the solver has named. Mutable."""
+
+    def __init__(self, rules: int = system.RULES_VERSION) -> None:
+        self.stakes, self.skip_slots, self.lag = STAKES, 0, 1
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(Network, "__init__", TestChain.__init__)
+            Keeping.__init__(self, holders=0, receipts=0)
+        self.to_opened()
+        while not self.auditors("opened") or self.auditors("accepted"):
+            self.skip(1)
+        self.verifier, self.cheat = self.auditors("opened")[0], self.solver
+        self.segment = self.drawn(self.verifier)
+        self.submit(self.solver, workers.Declare(workers.SOLVER, rules))
+        self.stake = workers.locked(self.state, account(self.solver), self.task)
+        self.submit(self.verifier, self.demand(self.verifier))
+        self.name = self.record_of(self.segment).placement
+
+    def other_parameters(self) -> dict[str, dict[str, Any]]:
+        return {"blobs": self.figures, "consensus": {"beacon_outputs": 1}}
+
+    def answered(self) -> Validated:
+        self.submit(self.solver, self.answer_demand(self.segment))
+        return self
+
+    def to_reports(self) -> None:
+        placement = blobs.PLACEMENTS.get(self.state, self.name)
+        assert placement is not None
+        self.skip(placement.deadline - REPORT_BLOCKS - system.CLOCK.get(self.state))
+
+    def loss_when_void(self) -> int:
+        """What the solver loses from now until its proof is void."""
+        before = self.owned(self.cheat)
+        self.until_event(StateWithheld)
+        self.until_void()
+        assert self.record.status == "pooled"
+        return before - self.owned(self.cheat)
+
+
+def test_session_keys_sign_for_free_and_more_than_a_third_of_the_stake_places_the_state() -> None:
+    market = Validated().answered()
+    assert set(market.events(CommitteeDrawn)[0].committee) == {account(one) for one in STAKES}
+    assert not balances.held(market.state, account(market.solver), blobs.pot_reason(market.name)), "it reserved nothing"
+    receipt = blobs.SignReceipt(market.name)
+    assert market.submit(key(BOB), receipt).fee == 0
+    assert blobs.status(market.state, market.name) == "placing"
+    market.refuse(market.sign(key(BOB), receipt), "unaffordable")
+    market.refuse(market.sign(key(ALICE), receipt, tip=1), "unaffordable")
+    market.reject(OUTSIDER, receipt, "NotAsked")
+    assert market.submit(CHARLIE, receipt).fee > 0
+    market.until_event(StateDelivered)
+
+
+def test_a_validator_answers_a_challenge_for_free_or_loses_its_seat_and_no_stake() -> None:
+    market = Validated().answered()
+    market.submit(key(ALICE), blobs.SignReceipt(market.name))
+    challenge = blobs.ChallengeChunk(market.name, account(ALICE), 0, 0)
+    answer, before = blobs.PostChunk(market.name, 0, 0, tensor(market.segment - 1), ()), market.owned(ALICE)
+    market.submit(OUTSIDER, challenge)
+    market.refuse(market.sign(key(ALICE), replace(answer, data=bytes(16))), "unaffordable")
+    assert market.submit(key(ALICE), answer).fee == 0
+    market.submit(OUTSIDER, challenge)
+    market.until_event(PlacementLost)
+    assert market.owned(ALICE) >= before + market.figures["challenge_bond"]
+    market.submit(market.verifier, market.demand(market.verifier))
+
+
+@pytest.mark.parametrize(
+    ("reporters", "is_slashed"), [((), False), ((ALICE, CHARLIE), False), ((ALICE, BOB), True)], ids=str
+)
+def test_a_solver_that_answered_is_slashed_only_if_more_than_two_thirds_report_its_state_missing(
+    reporters: tuple[str, ...], is_slashed: bool
+) -> None:
+    market = Validated().answered()
+    report = blobs.ReportMissing(market.name)
+    market.reject(ALICE, report, "NotAsked")
+    market.to_reports()
+    market.reject(OUTSIDER, report, "NotAsked")
+    for validator in reporters:
+        assert market.submit(key(validator), report).fee == 0
+        market.reject(validator, report, "NotAsked")
+    assert market.loss_when_void() == (market.stake if is_slashed else 0)
+    assert {one.account for one in market.record.slashes} <= {account(market.cheat)}
+
+
+def test_a_late_receipt_outweighs_reports() -> None:
+    market = Validated().answered()
+    market.to_reports()
+    market.author(*[(key(one), blobs.ReportMissing(market.name)) for one in STAKES])
+    market.submit(key(ALICE), blobs.SignReceipt(market.name))
+    market.until_event(StateDelivered)
+
+
+@pytest.mark.parametrize(("rules", "is_slashed"), [(2, False), (4, True)])
+def test_without_holders_only_a_solver_that_declared_version_4_stakes_on_its_answer(
+    rules: int, is_slashed: bool
+) -> None:
+    market = Validated(rules)
+    assert market.loss_when_void() == (market.stake if is_slashed else 0)
+
+
+def test_a_verifier_that_runs_out_of_time_while_a_demand_is_open_is_not_fined() -> None:
+    market = Withholding(answer_blocks=500)
+    verifier = market.to_drawn()
+    market.submit(verifier, market.demand(verifier))
+    assert market.until_event(proofs.VerifierReplaced).verifier != account(verifier)
+    assert market.record.slashes == ()
+
+
+def weight(market: Keeping, holder: str) -> int:
+    return POOL.offer(market.state, market.number, account(holder)).stake
+
+
+def test_holders_that_do_not_sign_cannot_void_a_proof_and_are_drawn_less() -> None:
+    market = Withholding()
+    verifier = market.to_drawn()
+    segment = market.drawn(verifier)
+    market.submit(verifier, market.demand(verifier))
+    market.submit(market.solver, market.answer_demand(segment))
+    name = market.record_of(segment).placement
+    market.sign_state(segment, receipts=2)
+    absent = [NAMES[seat.holder] for seat in blobs.PLACEMENTS.get(market.state, name).seats if not seat.signed]
+    assert market.until_event(CommitteeDrawn).committee == (account(ALICE),)
+    market.submit(ALICE, blobs.SignReceipt(name))
+    market.until_event(StateDelivered)
+    before = [weight(market, holder) for holder in absent]
+    market.skip(market.figures["placement_blocks"] + REPORT_BLOCKS)
+    assert [weight(market, holder) for holder in absent] == [one // 2 for one in before]
+    assert all(market.holder(holder).bond == BOND for holder in market.holders)
+
+
+def test_a_missed_receipt_halves_the_weight_until_the_next_receipt() -> None:
+    keeping = Keeping(holders=5, solvers=0).to_asked()
+    state, (recovered, *others) = keeping.state, keeping.asked
+    MISSES.put(state, account(recovered), 3)
+    POOL.update(state, keeping.number, account(recovered), BOND // 8)
+    keeping._commit(state.changes())
+    keeping.confirm(recovered, *others[:2])
+    keeping.skip(8)
+    assert [weight(keeping, one) for one in (recovered, *others)] == [BOND, BOND, BOND, BOND // 2, BOND // 2]
+
+
+def test_blobs_that_nobody_got_cost_no_holder_anything() -> None:
+    keeping = Keeping(solvers=0).to_asked()
+    while keeping.placement.status != "failed":
+        keeping.skip(1)
+    assert all(weight(keeping, one) == keeping.holder(one).bond == BOND for one in keeping.holders)
+
+
+def test_a_demand_goes_to_the_validators_at_once_while_all_seats_are_taken() -> None:
+    market = Withholding(lock=BOND, placement_blocks=200)
+    verifier = market.to_drawn()
+    assert sum(not market.holder(one).seats for one in market.holders) == 1
+    market.submit(verifier, market.demand(verifier))
+    market.submit(market.solver, market.answer_demand(market.drawn(verifier)))
+    assert market.until_event(CommitteeDrawn).committee == (account(ALICE),)
+
+
+def test_a_state_that_holders_signed_for_can_be_demanded_of_the_validators_once() -> None:
+    market = Withholding()
+    verifier = market.to_drawn()
+    segment, payers = market.drawn(verifier), []
+    for _ in range(2):
+        market.submit(verifier, market.demand(verifier))
+        market.submit(market.solver, market.answer_demand(segment))
+        name = market.record_of(segment).placement
+        payers.append(balances.held(market.state, account(market.solver), blobs.pot_reason(name)))
+        market.sign_state(segment)
+        market.until_event(StateDelivered)
+    assert [one.account for one in blobs.asked_validators(market.state, name)] == [account(ALICE)]
+    assert payers == [10**7, 0]
+    market.reject(verifier, market.demand(verifier), "AlreadyDemanded")
+    market.reject(OUTSIDER, disputes.DemandState(market.task, segment, b""), "AlreadyDemanded")
+
+
+def test_the_slashed_seat_pays_for_placing_a_lost_state_again() -> None:
+    market = Withholding(challenge_blocks=2)
+    verifier = market.to_drawn()
+    segment, payer = market.drawn(verifier), account(market.solver)
+    for _ in range(3):
+        market.submit(verifier, market.demand(verifier))
+        market.submit(market.solver, market.answer_demand(segment))
+        market.sign_state(segment)
+        name = market.record_of(segment).placement
+        placement = blobs.PLACEMENTS.get(market.state, name)
+        assert (placement.payer, placement.pot) == (payer, 10**7)
+        payer = placement.seats[0].holder
+        market.submit(OUTSIDER, blobs.ChallengeChunk(name, payer, 0, 0))
+        market.skip(6)
+
+
+def test_a_state_that_is_too_large_to_place_cannot_be_demanded() -> None:
+    market = Withholding(receipts=0, maximum_bytes=15)
+    market.to_opened()
+    verifier = market.auditors("opened")[0]
+    market.reject(verifier, market.demand(verifier), "PlacementTooLarge")
