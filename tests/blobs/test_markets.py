@@ -32,8 +32,6 @@ def playing(preset: str, version: int = system.RULES_VERSION, **parameters: Any)
     with PalletMarket(Rules.of(version), preset, PEOPLE, faster=10, parameters=parameters) as market:
         market.solver(SOLVER)
         market.verifier(VERIFIER)
-        for name in VALIDATORS:
-            market.validator(name)
         for name in HOLDERS if preset == "mainnet" else ():
             market.holder(name, bond=1_000 * TOKEN)
         market.play(lambda: False, 4)
@@ -62,16 +60,9 @@ def demand(market: PalletMarket, task: bytes, *segments: int) -> list[str]:
     return [one.code for one in sent[: len(segments)]]
 
 
-def serve_on_demand(market: PalletMarket, task: bytes) -> None:
-    """Let the solver register its proof, and take back all that it has served."""
-    market.run_until(task, "proved")
-    for root in [root for root, hosts in market.hosts.of.items() if hosts == {SOLVER}]:
-        del market.hosts.blobs[root]
-
-
 def serve_nothing(market: PalletMarket, task: bytes) -> None:
     """Let the solver register its proof, and from then on answer demands without serving a byte."""
-    market.run_until(task, "proved")
+    market.run(lambda: bool(phase(market, task)))
     market.set_offline(SOLVER)
 
 
@@ -92,10 +83,10 @@ def require_slashed(market: PalletMarket, task: bytes) -> None:
 @pytest.mark.parametrize("preset", PRESETS)
 def test_a_solver_that_serves_states_only_on_demand_is_audited_and_paid(preset: str) -> None:
     with playing(preset) as market:
+        market.set_conduct(SOLVER, shares=False)
         task = market.submit(SUBMITTER, TaskPlan())
-        serve_on_demand(market, task)
         require_paid(market, task)
-        assert "state_demanded" in market.log()
+        assert "state demanded" in market.log()
         assert market.payments(task)[account(VERIFIER), "verifier"] > 0
 
 
@@ -118,6 +109,7 @@ def test_holders_that_sign_for_a_cheat_and_serve_nothing_do_not_save_it() -> Non
         for name in HOLDERS:
             market.set_conduct(name, signs_blindly=True)
         require_slashed(market, task)
+        assert sum(gain(market, name) < -9 * TOKEN for name in HOLDERS) >= 3
 
 
 def test_a_submitter_that_owns_all_holders_and_a_validator_does_not_get_the_model_for_nothing() -> None:
@@ -160,7 +152,9 @@ def test_demands_for_every_state_cost_the_solvers_friend_and_delay_only_as_long_
         assert set(demand(market, task, *range(1, 11))) == {""}
         start = market.clock
         market.run(lambda: not proofs.AUDITS.get(market.state, task).disputes)
-        assert proofs.AUDITS.get(market.state, task).window == window + market.clock - start
+        assert proofs.AUDITS.get(market.state, task).window == window + market.clock - 1 - start, (
+            "hooks see the last clock"
+        )
         assert 25 * TOKEN < before - market.wealth(SOLVER) - market.wealth(STRANGER) < 25 * TOKEN + FEES
         require_paid(market, task)
 
@@ -172,9 +166,8 @@ def test_a_whistleblower_demands_in_time_and_refutes_a_proof_that_a_lazy_verifie
         market.verifier(HOLDERS[0], "rubber-stamp")
         market.whistleblower(STRANGER, extra_segments=10).demander.grace = 1e9
         market.workers[STRANGER].demander.waits = lambda name: False
-        market.set_conduct(SOLVER, false_segments=[2])
-        task = market.submit(SUBMITTER, TaskPlan(segments=2))
-        serve_on_demand(market, task)
+        market.set_conduct(SOLVER, false_segments=[2], shares=False)
+        task = market.submit(SUBMITTER, TaskPlan(segments=2, audits=2))
         market.run(lambda: phase(market, task) in ("void", "done"))
         assert market.slashes(task)[account(SOLVER)] == market.task(task).estimate.solver_lock
         assert gain(market, STRANGER) > 0
@@ -186,6 +179,8 @@ def upgraded(market: PalletMarket) -> None:
     upgrade(state)
     market.chain.commit(state)
     market.chain.rules = market.rules = Rules.of(system.RULES_VERSION)
+    for name in VALIDATORS:
+        market.validator(name)
 
 
 def test_without_holders_an_attempt_from_before_the_upgrade_cannot_be_demanded_of() -> None:

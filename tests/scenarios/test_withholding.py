@@ -90,15 +90,16 @@ def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_its_solver_p
 
 @pytest.mark.extended
 def test_holders_that_sign_for_a_withholding_solver_are_slashed_and_do_not_save_it(market: Market) -> None:
-    """Half of the holders lie for the solver: they sign for the states, and have no chunk to post."""
+    """Most of the holders lie for the solver: they sign for the states, and have no chunk to post."""
     for number, suri in enumerate(HOLDERS):
-        market.holder(suri, "lie" if number < 3 else "honest")
+        market.holder(suri, "lie" if number < len(HOLDERS) - 2 else "honest")
+    market.validator("//Alice")
     join_solver(market, "//Mallory", Colluding())
     name = market.submit(tiny_task())
     market.run_until(name, "disputed")
     lock = market.task(name).estimate.solver_lock
     market.run(lambda: market.task(name).status == "pooled", blocks=4000)
-    liars, honest = HOLDERS[:3], HOLDERS[3:]
+    liars, honest = HOLDERS[:-2], HOLDERS[-2:]
     lost = [-gain(market, suri) // LOCK for suri in liars]
     assert sum(lost) >= 1
     assert market.slashes(name) == {account("//Mallory"): lock}

@@ -182,7 +182,7 @@ class Demander:
     session: Session
     grace: float = GRACE_SECONDS
     _since: dict[tuple[bytes, int, int, bytes], float] = field(default_factory=dict)
-    _challenged: set[tuple[bytes, bytes]] = field(default_factory=set)
+    _challenged: dict[tuple[bytes, bytes], blobs.ChallengeKey] = field(default_factory=dict)
     _awaited: set[bytes] = field(default_factory=set)
     _again: dict[bytes, float] = field(default_factory=dict)
 
@@ -212,9 +212,11 @@ class Demander:
         demand = _find_demand(self.session, name, attempt, missing.segment)
         if demand is not None and demand.open:
             return bool(secret) and self._wait_for(name, missing.segment, secret, demand)
-        if demand is not None and _status(self.session, demand) != blobs.LOST and not self._can_appeal(missing):
+        is_lost = demand is not None and _status(self.session, demand) == blobs.LOST
+        if demand is not None and not is_lost and not self._can_appeal(missing):
             return False
         is_urgent = 0 < deadline <= self.session.clock() + LAST_BLOCKS
+        is_early = is_early or (bool(secret) and self._awaits_chunks(missing.placement))
         if (is_early and not is_urgent) or self._is_doomed(name, attempt):
             return False
         self.session.call("disputes", disputes.DemandState(name, missing.segment, secret))
@@ -225,6 +227,12 @@ class Demander:
         read = self.session.chain.read
         receipts = read(system.PARAMETERS).blobs.receipts
         return disputes.allows_demands(receipts, read(disputes.DEMANDS_SINCE), read(tasks.TASKS, name))
+
+    def _awaits_chunks(self, placement: bytes) -> bool:
+        """Whether a challenge of this worker is open. A verifier has the time to wait for it, and does: holders that
+        lied would go free if the proof were void first."""
+        keys = (key for key in self._challenged.values() if key.placement == placement)
+        return any(self.session.chain.read(blobs.CHALLENGES, key) is not None for key in keys)
 
     def _can_appeal(self, missing: StateMissing) -> bool:
         """Whether holders signed for the state, and this chain lets validators hold it instead."""
@@ -265,7 +273,7 @@ class Demander:
                 chunk = secrets.randbelow(chunk_count(items[missing.item].size))
                 self.session.call("blobs", blobs.ChallengeChunk(*known, missing.item, chunk))
                 self.session.journal.warn("holder_challenged", holder=seat.holder.hex(), item=missing.item, chunk=chunk)
-                self._challenged.add(known)
+                self._challenged[known] = blobs.ChallengeKey(*known, missing.item, chunk)
                 done = True
         return done
 
