@@ -65,7 +65,7 @@ def test_who_decides_next_is_listed_by_time(assembly: Assembly, window: Browser)
 
 def test_the_council_its_runners_up_and_the_treasurys_money_are_drawn(assembly: Assembly, window: Browser) -> None:
     window.open("governance")
-    window.wait_for("Runners-up", "1 of 2", "Two talks about disputes", "received 10000.03", "paid 210", "owed 150")
+    window.wait_for("Runners-up", "1 of 2", "Two talks about disputes", "10\u202f000.03", "paid 210", "owed 150")
     assert [one.text for one in window.all(".member.seated .name")] == ["//Alice", "//Bob", "//Charlie"]
     assert [one.text for one in window.all(".member:not(.seated) .name")] == ["//Dave", "//Eve"]
     assert window.one(".purse .to-pay").get_attribute("d")
