@@ -20,7 +20,7 @@ from typing import Any
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.market import BALANCE, AtOnce, Market
 from solvent.bench.market.harness.node_line import NodeLine
-from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.harness.rules import check_invariants
 from solvent.chain import slots
 from solvent.chain.ledger import open_ledger
 from solvent.ml.workers.common.jobs import FIRST_PAUSE, LONGEST_PAUSE, Jobs, Work
@@ -38,6 +38,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import balances, system
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.releases.versions import import_runtime
 from solvent.runtime.state import State
 
 VALIDATORS = 3
@@ -168,7 +169,7 @@ class NetworkMarket(SimulatedWorld, Market):
             hash_ = header.parent
 
     def _check(self, state: State) -> None:
-        Rules.of(system.RULES_VERSION).check(state)
+        check_invariants(import_runtime(system.RUNTIME_VERSION.get(state), "registry"), state)
         issuance = balances.ISSUANCE.get(state)
         assert issuance == self._issuance, f"{issuance - self._issuance} units came from nowhere"
 

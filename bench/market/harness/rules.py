@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from functools import cache
 from importlib import import_module
+from types import ModuleType
 from typing import Any, TypeVar
 
 from solvent.bench.market.harness.accounts import account
@@ -40,6 +41,13 @@ def build_call(args: Record) -> Call:
     return Call(_CALLS[type(args)].pallet, _CALLS[type(args)].name, encode(args))
 
 
+def check_invariants(pallets: ModuleType, state: State) -> None:
+    """Run the invariants of every pallet in a runtime's registry. Raises `InvariantBroken`."""
+    for pallet in pallets.PALLETS:
+        for checker in pallet.checks:
+            checker(state)
+
+
 class Rules:
     """One version of the runtime: ``rules.tasks`` is its tasks pallet, ``rules.module("vm.check")`` any module."""
 
@@ -70,9 +78,7 @@ class Rules:
 
     def check(self, state: State) -> None:
         """Run every pallet's invariants. Raises `InvariantBroken`."""
-        for pallet in self.registry.PALLETS:
-            for checker in pallet.checks:
-                checker(state)
+        check_invariants(self.registry, state)
 
     def genesis(
         self, preset: str, balances: Mapping[str, int], faster: int = 1, parameters: Overrides | None = None
