@@ -220,6 +220,13 @@ def profit(quick: bool, as_json: bool, seed: int, minutes: float, rules: str, co
 
 @command.command()
 @bench_options
+def capacity(quick: bool, as_json: bool) -> None:
+    """Tasks settled per block on an overloaded mainnet, and block import times, with 1,024 and 10,000 workers."""
+    measure("market.capacity", quick, as_json)
+
+
+@command.command()
+@bench_options
 @click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="Of who is drawn.")
 def growth(quick: bool, as_json: bool, seed: int) -> None:
     """How large the chain's state becomes over 100,000 blocks of steady work, by pallet."""

@@ -1,0 +1,199 @@
+"""How many tasks a `mainnet` settles per block, and how long its blocks take to import, by the number of workers.
+
+One node authors blocks from its pool. Another imports them on its own database, verifying every signature and updating
+the state tree. Submitters offer more tasks than the chain can take, holders sign for all data, and a tenth of the stake
+qualifies for each draw. Workers answer in the next block with made-up roots, so only the chain limits the rate. The
+challenge window is shortened; all other parameters are the preset's.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import cache
+from hashlib import sha512
+from typing import Any
+
+from solvent.bench.market.harness.accounts import account, seed
+from solvent.bench.market.harness.rules import VALIDATOR_STAKE, VALIDATORS, Rules, build_call
+from solvent.bench.market.harness.tasks import PRICE, TaskPlan, build_order, build_task
+from solvent.bench.network.transfers import Node, import_all, open_node
+from solvent.bench.report import Progress, Report, Table, percentile, silent
+from solvent.chain.author import BlockBuilder
+from solvent.node.keystore import SeedSigner
+from solvent.runtime import registry
+from solvent.runtime.block import IMMORTAL, BeaconOutput, Slot, sign_extrinsic
+from solvent.runtime.codec import Record, encode
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import blobs, proofs, system, tasks, workers
+from solvent.runtime.parameters import MAINNET, TOKEN
+from solvent.runtime.releases.versions import describe_version, newest_version
+from solvent.runtime.trees import hash_tagged
+
+OFFERED = 6
+"""Tasks submitted in each block."""
+PLAN = TaskPlan(segments=100, fee=10 * TOKEN, training_blocks=1_000)
+HOLDERS, SUBMITTERS = 100, 20
+BOND = 100_000 * TOKEN
+WINDOW = 20
+SECRET, WITNESSES = bytes(32), (bytes([1]) * 32, bytes([2]) * 32)
+BUDGET_MS = MAINNET.block.slot_milliseconds / 4
+
+
+@cache
+def _checkpoints() -> tuple[bytes, ...]:
+    return tuple(hash_tagged(b"solvent:bench", encode(number)) for number in range(PLAN.segments + 1))
+
+
+class LoadedChain:
+    """An author and an importer, and the accounts that send to them. Mutable."""
+
+    def __init__(self, author: Node, importer: Node, names: list[str]) -> None:
+        self.author, self.importer = author, importer
+        self.names = {account(name): name for name in names}
+        self.nonces = Counter[str]()
+        self.import_ms: list[float] = []
+        """CPU time that each block took to import."""
+
+    def send(self, who: str, args: Record) -> None:
+        ledger = self.author.ledger
+        genesis, nonce = ledger.genesis_hash, self.nonces[who]
+        signed = sign_extrinsic(seed(who), build_call(args), nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION)
+        self.author.pool.submit(encode(signed), ledger.head_number, 0.0)
+        self.nonces[who] += 1
+
+    def step(self) -> list[Any]:
+        """Author and import one block. Returns its events."""
+        ledger, signer = self.author.ledger, SeedSigner(seed(f"{VALIDATORS[0]}//session"))
+        slot = ledger.head_number + 1
+        output, now = BeaconOutput(sha512(encode(slot)).digest(), bytes(80)), slot * MAINNET.block.slot_milliseconds
+        builder = BlockBuilder(ledger, self.author.pool, Slot(slot, signer.public), now, 0.0, output)
+        while builder.step():
+            pass
+        layer = builder.finish(signer)
+        assert not layer.defects, layer.defects
+        self.author.dispatch(ledger.on_executed(layer, finalize=True))
+        start = time.process_time()
+        import_all(self.importer, [layer.block], None)
+        self.import_ms.append(1000 * (time.process_time() - start))
+        return [registry.decode_event(event) for event in system.EVENTS.get(ledger.state())]
+
+    def flush(self) -> None:
+        """Make blocks until the pool is empty. Every call must succeed."""
+        while len(self.author.pool):
+            failed = [event for event in self.step() if isinstance(event, system.ExtrinsicFailed)]
+            assert not failed, failed[0]
+
+    def answer(self, event: Record) -> None:
+        """Send what an honest worker or holder owes after this event."""
+        if isinstance(event, blobs.storage.CommitteeDrawn):
+            for holder in event.committee:
+                self.send(self.names[holder], blobs.SignReceipt(event.placement))
+        elif isinstance(event, tasks.Assigned):
+            self.send(self.names[event.solver], tasks.Accept(event.task))
+        elif isinstance(event, tasks.Accepted):
+            self.send(self.names[event.solver], proofs.RegisterProof(event.task, _checkpoints(), (), SECRET))
+        elif isinstance(event, proofs.VerifierDrawn):
+            bound = (SECRET, event.verifier, event.task)
+            accept = proofs.AcceptAudit(event.task, proofs.draw_commitment(*bound), proofs.forcing_commitment(*bound))
+            self.send(self.names[event.verifier], accept)
+        elif isinstance(event, proofs.AuditOpened):
+            seals = sorted(proofs.witness_seal(one, SECRET, event.verifier, event.task) for one in WITNESSES)
+            self.send(self.names[event.verifier], proofs.SubmitVerdict(event.task, SECRET, (), tuple(seals)))
+        elif isinstance(event, proofs.WitnessCalled):
+            self.send(self.names[event.verifier], proofs.OpenWitness(event.task, WITNESSES[0], SECRET))
+
+
+@contextmanager
+def open_chain(count: int, progress: Progress) -> Iterator[LoadedChain]:
+    """A chain with ``count`` workers in each role, of which every tenth has the memory for the tasks."""
+    people = {role: [f"//{role}{number}" for number in range(count)] for role in workers.ROLES}
+    holders = [f"//holder{number}" for number in range(HOLDERS)]
+    names = [*people[workers.SOLVER], *people[workers.VERIFIER], *holders, *map(_submitter, range(SUBMITTERS))]
+    owner, key = (to_ss58(account(name)) for name in (VALIDATORS[0], f"{VALIDATORS[0]}//session"))
+    config = {
+        "id": "capacity",
+        "name": "Capacity",
+        "preset": "mainnet",
+        "parameters": {"market": {"challenge_blocks": WINDOW}},
+        "authorities": [{"account": owner, "session_key": key, "stake": str(VALIDATOR_STAKE)}],
+        "balances": {to_ss58(account(name)): str(2 * BOND) for name in (*names, VALIDATORS[0])},
+        "upgrades": {str(newest_version()): 1},
+    }
+    with open_node(config) as author, open_node(config) as importer:
+        chain = LoadedChain(author, importer, names)
+        chain.step()
+        for name in holders:
+            chain.send(name, blobs.RegisterHolder(BOND))
+        for role, members in people.items():
+            for number, name in enumerate(members):
+                chain.send(name, workers.Register(role, BOND + number, 1 + number * 7919 % (PRICE // 10**4), 64))
+                if number % 10:
+                    chain.send(name, workers.SetLimits(role, 1, 1))
+                if number % 1_000 == 999:
+                    progress(f"{number + 1:,} of {count:,} {role}s are registered")
+                    chain.flush()
+        chain.flush()
+        yield chain
+
+
+def _submitter(number: int) -> str:
+    return f"//submitter{number % SUBMITTERS}"
+
+
+def measure(count: int, blocks: int, progress: Progress = silent) -> dict[str, float]:
+    """Overload a chain for so many blocks. The rates are those of the second half."""
+    with open_chain(count, progress) as chain:
+        registering, chain.import_ms = max(chain.import_ms), []
+        rules, state = Rules.of(system.RULES_VERSION), chain.author.ledger.state
+        seen, proved, lag, clock = Counter[str](), 0, 0, 0
+        for block in range(blocks):
+            for salt in range(OFFERED * block, OFFERED * (block + 1)):
+                order = build_order(rules, state(), _submitter(salt), build_task(PLAN._replace(salt=salt), {}), {})
+                for call in order.calls:
+                    chain.send(order.submitter, call)
+            if block == blocks // 2:
+                seen, clock = Counter(), system.CLOCK.get(state())
+            for event in chain.step():
+                chain.answer(event)
+                seen[event.code if isinstance(event, system.ExtrinsicFailed) else type(event).__name__] += 1
+                proved += isinstance(event, proofs.ProofRegistered) - isinstance(event, tasks.Settled)
+            lag = max(lag, proofs.APPOINTMENTS.lag(state(), system.CLOCK.get(state())))
+            if block % 100 == 99:
+                progress(f"{count:,} workers a role: block {block + 1} of {blocks}")
+        half = blocks - blocks // 2
+        return {
+            "workers": count,
+            "settled_per_block": seen["Settled"] / half,
+            "refused_per_block": seen["MarketFull"] / half,
+            "clock_per_block": (system.CLOCK.get(state()) - clock) / half,
+            "open_proofs": proved,
+            "longest_lag_blocks": lag,
+            "median_import_ms": percentile(chain.import_ms[blocks // 2 :], 50),
+            "longest_import_ms": max(chain.import_ms),
+            "longest_registering_import_ms": registering,
+        }
+
+
+COLUMNS: dict[str, tuple[str, Callable[[float], str]]] = {
+    "workers": (">workers a role", "{:,}".format),
+    "settled_per_block": (">settled a block", "{:.2f}".format),
+    "refused_per_block": (">refused", "{:.2f}".format),
+    "longest_lag_blocks": (">proofs behind, blocks", "{}".format),
+    "median_import_ms": (">import, ms: median", "{:.0f}".format),
+    "longest_import_ms": (">longest", "{:.0f}".format),
+    "longest_registering_import_ms": (">while registering", "{:.0f}".format),
+}
+
+
+def run(quick: bool = False, progress: Progress = silent) -> Report:
+    """Measure the runtime that a new chain would run, at 1,024 workers a role and at 10,000 if it takes so many."""
+    sizes = (100,) if quick else (1_024, 10_000) if newest_version() >= system.RULES_VERSION else (1_024,)
+    runs = [measure(count, 260 if quick else 800, progress) for count in sizes]
+    rows = tuple(tuple(show(one[name]) for name, (_, show) in COLUMNS.items()) for one in runs)
+    title = f"Runtime {describe_version(newest_version())}, {OFFERED} tasks offered a block"
+    table = Table(title, tuple(heading for heading, _ in COLUMNS.values()), rows)
+    remark = f"Import times are CPU time; a block has {BUDGET_MS:.0f} ms, a quarter of a slot."
+    return Report("capacity", {"runs": runs, "budget_ms": BUDGET_MS}, (table,), (remark,))
