@@ -92,8 +92,9 @@ class DeadlineQueue(Generic[T]):
         ctx.drop_handled = None
 
     def lag(self, state: State, now: int) -> int:
-        """For how many blocks the oldest item has been due."""
-        return max(now - self.cursor.get(state).block, 0)
+        """How many blocks ago the items that the queue is working through fell due."""
+        block = self.cursor.get(state).block
+        return max(now - block, 0) if self.counts.contains(state, block) else 0
 
     def _drop(self, state: State, place: tuple[int, int]) -> None:
         self.entries.delete(state, place)

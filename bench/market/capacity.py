@@ -75,9 +75,9 @@ class LoadedChain:
         layer = builder.finish(signer)
         assert not layer.defects, layer.defects
         self.author.dispatch(ledger.on_executed(layer, finalize=True))
-        start = time.process_time()
+        start = time.thread_time()
         import_all(self.importer, [layer.block], None)
-        self.import_ms.append(1000 * (time.process_time() - start))
+        self.import_ms.append(1000 * (time.thread_time() - start))
         return [registry.decode_event(event) for event in system.EVENTS.get(ledger.state())]
 
     def flush(self) -> None:
@@ -195,5 +195,8 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
     rows = tuple(tuple(show(one[name]) for name, (_, show) in COLUMNS.items()) for one in runs)
     title = f"Runtime {describe_version(newest_version())}, {OFFERED} tasks offered a block"
     table = Table(title, tuple(heading for heading, _ in COLUMNS.values()), rows)
-    remark = f"Import times are CPU time; a block has {BUDGET_MS:.0f} ms, a quarter of a slot."
+    remark = (
+        "Import times are CPU time of the importing thread, without LevelDB's compaction in the background. "
+        f"A block has {BUDGET_MS:.0f} ms, a quarter of a slot."
+    )
     return Report("capacity", {"runs": runs, "budget_ms": BUDGET_MS}, (table,), (remark,))

@@ -14,6 +14,7 @@ from solvent.bench.weights.large_programs import submissions
 from solvent.bench.weights.lineage import lineages
 from solvent.bench.weights.profiles import profiling
 from solvent.bench.weights.reports import reporting
+from solvent.bench.weights.sortition import drawing
 from solvent.bench.weights.weighing import (
     FINALIZED,
     NUMBER,
@@ -89,7 +90,7 @@ def simple(world: World) -> Iterator[Case]:
 
 
 def market_workers(world: World) -> Iterator[Case]:
-    """Rosters one short of full, workers with 64 jobs, sixteen withdrawals waiting."""
+    """Long rosters, workers with 64 jobs, sixteen withdrawals waiting."""
     novice, busy, leaving, gone = (account(number) for number in range(20, 24))
     chunks = tuple(workers.Chunk(TOKEN, number) for number in range(1, MAXIMUM_CHUNKS + 1))
     world.write(fat.fill_rosters)
@@ -137,8 +138,8 @@ def market_tasks(world: World) -> Iterator[Case]:
     yield Case("tasks.cancel", call(fat.SUBMITTER, tasks.Cancel(names["assigned"])))
     yield Case("tasks.deadline", due_turn(names["assigned"]))
     yield Case("tasks.look", look)
-    asks = 2 * (fat.ROSTER_SIZE - 1)
-    yield Case("tasks.deadline.draw", due_turn(names["pooled"]), unit="workers.ask", units=asks)
+    yield Case("tasks.deadline.draw", due_turn(names["pooled"]))
+    yield Case("system.stale", stale_turn(names["pooled"]))
     urls = (tasks.Location(bytes(32), "u" * MAXIMUM_URL),) * MAXIMUM_LOCATIONS
     yield Case("tasks.locate", call(fat.SUBMITTER, tasks.Locate(names["training"], urls)))
     yield Case("tasks.name", call(fat.SUBMITTER, tasks.Name(names["training"], "n" * MAXIMUM_NAME)))
@@ -150,6 +151,16 @@ def look(ctx: Context) -> None:
     ctx.lowest_asks[workers.SOLVER] = 10
     tasks.process_looks(ctx)
     assert LOOKS.pending(ctx.state)
+
+
+def stale_turn(name: bytes) -> Action:
+    """The hook of the tasks pallet with a deadline that no longer applies."""
+
+    def run(ctx: Context) -> None:
+        schedule_alone(ctx, TURNS, Turn(name, 0))
+        assert all(tasks.require_task(ctx.state, item.task) for item in TURNS.drain(ctx, 1, 1))
+
+    return run
 
 
 def due_turn(name: bytes) -> Action:
@@ -188,12 +199,16 @@ def market_proofs(world: World) -> Iterator[Case]:
     called = fat.put_audited(world, 55, "auditing", ("passed",) * 7 + ("called",))
     yield Case("proofs.open_witness", call(last, proofs.OpenWitness(called, fat.WITNESS, fat.SECRET)))
     window = fat.put_audited(world, 52, "window", ("passed",) * 8)
-    yield Case("proofs.deadline", due_appointment(window, "window"))
+    yield Case("proofs.deadline", due_appointment(window, "window"), unit="proofs.deadline_audit", units=8)
+    single = fat.put_audited(world, 57, "window", ("passed",))
+    yield Case("proofs.deadline.single", due_appointment(single, "window"), unit="proofs.deadline_audit", units=1)
+    for salt, status in ((58, "accepted"), (59, "sealed")):
+        waiting = fat.put_audited(world, salt, "auditing", ("passed",) * 7 + (status,))
+        yield Case(f"proofs.beacon.{status}", due_appointment(waiting, status))
     silent = fat.put_audited(world, 53, "auditing", ("passed",) * 7 + ("opened",))
-    yield Case("proofs.deadline.silent", due_appointment(silent, "opened"))
+    yield Case("proofs.deadline.silent", due_appointment(silent, "opened"), unit="proofs.deadline_audit", units=8)
     searching = fat.put_audited(world, 54, "searching", ())
-    asks = fat.ROSTER_SIZE - 1
-    yield Case("proofs.deadline.draw", due_appointment(searching, "searching"), unit="workers.ask", units=asks)
+    yield Case("proofs.beacon.draw", due_appointment(searching, "searching"), unit="proofs.beacon_verifier", units=8)
     doomed = fat.put_audited(world, 56, "hearing", ("passed",) * 8)
     loss = proofs.Loss(tuple(map(account, range(MAXIMUM_WINNERS))), tuple(range(fat.SEGMENTS)), (), 0)
     world.write(lambda state: proofs.LOSSES.put(state, proofs.LossKey(doomed, 1, fat.SOLVER), loss))
@@ -261,6 +276,7 @@ GROUPS = (
     consensus,
     lineages,
     grouping,
+    drawing,
 )
 """Each finds the world as those before it left it."""
 

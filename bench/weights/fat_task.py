@@ -137,6 +137,7 @@ def put_worker(state: State, who: bytes, role: str, jobs: tuple[bytes, ...] = ()
     locked = LOCK * len(jobs)
     record = workers.Worker(who, role, 1, 64, bond, locked, 1, jobs, 1, 0, 0)
     workers.WORKERS.put(state, (who, role), record)
+    workers.STAKES[role].update(state, 0, who, bond, 1)
     give_held(state, who, BOND, {workers.bond_reason(role): bond})
 
 
@@ -144,9 +145,10 @@ def other_jobs(count: int) -> tuple[bytes, ...]:
     return tuple(hash_tagged(b"bench:job", bytes([number])) for number in range(count))
 
 
-def fill_rosters(state: State, size: int = ROSTER_SIZE - 1) -> None:
-    """Rosters one short of full; their workers hold many jobs and could take one more."""
-    for role, first in ((workers.SOLVER, FIRST_OTHER), (workers.VERIFIER, FIRST_OTHER + ROSTER_SIZE)):
+def fill_rosters(state: State, size: int = ROSTER_SIZE - 1, roles: tuple[str, ...] = workers.ROLES) -> None:
+    """Rosters whose workers hold many jobs and could take one more."""
+    for role in roles:
+        first = FIRST_OTHER if role == workers.SOLVER else FIRST_OTHER + ROSTER_SIZE
         members = tuple(account(first + number) for number in range(size))
         workers.ROSTER.put(state, role, members)
         for who in members:
@@ -155,6 +157,7 @@ def fill_rosters(state: State, size: int = ROSTER_SIZE - 1) -> None:
             )
             workers.KNOWLEDGE.put(state, (who, role), workers.Knowledge(NEEDED_RULES, 1))
             workers.LIMITS.put(state, (who, role), LIMITS)
+            workers.STAKES[role].update(state, 0, who, BOND, 1)
 
 
 def fat_task(spec: tasks.TaskSpec, status: str, figures: tasks.Estimate) -> tasks.Task:

@@ -96,6 +96,7 @@ def test_every_call_has_a_case_that_measures_its_weight(tmp_path: Path, monkeypa
     for name, few in (("DISTINCT_NODES", 120), ("ALIKE_NODES", 400), ("TENSORS", 40)):
         monkeypatch.setattr(f"solvent.bench.weights.large_programs.{name}", few)
     monkeypatch.setattr("solvent.bench.weights.disputes.PADDING", 20)
+    monkeypatch.setattr("solvent.bench.weights.sortition.LARGEST", 300)
     monkeypatch.setattr("solvent.bench.weights.weighing.MINIMUM_SAMPLES", 1)
     monkeypatch.setattr("solvent.bench.weights.weighing.TREE_SAMPLES", 2)
     monkeypatch.setattr("solvent.bench.weights.weighing.MANY_RUNS", 1)

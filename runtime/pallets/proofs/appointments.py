@@ -36,6 +36,7 @@ from solvent.runtime.pallets.proofs.storage import (
     PASSED,
     PROOFS,
     QUIET,
+    REPLACED,
     SEALED,
     SEARCHING,
     WINDOW,
@@ -71,7 +72,8 @@ def process_appointments(ctx: Context) -> None:
         if since is not None and ctx.clock < system.beacon_due(ctx.state, since):
             APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, since), item)
             continue
-        ctx.consume(CALLS["proofs.deadline" if since is None else "proofs.beacon"])
+        counted = CALLS["proofs.deadline_audit"] * sum(audit.status != REPLACED for audit in board.audits)
+        ctx.consume(CALLS["proofs.deadline"] + counted if since is None else CALLS["proofs.beacon"])
         task = tasks.require_task(ctx.state, item.task)
         if item.status == SEARCHING:
             _search(ctx, item, task, board, market)
@@ -187,7 +189,7 @@ def _draw_verifiers(ctx: Context, name: bytes, task: Task, board: Board, randomn
     wanted = min(count_missing(task, board), MAXIMUM_BOARD - len(board.audits))
     deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
     for verifier in verifiers.draw(randomness, wanted):
-        ctx.consume(CALLS["proofs.beacon.verifier"])
+        ctx.consume(CALLS["proofs.beacon_verifier"])
         spare = workers.spare_bond(ctx.state, verifier, workers.VERIFIER)
         stake = min(lock.stake, spare)
         workers.lock(ctx, verifier, workers.VERIFIER, name, stake, min(lock.reserve, spare - stake))

@@ -117,9 +117,14 @@ def roster_size(state: State, role: str) -> int:
     return len(state.get(ROSTER.key(role)) or b"") // ROSTER_ENTRY_BYTES
 
 
+def roster_weight(state: State, role: str) -> int:
+    """Nanoseconds of rewriting the roster, when a worker joins or leaves."""
+    return CALLS["workers.roster"] * roster_size(state, role)
+
+
 def change_weight(state: State, role: str, joins_or_leaves: bool = False) -> int:
-    """Nanoseconds of committing a worker's new bond or ask, and of rewriting the roster if it joins or leaves."""
-    return CALLS["sortition.update"] + (CALLS["workers.roster"] * roster_size(state, role) if joins_or_leaves else 0)
+    """Nanoseconds of committing a change of a worker's bond or ask that a hook makes."""
+    return CALLS["sortition.update"] + (roster_weight(state, role) if joins_or_leaves else 0)
 
 
 def lock(ctx: Context, who: bytes, role: str, job: bytes, amount: int, reserve: int = 0) -> None:

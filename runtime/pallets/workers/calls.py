@@ -9,12 +9,12 @@ from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.bonds import (
-    change_weight,
     free_spare,
     put_worker,
     require_worker,
     roster,
     roster_size,
+    roster_weight,
 )
 from solvent.runtime.pallets.workers.storage import (
     KNOWLEDGE,
@@ -107,7 +107,7 @@ def weigh_place(state: State, args: Register | BondMore) -> int:
     """Joining the roster; in a full role also finding who has to make room."""
     is_full = roster_size(state, args.role) >= parameters(state).maximum_workers
     looking = CALLS["workers.ask"] * min(roster_size(state, args.role), EVICTION_WINDOW) if is_full else 0
-    return change_weight(state, args.role, joins_or_leaves=True) + looking
+    return roster_weight(state, args.role) + looking
 
 
 @PALLET.call(weight=CALLS["workers.register"], load=weigh_place)
@@ -130,7 +130,7 @@ def register(ctx: Context, origin: AccountId, args: Register) -> None:
     ctx.deposit(Registered(origin, args.role, args.bond, args.price, args.capacity))
 
 
-@PALLET.call(weight=CALLS["workers.set_ask"] + CALLS["sortition.update"])
+@PALLET.call(weight=CALLS["workers.set_ask"])
 def set_ask(ctx: Context, origin: AccountId, args: SetAsk) -> None:
     """Change the standing ask."""
     worker = require_worker(ctx.state, origin, args.role)
@@ -170,7 +170,7 @@ def bond_more(ctx: Context, origin: AccountId, args: BondMore) -> None:
     ctx.deposit(Bonded(origin, args.role, args.amount, bond))
 
 
-@PALLET.call(weight=CALLS["workers.unbond"], load=lambda state, args: change_weight(state, args.role, True))
+@PALLET.call(weight=CALLS["workers.unbond"], load=lambda state, args: roster_weight(state, args.role))
 def unbond(ctx: Context, origin: AccountId, args: Unbond) -> None:
     """Lower the bond. What jobs lock must stay."""
     market, key = parameters(ctx.state), (origin, args.role)
