@@ -24,7 +24,7 @@ def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
         worker, role = one.worker, one.worker.role
         if any(chunk.release <= one.clock for chunk in one.leaving):
             yield from _call(client, seed, workers.Withdraw(role), f"withdrew what was free of the {role}'s bond")
-        if worker.bond and worker.capacity:
+        if worker.bond and (worker.capacity or one.is_paused):
             yield from _call(client, seed, workers.SetAsk(role, worker.price, 0), f"the {role} asks for no more tasks")
         if worker.jobs:
             count = len(worker.jobs)

@@ -8,7 +8,7 @@ import sys
 from collections.abc import Callable
 from pathlib import Path
 from types import FrameType
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -22,6 +22,9 @@ from solvent.ml.adversaries.garbling import garble
 from solvent.ml.adversaries.strategies import GARBLING, HONEST, SENTENCES, SILENT, STAGES, falls_silent_at
 from solvent.places import data_path
 from solvent.runtime.crypto import public_key
+
+if TYPE_CHECKING:
+    from solvent.ml.workers.registration import Offer
 
 
 def default_work_dir() -> Path:
@@ -132,7 +135,24 @@ _offer_options = combine(
         type=click.IntRange(0, 64),
         help="Tasks held at a time, from the draw to the settlement. 0 finishes those at hand, and ends.",
     ),
+    click.option(
+        "--max-stake",
+        type=AMOUNT,
+        help="Most tokens to stake on one job; larger jobs go to others. Default: whatever the bond covers.",
+    ),
+    click.option(
+        "--private-tasks/--no-private-tasks",
+        default=True,
+        show_default=True,
+        help="Whether to take private tasks that name this worker.",
+    ),
 )
+
+
+def _read_offer(options: dict[str, Any]) -> Offer:
+    from solvent.ml.workers.registration import Offer
+
+    return Offer(*(options[name] for name in ("price", "bond", "capacity", "max_stake", "private_tasks")))
 
 
 class WorkerCommand(click.Command):
@@ -174,20 +194,16 @@ def _strategy_options(role: str) -> Callable[[Any], Any]:
 @click.option("--corrupt-step", type=click.IntRange(0), default=None, help="Step to break; default: past the middle.")
 @click.option("--corrupt-value", type=click.IntRange(0), default=None, help="Value to break; default: the first "
               "layer's weight gradient.")  # fmt: skip
-def solver(
-    price: int, bond: int, capacity: int, states_url: str, corrupt_step: int | None, corrupt_value: int | None,
-    **options: Any,
-) -> None:  # fmt: skip
+def solver(states_url: str, corrupt_step: int | None, corrupt_value: int | None, **options: Any) -> None:
     """Accept tasks, train them, register proofs and defend them.
 
     A task that is drawn for this worker must be accepted and proved in time, else part of its bond is lost. Checkpoints
     stay in --work-dir until the task is over, because any segment may be disputed until then.
     """
     from solvent.ml.adversaries.cheats import solver_strategy
-    from solvent.ml.workers.registration import Offer
     from solvent.ml.workers.solver import Solver
 
-    offer, strategy = Offer(price, bond, capacity), solver_strategy(options["strategy"], corrupt_step, corrupt_value)
+    offer, strategy = _read_offer(options), solver_strategy(options["strategy"], corrupt_step, corrupt_value)
     _serve("solver", options, lambda session: Solver(session, offer, strategy, states_url))
 
 
@@ -196,18 +212,17 @@ def solver(
 @_offer_options
 @_strategy_options("verifier")
 @click.option("--friend", type=ACCOUNT, help="The solver whose proofs an `accomplice` passes unseen.")
-def verifier(price: int, bond: int, capacity: int, friend: bytes | None, **options: Any) -> None:
+def verifier(friend: bytes | None, **options: Any) -> None:
     """Replay randomly drawn segments of other people's work, and dispute what differs.
 
     A verdict that comes too late costs part of the bond, and so does one that is wrong.
     """
     from solvent.ml.adversaries.strategies import verifier_strategy
-    from solvent.ml.workers.registration import Offer
     from solvent.ml.workers.verifier import Verifier
 
     if (options["strategy"] == "accomplice") != (friend is not None):
         raise click.UsageError("--strategy accomplice and --friend go together")
-    offer, strategy = Offer(price, bond, capacity), verifier_strategy(options["strategy"], friend or b"")
+    offer, strategy = _read_offer(options), verifier_strategy(options["strategy"], friend or b"")
     _serve("verifier", options, lambda session: Verifier(session, offer, strategy))
 
 

@@ -31,7 +31,8 @@ def read_standings(client: Client, account: bytes) -> list[Standing]:
             known = client.read(workers.KNOWLEDGE, (account, role))
             leaving = client.read(workers.UNBONDING, (account, role)) or ()
             rules = known.rules if known else system.FIRST_RULES
-            found.append(Standing(worker, rules, leaving, network, clock))
+            terms, paused = (client.read(item, (account, role)) for item in (workers.TERMS, workers.PAUSED))
+            found.append(Standing(worker, rules, leaving, network, clock, terms, paused is not None))
     return found
 
 
@@ -76,6 +77,9 @@ def status_document(client: Client, account: bytes) -> dict[str, Any]:
                 "locked": str(one.worker.locked),
                 "price": str(one.worker.price),
                 "capacity": one.worker.capacity,
+                "paused": one.is_paused,
+                "maxStake": None if one.maximum_stake is None else str(one.maximum_stake),
+                "privateTasks": one.takes_private,
                 "standing": not one.obstacle(),
                 "obstacle": one.obstacle() or None,
                 "jobs": ["0x" + job.hex() for job in one.worker.jobs],
@@ -103,6 +107,10 @@ def print_status(document: dict[str, Any]) -> None:
         say("")
         bond = f"{format_amount(int(role['bond']))}, of which {format_amount(int(role['locked']))} back tasks"
         say(f"As a {role['role']} it asks {role['price']} for a unit of gas, with a bond of {bond}.")
+        if role["maxStake"] is not None:
+            say(f"It stakes at most {format_amount(int(role['maxStake']))} on one job.")
+        if not role["privateTasks"]:
+            say("It is not drawn for private tasks.")
         say(f"It gets no work: {role['obstacle']}." if role["obstacle"] else "It stands for draws.")
         for job in role["jobs"]:
             say(f"On task {job}.")

@@ -16,6 +16,7 @@ from solvent.ml.submitter.files import tasks_folder
 from solvent.runtime.crypto import KeyFormatError, from_ss58, public_key, to_ss58
 from solvent.runtime.pallets import groups, system, workers
 from solvent.runtime.pallets.tasks.closed import CLOSED_SINCE
+from solvent.runtime.pallets.workers.consent import takes_private
 from solvent.sending import describe_refusal, send_and_wait
 
 if TYPE_CHECKING:
@@ -79,19 +80,29 @@ def find_lacking(client: Client, chosen: Chosen | None, wanted: int) -> str:
     """Why none of the chosen workers could take a task that ``wanted`` verifiers audit; empty where some can."""
     if chosen is None:
         return ""
-    solvers, verifiers = (_count(client, role, chosen.accounts) for role in workers.ROLES)
+    (solvers, out), (verifiers, more) = (_count(client, role, chosen.accounts) for role in workers.ROLES)
     if solvers and verifiers >= wanted:
         return ""
+    unwilling = ", ".join(map(to_ss58, dict.fromkeys(out + more)))
+    advice = f" Not opted in to private tasks: {unwilling}; ask them to run with --private-tasks." if unwilling else ""
     return (
         f"It would wait: of the {len(chosen.accounts)} chosen accounts, {solvers} solve and {verifiers} verify under "
-        f"version {CLOSED_SINCE} of the rules; it takes 1 and {wanted}."
+        f"version {CLOSED_SINCE} of the rules; it takes 1 and {wanted}.{advice}"
     )
 
 
-def _count(client: Client, role: str, accounts: Collection[bytes]) -> int:
-    there = frozenset(client.read(workers.ROSTER, role) or ()) & frozenset(accounts)
-    known = (client.read(workers.KNOWLEDGE, (who, role)) for who in there)
-    return sum(said is not None and said.rules >= CLOSED_SINCE for said in known)
+def _count(client: Client, role: str, accounts: Collection[bytes]) -> tuple[int, list[bytes]]:
+    """Return how many of these accounts take private tasks in a role, and those that could but have not opted in."""
+    willing, unwilling = 0, []
+    for who in accounts:
+        worker, said = client.read(workers.WORKERS, (who, role)), client.read(workers.KNOWLEDGE, (who, role))
+        if worker is None or not worker.bond or said is None or said.rules < CLOSED_SINCE:
+            continue
+        if takes_private(client.read(workers.TERMS, (who, role)), said.rules):
+            willing += 1
+        else:
+            unwilling.append(who)
+    return willing, unwilling
 
 
 def stays_at_home(bundle: Bundle) -> bool:

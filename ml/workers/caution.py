@@ -5,6 +5,9 @@ much rounding matters changes in the course of a training, and a task may be bui
 Hence the first segment, and later ones that nobody can foretell, are judged here as a verifier would, and so is the one
 after a segment that came nearer than usual. Where one comes too near to the tolerance, all that was trained since the
 last good one is trained again, exactly: that is never wrong.
+
+That leaves a small risk for each audited segment, which a submitter could multiply by asking for many audits or a large
+stake. If the expected loss is too large a part of the fee, the whole task is trained exactly (`explain_risk`).
 """
 
 from __future__ import annotations
@@ -20,8 +23,9 @@ from solvent.ml.training.replay import Runner, State
 from solvent.ml.workers.common.journal import Journal
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
-from solvent.runtime.market_parameters import PARTS
-from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.market_parameters import PARTS, MarketParameters
+from solvent.runtime.pallets.tasks import Task, TaskSpec, segment_count
+from solvent.runtime.pallets.tasks.pricing import count_audited
 from solvent.runtime.vm.tolerance import judge_figures
 
 MARGIN = 2
@@ -32,6 +36,26 @@ NEAR = 4
 """An end beyond this part has the next segment judged, too: noise seldom grows at once (`solvent bench noise`)."""
 ONE_IN = 16
 """How many segments there are for each that is judged, on average."""
+FALSE_POSITIVES = 1e-3
+"""The share of honest segments that fail an audit (`solvent bench noise`)."""
+MAXIMUM_RISK = 0.15
+"""The largest expected loss, as a part of the fee. It admits every task with the default audits at its price limit."""
+
+
+def expected_loss(task: Task, market: MarketParameters) -> float:
+    """Return the part of its fee that an honest solver expects to lose with ordinary kernels, in the worst case: its
+    stake answers to one audit more than the task has verifiers (`solvent.runtime.pallets.reports.outcome`)."""
+    audited = min((task.spec.verifiers + 1) * count_audited(task.spec, market), segment_count(task.spec) - 1)
+    fee = task.estimate.gas * task.price
+    return (1 - (1 - FALSE_POSITIVES) ** audited) * (fee + task.estimate.solver_lock) / fee
+
+
+def explain_risk(task: Task, market: MarketParameters) -> str:
+    """Return why a tolerant task is too risky for ordinary kernels, or an empty string if it is not."""
+    loss = expected_loss(task, market)
+    if loss <= MAXIMUM_RISK:
+        return ""
+    return f"false positives of its audits would cost {loss:.0%} of the fee on average; the limit is {MAXIMUM_RISK:.0%}"
 
 
 class TooCoarse(SolventError):

@@ -14,6 +14,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
+from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.storage import Worker
 from solvent.runtime.releases.versions import worker_version
 
@@ -29,32 +30,41 @@ class OfferNotPossible(SolventError):
 @dataclass(frozen=True)
 class Offer:
     """What a worker asks for and stakes: price for a unit of gas, bond in units of balance, jobs held at once, or 0 to
-    finish those at hand."""
+    finish those at hand. It stakes at most ``max_stake`` units on one job, and takes ``private`` tasks that name it."""
 
     price: int
     bond: int
     capacity: int = 4
+    max_stake: int | None = None
+    private: bool = True
 
 
 def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     """Register, top up the bond and set the ask, as far as the chain differs from the offer. Returns the record. Raises
     `HasLeft` where the worker is to take no more tasks, and is on none."""
     known: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
-    if _is_leaving(session, known, offer):
+    most = consent.ANY_STAKE if offer.max_stake is None else min(offer.max_stake, consent.ANY_STAKE)
+    terms = session.figures.terms = workers.SetTerms(role, most, offer.private)
+    is_paused = _is_paused(session, known)
+    if _is_leaving(session, None if is_paused else known, offer):
         if known is None or not known.jobs:
             raise HasLeft(f"{session.address} is on no task as a {role}, and is to take none")
         if not known.capacity:
             return known
-    if known is not None:
-        declare_rules(session, role)  # before an ask that could bring a task which this release does not know
+    if known is not None:  # before an ask that could bring a task which this worker does not know, or does not want
+        _state_terms(session, terms)
+        declare_rules(session, role)
     limits = _limits_to_state(session, role)
     if known is None or known.bond == 0:
         _require_bond(session, offer.bond, offer.bond)
         require_place(session.chain, role, offer)
         session.call_all("workers", (workers.Register(role, offer.bond, offer.price, offer.capacity), *limits))
         session.journal.event("registered", account=session.address, bond=offer.bond, price=offer.price)
+        _state_terms(session, terms)
     elif not _renew(session, known, offer, limits):
         return known
+    elif is_paused and offer.capacity:
+        session.journal.warn("ask_resumed", reason="the chain paused it because this worker missed an acceptance")
     found: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
     if found is None:
         raise CallFailed(f"{session.address} registered as {role}, but the chain does not list it")
@@ -84,6 +94,25 @@ def _is_leaving(session: Session, known: Worker | None, offer: Offer) -> bool:
     made = session.figures.record
     is_ended = known is not None and made is not None and not known.capacity and known.since >= made.since
     return is_ended or not offer.capacity
+
+
+def _is_paused(session: Session, known: Worker | None) -> bool:
+    """Return whether the chain, and not the worker's owner, has ended its ask."""
+    if known is None or known.capacity:
+        return False
+    return session.chain.read(workers.PAUSED, (known.account, known.role)) is not None
+
+
+def _state_terms(session: Session, terms: workers.SetTerms) -> None:
+    """Put the worker's terms on chain, if the runtime has them. Otherwise it declines what they exclude."""
+    in_force = session.chain.read(system.RUNTIME_VERSION)
+    if min(in_force, worker_version(in_force)) < consent.CONSENT_SINCE:
+        return
+    stated: workers.Terms | None = session.chain.read(workers.TERMS, (session.account, terms.role))
+    if stated is None or (stated.maximum_stake, stated.private) != (terms.maximum_stake, terms.private):
+        session.call("workers", terms)
+        most = None if terms.maximum_stake == consent.ANY_STAKE else terms.maximum_stake
+        session.journal.event("terms_stated", max_stake=most, private=terms.private)
 
 
 def declare_rules(session: Session, role: str) -> None:

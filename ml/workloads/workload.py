@@ -13,6 +13,7 @@ import json
 import secrets
 import shutil
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -21,14 +22,14 @@ from operator import mul
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, cast
 
-from solvent.client import Client
+from solvent.client import Client, NodeUnreachable
 from solvent.ml.submitter.chosen import Chosen, find_chosen, kept_keys
 from solvent.ml.submitter.errors import ChainRefused, NoResult, TooDear
 from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.names import keep_named
 from solvent.ml.submitter.parts import Rule, Score
-from solvent.ml.submitter.results import PROVEN, Trained, fetch_end, find_end
+from solvent.ml.submitter.results import PROVEN, End, Trained, fetch_end, find_end
 from solvent.ml.submitter.snapshots import Snapshot, take_snapshot
 from solvent.ml.submitter.submission import complete_submission, prepare, seal_samples, submit_bundle
 from solvent.ml.submitter.submitter import SubmittedTask
@@ -46,6 +47,7 @@ from solvent.ml.workloads.shards import make_room
 from solvent.runtime import codec
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.crypto import public_key
+from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.proofs import ORIGINS
 from solvent.runtime.pallets.tasks import TASKS, Cancel, Estimate, TaskSpec, task_id
 from solvent.runtime.pallets.tasks.storage import OVER, POOLED
@@ -123,6 +125,10 @@ class Workload:
         self.kept = KeptEnds(course.folder / "ends", course.frozen)
         self.last: Ends = {}
         """The tasks that were merged last."""
+        self._fetched: dict[tuple[bytes, bytes], Base] = {}
+        """The ends that have arrived in this round, by task and root."""
+        self._looks: Counter[tuple[bytes, bytes]] = Counter()
+        """How often the others were found missing."""
 
     # --- what was submitted
 
@@ -208,6 +214,7 @@ class Workload:
             arrived = self._wait(number, merge, watch)
             ends = {one: ends[one] for one in ends if one == number - 1}  # no later merge reads the others
             ends[number] = self.last = self._read_ends(number, arrived)
+            self._fetched.clear()
             self.kept.leave([root for one in ends for root in self.notes[ENDS + str(one)].values()])
             score = rule.measure(self.course.whole, self.course.merged(_ends_of(self.last)))
             yield Round(number, self.known(number), tuple(arrived), score, time.monotonic() - began)
@@ -309,7 +316,7 @@ class Workload:
             self._has_settled()
             seen = {shard: take_snapshot(self.me.client, task) for shard, task in self.known(number).items()}
             watch(number, seen)
-            arrived = [shard for shard, one in seen.items() if one.task.status in PROVEN]
+            arrived = [shard for shard, one in seen.items() if self._has_arrived(one)]
             lost = [shard for shard, one in seen.items() if one.over and shard not in arrived]
             if enough is None and len(arrived) >= quorum:
                 enough = time.monotonic() + self.patience.again * (time.monotonic() - began)
@@ -324,10 +331,39 @@ class Workload:
             self.keys.look()
             self.rest()
         if len(arrived) < quorum:
-            reasons = [f"shard {shard + 1} {seen[shard].task.status}" for shard in lost]
+            reasons = [f"shard {shard + 1} {_describe_loss(seen[shard])}" for shard in lost]
             title = self.course.scheme.title(number)
             raise NoResult(f"{title} has {len(arrived)} of at least {quorum} shards: {', '.join(reasons)}")
         return arrived
+
+    def _has_arrived(self, shard: Snapshot) -> bool:
+        """Return whether a shard's end is here. A proof is not enough, since its solver may withhold the state. A
+        failed download is repeated less and less often, and once more when the task has settled."""
+        task = task_id(shard.task.spec)
+        end = find_end(self.me.client, task) if shard.task.status in PROVEN else None
+        if end is None:
+            return False
+        key = (task, end.root)
+        self._looks[key] += 1
+        if key not in self._fetched and (end.is_settled or self._looks[key].bit_count() == 1):
+            try:
+                self._fetch(task, end)
+            except NodeUnreachable:
+                raise
+            except SolventError:
+                return False
+        return key in self._fetched
+
+    def _fetch(self, task: bytes, end: End) -> Base:
+        """Return a task's end, downloading it unless it is on this machine."""
+        base = self._fetched.get((task, end.root)) or self.kept.read(task, end.root.hex())
+        if base is None:
+            have = self.kept.common or self.course.brought
+            state, roots = fetch_end(self.me.client, task, end, have, self.course.layout)
+            base = Base(task, {name: note_root(array, roots[name]) for name, array in state.items()}, roots)
+            self.kept.keep(base, end.root.hex())
+        self._fetched[task, end.root] = base
+        return base
 
     # --- what was merged
 
@@ -347,9 +383,7 @@ class Workload:
         end = find_end(self.me.client, task)
         if end is None or noted not in (None, end.root.hex()):
             raise Fallen(number)
-        state, roots = fetch_end(self.me.client, task, end, self.kept.common or self.course.brought, self.course.layout)
-        base = Base(task, {name: note_root(array, roots[name]) for name, array in state.items()}, roots)
-        self.kept.keep(base, end.root.hex())
+        base = self._fetch(task, end)
         self._note(ENDS + str(number), str(shard), end.root.hex())
         return base
 
@@ -388,6 +422,10 @@ class Workload:
         task = self.notes[part].pop(shard)
         self._note(ASIDE, task, task)
         return bytes.fromhex(task)
+
+
+def _describe_loss(shard: Snapshot) -> str:
+    return "settled, but its model cannot be fetched" if shard.task.status in PROVEN else shard.task.status
 
 
 def _ends_of(ends: Ends) -> dict[int, Tensors]:

@@ -130,10 +130,14 @@ class PassedByJson(TypedDict):
 
 
 class StandingJson(TypedDict):
-    """A worker in one role: ``obstacle`` says why it can be drawn for nothing, and is null where it can."""
+    """A worker in one role: ``obstacle`` says why it can be drawn for nothing, and is null where it can. Its ask
+    is ``paused`` after a missed acceptance. ``maxStake`` is for one job, and null if only the bond limits it."""
 
     role: RoleJson
     obstacle: str | None
+    paused: bool
+    maxStake: AmountJson | None
+    privateTasks: bool
     passedBy: list[PassedByJson]
 
 

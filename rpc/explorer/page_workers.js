@@ -120,6 +120,8 @@ function standingOf(one) {
   const badge = one.obstacle ? p.badge("waits", "bad", "gets no work") : p.badge("stands", "good", "stands for draws");
   return [
     h("p", {}, badge, one.obstacle ? [" ", withCode(one.obstacle)] : null),
+    one.maxStake ? h("p", {}, "It stakes at most ", p.amount(one.maxStake), " on one job.") : null,
+    one.privateTasks === false ? h("p", {}, "It is not drawn for private tasks.") : null,
     one.obstacle || !one.passedBy.length ? null : p.table("Why it has not got the latest tasks", passedColumns, one.passedBy),
   ];
 }

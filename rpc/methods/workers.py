@@ -77,6 +77,9 @@ def get_standing(node: NodeView, account: bytes) -> WorkerStandingJson:
             {
                 "role": one.worker.role,
                 "obstacle": one.obstacle() or None,
+                "paused": one.is_paused,
+                "maxStake": None if one.maximum_stake is None else str(one.maximum_stake),
+                "privateTasks": one.takes_private,
                 "passedBy": [
                     {"reason": reason, "tasks": count} for reason, count in latest_reasons(node, state, one).items()
                 ],

@@ -8,6 +8,7 @@ from solvent.runtime.amounts import format_amount
 from solvent.runtime.pallets import groups, proofs, tasks, workers
 from solvent.runtime.pallets.proofs.storage import REPLACED
 from solvent.runtime.pallets.tasks.storage import OVER, POOLED
+from solvent.runtime.pallets.workers.consent import ANY_STAKE, accepts, takes_private
 from solvent.runtime.pallets.workers.storage import Chunk, Worker
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.state import State
@@ -23,13 +24,26 @@ LATE = "the draw began before this worker made its present offer"
 
 @dataclass(frozen=True)
 class Standing:
-    """An account in one role, on a network with these parameters. ``rules`` is what it has said that it knows."""
+    """An account in one role, on a network with these parameters. ``rules`` is what it has said that it knows,
+    ``terms`` what it has agreed to, and ``is_paused`` whether a missed acceptance has paused its ask."""
 
     worker: Worker
     rules: int
     leaving: tuple[Chunk, ...]
     network: Parameters
     clock: int
+    terms: workers.Terms | None = None
+    is_paused: bool = False
+
+    @property
+    def maximum_stake(self) -> int | None:
+        """The most that it stakes on one job; None if only the bond limits that."""
+        return None if self.terms is None or self.terms.maximum_stake == ANY_STAKE else self.terms.maximum_stake
+
+    @property
+    def takes_private(self) -> bool:
+        """Whether it is drawn for private tasks that name it."""
+        return takes_private(self.terms, self.rules)
 
     @property
     def spare(self) -> int:
@@ -44,6 +58,8 @@ class Standing:
             return f"its bond is taken out: `{start}` begins anew"
         if worker.bond < least:
             return f"its bond is {format_amount(worker.bond)}, and the network asks for {format_amount(least)}"
+        if self.is_paused:
+            return f"it missed an acceptance, so the chain paused its ask; it resumes as soon as `{start}` runs"
         if not worker.capacity:
             return f"it has stopped, and asks for no tasks: start it with `{start}`"
         if len(worker.jobs) >= worker.capacity:
@@ -77,11 +93,16 @@ class Standing:
         needed, readers = tasks.needed_rules(state, name), groups.READERS.get(state, name)
         if readers is not None and all(one.account != worker.account for one in readers.keys):
             return "it was for chosen workers, and this is none of them"
-        lock = tasks.reservation_of(state, task, worker.role).total
+        reservation = tasks.reservation_of(state, task, worker.role)
+        lock, most = reservation.total, self.maximum_stake
         if worker.price > limit:
             return f"it asks {worker.price} for a unit of gas, and the limit was {limit}"
         if needed > self.rules:
             return f"it needed version {needed} of the rules, and this worker has said that it knows {self.rules}"
+        if readers is not None and not self.takes_private:
+            return "it was private, and this worker has not opted in (--private-tasks)"
+        if most is not None and reservation.stake > most:
+            return f"it staked {format_amount(reservation.stake)}, and --max-stake is {format_amount(most)}"
         if lock > self.spare:
             return f"it took {format_amount(lock)} of free bond, and there is {format_amount(self.spare)}"
         return self._lack_of_room(state, name)
@@ -120,6 +141,8 @@ class Standing:
         limit, rules = task.spec.price_limit, tasks.needed_rules(state, name)
         lock = tasks.reservation_of(state, task, workers.VERIFIER).total
         asks = workers.standing_asks(state, workers.VERIFIER, limit, lock, EVER, barred, rules)
+        stake, is_private = task.estimate.verifier_lock, groups.is_closed(state, name)
+        asks = [ask for ask in asks if accepts(state, ask.account, workers.VERIFIER, stake, is_private, EVER)]
         return len(tasks.with_room(state, name, workers.VERIFIER, asks))
 
     def _not_drawn_to_audit(self, task: tasks.Task, board: proofs.Board | None) -> str:

@@ -52,7 +52,9 @@ def standings_of(state: State, account: bytes) -> list[Standing]:
         if worker is not None:
             known = workers.KNOWLEDGE.get(state, (account, role))
             leaving = workers.UNBONDING.get(state, (account, role)) or ()
-            found.append(Standing(worker, known.rules if known else system.FIRST_RULES, leaving, network, clock))
+            rules = known.rules if known else system.FIRST_RULES
+            agreed = workers.TERMS.get(state, (account, role)), workers.PAUSED.contains(state, (account, role))
+            found.append(Standing(worker, rules, leaving, network, clock, *agreed))
     return found
 
 

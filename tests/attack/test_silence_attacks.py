@@ -1,13 +1,15 @@
-"""Solvers that fall silent in a dispute to ruin the verifiers that passed their claim, or to spare them."""
+"""Solvers that lose a dispute on purpose to ruin the verifiers that passed their claim, or to spare them."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from copy import copy
 
 import pytest
 
-from solvent.runtime.pallets import disputes, proofs
-from tests.dispute.test_pallet import ALICE, CHEAT, HONEST, Court
+from solvent.ml.dispute.defender import Defender
+from solvent.runtime.pallets import proofs
+from tests.dispute.test_pallet import ALICE, CHEAT, HONEST, Court, run
 from tests.market import referee
 from tests.market.market import WHISTLEBLOWERS, Market
 from tests.support.chain import account
@@ -54,18 +56,28 @@ def test_silence_costs_a_cheat_its_whole_lock_and_more_than_the_task_could_have_
     assert loss >= everything, "even if the challenger is the solver's own sock puppet"
 
 
-def test_a_computed_verdict_still_slashes_the_verifiers_that_passed_the_lie() -> None:
-    court = Court(CHEAT)
-    lock = court.record.estimate.verifier_lock
-    verifiers = court.auditors()
+class Throwing(Court):
+    """A solver that has trained honestly, and in the dispute lies about the first of the segment's two steps."""
+
+    def defender(self) -> Defender:
+        tracer = copy(run(CHEAT)[1][2])
+        start, middle, _ = tracer.state_roots()
+        tracer.state_roots = lambda: (start, middle, self.checkpoints()[2])  # type: ignore[method-assign]
+        return Defender(tracer)
+
+
+def test_a_solver_that_throws_a_dispute_about_a_true_claim_ruins_no_verifier() -> None:
+    court = Throwing(HONEST)
+    before = {suri: court.owned(suri) for suri in court.auditors()}
     court.open(ALICE)
     court.play()
     court.skip(1)
-    verdict = disputes.VERDICTS.get(court.state, 0)
-    assert verdict is not None
-    assert verdict.reason != "silence"
-    slashed = {one.account: one.amount for one in court.record.slashes if one.role == "verifier"}
-    assert slashed == {account(suri): lock for suri in verifiers}
+    loss = proofs.LOSSES.get(court.state, proofs.LossKey(court.task, 1, account(court.accused)))
+    assert loss is not None
+    assert loss.refuted == (2,), "the chain has computed that the solver was wrong"
+    assert [one.role for one in court.record.slashes] == ["solver"]
+    for suri, owned in before.items():
+        assert court.owned(suri) == owned + court.audit(suri).gas * court.spec.price_limit
 
 
 @pytest.fixture

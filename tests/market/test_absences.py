@@ -9,7 +9,7 @@ import pytest
 
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import DEV_MARKET, LIVE_MARKET, PARTS
-from solvent.runtime.pallets import balances, proofs, tasks, treasury
+from solvent.runtime.pallets import balances, tasks, treasury, workers
 from solvent.runtime.pallets.tasks.duties import (
     ACCEPT_AUDIT,
     ACCEPT_TASK,
@@ -24,6 +24,7 @@ from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, carried_bytes, 
 from solvent.runtime.parameters import DEV, MAINNET, TESTNET
 from solvent.runtime.renewal import renew
 from tests.market.market import SPEC, TOKEN, Market, checked, init_program, training_program
+from tests.market.test_takeover import take_over
 from tests.market.tolerant import TOLERANT, Tolerant
 from tests.support.chain import account
 
@@ -156,34 +157,29 @@ def test_a_full_pot_does_not_keep_verifiers_from_work_that_was_found_to_have_som
     assert market.stake(verifier) == market.record.estimate.verifier_lock
 
 
-def test_a_solver_that_vanishes_repays_the_submitter_what_it_has_spent_in_vain() -> None:
+@pytest.mark.parametrize("accepts", [False, True])
+def test_a_fine_goes_to_the_treasury_and_repays_no_profile(accepts: bool) -> None:
+    """The profile may have been paid to the submitter's own verifier, which would then earn from the outage."""
+    market = Tolerant(spec=replace(TOLERANT, price_limit=5_000_000))
+    market.to_training() if accepts else market.to_assigned()
+    before, solver = market.owned("//Submitter"), market.solver
+    market.until("pooled")
+    fine = market.record.estimate.solver_fee // (10 if accepts else 100)
+    assert market.events(workers.Slashed) == [workers.Slashed(account(solver), "solver", market.task, fine, fine)]
+    assert market.owned("//Submitter") == before
+
+
+def test_a_solver_that_was_training_at_the_upgrade_still_repays_the_profile() -> None:
     market = Tolerant(spec=replace(TOLERANT, price_limit=5_000_000))
     market.to_pooled()
     profile = sum(payment.amount for payment in market.record.payments)
     market.to_training()
+    take_over(market)
     before = market.owned("//Submitter")
     market.until("pooled")
     (penalty,) = (slash.amount for slash in market.record.slashes)
     assert penalty == min(profile, market.record.estimate.solver_fee), "never more than the fee"
     assert market.owned("//Submitter") - before == penalty
-    assert market.record.payments[-1] == tasks.Payment(account("//Submitter"), "refund", penalty)
-    assert proofs.PROOFS.get(market.state, market.task) is None
-
-
-@pytest.mark.parametrize(("interval", "is_whole"), [(20, True), (250, False)])
-def test_where_all_solvers_vanish_their_fees_repay_the_profile(interval: int, is_whole: bool) -> None:
-    """Unless it cost more than these fees together, as in a task of a few segments: nobody loses more by silence."""
-    market = Tolerant(spec=replace(TOLERANT, price_limit=5_000_000, checkpoint_interval=interval))
-    market.to_pooled()
-    before, profile = market.owned("//Submitter"), sum(payment.amount for payment in market.record.payments)
-    while market.record.status != "expired":
-        if market.record.status == "assigned":
-            market.submit(market.solver, tasks.Accept(market.task))
-        market.skip(1)
-    estimate = market.record.estimate
-    repaid = market.owned("//Submitter") - before + estimate.listing_fee
-    assert repaid == (profile if is_whole else 2 * estimate.solver_fee)
-    assert [0 < slash.amount <= estimate.solver_fee for slash in market.record.slashes] == [True, True]
 
 
 def test_nobody_makes_a_window_for_challenges_short_on_a_development_chain() -> None:

@@ -104,7 +104,7 @@ def test_finders_of_a_forced_error_share_the_jackpot_after_a_second_window(finde
     market = Pot(ALWAYS)
     assert market.audit(market.verifier).witness == FALSE
     replayed = market.replayed(market.verifier)
-    assert market.jackpot == min(50 * replayed, (FULL) // 10)
+    assert market.jackpot == min(50 * replayed, 20 * market.record.estimate.solver_fee), "what a slash would fund"
     crowd = [ANNA, BERT, VERIFIERS[4]][:finders]
     for who in crowd:
         market.commit(who, market.truth)
@@ -273,7 +273,7 @@ def test_a_verifier_that_loses_to_a_friend_by_silence_pays_those_who_found_the_t
 
 
 @pytest.mark.parametrize("tail", [1, 2, 300])
-def test_the_pot_receives_what_it_is_expected_to_pay(tail: int) -> None:
+def test_the_pot_receives_at_least_what_it_is_expected_to_pay(tail: int) -> None:
     """Segments of 1,000 steps and of ``tail``, of which one is drawn: the jackpot and the pot's share go by what was
     replayed, so that nobody empties the pot by tasks whose audits are priced for the longer one."""
     spec = replace(SPEC, steps=1000 + tail, checkpoint_interval=1000, scalar_rows=1000 + tail, audits=1, verifiers=3)
@@ -283,7 +283,10 @@ def test_the_pot_receives_what_it_is_expected_to_pay(tail: int) -> None:
     jackpots = [market.audit(verifier).jackpot for verifier in market.auditors()]
     market.until("settled")
     paid = sum(payment.amount for payment in market.record.payments if payment.role == "jackpot")
-    assert paid == sum(jackpots) // DEV_MARKET.forced_rarity
+    replayed = [proofs.witnessed_gas(spec, market.record.estimate, market.segments(one)) for one in market.auditors()]
+    funded = market.record.estimate.solver_fee // 3 * 20
+    assert jackpots == [min(50 * gas * spec.price_limit, funded) for gas in replayed]
+    assert paid == 50 * sum(replayed) * spec.price_limit // DEV_MARKET.forced_rarity >= sum(jackpots) // 20
 
 
 def test_what_needs_no_replay_wins_no_jackpot() -> None:

@@ -4,13 +4,27 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.commitments import state_leaf, state_tree
-from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets import disputes, proofs, tasks, workers
+from solvent.runtime.pallets.proofs.lineage import FOOTINGS
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.program import Input, Named, Node, Program
-from tests.market.market import SUBMITTER, checked, training_program, with_salt
+from tests.market.market import (
+    SALT,
+    SOLVERS,
+    SPEC,
+    SUBMITTER,
+    VERIFIERS,
+    WHISTLEBLOWERS,
+    checked,
+    training_program,
+    with_salt,
+)
 from tests.market.stacked import END, FINAL, Stacked
+from tests.support.chain import account
 
 KIND = ("f32", (4,))
 NAMES = ("0/w", "1/w")
@@ -105,3 +119,87 @@ def test_each_tensor_is_shown_once_by_the_submitter_while_the_task_is_open() -> 
     market.reject(SUBMITTER, trace(market.first, 0), "WrongOrigin")
     market.submit(SUBMITTER, tasks.Cancel(MERGE))
     market.reject(SUBMITTER, trace(market.second, 1), "WrongStatus")
+
+
+class Rounds(Stacked):
+    """The first task is in its window, and the others start from its end."""
+
+    __test__ = False
+
+    def __init__(self) -> None:
+        super().__init__(solvers=2, spec=replace(SPEC, verifiers=1, audits=1, price_limit=10**8), challenge_blocks=60)
+        self.author(*[(who, workers.Declare("solver", 2)) for who in SOLVERS[:2]])
+        self.author(*[(who, workers.Declare("verifier", 2)) for who in VERIFIERS[:3]])
+        self.to_window()
+        self.first, self.base = self.spec, self.task
+
+    def look_at(self, spec: tasks.TaskSpec) -> None:
+        self.spec, self.task = spec, tasks.task_id(spec)
+
+    def submission(self) -> tasks.Submit:
+        if self.spec.init_program == MERGED.init_program:
+            return tasks.Submit(encode(self.spec), encode(training_program()), encode(merging()), FINAL * 2)
+        return super().submission()
+
+    def add_shard(self, number: int, price_limit: int = SPEC.price_limit) -> tasks.TaskSpec:
+        """Train a task that starts from the first one's end."""
+        self.look_at(replace(MERGED, salt=bytes([number]) * 32, verifiers=1, audits=1, price_limit=price_limit))
+        self.to_pooled()
+        for place in (0, 1):
+            self.submit(SUBMITTER, replace(trace(self.base, place), task=self.task))
+        self.to_window()
+        return self.spec
+
+    def refute_base(self) -> proofs.ProofVoided:
+        """Let the solver of the first task lose a dispute by silence."""
+        self.look_at(self.first)
+        who = WHISTLEBLOWERS[0]
+        self.submit(who, disputes.Commit(self.base, disputes.commitment_of(self.base, 2, SALT, account(who))))
+        while self.board.phase == "window":
+            self.skip(1)
+        self.submit(who, disputes.Reveal(0, 2, SALT))
+        self.until("pooled")
+        (voided,) = self.events(proofs.ProofVoided)
+        self.submit(SUBMITTER, tasks.Cancel(self.base))
+        return voided
+
+    def other_parameters(self) -> dict[str, dict[str, Any]]:
+        return {"disputes": {"clock_blocks": 6}}
+
+
+def cost_of(market: Rounds, spec: tasks.TaskSpec) -> int:
+    task = tasks.require_task(market.state, tasks.task_id(spec))
+    assert task.status == "settled"
+    return sum(one.amount for one in task.payments if one.role != "refund")
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_covered", [True, False])
+def test_a_slash_repays_the_tasks_on_a_refuted_base_before_the_treasury_has_any(is_covered: bool) -> None:
+    market = Rounds()
+    shards = [market.add_shard(number, 10**6 if is_covered else 10**8) for number in (20, 21)]
+    voided = market.refute_base()
+    repaid = next(one.amount for one in market.record.payments if one.role == "refund")
+    market.look_at(shards[-1])
+    market.until("settled")
+    wasted = sum(cost_of(market, spec) for spec in shards)
+    if is_covered:
+        assert wasted <= repaid < wasted + wasted // 2
+        assert voided.to_treasury > 0
+    else:
+        assert 0 < repaid < wasted
+        assert voided.to_treasury == 0
+
+
+@pytest.mark.extended
+def test_a_task_that_continues_one_on_a_refuted_base_inherits_its_footing() -> None:
+    market = Rounds()
+    shard = market.add_shard(20)
+    market.refute_base()
+    market.look_at(shard)
+    market.until("settled")
+    for _ in range(2):
+        market.continue_().to_pooled()
+        assert proofs.find_footing(market.state, market.task) == "fallen"
+        market.to_window().until("settled", 100)
+        assert FOOTINGS.get(market.state, market.task) is False

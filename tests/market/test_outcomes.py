@@ -115,13 +115,10 @@ def test_a_verifier_that_failed_one_segment_does_not_vouch_for_the_others() -> N
 def test_a_whistleblower_wins_half_the_stake_and_the_rest_repays_the_audits() -> None:
     market = Market(solvers=2).to_window()
     solver, estimate = market.solver, market.record.estimate
-    drawn = [market.segments(suri) for suri in market.auditors()]
-    segment = next(k for k in range(1, 5) if k not in drawn[0])
-    honest = [suri for suri in market.auditors() if segment not in market.segments(suri)]
-    guilty = [suri for suri in market.auditors() if segment in market.segments(suri)]
+    segment, honest = 1, market.auditors()
     gas = {suri: market.audit(suri).gas for suri in honest}
     open_dispute(market, ANNA, segment)
-    before = {suri: market.owned(suri) for suri in (SUBMITTER, solver, ANNA, *honest, *guilty)}
+    before = {suri: market.owned(suri) for suri in (SUBMITTER, solver, ANNA, *honest)}
     market.submit("//Alice", referee.Win(market.task, segment, account(ANNA)))
     pot, escrow = balances.free(market.state, treasury.ACCOUNT), market.record.escrow
     market.skip(1)
@@ -131,11 +128,8 @@ def test_a_whistleblower_wins_half_the_stake_and_the_rest_repays_the_audits() ->
     assert market.owned(solver) == before[solver] - stake
     for suri in honest:
         assert market.owned(suri) == before[suri] + repaid[suri]
-    for suri in guilty:
-        assert market.owned(suri) == before[suri] - estimate.verifier_lock
-    taken = stake + len(guilty) * estimate.verifier_lock
-    to_treasury = taken - reward - sum(repaid.values())
-    figures = (reward, taken, sum(repaid.values()), to_treasury)
+    to_treasury = stake - reward - sum(repaid.values())
+    figures = (reward, stake, sum(repaid.values()), to_treasury)
     assert market.events(proofs.ProofVoided) == [
         proofs.ProofVoided(market.task, account(solver), (account(ANNA),), *figures)
     ]
@@ -174,19 +168,15 @@ def test_a_reviewer_of_an_earlier_attempt_does_not_solve_the_next_one() -> None:
     market.until("expired")
 
 
-def test_a_verifier_that_passed_the_losing_segment_loses_its_lock_and_the_task() -> None:
+def test_a_verifier_that_passed_the_losing_segment_keeps_its_stake() -> None:
     market = Market(solvers=2, verifiers=4).to_window()
-    lock = market.record.estimate.verifier_lock
-    guilty = market.auditors()
+    passed = market.auditors()
     open_dispute(market, ANNA, 0)
     win(market, ANNA, 0)
-    for suri in guilty:
+    for suri in passed:
         worker = market.worker(suri)
-        assert (worker.bond, worker.locked, worker.faults) == (BOND - lock, 0, 1)
-        assert account(suri) in market.record.excluded
-    assert sorted(slash.role for slash in market.record.slashes) == ["solver", "verifier", "verifier"]
-    market.to_auditing()
-    assert not set(market.auditors()) & set(guilty)
+        assert (worker.bond, worker.locked, worker.faults, market.audit(suri).status) == (BOND, 0, 0, "voided")
+    assert [slash.role for slash in market.record.slashes] == ["solver"]
 
 
 def test_a_verifier_that_fails_a_segment_and_wins_is_rewarded_and_repaid() -> None:
@@ -275,17 +265,6 @@ def test_what_everybody_earns_does_not_depend_on_which_dispute_ends_first() -> N
         earned.add(tuple(market.owned(who) - before[who] for who in endings))
     share = market.record.estimate.solver_lock // 4
     assert earned == {(share, share, 0)}
-
-
-def test_a_verifier_that_passed_a_refuted_segment_pays_whichever_dispute_was_won_first() -> None:
-    """The solver falls silent about one segment, and the game computes that another one is wrong."""
-    market = Market(solvers=2, verifiers=4).to_window()
-    lock, passed = market.record.estimate.verifier_lock, market.auditors()
-    for challenger, segment in ((ANNA, 1), (BERT, 0)):
-        open_dispute(market, challenger, segment)
-    market.submit("//Alice", referee.Win(market.task, 1, account(ANNA), by_silence=True))
-    win(market, BERT, 0)
-    assert [market.worker(suri).slashed for suri in passed] == [lock, lock]
 
 
 def test_the_last_attempt_refuted_fails_the_task_with_its_whole_escrow() -> None:

@@ -23,7 +23,7 @@ from solvent.bench.market.shards import (
 )
 from solvent.client import Client
 from solvent.ml.submitter import results
-from solvent.ml.submitter.errors import TooDear
+from solvent.ml.submitter.errors import NoResult, TooDear
 from solvent.ml.submitter.files import capture
 from solvent.ml.submitter.parts import Rule, most_of
 from solvent.ml.submitter.training import paid_for
@@ -322,3 +322,22 @@ def test_no_more_leaves_the_submitter_of_a_sweep_than_was_said(
     gone = BALANCE - balances.account(stage.state, account(SUBMITTER)).free
     assert trial.purse.fees > 0
     assert gone == sum(one.training.paid for one in trial.variants) + trial.purse.fees <= trial.most()
+
+
+@pytest.mark.extended
+def test_a_shard_whose_end_cannot_be_fetched_has_not_arrived(
+    tmp_path: Path, whole: Bundle, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stage = DirectStage(tmp_path / "people")
+    for name in HONEST:
+        stage.enter(name, SolverStrategy(), 4)
+    workload = make_workload(stage.market.chain, seed(SUBMITTER), whole, tmp_path / "r", TALES["a solver vanishes"])
+    workload.rest = stage.turn
+
+    def withhold(client: Client, task: bytes, *others: Any) -> Any:
+        if task == workload.known(0)[2]:
+            raise NoResult("the solver serves nothing")
+        return results.fetch_end(client, task, *others)
+
+    monkeypatch.setattr(workloads, "fetch_end", withhold)
+    assert next(workload.run(Rule())).arrived == (0, 1, 3)

@@ -1,24 +1,42 @@
 """Turning down a job that this worker cannot do, before it has promised anything.
 
 Data may be unreachable for a moment, and room on the disk may come back, so a worker tries for half of the time that it
-has to answer. Then it declines, which costs nothing, and another worker is drawn. What is beyond its limits it
-declines at once: it is drawn for that only if it has lowered them since, or has stated none.
+has to answer. Then it declines, which costs nothing, and another worker is drawn. What is beyond its limits or
+terms it declines at once: it is drawn for that only if it has changed them since, or the chain does not know them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
+from solvent.amounts import format_amount
 from solvent.client import NodeUnreachable
 from solvent.ml.workers.common.limits import NoRoom
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import profiles, proofs, system, tasks
+from solvent.runtime.pallets import groups, profiles, proofs, system, tasks, workers
 from solvent.runtime.pallets.tasks import Duty
 
 Decline = tasks.Decline | proofs.Decline | profiles.Decline
 DECLINED_SINCE = 2
 """The first version of the rules under which a job can be declined."""
+
+
+class NotAgreed(SolventError):
+    """The job is outside the terms of the worker's offer."""
+
+
+def _require_terms(session: Session, task: bytes) -> None:
+    """Raise `NotAgreed` if the job stakes more than the worker allows, or is private against its wish."""
+    terms = session.figures.terms
+    if terms is None:
+        return
+    if not terms.private and session.chain.read(groups.READERS, task) is not None:
+        raise NotAgreed("the task is private, and this worker runs with --no-private-tasks")
+    lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task))
+    if lock is not None and lock.amount > terms.maximum_stake:
+        most = format_amount(terms.maximum_stake)
+        raise NotAgreed(f"the job stakes {format_amount(lock.amount)}, and --max-stake is {most}")
 
 
 def prepare_or_decline(
@@ -27,12 +45,14 @@ def prepare_or_decline(
     """Fetch what a job takes that must be accepted by a ``deadline``; whether it is there. Where it is not when half of
     the time for that ``duty`` is over, the job is declined; before, what went wrong is raised."""
     try:
+        _require_terms(session, decline.task)
         prepare()
     except NodeUnreachable:
         raise
     except (SolventError, OSError, MemoryError) as error:
         half = duty.blocks(session.chain.read(system.PARAMETERS)) // 2
-        may_pass = not (isinstance(error, NoRoom) and error.is_lasting) and session.clock() < deadline - half
+        is_lasting = isinstance(error, NotAgreed) or (isinstance(error, NoRoom) and error.is_lasting)
+        may_pass = not is_lasting and session.clock() < deadline - half
         if may_pass or session.chain.read(system.RUNTIME_VERSION) < DECLINED_SINCE:
             raise
         session.call(pallet, decline)

@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
 from solvent.outcomes import Outcome
-from solvent.runtime.pallets.workers import Worker
+from solvent.runtime.pallets.workers import SetTerms, Worker
 
 
 @dataclass(frozen=True)
@@ -53,6 +53,8 @@ class Figures:
     progress: dict[bytes, TaskProgress] = field(default_factory=dict)
     record: Worker | None = None
     """What the chain says of the worker; whistleblowers have no record."""
+    terms: SetTerms | None = None
+    """What the worker's offer agrees to, whether the chain knows that or not."""
     node_is_away: bool = False
     _jobs: frozenset[bytes] = frozenset()
     _lock: threading.Lock = field(default_factory=threading.Lock)

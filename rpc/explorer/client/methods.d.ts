@@ -1095,8 +1095,11 @@ export interface Stage { currentWeight: number; missing: Array<string> }
 /** An account as a validator; `active`: its session key votes in the present session. */
 export interface Stake { stake: string; sessionKey: string | null; active: boolean; earnings: ValidatorEarnings | null }
 
-/** A worker in one role: `obstacle` says why it can be drawn for nothing, and is null where it can. */
-export interface Standing { role: string; obstacle: string | null; passedBy: Array<PassedBy> }
+/**
+ * A worker in one role: `obstacle` says why it can be drawn for nothing, and is null where it can. Its ask is `paused`
+ * after a missed acceptance. `maxStake` is for one job, and null if only the bond limits it.
+ */
+export interface Standing { role: string; obstacle: string | null; paused: boolean; maxStake: string | null; privateTasks: boolean; passedBy: Array<PassedBy> }
 
 /** The network in figures. What needs an index is null without one; `paid` went to workers for tasks. */
 export interface Statistics { indexed: Indexed | null; extrinsics: number | null; events: number | null; accounts: number | null; tasks: TaskCounts | null; disputes: DisputeCounts | null; paid: string | null; slashed: string | null; chain: string; version: string; genesisHash: string; time: number | null; best: Place; finalized: Place; blockMilliseconds: number | null; issuance: string; treasury: string; peers: number; isSyncing: boolean; clockOffset: number; pool: number; workers: { [name: string]: number }; validators: number }

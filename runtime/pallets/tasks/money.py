@@ -4,7 +4,7 @@ The rule of fault: **a worker that did what it was asked never loses stake throu
 Only two things take stake, and both are the worker's own:
 
 - It missed its own deadline (`end_silent`). The fine is a part of its fee and goes to the treasury, so nobody earns
-  from an outage. It is waived if the worker had not agreed to the job, or was locked out of it.
+  from an outage. It is waived in a private task that the worker has not accepted, or was locked out of.
 - Its own claim was refuted, or it did not defend that claim (`end_refuted`). It loses the job's stake. Another party's
   lost dispute says nothing about this worker, since anybody can lose one on purpose.
 
@@ -134,10 +134,8 @@ def _fee_at_risk(state: State, task: Task, who: bytes, is_absent: bool) -> int:
     """Return the fee that a fine is a part of, or 0 if the worker is not at fault."""
     name, role, fee = task_id(task.spec), _role_of(task, who), fee_of(task, who)
     readers = groups.READERS.get(state, name)
-    if readers is not None:
-        has_keys = any(one.account == who for one in readers.keys)
-        if not has_keys or (is_absent and not consent.has_opted_in(state, who, role)):
-            return 0
+    if readers is not None and (is_absent or all(one.account != who for one in readers.keys)):
+        return 0  # the submitter picked an absent worker, or changed the keys
     if is_absent and role == workers.VERIFIER:
         # A late search draws verifiers that cannot lock the full stake, for a fee of the submitter's choice.
         return min(fee, workers.locked(state, who, name) * PARTS // terms_of(state, name).verifier_lock)

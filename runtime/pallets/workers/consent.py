@@ -4,11 +4,11 @@ A draw locks a stake and starts a deadline without asking the worker, so a worke
 `accepts` about every candidate:
 
 - A worker may state the largest stake that one job can lock. A submitter chooses the fee, and fines follow from it.
-- A private task names its workers, so its submitter can pick one that is offline. A worker opts in to such tasks.
+- A private task names its workers, so its submitter can pick one that is offline. A worker opts in to such tasks, and
+  is not fined before it has accepted one (`tasks.money`).
 - A missed acceptance pauses the ask (`tasks.money`), so an outage costs only the jobs assigned before it is noticed.
 
-Releases before runtime version 4 can neither opt in nor resume. Their workers are drawn as before and never paused, but
-they are not fined for missing a private task, to which they never agreed.
+Releases before runtime version 4 can neither opt in nor resume, so their workers are drawn as before and never paused.
 """
 
 from __future__ import annotations
@@ -64,13 +64,12 @@ def accepts(state: State, account: bytes, role: str, stake: int, is_private: boo
     if not is_private:
         return True
     known = KNOWLEDGE.get(state, (account, role))
-    return known is None or (known.rules < CONSENT_SINCE and known.since <= before)
+    return known is None or (takes_private(None, known.rules) and known.since <= before)
 
 
-def has_opted_in(state: State, account: bytes, role: str) -> bool:
-    """Return whether a worker has agreed to private tasks."""
-    terms = TERMS.get(state, (account, role))
-    return terms is not None and terms.private
+def takes_private(terms: Terms | None, rules: int) -> bool:
+    """Return whether a worker with these terms, which declares this runtime version, takes private tasks."""
+    return terms.private if terms is not None else rules < CONSENT_SINCE
 
 
 def can_resume(state: State, account: bytes, role: str) -> bool:

@@ -1,0 +1,93 @@
+"""Shipped workers keep to their terms on every runtime, and resume an ask that the chain has paused."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import cast
+
+import pytest
+
+from solvent.cli.worker.status import read_standings
+from solvent.client import Client
+from solvent.ml.submitter.chosen import Chosen, find_lacking
+from solvent.ml.workers.common.session import HasLeft
+from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.solver import Solver
+from solvent.rpc.views.workers import standings_of
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import system, workers
+from tests.scenarios.market import BOND, Market
+from tests.scenarios.tiny import tiny_task
+from tests.support.chain import account
+
+WHO = "//Solver1"
+
+
+@pytest.fixture
+def market(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
+    """Its workers declare the draft's version."""
+    monkeypatch.setattr("solvent.runtime.releases.versions.newest_sealed", lambda: system.RULES_VERSION)
+    return Market(tmp_path)
+
+
+def join(market: Market, offer: Offer) -> Solver:
+    market.verifier("//Verifier1")
+    solver = market.workers[WHO] = Solver(market.session(WHO, "solver"), offer)
+    for _ in range(2):
+        solver.turn()
+    return solver
+
+
+def miss_a_task(market: Market) -> None:
+    name = market.submit(tiny_task())
+    while not market.task(name).slashes:
+        market.chain.chain.skip(1)
+
+
+@pytest.mark.extended
+def test_a_worker_that_is_back_resumes_its_paused_ask(market: Market) -> None:
+    solver = join(market, Offer(10, BOND))
+    miss_a_task(market)
+    (standing,) = read_standings(cast(Client, market.chain), account(WHO))
+    assert "it missed an acceptance, so the chain paused its ask" in standing.obstacle()
+    solver.turn()
+    solver.turn()
+    assert solver.session.journal.names().count("ask_resumed") == 1
+    (standing,) = read_standings(cast(Client, market.chain), account(WHO))
+    assert (standing.obstacle(), standing.worker.capacity) == ("", 4)
+
+
+@pytest.mark.extended
+def test_a_paused_worker_whose_owner_has_left_does_not_resume(market: Market) -> None:
+    solver = join(market, Offer(10, BOND))
+    miss_a_task(market)
+    market.chain.chain.submit(WHO, workers.SetAsk("solver", 10, 0))
+    with pytest.raises(HasLeft):
+        solver.turn()
+
+
+def test_terms_are_stated_once_and_explain_why_a_task_went_to_others(market: Market) -> None:
+    solver = join(market, Offer(10, BOND, max_stake=5))
+    assert solver.session.journal.names().count("terms_stated") == 1
+    name = market.submit(tiny_task())
+    market.chain.chain.skip(4)
+    (standing,) = standings_of(market.chain.chain.state, account(WHO))
+    assert (standing.maximum_stake, standing.takes_private, market.task(name).status) == (5, True, "pooled")
+    assert "--max-stake is" in standing.passed_by(market.chain.chain.state, name)
+
+
+@pytest.mark.parametrize("private", [True, False])
+def test_a_submitter_is_told_who_has_not_opted_in(market: Market, private: bool) -> None:
+    join(market, Offer(10, BOND, private=private))
+    market.workers["//Verifier1"].turn()
+    told = find_lacking(cast(Client, market.chain), Chosen("", (account(WHO), account("//Verifier1"))), 1)
+    assert told == "" if private else f"Not opted in to private tasks: {to_ss58(account(WHO))}; ask them" in told
+
+
+def test_where_the_chain_does_not_know_its_terms_a_worker_declines(tmp_path: Path) -> None:
+    market = Market(tmp_path)
+    solver = join(market, Offer(10, BOND, max_stake=5))
+    name = market.submit(tiny_task())
+    market.run(lambda: account(WHO) in market.task(name).excluded)
+    assert "--max-stake is" in str(dict(solver.session.journal.recent)["declined"]["reason"])
+    assert not market.task(name).slashes
