@@ -39,7 +39,7 @@ ONE_IN = 16
 FALSE_POSITIVES = 1e-3
 """The share of honest segments that fail an audit (`solvent bench noise`)."""
 MAXIMUM_RISK = 0.15
-"""The largest expected loss, as a part of the fee. It admits every task with the default audits at its price limit."""
+"""The largest expected loss, as a part of the fee."""
 
 
 def expected_loss(task: Task, market: MarketParameters) -> float:

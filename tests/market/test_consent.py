@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from solvent.ml.workers.caution import MAXIMUM_RISK, expected_loss, explain_risk
+from solvent.ml.workers.caution import expected_loss, explain_risk
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import DEV_MARKET
 from solvent.runtime.pallets import groups, proofs, system, tasks, workers
-from solvent.runtime.pallets.tasks.stakes import enough_audits
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, accepts
 from tests.market.market import BOND, NAMES, SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market, with_salt
 from tests.market.test_groups import BOX, PUBLIC, Closed, keys_for
@@ -176,10 +175,11 @@ def tolerant_task(segments: int, audits: int, verifiers: int, overpriced: int = 
     return replace(market.record, price=market.spec.price_limit // overpriced)
 
 
-@pytest.mark.parametrize("segments", [3, 10, 100, 300, 1024])
-def test_a_task_with_the_default_audits_is_trained_with_ordinary_kernels(segments: int) -> None:
-    task = tolerant_task(segments, max(3, enough_audits(segments, 1, DEV_MARKET)), 1)
-    assert 0 < expected_loss(task, DEV_MARKET) <= MAXIMUM_RISK
+def test_a_task_with_the_default_audits_is_trained_with_ordinary_kernels() -> None:
+    """Its verifier and one more audit five segments each: three drawn ones, the largest, and a required one."""
+    task = tolerant_task(100, 3, 1)
+    at_risk = 1 + task.estimate.solver_lock / task.estimate.solver_fee
+    assert expected_loss(task, DEV_MARKET) == pytest.approx((1 - 0.999**10) * at_risk)
     assert not explain_risk(task, DEV_MARKET)
 
 

@@ -141,6 +141,9 @@ class Rounds(Stacked):
             return tasks.Submit(encode(self.spec), encode(training_program()), encode(merging()), FINAL * 2)
         return super().submission()
 
+    def checkpoints(self, mark: int = 0) -> tuple[bytes, ...]:
+        return (*super().checkpoints(mark)[:-1], END)
+
     def add_shard(self, number: int, price_limit: int = SPEC.price_limit) -> tasks.TaskSpec:
         """Train a task that starts from the first one's end."""
         self.look_at(replace(MERGED, salt=bytes([number]) * 32, verifiers=1, audits=1, price_limit=price_limit))
@@ -184,7 +187,8 @@ def test_a_slash_repays_the_tasks_on_a_refuted_base_before_the_treasury_has_any(
     market.until("settled")
     wasted = sum(cost_of(market, spec) for spec in shards)
     if is_covered:
-        assert wasted <= repaid < wasted + wasted // 2
+        estimate = market.record.estimate
+        assert wasted <= repaid == 2 * (estimate.escrow - estimate.listing_fee), "the most that open tasks can cost"
         assert voided.to_treasury > 0
     else:
         assert 0 < repaid < wasted
