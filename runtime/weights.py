@@ -23,7 +23,7 @@ CALLS = {
     "blobs.leave_holder": 650_000,
     "blobs.post_chunk": 3_400_000,
     "blobs.register_holder": 900_000,
-    "blobs.report_missing": 140_000,
+    "blobs.report_missing": 650_000,
     "blobs.sign_receipt": 140_000,
     "council.due": 1_700_000,
     "council.elect": 3_200_000,

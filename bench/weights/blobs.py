@@ -29,7 +29,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, disputes, groups, proofs, system, tasks
 from solvent.runtime.pallets.blobs.challenges import process_answers
 from solvent.runtime.pallets.blobs.placements import process_dues
-from solvent.runtime.pallets.blobs.storage import ANSWERS, CHALLENGED, DUES, Due
+from solvent.runtime.pallets.blobs.storage import ANSWERS, CHALLENGED, DUES, POOL, Due, Fallback
 from solvent.runtime.pallets.disputes.demands import process_demands
 from solvent.runtime.pallets.disputes.storage import (
     DEMAND_DUES,
@@ -41,7 +41,8 @@ from solvent.runtime.pallets.disputes.storage import (
     Sealed,
 )
 from solvent.runtime.pallets.proofs.storage import PLACED_STATES
-from solvent.runtime.parameters import TOKEN
+from solvent.runtime.pallets.session.storage import Member
+from solvent.runtime.parameters import TESTNET, TOKEN
 from solvent.runtime.state import State
 from solvent.runtime.trees import depth_of, hash_pair, hash_tagged
 from solvent.runtime.vm.program import Input, Named, Node, Program
@@ -64,12 +65,15 @@ def keeping(world: World) -> Iterator[Case]:
     program = fat.wide_program(fat.SMALL_NODES)
     world.write(lambda state: waiting.append(fat.put_task(state, program, "pooled", 150)))
     placing = call(fat.SUBMITTER, tasks.PlaceData(waiting[0], 10**9))
-    yield Case("tasks.place_data", placing, unit="blobs.holder", units=LIVE_AVAILABILITY.receipts)
     world.write(lambda state: put_holders(state, HOLDERS))
-    yield Case("tasks.place_data.full", placing, unit="blobs.holder", units=HOLDERS)
-    yield Case("blobs.register_holder", call(fat.CHALLENGER, blobs.RegisterHolder(fat.BOND)))
+    yield Case("tasks.place_data", placing)
+    registering = call(fat.CHALLENGER, blobs.RegisterHolder(fat.BOND + 1))
+    yield Case("blobs.register_holder", registering)
+    world.write(lambda state: put_holders(state, HOLDERS + 1))
+    yield Case("blobs.register_holder.full", registering, unit="blobs.holder", units=HOLDERS + 1)
     yield Case("blobs.leave_holder", call(holder(5), blobs.LeaveHolder()))
     yield from placements(world)
+    yield from validators(world)
 
 
 def holder(number: int) -> bytes:
@@ -83,6 +87,7 @@ def put_holders(state: State, count: int) -> None:
         if not blobs.HOLDERS.contains(state, who):
             blobs.HOLDERS.put(state, who, blobs.Holder(who, fat.BOND, 0, 0, 1, False, 0, 0))
             give_held(state, who, TOKEN, {blobs.HOLDER_REASON: fat.BOND})
+            POOL.update(state, 0, who, fat.BOND)
     blobs.ROSTER.put(state, members)
 
 
@@ -108,7 +113,25 @@ def placements(world: World) -> Iterator[Case]:
     drawing = hash_tagged(b"bench:drawing", b"")
     world.write(lambda state: put_placement(state, drawing, "drawing", True, 0))
     draw = fall_due(process_dues, DUES, Due(drawing, "drawing", blobs.COMMITTEES))
-    yield Case("blobs.deadline.draw", draw, unit="blobs.holder", units=HOLDERS)
+    yield Case("blobs.deadline.draw", draw)
+
+
+def validators(world: World) -> Iterator[Case]:
+    """A state that as many validators hold as there may be; the last one's session key speaks."""
+    name, count = hash_tagged(b"bench:validators", b""), TESTNET.consensus.maximum_validators
+    members = tuple(Member(holder(number), holder(count + number), TOKEN) for number in range(count))
+
+    def prepare(state: State) -> None:
+        seats = tuple(blobs.Seat(one.account, False) for one in members)
+        deadline = FINALIZED + 9
+        blobs.PLACEMENTS.put(state, name, blobs.Placement(fat.SUBMITTER, "placing", 2, 0, deadline, seats, 0, 0, 0))
+        blobs.FALLBACKS.put(state, name, Fallback(members, (), tuple(one.account for one in members[:-1])))
+        system.CLOCK.put(state, FINALIZED)
+
+    world.write(prepare)
+    signing = call(members[-1].key, blobs.SignReceipt(name))
+    yield Case("blobs.sign_receipt.validators", signing, unit="blobs.holder", units=count)
+    yield Case("blobs.report_missing", call(members[-1].key, blobs.ReportMissing(name)))
 
 
 def release(name: bytes) -> Action:
@@ -140,6 +163,7 @@ def put_placement(state: State, name: bytes, status: str, signed: bool, deadline
     give_held(state, fat.SUBMITTER, fat.BOND, {blobs.pot_reason(name): pot})
     for seat in seats:
         blobs.HOLDERS.put(state, seat.holder, blobs.Holder(seat.holder, fat.BOND, lock, 1, 1, True, 0, 0))
+        POOL.update(state, 0, seat.holder, 0)
 
 
 def put_challenge(state: State, key: blobs.ChallengeKey, deadline: int) -> None:

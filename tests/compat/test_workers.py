@@ -1,4 +1,5 @@
-"""Workers of each release do their work on a chain under the draft runtime, and are paid for it."""
+"""Workers of each release do their work on a chain under the draft runtime, and are paid for it, also when a
+stranger demands a state."""
 
 from __future__ import annotations
 
@@ -13,7 +14,8 @@ from pathlib import Path
 
 import pytest
 
-from solvent.runtime.pallets import system, tasks
+from solvent.runtime.crypto import derive_seed
+from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.releases.versions import newest_version
 from tests.support.node import running_node
 from tests.support.sealed import COMMITS, unpack_release
@@ -84,6 +86,9 @@ def test_released_workers_train_and_audit_under_todays_rules(tmp_path: Path, rel
         release = Released(folder, f"http://127.0.0.1:{node.rpc_port}")
         logs = [workers.enter_context(release.work(role)) for role in ROLES]
         name = release.submit(file, mode)
+        while client.read(proofs.PROOFS, name) is None:
+            time.sleep(0.05)
+        assert client.submit_and_wait(derive_seed("//Eve"), "disputes", disputes.DemandState(name, 1, b"")).ok
         while (task := client.read(tasks.TASKS, name)).status not in tasks.OVER:
             time.sleep(0.5)
         assert client.read(system.RUNTIME_VERSION) == newest_version()

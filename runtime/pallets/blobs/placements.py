@@ -57,7 +57,6 @@ from solvent.runtime.pallets.blobs.validators import (
     is_session_key,
     list_validators,
     seat_owner,
-    weigh_seats,
     weigh_validators,
 )
 from solvent.runtime.state import State
@@ -214,7 +213,7 @@ def _is_free(state: State, origin: bytes, args: SignReceipt) -> bool:
 
 
 def _weigh_receipt(state: State, args: SignReceipt) -> int:
-    return weigh_seats(state, args.placement)
+    return CALLS["blobs.holder"] * len(asked_validators(state, args.placement))
 
 
 @PALLET.call(weight=CALLS["blobs.sign_receipt"], operational=_is_asked, load=_weigh_receipt, free=_is_free)

@@ -111,16 +111,7 @@ def may_report(state: State, origin: bytes, args: ReportMissing) -> bool:
     return 0 < left <= REPORT_BLOCKS and Seat(account, False) in placement.seats and account not in fallback.reporters
 
 
-def weigh_seats(state: State, name: bytes) -> int:
-    """Nanoseconds of going through the validators of a placement."""
-    return CALLS["blobs.holder"] * len(asked_validators(state, name))
-
-
-def _weigh_report(state: State, args: ReportMissing) -> int:
-    return weigh_seats(state, args.placement)
-
-
-@PALLET.call(weight=CALLS["blobs.report_missing"], operational=may_report, load=_weigh_report, free=may_report)
+@PALLET.call(weight=CALLS["blobs.report_missing"], operational=may_report, free=may_report)
 def report_missing(ctx: Context, origin: AccountId, args: ReportMissing) -> None:
     """Report that a demanded state did not arrive."""
     fallback = FALLBACKS.get(ctx.state, args.placement)

@@ -1,0 +1,121 @@
+"""Real nodes hold demanded states as validators, without any flag: what they sign for, serve, keep and report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from solvent.client import Client
+from solvent.node.blobs.errors import BlobQuotaExceeded
+from solvent.node.blobs.pins import find_pinned
+from solvent.node.config import development_genesis
+from solvent.node.service import Node
+from solvent.runtime.codec import Record, encode
+from solvent.runtime.commitments import state_tree, tensor_bytes, tensor_root
+from solvent.runtime.crypto import derive_seed, public_key, to_ss58
+from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks, workers
+from solvent.runtime.parameters import TOKEN
+from tests.node.blobs.test_holder import wait
+from tests.scenarios.tiny import program_bytes, tiny_task
+from tests.support.chain import pallet_of
+from tests.support.network import running_network
+from tests.support.node import running_node
+
+TINY = tiny_task()
+TASK = tasks.task_id(TINY.spec)
+SUBMITTER, SOLVER, VERIFIER, STRANGER = map(derive_seed, ("//Submitter", "//Solver", "//Verifier", "//Whistleblower"))
+STATE = sorted(TINY.program.state)
+TENSORS = [bytes([place + 1]) * tensor_bytes(kind.dtype, kind.shape) for place, (_, _, kind) in enumerate(STATE)]
+ROOTS = tuple(map(tensor_root, TENSORS))
+SHORT = {"blobs": {"placement_blocks": 8, "challenge_blocks": 1000}, "consensus": {"beacon_outputs": 1}}
+
+
+def send(client: Client, seed: bytes, args: Record) -> None:
+    outcome = client.submit_and_wait(seed, pallet_of(args).name, args)
+    assert outcome.ok, outcome.error
+
+
+def demand(client: Client, serves: bool) -> bytes:
+    """Bring a task to its proof, demand a state of it, and answer. Returns the placement."""
+    for seed, role in ((SOLVER, workers.SOLVER), (VERIFIER, workers.VERIFIER)):
+        send(client, seed, workers.Register(role, 1_000 * TOKEN, 1, 1))
+    send(client, SOLVER, workers.Declare(workers.SOLVER, system.RULES_VERSION))
+    programs = program_bytes(TINY.program), program_bytes(TINY.init_program)
+    send(client, SUBMITTER, tasks.Submit(encode(TINY.spec), *programs, ()))
+    wait(lambda: client.read(tasks.TASKS, TASK).status == "assigned")
+    send(client, SOLVER, tasks.Accept(TASK))
+    named = ((name, kind.dtype, kind.shape, root) for (name, _, kind), root in zip(STATE, ROOTS, strict=True))
+    checkpoints = (state_tree(named).root,) * tasks.segment_count(TINY.spec)
+    send(client, SOLVER, proofs.RegisterProof(TASK, checkpoints, (), bytes(32)))
+    send(client, STRANGER, disputes.DemandState(TASK, 1, b""))
+    for tensor in TENSORS if serves else ():
+        client.put_blob(tensor, SOLVER)
+    send(client, SOLVER, disputes.PlaceState(TASK, 1, ROOTS))
+    placement: bytes = client.read(disputes.DEMANDS, disputes.DemandKey(TASK, 1)).placement
+    return placement
+
+
+def require_held(client: Client, name: bytes) -> None:
+    """The state is placed, and a validator that signed posts a chunk of it."""
+    wait(lambda: client.read(blobs.PLACEMENTS, name).status == blobs.PLACED)
+    signer = next(seat.holder for seat in client.read(blobs.PLACEMENTS, name).seats if seat.signed)
+    send(client, STRANGER, blobs.ChallengeChunk(name, signer, 0, 0))
+    wait(lambda: client.read(blobs.CHALLENGES, blobs.ChallengeKey(name, signer, 0, 0)) is None)
+    assert blobs.Seat(signer, True) in client.read(blobs.PLACEMENTS, name).seats
+
+
+def winners(client: Client) -> tuple[bytes, ...]:
+    """Wait until the solver has failed the demand; returns who has won its stake."""
+    key = proofs.LossKey(TASK, 1, public_key(SOLVER))
+    wait(lambda: client.read(proofs.LOSSES, key) is not None)
+    found: tuple[bytes, ...] = client.read(proofs.LOSSES, key).winners
+    return found
+
+
+@pytest.fixture
+def author(tmp_path: Path) -> Iterator[tuple[Node, Client]]:
+    """A development chain whose accounts may store nothing of their own accord."""
+    genesis = {**development_genesis(), "parameters": SHORT}
+    with running_node(tmp_path, genesis=genesis, seal_seconds=0.02, blob_account_capacity=1) as running:
+        yield running
+
+
+@pytest.mark.extended
+def test_the_author_of_a_development_chain_holds_a_state_whatever_the_solvers_quota(
+    author: tuple[Node, Client],
+) -> None:
+    node, client = author
+    require_held(client, demand(client, serves=True))
+    owners, state = dict.fromkeys(ROOTS, to_ss58(public_key(SOLVER))), node.ledger.state()
+    assert find_pinned(state, owners, session_keys=node.session_keys()) == set(ROOTS)
+    assert find_pinned(state, owners) == set(), "the solver's own node may drop what is delivered"
+
+
+@pytest.mark.extended
+def test_it_reports_a_state_that_does_not_come(author: tuple[Node, Client]) -> None:
+    demand(author[1], serves=False)
+    assert winners(author[1]) == (public_key(STRANGER),)
+
+
+@pytest.mark.extended
+def test_it_reports_nothing_that_it_has_no_room_for(
+    author: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def refuse(root: bytes) -> None:
+        raise BlobQuotaExceeded("no room")
+
+    node, client = author
+    monkeypatch.setattr(node, "find_owed_blob", refuse)
+    demand(client, serves=False)
+    assert winners(client) == ()
+
+
+@pytest.mark.slow
+def test_validators_fetch_a_state_from_another_node_and_serve_it(tmp_path: Path) -> None:
+    with running_network(tmp_path, 2, SHORT) as network:
+        network.until(lambda: network.all_final(1), "the first block is final on every node")
+        require_held(network.full, demand(network.full, serves=True))
+        network.kill(network.members[-1])
+        assert [network.clients[0].get_blob(root) for root in ROOTS] == TENSORS
