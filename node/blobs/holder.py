@@ -71,7 +71,7 @@ class BlobHolder:
         self._arriving: set[tuple[bytes, int]] = set()
         """(placement, lane) of the fetches that run."""
         self._hindered: set[bytes] = set()
-        """Blobs whose fetch was delayed by this node's own limits."""
+        """Blobs that this node could not store since it last looked."""
         self._judged: dict[bytes, bool | None] = {}
         """Task -> whether its data are the samples that it names; None while they are read."""
         self._was_registered = self._is_told = False
@@ -183,8 +183,6 @@ class BlobHolder:
 
     async def _fetch(self, item: Item) -> bool:
         """Let a blob come from a peer, and return whether it did. One of another size than promised is not read."""
-        if not self._fetches.available_tokens:
-            self._hindered.add(item.root)
         try:
             async with self._fetches:
                 found = await self._node.find_owed_blob(item.root)

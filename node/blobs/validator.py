@@ -42,7 +42,8 @@ class ValidatorHolder(BlobHolder):
                 self._send("sign_receipt", blobs.SignReceipt(name))
             elif placement.status == blobs.PlacementStatus.PLACING:
                 self._fetch_all(nursery, name, missing)
-                if self._is_connected() and hindered.isdisjoint(item.root for item in items):
+                is_able = self._is_connected() and not self._fetches.statistics().tasks_waiting
+                if is_able and hindered.isdisjoint(item.root for item in items):
                     self._trying[name] = trying.get(name, system.CLOCK.get(state))
                     self._report(state, name, items)
 
