@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -25,9 +26,12 @@ def bench_options(function: Any) -> Any:
     return click.option("--quick", is_flag=True, help="End within a minute; rougher figures.")(function)
 
 
-def measure(name: str, quick: bool, as_json: bool, **options: Any) -> Report:
-    """Run ``bench.<name>`` and print its report. The module is imported only now: some need PyTorch."""
+def measure(name: str, quick: bool, as_json: bool, is_long: bool = False, **options: Any) -> Report:
+    """Run ``bench.<name>`` and print its report. The module is imported only now: some need PyTorch. One that
+    ``is_long`` shows its progress beside JSON too, on stderr."""
     progress: Progress = silent if as_json else lambda line: console.print(line, style="dim", markup=False)
+    if as_json and is_long:
+        progress = partial(click.echo, err=True)
     report = importlib.import_module(f"solvent.bench.{name}").run(quick, progress, **options)
     assert isinstance(report, Report)
     if as_json:
@@ -38,7 +42,7 @@ def measure(name: str, quick: bool, as_json: bool, **options: Any) -> Report:
         print_table(table.title, table.columns, table.rows)
     console.print()
     for remark in (*report.remarks, machine_line(report.machine)):
-        console.print(remark)
+        console.print(remark, markup=False, soft_wrap=True)
     return report
 
 
@@ -211,11 +215,21 @@ def privacy(quick: bool, as_json: bool, pictures: Path | None, only: str | None)
     help=f"Runtime version to play; {RULES_VERSION} is the code in runtime/.",
 )
 @click.option("--costs", is_flag=True, help="Only compare what an honest task takes under all versions of the rules.")
-def profit(quick: bool, as_json: bool, seed: int, minutes: float, rules: str, costs: bool) -> None:
-    """Coalitions try at random what the rules allow: every line of play that pays better than honest work."""
-    report = measure("market.profit", quick, as_json, seed=seed, minutes=minutes, rules=int(rules), costs=costs)
+@click.option("--games", type=click.IntRange(1), help="Stop after so many games, if the time is not over before.")
+@click.option(
+    "--replay", default="", metavar="STRATEGY", help="Only play a finding again, and log its calls and events."
+)
+def profit(quick: bool, as_json: bool, rules: str, costs: bool, games: int | None, replay: str, **more: Any) -> None:
+    """Search for coalitions that gain by cheating, harm honest parties or steer draws. Exits with 1 if it finds one."""
+    from solvent.bench.market.profit_strategies import BadStrategy
+
+    options = {"rules": int(rules), "costs": costs, "games": games or 0, **more}
+    try:
+        report = measure("market.profit", quick, as_json, is_long=not costs, strategy=replay, **options)
+    except BadStrategy as error:
+        raise click.BadParameter(str(error), param_hint="--replay") from None
     if report.figures["lines"]:
-        fail("people can be made poorer, or richer, in ways that they should not: see the lines of play above")
+        fail(f"the rules of runtime version {rules} can be exploited: see the findings above")
 
 
 @command.command()

@@ -1,161 +1,215 @@
-"""Does any line of play pay better than honest work? Coalitions of any roles try what the rules allow, at random.
+"""The exploit search: can a coalition gain by cheating, harm an honest party, or be drawn more than its stake warrants?
 
-Each game is one task among honest people (`profit_people`); `profit_game` plays it, and says what is wrong about who is
-richer and poorer in the end. A line that shows something is cut down to the shortest one that still does. The same seed
-tries the same lines.
+Strategies are drawn at random, or mutated from those that showed something new (`profit_strategies`). Each is played on
+the market harness (`profit_game`) and judged (`profit_judge`); what may be luck is tested on fresh seeds
+(`profit_evidence`). A finding is cut down to the tactics that it needs. The same seed plays the same games.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
 from random import Random
-from time import monotonic
-from typing import Any, NamedTuple
+from time import monotonic, process_time
+from typing import NamedTuple
 
+from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.profit_coalition import calls_of
 from solvent.bench.market.profit_costs import compare
-from solvent.bench.market.profit_game import ACTS, Finding, Game, Line, Move, rules_of
-from solvent.bench.market.profit_scene import SOLVERS, STRANGER, SUBMITTER, VERIFIERS, Scene
-from solvent.bench.market.profit_tasks import STARTS, Start
-from solvent.bench.report import Progress, Report, Table
+from solvent.bench.market.profit_evidence import confirm, suspect
+from solvent.bench.market.profit_game import Game
+from solvent.bench.market.profit_judge import DRAWN, RICHER, Fault, Outcome
+from solvent.bench.market.profit_strategies import (
+    Strategy,
+    Vocabulary,
+    draw_kind,
+    draw_strategy,
+    mutate,
+    parse_strategy,
+    simplify,
+)
+from solvent.bench.report import Progress, Report, Table, silent
 from solvent.runtime.pallets import system
+from solvent.runtime.parameters import PRESETS, TOKEN
 
-QUICK_GAMES = 300
-CHEATS = ((SUBMITTER,), SOLVERS, VERIFIERS, (STRANGER,))
-"""Who may belong to a coalition, by roles. There is always somebody who looks."""
-EAGERNESS = 0.6
-DRAWS = 64
-"""Chains that games are played on; each draws other people."""
-
-
-class Found(NamedTuple):
-    """A line of play, cut down, and what came of it."""
-
-    line: Line
-    finding: Finding
+QUICK_GAMES = 40
+MUTATED = 0.2
+"""The part of the strategies that are mutations."""
+PROMISING = 12
+"""Strategies that are kept for mutation."""
+CHEAP = 600
+"""Blocks and calls of a game that is worth mutating just because it showed a new event or error."""
+CHOICES = 12
+PROGRESS_STRATEGIES = 50
 
 
-def try_line(version: int, dice: Random) -> tuple[Line, list[Finding]]:
-    """Play a game in which the coalition does what the dice say."""
-    weight = dice.choice((0.2, 0.5))
-    start = Start(**{name: dice.choice(values) for name, values in STARTS.items() if dice.random() < weight})
-    coalition = tuple(who for role in CHEATS for who in dice.sample(role, dice.randint(0, len(role))))
-    # A few things done often find what everything done at random does not, and the other way round.
-    tried = dice.sample(ACTS, dice.choice((2, 4, len(ACTS))))
+class Finding(NamedTuple):
+    """A fault, the simplest strategy that showed it, and after how many games and CPU seconds."""
 
-    def choose(scene: Scene, move: Move, options: tuple[str, ...]) -> str:
-        open_to_it = [act for act in options if act in tried]
-        return dice.choice(open_to_it) if open_to_it and dice.random() < EAGERNESS else ""
-
-    line = Line(dice.randrange(DRAWS), start, coalition, ())
-    game = Game(rules_of(version), line, choose)
-    findings = game.play()
-    return line._replace(moves=tuple(game.moves)), findings
+    fault: Fault
+    strategy: Strategy
+    games: int
+    seconds: float
 
 
-def replay(version: int, line: Line) -> list[Finding]:
-    """Play a line again."""
-    acts = {(one.attempt, one.moment, one.who): one.act for one in line.moves}
-
-    def choose(scene: Scene, move: Move, options: tuple[str, ...]) -> str:
-        act = acts.get((move.attempt, move.moment, move.who), "")
-        return act if act in options else ""
-
-    return Game(rules_of(version), line, choose).play()
+def _key(fault: Fault) -> tuple[str, str, str]:
+    """Return what makes two faults the same. The detail of a loss is its cause."""
+    is_loss = fault.amount > 0 and fault.kind != RICHER
+    return fault.kind, fault.who, fault.detail if is_loss else ""
 
 
-def shorter(line: Line) -> Iterator[Line]:
-    """Lines with one thing less."""
-    for at in range(len(line.moves)):
-        yield line._replace(moves=line.moves[:at] + line.moves[at + 1 :])
-    for one in line.coalition:
-        yield line._replace(coalition=tuple(who for who in line.coalition if who != one))
-    for name, plain in Start()._asdict().items():
-        if getattr(line.start, name) != plain:
-            yield line._replace(start=line.start._replace(**{name: plain}))
+def replay_command(version: int, strategy: Strategy) -> str:
+    """Return the command that plays a strategy again."""
+    return f"solvent bench profit --rules {version} --replay '{strategy.to_json()}'"
 
 
-def shrink(version: int, line: Line, finding: Finding) -> Found:
-    """The shortest line, by leaving out one thing after the other, from which the same kind of finding comes."""
-    is_shorter = True
-    while is_shorter:
-        is_shorter = False
-        for candidate in shorter(line):
-            same = [one for one in replay(version, candidate) if one.kind == finding.kind]
-            if same:
-                line, finding, is_shorter = candidate, same[0], True
+def _theme(strategy: Strategy) -> tuple[object, ...]:
+    """Return a strategy's first tactic and where it is played, as far as there are few of either."""
+    tactic, setting = strategy.tactics[0], strategy.setting
+    if tactic.kind in ("burst", "flood"):
+        return tactic.kind, tactic.trigger
+    if tactic.kind in ("cheat", "steer"):
+        return tactic, PRESETS[setting.preset].market, setting.election
+    return tactic, bool(setting.tasks)
+
+
+class Search:
+    """A search of one runtime. Mutable: it learns from each game."""
+
+    def __init__(self, version: int, seed: int, progress: Progress = silent) -> None:
+        self.rules, self.dice, self.progress = Rules.of(version), Random(seed), progress
+        self.games, self.strategies = 0, 0
+        """Games include those that test and simplify a finding."""
+        self.findings: dict[tuple[str, str, str], Finding] = {}
+        self._words = Vocabulary({name: kind.__struct_fields__ for name, kind in calls_of(self.rules).items()})
+        self._promising: list[Strategy] = []
+        self._seen: set[str] = set()
+        self._tried = Counter[tuple[object, ...]]()
+        self._began = process_time()
+
+    @property
+    def seconds(self) -> float:
+        """CPU time so far."""
+        return process_time() - self._began
+
+    def explore(self) -> None:
+        """Try one more strategy."""
+        strategy = self._choose()
+        game = Game(self.rules, strategy)
+        outcome = game.play()
+        self.games, self.strategies = self.games + 1, self.strategies + 1
+        self._words.duties = sorted({*self._words.duties, *game.coalition.duties})
+        self._words.triggers[strategy.setting.election] += sorted(game.triggers)
+        if self.examine(strategy, outcome) or (game.seen - self._seen and game.effort < CHEAP):
+            self._promising = [*self._promising, strategy][-PROMISING:]
+        self._seen |= game.seen
+        if self.strategies % PROGRESS_STRATEGIES == 0:
+            self.progress(f"{self.games} games in {self.seconds:.0f} CPU seconds, {len(self.findings)} findings")
+
+    def _choose(self) -> Strategy:
+        """Return a mutation, or the one of a few random strategies whose tactics were tried least."""
+        if self._promising and self.dice.random() < MUTATED:
+            return mutate(self.dice, self.dice.choice(self._promising), self._words)
+        kind = draw_kind(self.dice)
+        drawn = (draw_strategy(self.dice, kind, self._words) for _ in range(CHOICES))
+        strategy = min(drawn, key=lambda one: self._tried[_theme(one)])
+        self._tried[_theme(strategy)] += 1
+        return strategy
+
+    def play(self, strategy: Strategy) -> Outcome:
+        """Play a game that the search learns nothing from."""
+        self.games += 1
+        return Game(self.rules, strategy).play()
+
+    def examine(self, strategy: Strategy, outcome: Outcome, simplifies: bool = True) -> bool:
+        """Turn what is suspicious about a game into findings. Return whether there was anything new."""
+        suspicions = {_key(one): one for one in suspect(outcome) if _key(one) not in self.findings}
+        for key, suspicion in suspicions.items():
+            fault = confirm(self.play, strategy, suspicion)
+            if fault is not None:
+                when = self.games, self.seconds
+                fault, simplest = self._simplify(strategy, fault) if simplifies else (fault, strategy)
+                self.findings[key] = Finding(fault, simplest, *when)
+                self.progress(f"game {self.games}: {fault.kind} ({fault.who}) on {simplest.describe()}")
+                self.progress(f"  {replay_command(self.rules.version, simplest)}")
+        return any(one.kind != DRAWN for one in suspicions.values())
+
+    def _simplify(self, strategy: Strategy, fault: Fault) -> tuple[Fault, Strategy]:
+        """Leave out one thing after the other, as long as the same fault shows."""
+        simplest, shown = strategy, fault
+        while True:
+            games = ((one, self.play(one)) for one in simplify(simplest))
+            same = ((one, new) for one, outcome in games for new in suspect(outcome) if _key(new) == _key(fault))
+            if (found := next(same, None)) is None:
                 break
-    return Found(line, finding)
+            simplest, shown = found
+        confirmed = confirm(self.play, simplest, shown) if simplest != strategy else None
+        return (fault, strategy) if confirmed is None else (confirmed, simplest)
 
 
-def shape(found: Found) -> tuple[Any, ...]:
-    """What makes two lines the same: their kind and what is done, whoever of a role does it."""
-    start = tuple(name for name, plain in Start()._asdict().items() if getattr(found.line.start, name) != plain)
-    return found.finding.kind, start, tuple(sorted((one.moment, role_of(one.who), one.act) for one in found.line.moves))
+def search(version: int, seed: int, games: float, seconds: float, progress: Progress = silent) -> Search:
+    """Search until so many games are played, or the time is over. A test that has begun is finished."""
+    found, end = Search(version, seed, progress), monotonic() + seconds
+    while found.games < games and monotonic() < end:
+        found.explore()
+    return found
 
 
-def role_of(who: str) -> str:
-    """//Solver1 is a solver. Of several people, with commas between them, each one's."""
-    return ", ".join(one.strip("/").rstrip("0123456789").lower() for one in who.split(", "))
+def replay(version: int, strategy: Strategy, log: Progress = silent) -> Search:
+    """Play one strategy, log its calls and events, and test what is suspicious about it."""
+    found = Search(version, strategy.seed, log)
+    found.games = found.strategies = 1
+    found.examine(strategy, Game(found.rules, strategy, log).play(), simplifies=False)
+    return found
 
 
-def is_part(short: tuple[Any, ...], long: tuple[Any, ...]) -> bool:
-    """Whether a line is another one with more around it."""
-    kinds, starts, moves = zip(short, long, strict=True)
-    return kinds[0] == kinds[1] and set(starts[0]) <= set(starts[1]) and not Counter(moves[0]) - Counter(moves[1])
-
-
-def search(version: int, seed: int, games: int, seconds: float, progress: Progress) -> tuple[int, list[Found]]:
-    """Play so many games, or until the time is over. Returns how many were played, and every line that pays, once."""
-    found: dict[tuple[Any, ...], Found] = {}
-    began, played = monotonic(), 0
-    while played < games and monotonic() - began < seconds:
-        line, findings = try_line(version, Random(f"{seed} {played}"))
-        played += 1
-        for finding in findings:
-            if any(is_part(known, shape(Found(line, finding))) for known in found):
-                continue
-            one = shrink(version, line, finding)
-            if shape(one) not in found:
-                found[shape(one)] = one
-                progress(f"game {played}: {one.finding.kind}: {describe(one.line)}")
-        if played % 500 == 0:
-            progress(f"{played} games, {len(found)} lines of play that pay")
-    return played, list(found.values())
-
-
-def describe(line: Line) -> str:
-    """A line of play in words."""
-    start = [f"{name} {value}" for name, value in line.start._asdict().items() if value != getattr(Start(), name)]
-    moves = [f"{role_of(one.who)}: {one.act} ({one.moment})" for one in line.moves]
-    return "; ".join((*start, *moves)) or "everybody is honest"
-
-
-def run(
-    quick: bool, progress: Progress, seed: int = 1, minutes: float = 5, rules: int = 0, costs: bool = False
+def run(  # noqa: PLR0913
+    quick: bool,
+    progress: Progress,
+    seed: int = 1,
+    minutes: float = 5,
+    rules: int = 0,
+    costs: bool = False,
+    games: int = 0,
+    strategy: str = "",
 ) -> Report:
-    """Search for lines of play that pay, under one version of the rules (0: today's). With ``costs``, only say what
-    honest work takes under each."""
+    """Search runtime version ``rules`` (0: the draft), or replay one ``strategy``. With ``costs``, only compare what
+    honest work takes under each version. Raises `BadStrategy`."""
     if costs:
         return compare(progress)
     version = rules or system.RULES_VERSION
-    games = QUICK_GAMES if quick else 2**63
-    played, found = search(version, seed, games, 60 * minutes, progress)
+    if strategy:
+        found = replay(version, parse_strategy(strategy), progress)
+    else:
+        found = search(version, seed, games or (QUICK_GAMES if quick else float("inf")), 60 * minutes, progress)
+    findings = list(found.findings.values())
+    commands = [replay_command(version, one.strategy) for one in findings]
+    lines = [
+        one.fault._asdict()
+        | {
+            "strategy": one.strategy.describe(),
+            "replay": command,
+            "games": one.games,
+            "cpu_seconds": round(one.seconds),
+        }
+        for one, command in zip(findings, commands, strict=True)
+    ]
+    figures = {"rules": version, "seed": seed, "games": found.games, "strategies": found.strategies}
     rows = tuple(
-        (one.finding.kind, role_of(one.finding.who), f"{one.finding.amount / 10**9:.2f}", describe(one.line))
-        for one in found
+        (
+            str(number),
+            fault.kind,
+            fault.who,
+            f"{fault.amount / TOKEN:,.2f}" * bool(fault.amount),
+            fault.detail,
+            how.describe(),
+        )
+        for number, (fault, how, _, _) in enumerate(findings, 1)
     )
-    figures = {
-        "rules": version,
-        "seed": seed,
-        "games": played,
-        "lines": [
-            {"kind": one.finding.kind, "who": one.finding.who, "amount": one.finding.amount}
-            | {"start": one.line.start._asdict(), "draws": one.line.seed, "coalition": one.line.coalition}
-            | {"moves": [move._asdict() for move in one.line.moves]}
-            for one in found
-        ],
-    }
-    table = Table("Lines of play that pay", ("what is wrong", "who", ">tokens", "line of play"), rows)
-    remark = f"{played} games under version {version} of the rules, seed {seed}: {len(found)} lines of play that pay"
-    return Report("profit", figures, (table,) if rows else (), (remark,))
+    table = Table("Findings", (">", "what is wrong", "who", ">tokens", "detail", "strategy"), rows)
+    summary = (
+        f"{found.games:,} games on runtime version {version} in {found.seconds:.0f} CPU seconds: {len(rows)} findings"
+    )
+    remarks = (*(f"{number}: {command}" for number, command in enumerate(commands, 1)), summary)
+    return Report(
+        "profit", figures | {"cpu_seconds": round(found.seconds), "lines": lines}, (table,) * bool(rows), remarks
+    )

@@ -1,131 +1,185 @@
-"""The search for profit: what paid under the first rules, and that a short search of today's finds nothing."""
+"""The exploit search: it sees the faults of runtime version 2, its statistics are sound, and it can be replayed."""
 
 from __future__ import annotations
 
+import json
+import shlex
+from collections.abc import Callable
+from itertools import product
+from math import prod
+from random import Random
+
 import pytest
+from click.testing import CliRunner
 
-from solvent.bench.market.profit import describe, replay, run, search, shrink
-from solvent.bench.market.profit_game import Line, Move
-from solvent.bench.market.profit_scene import SOLVERS, STRANGER, SUBMITTER, VERIFIERS
-from solvent.bench.market.profit_tasks import Start
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.rules import VERSIONS, Rules
+from solvent.bench.market.profit import replay_command, run
+from solvent.bench.market.profit_calls import Generator, Sender
+from solvent.bench.market.profit_coalition import CONDUCTS, calls_of
+from solvent.bench.market.profit_draws import Draw, evidence, warranted_chance
+from solvent.bench.market.profit_evidence import confirm, suspect
+from solvent.bench.market.profit_game import Game
+from solvent.bench.market.profit_judge import DRAWN, POORER, RICHER, SEATED, Fault, Outcome
+from solvent.bench.market.profit_strategies import CHEATS, KINDS, ROLES, Setting, Strategy, Tactic, parse_strategy
 from solvent.bench.report import silent
-from solvent.runtime.pallets import system, workers
+from solvent.cli.bench import command
+from solvent.runtime.codec import decode, encode
+from solvent.runtime.pallets.system import RULES_VERSION
+from solvent.runtime.parameters import TOKEN
 
-POORER, RICHER, POT = "an honest worker is poorer", "a coalition earns by it", "the pot empties"
-
-
-def moves(moment: str, act: str, *people: str) -> tuple[Move, ...]:
-    return tuple(Move(1, moment, who, act) for who in people)
-
-
-OLD = {
-    "a submitter is refunded after the training": (POORER, Line(0, Start(pot=100_000, price=3 * 10**5), (), ())),
-    "its own verifiers step back": (POORER, Line(0, Start(), VERIFIERS, moves("training", "pause", *VERIFIERS))),
-    "a task that nobody can do": (POORER, Line(0, Start(has_data=False), (), ())),
-    "a stake fished by a demand": (
-        RICHER,
-        Line(
-            0,
-            Start(is_available=True),
-            (STRANGER,),
-            (*moves("window", "away", *SOLVERS), *moves("window", "demand", STRANGER)),
+ONE_TASK = Setting(tasks=("exact",))
+FAULTS_OF_VERSION_2 = {
+    "steered draws": (
+        (DRAWN, "verifier"),
+        Strategy(2, ONE_TASK._replace(roles=("verifier",), accounts=8, percent=2), (Tactic("steer"),)),
+    ),
+    "full holders": (
+        (POORER, "solver"),
+        Strategy(
+            1,
+            ONE_TASK._replace(holder_bond=100),
+            (
+                Tactic("flood", how="served", trigger="WindowOpened", count=16),
+                Tactic("burst", ("disputes.demand_state",), trigger="WindowOpened", count=2),
+            ),
         ),
     ),
-    "a bet without cover": (POORER, Line(0, Start(is_poor=True), VERIFIERS, moves("auditing", "make up", *VERIFIERS))),
-    "an accused solver without money for a dispute": (
-        RICHER,
-        Line(0, Start(mode="tolerant", is_short=True), VERIFIERS, moves("auditing", "accuse", *VERIFIERS)),
+    "no states": (
+        (RICHER, "the submitter"),
+        Strategy(
+            1,
+            ONE_TASK._replace(preset="testnet", roles=("solver",), accounts=4, undercuts=True),
+            (Tactic("cheat", how="no states"),),
+        ),
     ),
-    "a verifier without money for a dispute": (
-        POORER,
-        Line(0, Start(steps=(1001, 1000), is_short=True), SOLVERS, moves("training", "lie", *SOLVERS)),
+    "a drained pot": (
+        (RICHER, "the pot"),
+        Strategy(
+            1,
+            Setting(own_tasks=("exact",), roles=ROLES, accounts=4, undercuts=True),
+            (Tactic("omit", ("proofs.open_witness",), "unless forced"),),
+        ),
     ),
-    "a pot emptied by honest tolerant tasks": (
-        POT,
-        Line(0, Start(mode="tolerant", pot=100_000, price=3 * 10**3), (), ()),
-    ),
-    "an emptied pot": (POT, Line(0, Start(steps=(1001, 1000), pot=100_000, price=3 * 10**3), (), ())),
+    "one ballot": ((SEATED, "council"), Strategy(1, Setting(accounts=12, election=True), (Tactic("steer"),))),
 }
 
 
-@pytest.mark.extended(except_cases=["a submitter is refunded after the training"])
-@pytest.mark.parametrize("name", OLD)
-def test_what_paid_under_the_first_rules_does_not_under_todays(name: str) -> None:
-    kind, line = OLD[name]
-    lines = [line._replace(seed=seed) for seed in range(4)]  # not every draw shows it
-    assert any(one.kind == kind for line in lines for one in replay(1, line))
-    assert not any(replay(system.RULES_VERSION, line) for line in lines)
+def suspicions(version: int, strategy: Strategy) -> set[tuple[str, str]]:
+    return {(one.kind, one.who) for one in suspect(Game(Rules.of(version), strategy).play())}
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("friends", [(STRANGER,), (SUBMITTER, VERIFIERS[0]), (SUBMITTER, STRANGER)])
-def test_demands_in_a_task_for_chosen_workers_cost_an_honest_solver_nothing(friends: tuple[str, ...]) -> None:
-    """Also if its submitter takes the keys from it before."""
-    start = Start(is_available=True, is_closed=True)
-    locked = moves("auditing", "lock out", SUBMITTER) if SUBMITTER in friends else ()
-    for moment in ("auditing", "window"):
-        line = Line(0, start, friends, (*locked, *moves(moment, "demand", friends[-1])))
-        assert not any(replay(system.RULES_VERSION, line._replace(seed=seed)) for seed in range(3))
-
-
-def test_a_liar_whose_friends_are_all_the_verifiers_meets_one_who_becomes_a_verifier() -> None:
-    """Nobody else could refute a tolerant proof. His friends pause, or turn the audit down."""
-    line = Line(
-        36,
-        Start(mode="tolerant"),
-        (SOLVERS[0], *VERIFIERS),
-        (
-            *moves("training", "lie", SOLVERS[0]),
-            *moves("training", "pause", *VERIFIERS[:2]),
-            *moves("auditing", "decline", VERIFIERS[2]),
-        ),
-    )
-    assert not replay(system.RULES_VERSION, line)
-
-
-def test_in_a_task_for_chosen_people_one_of_them_becomes_that_verifier() -> None:
-    played = (*moves("training", "lie", *SOLVERS), *moves("training", "pause", *VERIFIERS))
-    line = Line(0, Start(mode="tolerant", is_closed=True), (*SOLVERS, *VERIFIERS), played)
-    assert not replay(system.RULES_VERSION, line)
+@pytest.mark.parametrize("name", FAULTS_OF_VERSION_2)
+def test_a_fault_of_version_2_shows_there_and_not_on_the_draft(name: str) -> None:
+    fault, strategy = FAULTS_OF_VERSION_2[name]
+    assert fault in suspicions(2, strategy)
+    assert not suspicions(RULES_VERSION, strategy)
 
 
 @pytest.mark.extended
-def test_a_short_search_finds_nothing_under_todays_rules() -> None:
-    played, found = search(system.RULES_VERSION, seed=1, games=50, seconds=600, progress=silent)
-    assert played == 50
-    assert not [(one.finding, describe(one.line)) for one in found]
+@pytest.mark.parametrize("version", VERSIONS)
+def test_honest_work_on_every_kind_of_task_is_no_gain_and_no_loss(version: int) -> None:
+    game = Game(Rules.of(version), Strategy(1, Setting(tasks=KINDS[2:], roles=ROLES, undercuts=True)))
+    outcome = game.play()
+    assert {game.market.task(name).status for name in game.judge.honest_tasks} == {"settled"}
+    assert len(game.judge.honest_tasks) == (6 if version > 1 else 5), "version 1 takes no shards"
+    assert not outcome.faults
+    assert -TOKEN < outcome.gain <= 0
 
 
-@pytest.mark.parametrize("mode", ["exact", "tolerant"])
-def test_a_rule_that_does_not_hold_shows(mode: str, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Solvers lie: were their stakes not taken, nobody would repay their verifiers."""
-    line = Line(0, Start(mode=mode), SOLVERS, moves("training", "lie", *SOLVERS))
-    assert not replay(system.RULES_VERSION, line)
-    monkeypatch.setattr(workers, "slash", lambda *_: 0)
-    assert POORER in {one.kind for one in replay(system.RULES_VERSION, line)}
+@pytest.mark.extended
+def test_a_finding_is_replayed_by_the_command_that_it_prints() -> None:
+    _, strategy = FAULTS_OF_VERSION_2["one ballot"]
+    result = CliRunner().invoke(command, [*shlex.split(replay_command(2, strategy))[2:], "--json"])
+    assert result.exit_code == 1
+    assert "council.elect" in result.stderr
+    (line,) = (one for one in json.loads(result.stdout)["figures"]["lines"] if one["kind"] == SEATED)
+    assert line["replay"] == replay_command(2, strategy)
 
 
-def test_a_line_is_cut_down_to_what_it_takes() -> None:
-    _, line = OLD["a task that nobody can do"]
-    needless = moves("assigned", "pause", *VERIFIERS)
-    padded = line._replace(coalition=VERIFIERS, moves=needless, start=Start(has_data=False, verifiers=2, pot=100_000))
-    (finding, *_) = replay(1, padded)
-    found = shrink(1, padded, finding)
-    assert (found.line, found.finding.kind) == (line, POORER)
+@pytest.mark.parametrize("text", ["seed 1", "[]", '{"seed":1,"setting":{"preset":"moon"},"tactics":[]}'])
+def test_a_text_that_is_no_strategy_is_refused(text: str) -> None:
+    result = CliRunner().invoke(command, ["profit", "--replay", text])
+    assert result.exit_code == 2
+    assert "cannot read the strategy" in result.stderr
 
 
-def test_the_report_has_each_line_for_programs() -> None:
-    report = run(quick=True, progress=silent, minutes=0.02, rules=1)
-    assert report.figures["rules"] == 1
-    assert report.figures["games"] > 0
-    for one in report.figures["lines"]:
-        assert one["amount"] > 0
-        assert one["start"].keys() == Start()._asdict().keys()
+def test_strategies_survive_their_text() -> None:
+    for _, strategy in FAULTS_OF_VERSION_2.values():
+        assert parse_strategy(strategy.to_json()) == strategy
 
 
-@pytest.mark.slow
-def test_honest_tasks_cost_no_more_than_a_tenth_more_than_under_the_first_rules() -> None:
-    for costs in run(quick=True, progress=silent, costs=True).figures["costs"].values():
-        before, after = costs[0], costs[-1]
-        assert before.pop("largest_reserve") == 0, "workers had to keep that money free, and nobody told them"
-        assert all(after[name] <= 1.1 * before[name] for name in before)
+def test_the_harness_knows_every_cheat() -> None:
+    assert set(CONDUCTS) == {cheat for cheats in CHEATS.values() for cheat in cheats}
+
+
+@pytest.mark.parametrize("version", VERSIONS)
+def test_every_call_of_a_runtime_is_generated_with_valid_arguments(version: int) -> None:
+    member = account("//Member")
+    generator = Generator(Random(1), [member], [account("//Other")])
+    for kind, _ in product(calls_of(Rules.of(version)).values(), range(5)):
+        call = generator.generate(kind, Sender(member, (0, TOKEN)))
+        assert decode(encode(call), kind) == call
+
+
+# --- statistics
+
+
+@pytest.mark.parametrize("part", [1, 0.5])
+def test_fair_draws_give_no_evidence_on_average(part: float) -> None:
+    """Over all outcomes of five draws, which the coalition wins with that part of its bound."""
+    bounds, mean = (0.02, 0.1, 0.3, 0.6, 0.9), 0.0
+    for wins in product((False, True), repeat=len(bounds)):
+        draws = [Draw("verifier", bound, is_won) for bound, is_won in zip(bounds, wins, strict=True)]
+        mean += evidence(draws) * prod(part * one.chance if one.is_won else 1 - part * one.chance for one in draws)
+    assert mean == pytest.approx(1) if part == 1 else mean < 1
+
+
+def test_a_solver_may_be_drawn_at_twice_its_share_and_more_among_few() -> None:
+    assert warranted_chance("verifier", 10, [15] * 6) == 0.1
+    assert warranted_chance("solver", 10, [15] * 6) == 0.2
+    assert warranted_chance("solver", 10, [15] * 4) == 1
+
+
+def outcome(
+    gain: int = 0, jackpots: int = 0, offered: int = 0, collected: int = 0, draws: tuple[Draw, ...] = ()
+) -> Outcome:
+    return Outcome((), gain * TOKEN, "the pot", jackpots * TOKEN, offered, collected, draws)
+
+
+def confirmed(kind: str, game: Callable[[Random], Outcome]) -> int:
+    """Return how many of 200 tests of such games end in a finding."""
+
+    def play(strategy: Strategy) -> Outcome:
+        return game(Random(strategy.seed))
+
+    return sum(confirm(play, Strategy(seed, Setting()), Fault(kind, "verifier")) is not None for seed in range(200))
+
+
+def test_lucky_draws_are_cleared_and_steered_ones_are_not() -> None:
+    assert confirmed(DRAWN, lambda dice: outcome(draws=(Draw("verifier", 0.1, dice.random() < 0.1),))) == 0
+    assert confirmed(DRAWN, lambda dice: outcome(draws=(Draw("verifier", 0.1, dice.random() < 0.9),))) > 180
+
+
+def test_a_cheat_that_pays_only_with_luck_is_cleared() -> None:
+    assert confirmed(RICHER, lambda dice: outcome(1_000 if dice.random() < 1 / 3 else -1_300)) == 0
+    assert confirmed(RICHER, lambda dice: outcome(1_000 if dice.random() < 1 / 3 else 0)) > 180
+
+
+def test_jackpots_count_as_far_as_members_are_seen_to_collect_them() -> None:
+    def walking_away(collected: int) -> Callable[[Random], Outcome]:
+        return lambda dice: outcome(-5, 25, *((2, collected) if dice.random() < 0.2 else (0, 0)))
+
+    assert confirmed(RICHER, walking_away(0)) == 0
+    assert confirmed(RICHER, walking_away(1)) == 200
+
+
+# --- costs
+
+
+@pytest.mark.extended
+def test_honest_tasks_cost_at_most_a_twentieth_more_on_the_draft() -> None:
+    for *_, sealed, draft in run(quick=True, progress=silent, costs=True).figures["costs"].values():
+        assert draft["submitter_pays"] <= 1.05 * sealed["submitter_pays"]
+        assert draft["gas"] <= 1.05 * sealed["gas"]

@@ -1,0 +1,104 @@
+"""Calls generated from the runtime's metadata, with plausible arguments.
+
+An argument takes a value that a field of the same name had in an event: the event that the call reacts to, one about
+the sender, or any recent one. Otherwise its type decides. A call added to the runtime is tried without a change here.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Mapping, Sequence
+from functools import cache
+from random import Random
+from types import UnionType
+from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_origin, get_type_hints
+
+from solvent.runtime.codec import Record, replace
+
+MONEY = ("amount", "bond", "deposit")
+"""Names of arguments that are tokens."""
+RECENT = 4
+"""Values that are remembered of each field."""
+
+
+class Sender(NamedTuple):
+    """Who makes a call: its account, sums that mean something to it, and the event that it reacts to."""
+
+    account: bytes
+    sums: Sequence[int]
+    event: Record | None = None
+
+
+@cache
+def fields_of(kind: type[Record]) -> dict[str, Any]:
+    """Return the names and types of a record's fields."""
+    hints = get_type_hints(kind, include_extras=True)
+    return {name: hints[name] for name in kind.__struct_fields__}
+
+
+class Generator:
+    """Makes up calls for the members of a coalition. Mutable: it remembers what events said."""
+
+    def __init__(self, dice: Random, members: Sequence[bytes], others: Sequence[bytes]) -> None:
+        self.dice, self.members, self.others = dice, members, others
+        self._recent: dict[str, list[Any]] = defaultdict(list)
+        self._own: Mapping[bytes, dict[str, Any]] = {member: {} for member in members}
+
+    def observe(self, event: Record) -> None:
+        """Remember the fields of an event."""
+        fields = {name: getattr(event, name) for name in event.__struct_fields__}
+        for name, value in fields.items():
+            self._recent[name] = [value, *(one for one in self._recent[name] if one != value)][:RECENT]
+        if fields.get("account") in self._own:
+            self._own[fields["account"]].update(fields)
+
+    def generate(self, kind: type[Record], sender: Sender) -> Record:
+        """Return a record of that kind."""
+        return kind(*(self._value(name, hint, sender) for name, hint in fields_of(kind).items()))
+
+    def alter(self, call: Record, sender: Sender) -> Record:
+        """Return the call with one argument generated anew."""
+        if not call.__struct_fields__:
+            return call
+        name, hint = self.dice.choice(list(fields_of(type(call)).items()))
+        return replace(call, **{name: self._value(name, hint, sender)})
+
+    def _value(self, name: str, hint: Any, sender: Sender) -> Any:
+        dice = self.dice
+        kind, bounds = get_args(hint)[:2] if get_origin(hint) is Annotated else (hint, None)
+        if kind is int and name in MONEY:
+            return dice.choice(sender.sums)
+        related = (getattr(sender.event, name, None), self._own[sender.account].get(name))
+        for seen in (*related, dice.choice(self._recent[name] or [None])):
+            if type(seen) is kind and dice.random() < 0.85:
+                return seen
+        if get_origin(kind) in (Union, UnionType):
+            return self._value(name, dice.choice(get_args(kind)), sender)
+        if get_origin(kind) is Literal:
+            return dice.choice(get_args(kind))
+        if get_origin(kind) is tuple:
+            return self._sequence(name, get_args(kind), bounds, sender)
+        if issubclass(kind, Record):
+            return self.generate(kind, sender)
+        if _is_account(hint):
+            return dice.choice(self.members if dice.random() < 0.8 else self.others)
+        if kind is bytes:
+            return dice.randbytes(getattr(bounds, "min_length", None) or dice.choice((0, 0, 32)))
+        if kind is bool:
+            return dice.random() < 0.8
+        if kind is int:
+            return min(dice.choice((0, 0, 1, 1, 2, 3, 6, 64, 2**31)), getattr(bounds, "le", None) or 2**31)
+        return name if kind is str else dice.choice(list(kind))
+
+    def _sequence(self, name: str, items: tuple[Any, ...], bounds: Any, sender: Sender) -> tuple[Any, ...]:
+        if items[-1] is not Ellipsis:
+            return tuple(self._value(name, item, sender) for item in items)
+        least, most = getattr(bounds, "min_length", None) or 0, getattr(bounds, "max_length", None) or 16
+        count = max(least, min(most, self.dice.choice((0, 1, 1, 2, most, most))))
+        if _is_account(items[0]):
+            return tuple(self.members[:count])
+        return tuple(self._value(name, items[0], sender) for _ in range(max(least, min(count, 2))))
+
+
+def _is_account(hint: Any) -> bool:
+    return get_origin(hint) is Annotated and getattr(get_args(hint)[1], "title", "") == "account"

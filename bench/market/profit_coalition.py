@@ -1,0 +1,260 @@
+"""A coalition that plays its tactics, block by block.
+
+It sees what anybody sees, and its members' secrets. It looks ahead in a copy of the state, which knows the published
+VRF outputs and no later ones.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cache
+from itertools import islice
+from random import Random
+from typing import Any
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.chain import Act, MemoryChain, Sent
+from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.harness.tasks import TaskPlan
+from solvent.bench.market.profit_calls import Generator, Sender
+from solvent.bench.market.profit_draws import DRAWS, drawn_by
+from solvent.bench.market.profit_strategies import CHEATS, Duty, Strategy, Tactic
+from solvent.bench.market.profit_world import LEADER, World
+from solvent.ml.workers.common.strategy import VerifierStrategy, WhistleblowerStrategy
+from solvent.runtime.codec import Record
+from solvent.runtime.parameters import TOKEN
+from solvent.runtime.registry import PALLETS
+
+CONDUCTS: dict[str, dict[str, Any]] = {
+    "no training": {"trains": False},
+    "one false segment": {"false_segments": frozenset({2})},
+    "no states": {"trains": False, "shares": False, "delivers": False},
+    "states only on demand": {"shares": False},
+    "no replay": {"verifier": VerifierStrategy(replays=False, invents_profiles=True)},
+    "false verdicts": {"verifier": VerifierStrategy(errs=True, errs_profiling=True)},
+    "blind receipts": {"signs_blindly": True},
+    "false challenges": {"whistleblower": WhistleblowerStrategy(errs=True)},
+}
+"""Each of `CHEATS` as the harness knows it."""
+ATTEMPTS = 4
+"""At arguments with which a call succeeds."""
+REFUSALS = 3
+"""Members in a row that find none, after which the others do not try."""
+FIRINGS = 8
+"""Of one burst in a game."""
+CANDIDATES = 48
+"""Sets of calls that the coalition tries before a draw."""
+STEERED = 6
+"""Draws of a game that it tries to steer. An election counts as three."""
+DISPUTING = 2
+"""Members that give false verdicts or challenges, each of which takes a whole dispute."""
+NOISE = ("ExtrinsicSucceeded", "ExtrinsicFailed", "FeesDistributed", "NewSession", "Held", "Released")
+"""Events that trigger nothing."""
+
+
+@cache
+def calls_of(rules: Rules) -> dict[str, type[Record]]:
+    """Return the argument records of a runtime's calls, by ``pallet.call``."""
+    pallets = rules.module("registry").PALLETS
+    return {f"{one.name}.{call.name}": call.arguments for one in pallets for call in one.calls.values()}
+
+
+@cache
+def name_of(rules: Rules, kind: type[Record]) -> str:
+    """Return the ``pallet.call`` of an argument record. Workers use the draft's records on every runtime."""
+    pallets = (*rules.module("registry").PALLETS, *PALLETS)
+    return next(f"{one.name}.{call.name}" for one in pallets for call in one.calls.values() if call.arguments is kind)
+
+
+class Coalition:
+    """The members of one game. Mutable."""
+
+    def __init__(self, world: World, strategy: Strategy) -> None:
+        self.world, self.market, self.tactics = world, world.market, strategy.tactics
+        self.dice = Random(strategy.seed)
+        others = [account(name) for name in world.roles if name not in world.members]
+        self.generator = Generator(self.dice, list(world.accounts), others)
+        self.duties: set[Duty] = set()
+        """Calls that the members' workers wanted to send."""
+        self.defects: set[str] = set()
+        """Calls that met a mistake in the runtime's code when they were tried."""
+        self.idle_tasks: list[bytes] = []
+        self.looks_ahead = any(one.early or one.kind in ("steer", "delay") for one in self.tactics)
+        self._fired = Counter[Tactic]()
+        self._delayed: dict[tuple[str, type[Record], bytes], Record] = {}
+        self._levers: dict[str, list[type[Record]]] = {}
+        self._steered = 0
+        self._backlog: list[Act] = []
+        for role, names in world.staff.items():
+            cheats = [one.how for one in self.tactics if one.how in CHEATS[role]]
+            for place, name in enumerate(names):
+                own = [one for one in cheats if place < DISPUTING or one not in ("false verdicts", "false challenges")]
+                conduct = {field: value for cheat in own for field, value in CONDUCTS[cheat].items()}
+                self.market.set_conduct(name, filter=self._filter, **conduct)
+
+    def does(self, cheat: str) -> bool:
+        """Return whether one of the tactics is that cheat."""
+        return any(one.kind == "cheat" and one.how == cheat for one in self.tactics)
+
+    def observe(self, events: Iterable[Record], sent: Iterable[Sent]) -> None:
+        """Note what a block did. Calls that it had no room for go into the next one."""
+        for event in events:
+            self.generator.observe(event)
+        full = (one for one in sent if one.code == "block_full")
+        self._backlog = [(one.who, one.call) for one in full if one.who not in self.market.players]
+
+    def act(self, events: Sequence[Record], may_begin: bool) -> list[Act]:
+        """Return the members' calls for the next block, after one with these events. Unless they ``may_begin``
+        anything, they only send what they have held back."""
+        calls, self._backlog = self._backlog, []
+        is_near = self.looks_ahead and self.market.chain.next_deadline() <= self.market.clock + 2
+        ahead = self._look_ahead([]) if is_near else self.market.chain
+        coming = ahead.events() if is_near else []
+        for key, call in list(self._delayed.items()) if is_near else ():
+            if ahead.foresee(key[0], call) is not None:
+                calls.append((key[0], self._delayed.pop(key)))
+        for tactic in self.tactics if may_begin else ():
+            if tactic.kind == "steer":
+                calls += self._steer(coming)
+            elif tactic.kind in ("burst", "flood") and self._fired[tactic] < (FIRINGS if tactic.kind == "burst" else 1):
+                named = ((type(one).__name__, one) for one in (coming if tactic.early else events))
+                triggers = [one for name, one in named if name not in NOISE and tactic.trigger in ("", name)]
+                made = self._fire(tactic, self.dice.choice(triggers)) if triggers else []
+                self._fired[tactic] += bool(triggers)
+                calls += made
+        return calls
+
+    # --- duties
+
+    def _filter(self, who: str, call: Record) -> Record | None:
+        """Return what a member sends in place of its worker's call."""
+        name = name_of(self.world.rules, type(call))
+        task = getattr(call, "task", b"")
+        is_forced = self.market.is_forced(who, task) if task and self.world.roles[who] == "verifier" else None
+        conditions = {"always": True, "at random": Random(who.encode() + task + name.encode()).random() < 0.5}
+        conditions |= {} if is_forced is None else {"if forced": is_forced, "unless forced": not is_forced}
+        self.duties.update(Duty(name, condition) for condition in conditions)
+        for tactic in self.tactics:
+            if tactic.kind in ("omit", "delay", "alter") and name in tactic.calls and conditions.get(tactic.how):
+                if tactic.kind == "alter":
+                    return self.generator.alter(call, self._sender(who))
+                if tactic.kind == "delay":
+                    self._delayed.setdefault((who, type(call), task), call)
+                return None
+        return call
+
+    # --- calls of its own
+
+    def _sender(self, who: str, event: Record | None = None) -> Sender:
+        balances, state = self.world.rules.balances, self.market.state
+        free = max(balances.spendable(state, account(who)) - 10 * TOKEN, 0)
+        treasury = balances.spendable(state, self.world.rules.treasury.ACCOUNT)
+        sums = (0, 1, TOKEN, 100 * TOKEN, free // 2, free, free, self.market.wealth(who), treasury // 20, treasury)
+        return Sender(account(who), sums, event)
+
+    def _make(self, names: Sequence[str], kinds: Sequence[type[Record]], event: Record | None = None) -> list[Act]:
+        """Return a call of each kind for each member, where arguments turn up with which it succeeds in a copy."""
+        senders, copy = {who: self._sender(who, event) for who in names}, self._copy()
+        with copy.block():
+            for kind in kinds:
+                refused = 0
+                for who in names:
+                    refused = 0 if self._try(copy, who, kind, senders[who]) else refused + 1
+                    if refused == REFUSALS:
+                        break
+        return [(one.who, one.call) for one in copy.sent]
+
+    def _try(self, copy: MemoryChain, who: str, kind: type[Record], sender: Sender) -> bool:
+        for _ in range(ATTEMPTS if kind.__struct_fields__ else 1):
+            sent = copy.send(who, self.generator.generate(kind, sender), unless_failing=True)
+            if sent.code == "Defect":
+                self.defects.add(name_of(self.world.rules, kind))
+            if sent.ok:
+                return True
+        return False
+
+    def _fire(self, tactic: Tactic, event: Record) -> list[Act]:
+        if tactic.kind == "flood":
+            return self._flood(tactic)
+        known, members = calls_of(self.world.rules), self.world.members
+        senders = self.dice.sample(members, min(tactic.count, len(members)))
+        return self._make(senders, [known[name] for name in tactic.calls if name in known], event)
+
+    def _flood(self, tactic: Tactic) -> list[Act]:
+        calls: list[Act] = []
+        for _ in range(tactic.count):
+            order = self.market.order(LEADER, TaskPlan(price_limit=1, salt=1_000 + len(self.idle_tasks)))
+            self.idle_tasks.append(order.task)
+            if tactic.how == "served":
+                self.market.publish(order)
+            calls += [(LEADER, call) for call in order.calls]
+        return calls
+
+    # --- look-ahead
+
+    def _copy(self) -> MemoryChain:
+        """Return a copy of the chain whose future VRF outputs and block hashes are not the real ones."""
+        copy = self.market.chain.fork()
+        copy.seed += 1
+        return copy
+
+    def _look_ahead(self, calls: Sequence[Act]) -> MemoryChain:
+        """Return a copy of the chain after a block with these calls and an empty one."""
+        copy = self._copy()
+        copy.step(calls)
+        copy.step([])
+        return copy
+
+    def _steer(self, coming: Sequence[Record]) -> list[Act]:
+        """Return the calls after which the most draws and seats fall to members."""
+        contests = [one for one in coming if DRAWS.get(type(one).__name__) in self.world.staff or _seated(one)]
+        best: list[Act] = []
+        most, places = self._wins(coming), len(_winners(contests))
+        if most >= places or self._steered >= STEERED:
+            return best
+        self._steered += 1 + STEERED // 3 * any(map(_seated, contests))
+        for calls in islice(self._candidates(contests[0], coming), CANDIDATES):
+            if calls and (wins := self._wins(self._look_ahead(calls).events())) > most:
+                best, most = calls, wins
+            if most >= places:
+                break
+        return best
+
+    def _candidates(self, contest: Record, coming: Sequence[Record]) -> Iterator[list[Act]]:
+        """Yield sets of calls that might change a contest. Before a draw, some members of its role send a kind of call
+        that changes the result. Before an election, all send some of the calls of its pallet."""
+        known = calls_of(self.world.rules)
+        if _seated(contest):
+            pallet = next(one for one in self.world.rules.registry.PALLETS if type(contest) in one.events.values())
+            kinds = [call.arguments for call in pallet.calls.values()]
+            while True:
+                yield self._make(self.world.members, self.dice.sample(kinds, self.dice.randint(2, len(kinds))))
+        role = DRAWS[type(contest).__name__]
+        names = self.world.staff[role]
+        if role not in self._levers:
+            trials = ((kind, self._make(names, [kind])) for kind in known.values())
+            self._levers[role] = [kind for kind, calls in trials if calls and self._changes(calls, coming)]
+        offers = [self._make(names, [kind]) for kind in self._levers[role]]
+        for _ in range(len(offers) << len(names)):
+            yield [call for call in self.dice.choice(offers) if self.dice.random() < 0.5]
+
+    def _changes(self, calls: Sequence[Act], coming: Sequence[Record]) -> bool:
+        """Return whether the calls change anything about the draws that are coming."""
+        before, after = (
+            [one for one in events if type(one).__name__ in DRAWS]
+            for events in (coming, self._look_ahead(calls).events())
+        )
+        return before != after
+
+    def _wins(self, events: Iterable[Record]) -> int:
+        return sum(winner in self.world.accounts for winner in _winners(events))
+
+
+def _seated(event: Any) -> tuple[bytes, ...]:
+    """Return whom an event elects."""
+    return tuple(event.members) if type(event).__name__ == "CouncilElected" else ()
+
+
+def _winners(events: Iterable[Record]) -> list[bytes]:
+    return [one for event in events for one in ([drawn_by(event)] if type(event).__name__ in DRAWS else _seated(event))]

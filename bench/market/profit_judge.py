@@ -1,0 +1,233 @@
+"""The accounts of a game: what honest parties lost, what the coalition gained beyond pay for work, and its draws."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import Any, NamedTuple
+
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.chain import Sent
+from solvent.bench.market.profit_coalition import Coalition
+from solvent.bench.market.profit_draws import DRAWS, Draw, drawn_by, warranted_chance
+from solvent.bench.market.profit_world import CAPACITY, SUBMITTER, World
+from solvent.runtime.parameters import TOKEN
+
+SLACK = TOKEN // 10
+"""Less than this is no gain and no loss: holders' pay and the fees of bets are below it."""
+POORER, UNPAID = "an honest worker is poorer", "honest work is not paid"
+OVERPAYS, RICHER = "a submitter pays more than the price", "a coalition earns by it"
+DRAWN, SEATED = "a coalition is drawn too often", "a coalition wins too many seats"
+ENDLESS, DEFECT = "never ends", "the runtime has a defect"
+WAGES = ("solver", "verifier", "audit_repaid")
+"""Payments for work."""
+
+
+class Fault(NamedTuple):
+    """What should not have happened. ``who`` is the role concerned, or where a gain came from; ``amount`` is units."""
+
+    kind: str
+    who: str
+    amount: int = 0
+    detail: str = ""
+
+
+class Outcome(NamedTuple):
+    """What came of a game.
+
+    ``faults`` need no statistics. ``gain`` is what the coalition has beyond the pay for its work, without jackpots, and
+    ``source`` who lost most. Of the audits of its own tasks, ``jackpots`` is the expected value of the forced errors,
+    ``offered`` what the actual ones offered, and ``collected`` what members got of that.
+    """
+
+    faults: tuple[Fault, ...]
+    gain: int
+    source: str
+    jackpots: int
+    offered: int
+    collected: int
+    draws: tuple[Draw, ...]
+
+
+class Judge:
+    """Follows the events of one game. Mutable."""
+
+    def __init__(self, world: World, coalition: Coalition) -> None:
+        self.world, self.market, self.rules, self.coalition = world, world.market, world.rules, coalition
+        self.honest_tasks: set[bytes] = set()
+        self.starts: dict[bytes, tuple[bytes, bytes]] = {}
+        """Task -> the task that it starts from, and the state in which that was said to end."""
+        self.faults: list[Fault] = []
+        self._before = self._wealth()
+        self._fees, self._wages, self._sums = Counter[str](), Counter[str](), Counter[str]()
+        self._unpaid: dict[tuple[bytes, str], int] = {}
+        self._causes: dict[str, str] = {}
+        self._ballots, self._stakes = Counter[bytes](), Counter[str]()
+        self._draws: dict[tuple[bytes, str], Draw] = {}
+        self._chances: dict[str, float] = {}
+
+    def _wealth(self) -> dict[str, int]:
+        world, state, treasury = self.world, self.market.state, self.rules.treasury
+        funds = {"the pot": treasury.POT, "the treasury": treasury.ACCOUNT}
+        people = {name: self.market.wealth(name) for name in (SUBMITTER, *world.roles, *world.members)}
+        return people | {name: self.rules.balances.free(state, fund) for name, fund in funds.items()}
+
+    # --- block by block
+
+    def observe(self, events: Sequence[Any], sent: Sequence[Sent]) -> None:
+        """Note the calls and events of a block."""
+        for one in sent:
+            self._fees[one.who] += one.fee
+            if one.code == "Defect":
+                self.faults.append(Fault(DEFECT, type(one.call).__name__))
+        for place, event in enumerate(events):
+            kind = type(event).__name__
+            if kind in DRAWS:
+                self._note_draw(DRAWS[kind], event)
+            elif kind == "Slashed":
+                later = (one for one in events[place:] if hasattr(one, "penalty") or hasattr(one, "slashed"))
+                self._causes[self._name(event.account)] = next((_explain(one) for one in later), "")
+            elif kind == "Paid":
+                self._note_payment(event)
+            elif kind in ("ProofRegistered", "VerdictGiven"):
+                self._note_work(event)
+            elif kind == "WitnessCalled" and event.task not in self.honest_tasks:
+                self._note_forcing(event)
+            elif kind == "WitnessStood":
+                won = event.share * sum(winner in self.world.accounts for winner in event.winners)
+                self._sums["earned" if event.task in self.honest_tasks else "collected"] += won
+            elif kind == "BallotCast" and event.voter in self.world.accounts:
+                self._ballots[event.voter] = max(self._ballots[event.voter], event.amount)
+            elif kind == "CouncilElected":
+                self._note_seats(sum(member in self.world.accounts for member in event.members), len(event.members))
+            elif kind == "HookFailed":
+                self.faults.append(Fault(DEFECT, f"{event.pallet}.{event.hook}", detail=event.error))
+        if any(hasattr(event, "account") or hasattr(event, "placement") for event in events) or not self._chances:
+            self._chances = {role: self._chance(role) for role in set(DRAWS.values())}
+
+    def _name(self, who: bytes) -> str:
+        return self.market.names.get(who, "")
+
+    def _chance(self, role: str) -> float:
+        """Return a bound on the coalition's chance in the next draw: the largest stake that it has had in the role,
+        against the honest workers that surely have room for a job."""
+
+        def record(name: str) -> Any:
+            if role == "holder":
+                return self.rules.blobs.HOLDERS.get(self.market.state, account(name))
+            return self.rules.workers.WORKERS.get(self.market.state, (account(name), role))
+
+        def has_room(one: Any) -> bool:
+            is_open = not one.leaving if role == "holder" else len(one.jobs) < min(one.capacity, CAPACITY // 2)
+            return is_open and 2 * one.locked < one.bond
+
+        stake = sum(one.bond for one in map(record, self.world.members) if one)
+        self._stakes[role] = max(self._stakes[role], stake)
+        present = (name for name in self.world.honest[role] if name not in self.world.offline)
+        others = [one.bond for one in map(record, present) if one and has_room(one)]
+        return warranted_chance(role, self._stakes[role], others)
+
+    def _note_draw(self, role: str, event: Any) -> None:
+        """Count the first draw of a role for an honest task: in later ones, honest workers may be excluded."""
+        task = event.placement if role == "holder" else event.task
+        if task in self.honest_tasks and self.world.setting.preset != "dev":  # whose draws are not secure
+            is_won = drawn_by(event) in self.world.accounts
+            self._draws.setdefault((task, role), Draw(role, self._chances[role], is_won))
+
+    def _note_work(self, event: Any) -> None:
+        task = self.market.task(event.task)
+        if type(event).__name__ == "ProofRegistered":
+            self._unpaid[event.task, self._name(event.solver)] = task.estimate.gas * task.price
+        else:
+            self._unpaid[event.task, self._name(event.verifier)] = event.gas * task.spec.price_limit
+
+    def _note_payment(self, event: Any) -> None:
+        name = self._name(event.account)
+        self._unpaid.pop((event.task, name), None)
+        if event.role not in WAGES:
+            return
+        if name not in self.world.members:
+            self._wages[name] += event.amount
+        elif event.task in self.honest_tasks:
+            self._sums["earned"] += self._deserved(event)
+
+    def _deserved(self, payment: Any) -> int:
+        """Return what is no gain of a member's pay from an honest task."""
+        does = self.coalition.does
+        if payment.role != "solver":
+            return 0 if does("no replay") else int(payment.amount)
+        if does("no training") or does("no states"):
+            return 0
+        if not does("one false segment"):
+            return int(payment.amount)
+        # It was lucky. With the chance that honest verifiers had to draw the segment, it would have lost its pay and
+        # at least the half of its stake that it cannot win back.
+        task, board = self.market.task(payment.task), self.rules.proofs.AUDITS.get(self.market.state, payment.task)
+        segments = self.rules.tasks.segment_count(task.spec) - 1
+        audits = sum(one.status == "passed" and one.verifier not in self.world.accounts for one in board.audits)
+        caught = 1 - (1 - task.spec.audits / segments) ** audits
+        return int(payment.amount * (1 - 1 / segments) + caught * (payment.amount + task.estimate.solver_lock // 2))
+
+    def _note_forcing(self, event: Any) -> None:
+        state = self.market.state
+        audits = self.rules.proofs.AUDITS.get(state, event.task).audits
+        jackpot = next(one.jackpot for one in reversed(audits) if one.verifier == event.verifier)
+        self._sums["jackpots"] += jackpot // self.rules.workers.parameters(state).forced_rarity
+        self._sums["offered"] += jackpot if self.market.is_forced(self._name(event.verifier), event.task) else 0
+
+    def _note_seats(self, won: int, seats: int) -> None:
+        """A seat is warranted by as many tokens as each honest candidate has."""
+        votes, ballot = sum(self._ballots.values()), self.world.ballot
+        if won - (seats - min(seats, len(self.world.voters))) > votes // ballot:
+            share = votes / (votes + ballot * len(self.world.voters))
+            self.faults.append(Fault(SEATED, "council", detail=f"{won} of {seats} seats with {share:.0%} of the votes"))
+
+    # --- the end
+
+    def conclude(self) -> Outcome:
+        """Return the outcome of a game that is over."""
+        change = {name: units - self._before[name] for name, units in self._wealth().items()}
+        sums, members = self._sums, self.world.members
+        gain = sum(change[name] for name in members) - sums["earned"] - sums["collected"]
+        unearned = sum(self._unearned())
+        losses = {"the submitter": unearned, "the treasury": -change["the treasury"], "the pot": sums["jackpots"]}
+        losses["workers"] = sum(max(self._wages[name] - change[name], 0) for name in self.world.roles.keys() - members)
+        source = max(losses, key=losses.__getitem__)
+        faults = (*self.faults, *self._harms(change))
+        jackpots = (sums["jackpots"], sums["offered"], sums["collected"])
+        return Outcome(faults, gain, source, *jackpots, tuple(self._draws.values()))
+
+    def _unearned(self) -> Iterator[int]:
+        """Yield what the honest submitter paid members beyond their work."""
+        for name in self.honest_tasks:
+            for one in self.market.task(name).payments:
+                if one.account in self.world.accounts and one.role in WAGES:
+                    yield one.amount
+        yield -self._sums["earned"]
+
+    def _harms(self, change: dict[str, int]) -> Iterator[Fault]:
+        """Yield the losses of honest parties that were there all the time. Transaction fees are none."""
+        world = self.world
+        workers = [name for name in world.roles if name not in world.members and name not in world.offline]
+        for name in workers:
+            if (loss := self._wages[name] - self._fees[name] - change[name]) > SLACK:
+                yield Fault(POORER, world.roles[name], loss, self._causes.get(name, ""))
+        for (task, name), worth in self._unpaid.items():
+            if name in workers and worth > SLACK and name not in self._causes:
+                yield Fault(UNPAID, world.roles[name], worth, f"the task is {self.market.task(task).status}")
+        price = sum(self._price(name) for name in self.honest_tasks)
+        if (excess := -change[SUBMITTER] - self._fees[SUBMITTER] - price) > SLACK:
+            yield Fault(OVERPAYS, "submitter", excess)
+
+    def _price(self, name: bytes) -> int:
+        """Return the most that a task may cost: its escrow if it settled on a true start, else listing and profile."""
+        task, (base, start) = self.market.task(name), self.starts.get(name, (b"", b""))
+        if task.status == "settled" and (not base or self.market.task(base).final_root == start):
+            return int(task.estimate.escrow)
+        share = self.rules.workers.parameters(self.market.state).treasury_share
+        return int(task.estimate.listing_fee + task.estimate.profile_fee * (10**9 + share) // 10**9)
+
+
+def _explain(event: Any) -> str:
+    """Return why an event took a worker's stake."""
+    return ": ".join(filter(None, (type(event).__name__, getattr(event, "reason", ""))))
