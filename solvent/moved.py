@@ -3,18 +3,22 @@
 They still import, with a warning that says the new name, but only where nobody else has them: every Python that has
 Solvent installed reads ``solvent.pth`` as it starts, and that asks here about these nine names alone. So a project may
 have an ``ml/`` of its own. In a checkout, whose folders would answer to them too, they give the same modules.
+
+Modules inside `solvent` that have moved since 0.2.0 are in `SINCE_0_2`. `solvent.ml` and `solvent.cli` install the
+finder that serves them.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from importlib import import_module
-from importlib.abc import Loader
+from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import find_spec
 from pathlib import Path
 from types import CodeType, ModuleType
+from typing import Any
 from warnings import warn
 
 ROWS = (
@@ -100,13 +104,61 @@ MOVED = {
 }
 """Old name -> new one, where that is more than ``solvent.`` before it."""
 
+SINCE_0_2 = {
+    "solvent.ml.capture.file": (
+        "solvent.ml.capture.frontends.task_file solvent.ml.capture.compiler solvent.ml.capture.config "
+        "solvent.ml.capture.building solvent.ml.capture.schedules solvent.ml.samples.sources"
+    ),
+    "solvent.ml.capture.schedules": "solvent.ml.capture.frontends.task_file",
+    "solvent.ml.capture.telling": "solvent.ml.capture.process solvent.ml.progress solvent.ml.capture.released",
+    "solvent.ml.submitter.live": "solvent.ml.capture.frontends.objects",
+}
+"""Module of 0.2.0 -> the modules that have its names now, separated by spaces.
+
+A module that still exists, but has lost names, says ``__getattr__ = forward(__name__)``.
+"""
 
 FINDER = "SolventsOldNames"
 """The class that ``solvent.pth`` makes. It may exist twice: a virtual environment can have two names for a folder."""
 
 
 def new_name(old: str) -> str:
+    """The name in 0.2.0 of a module of 0.1.0."""
     return MOVED.get(old, f"solvent.{old}")
+
+
+def forward(old: str) -> Callable[[str], Any]:
+    """Make the ``__getattr__`` of a module of 0.2.0, which finds a name where `SINCE_0_2` says it is now."""
+
+    def find_name(name: str) -> Any:
+        for new in () if name.startswith("__") else SINCE_0_2.get(old, "").split():
+            if name in (names := vars(import_module(new))):
+                return names[name]
+        raise AttributeError(f"module {old!r} has no attribute {name!r}")
+
+    return find_name
+
+
+class MovedModules(MetaPathFinder, Loader):
+    """Imports the modules of `SINCE_0_2` that no longer exist. One that moved as a whole is the very same module."""
+
+    def find_spec(self, name: str, path: object = None, target: object = None) -> ModuleSpec | None:
+        return ModuleSpec(name, self) if name in SINCE_0_2 else None
+
+    def exec_module(self, module: ModuleType) -> None:
+        old, new = module.__name__, SINCE_0_2[module.__name__].split()
+        modules = [import_module(name) for name in new]
+        if len(modules) == 1:
+            sys.modules[old] = modules[0]
+            return
+        for one in reversed(modules):
+            vars(module).update({name: value for name, value in vars(one).items() if not name.startswith("__")})
+
+
+def install() -> None:
+    """Let `MovedModules` answer after all other finders."""
+    if not any(isinstance(finder, MovedModules) for finder in sys.meta_path):
+        sys.meta_path.append(MovedModules())
 
 
 class OldName(Loader):

@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 
-from solvent.ml.submitter import files
+from solvent.ml import progress
+from solvent.ml.capture import process
 from solvent.runtime.releases import DRAFT_VARIABLE
 from tests.support import sealed, warm
 
@@ -81,5 +82,6 @@ def _no_traces(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
 def _warm_captures() -> Iterator[None]:
     """A capture that a test asks for has its own process, but imports nothing again."""
     with pytest.MonkeyPatch.context() as patches:
-        patches.setattr(files, "subprocess", warm)
+        patches.setattr(process, "subprocess", warm)
+        patches.setattr(progress, "PATIENCE", float("inf"))  # what is printed must not depend on the machine's speed
         yield

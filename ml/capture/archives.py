@@ -22,12 +22,18 @@ import torch
 from torch import Tensor, nn, optim
 
 from solvent.ml.capture.archive_errors import ArchiveError, first_line
+from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, DEFAULT_STEPS, Supervised, TrainingConfig
 from solvent.ml.capture.initial import Draw, Normal, Uniform
 from solvent.ml.capture.task import scale_bytes
+from solvent.ml.progress import stage
 from solvent.ml.samples.paths import load_path
 from solvent.ml.training.data import Dataset
 
 SUFFIXES = (".pt2", ".onnx")
+NO_DATA_WARNING = (
+    "No --data was given, so the model trains on MNIST's handwritten digits. Give the path of your samples, or "
+    "--data mnist if you mean these."
+)
 LOSSES: dict[str, Callable[[], nn.Module]] = {
     "cross-entropy": nn.CrossEntropyLoss,
     "mse": nn.MSELoss,
@@ -48,7 +54,8 @@ class Settings:
     learning_rate: float = 1e-3
     momentum: float = 0.0
     weight_decay: float = 0.0
-    data: str = "mnist"
+    data: str | None = None
+    """A path, or "mnist". Without it the model trains on MNIST, with a warning."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -58,28 +65,38 @@ class Archive:
     model: nn.Module
     shape: tuple[int | None, ...]
 
-    def names(self, path: Path, settings: Settings, steps: int | None, batch_size: int | None) -> dict[str, Any]:
-        """What a task file with this model would define."""
-        fixed = self.shape[0]
-        if fixed is not None and batch_size not in (None, fixed):
-            raise ArchiveError(
-                f"{path} was exported for batches of {fixed}, not {batch_size}; leave the batch size out, or "
-                "export the model with a dynamic first dimension"
-            )
-        size, rest = fixed or batch_size or 64, [size for size in self.shape[1:] if size is not None]
 
-        def prepare(batch: Tensor) -> Tensor:
-            return (batch.long() if batch.dtype == torch.int32 else scale_bytes(batch)).reshape(len(batch), *rest)
+def from_archive(
+    path: Path, warn: Callable[[str], None], settings: Settings, steps: int | None = None, batch_size: int | None = None
+) -> TrainingConfig:
+    """Describe the training of an archive's model. Raises `ArchiveError`, or the errors of data readers."""
+    with stage(f"reading {path.name}"):
+        archive = open_archive(path)
+        initial = infer_draws(archive.model)
+    model, fixed, sizes = archive.model, archive.shape[0], [size for size in archive.shape[1:] if size is not None]
+    if fixed is not None and batch_size not in (None, fixed):
+        raise ArchiveError(
+            f"{path} was exported for batches of {fixed}, not {batch_size}; leave the batch size out, or "
+            "export the model with a dynamic first dimension"
+        )
 
-        return {
-            "build": lambda: (self.model, LOSSES[settings.loss](), build_optimizer(self.model, settings)),
-            "BATCH_SIZE": size,
-            "EVALUATION_BATCH": fixed,
-            "STEPS": steps or 1000,
-            "DATA": lambda: load_samples(settings.data),
-            "PREPROCESS": prepare,
-            "INITIAL": infer_draws(self.model),
-        }
+    def prepare(batch: Tensor) -> Tensor:
+        return (batch.long() if batch.dtype == torch.int32 else scale_bytes(batch)).reshape(len(batch), *sizes)
+
+    if settings.data is None:
+        warn(NO_DATA_WARNING)
+    with stage("loading the data"):
+        train, test = load_samples("mnist" if settings.data is None else settings.data)
+    return TrainingConfig(
+        trainer=Supervised(model, LOSSES[settings.loss](), build_optimizer(model, settings)),
+        train=train,
+        test=test,
+        steps=steps or DEFAULT_STEPS,
+        batch_size=fixed or batch_size or DEFAULT_BATCH_SIZE,
+        evaluation_batch=fixed,
+        preprocess=prepare,
+        initial=initial,
+    )
 
 
 def open_archive(path: Path) -> Archive:

@@ -23,7 +23,11 @@ from solvent.ml.training.data import Dataset
 def run_build(build: Callable[[], Any]) -> Any:
     """What ``build`` returns, with notes of how it came to be."""
     with noting_birthplaces(), noting_origins():
-        built = build()
+        return build()
+
+
+def validate_built(built: Any) -> None:
+    """Raise `TaskFileError` if a model among these objects cannot be traced, or an optimizer has state."""
     models = list(find_all(built, torch.nn.Module))
     if any(torch.nn.parameter.is_lazy(one) for model in models for one in model.parameters()):
         raise TaskFileError("the model has lazy layers, whose sizes are open: call it once on a batch beforehand")
@@ -38,7 +42,6 @@ def run_build(build: Callable[[], Any]) -> Any:
                 f"{type(optimizer).__name__} has taken steps before, and a task would begin without what it keeps of "
                 "them: make a new optimizer, which goes on from the model's weights"
             )
-    return built
 
 
 def _has_weights(model: torch.nn.Module) -> bool:
@@ -48,7 +51,9 @@ def _has_weights(model: torch.nn.Module) -> bool:
 def build_parts(build: Callable[[], Any]) -> tuple[Any, ...]:
     """What the task file's ``build`` returns: a module, a loss, an optimizer over the module's parameters, and maybe a
     scheduler. The loss is None, or left out, where the model returns its own."""
-    return split_parts(run_build(build))
+    built = run_build(build)
+    validate_built(built)
+    return split_parts(built)
 
 
 def split_parts(built: Any) -> tuple[Any, ...]:

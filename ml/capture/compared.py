@@ -15,8 +15,8 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.ml.training.artifacts import compute_state_root, write_atomically
-from solvent.ml.training.bundle import BundleRecord
+from solvent.ml.training.artifacts import join_roots, write_atomically
+from solvent.ml.training.bundle import BundleRecord, hash_weights
 from solvent.places import data_path
 from solvent.runtime.codec import encode
 
@@ -29,7 +29,7 @@ def comparing_once(
     if file is None:
         return compare()
     digest = hashlib.blake2b(digest_size=32)
-    for part in (encode(record), scalars, compute_state_root(start), *sorted(_loaded_files(file))):
+    for part in (encode(record), scalars, join_roots(start, hash_weights(start)), *sorted(_loaded_files(file))):
         digest.update(hashlib.blake2b(part).digest())
     latest = data_path("compared") / hashlib.blake2b(os.fsencode(Path(file).resolve()), digest_size=16).hexdigest()
     with suppress(OSError, ValueError):

@@ -29,6 +29,7 @@ from solvent.ml.capture.plain import Batch, Draws, Trainable, putting_back
 from solvent.ml.capture.task import KEY, CapturedTask, training_mode
 from solvent.ml.capture.tracing import TORCH_DTYPES
 from solvent.ml.exact.executor import Executor
+from solvent.ml.progress import stage
 from solvent.ml.training.artifacts import room_for
 from solvent.ml.training.data import Dataset
 from solvent.ml.training.job import standalone_job
@@ -78,12 +79,14 @@ class Reference:
 
     states: list[dict[str, Tensor]] = field(default_factory=list)
 
-    def measure(self, steps: Iterator[dict[str, Tensor]]) -> Distances:
-        """How far another training of the same steps is from this one."""
-        return [
-            {name: _distance(known, found[name]) for name, known in wanted.items() if name in found}
-            for wanted, found in zip(self.states, steps, strict=True)
-        ]
+    def measure(self, steps: Iterator[dict[str, Tensor]], what: str = "another run") -> Distances:
+        """How far another training of the same steps is from this one. ``what`` names it in progress reports."""
+        distances: Distances = []
+        with stage(f"comparing {what} with PyTorch", len(self.states), "steps") as advance:
+            for wanted, found in zip(self.states, steps, strict=True):
+                distances.append({name: _distance(one, found[name]) for name, one in wanted.items() if name in found})
+                advance(len(distances))
+        return distances
 
 
 def _distance(one: Tensor, other: Tensor) -> float:
@@ -107,7 +110,11 @@ def _largest_element(tensor: Tensor) -> float:
 
 def compare_training(captured: CapturedTask, training: Trainable, data: Dataset) -> int:
     """The number of steps over which the program trained as PyTorch does. Raises `DifferentTraining`."""
-    course = _plan(captured, training, data)
+    with stage("comparing with PyTorch"):
+        return _compare(captured, training, _plan(captured, training, data))
+
+
+def _compare(captured: CapturedTask, training: Trainable, course: Course) -> int:
     try:
         reference = _record(training, course)
     except LeftByTheCapture:
@@ -116,13 +123,13 @@ def compare_training(captured: CapturedTask, training: Trainable, data: Dataset)
     frozen = find_frozen(training, *first)
     if frozen is not None:
         raise DifferentTraining(f"{OTHERWISE}: {frozen}")
-    ours, drift = reference.measure(_by_program(captured, training, course)), list[dict[str, float]]()
+    ours, drift = reference.measure(_by_program(captured, training, course), "the program"), list[dict[str, float]]()
     difference, enough = Difference("", 0.0), 0.0
     for roundings in LOOKS:
         if roundings < enough:
             continue  # it would explain nothing more
         with _running(training):
-            nudged = reference.measure(_by_pytorch(training, course, roundings))
+            nudged = reference.measure(_by_pytorch(training, course, roundings), "a perturbed run")
         drift = [_largest(*both) for both in zip(drift or nudged, nudged, strict=True)]
         found = _first_difference(reference, ours, drift)
         if found is None:
@@ -139,10 +146,11 @@ class LeftByTheCapture(Exception):
 def _record(training: Trainable, course: Course) -> Reference:
     """PyTorch's own training. Raises `DifferentTraining` where it fails, or warns of a target of another shape."""
     reference = Reference()
-    with _running(training) as warned:
+    with stage("running PyTorch for comparison", len(course.steps), "steps") as advance, _running(training) as warned:
         try:
             for state in _by_pytorch(training, course):
                 reference.states.append(_copy(state))
+                advance(len(reference.states))
         except Exception as error:  # whatever the user's code or PyTorch raises
             if "FakeTensor" in str(error):
                 raise LeftByTheCapture from error

@@ -26,6 +26,7 @@ INSIDE = (
     "/ml/capture/branches.py", "/ml/capture/definitions.py", "/ml/capture/masks.py", "/ml/capture/selections.py",
     "/ml/capture/sequences.py", "/ml/capture/conditions.py", "/ml/capture/gammas.py",
     "/ml/capture/decompositions.py", "/ml/capture/holding.py", "/ml/capture/building.py", "/ml/capture/quantiles.py",
+    "/ml/capture/compiler.py", "/ml/capture/frontends/",
     "<eval_with_key>", "<string>",
 )  # fmt: skip
 """Parts of paths that are not the user's."""

@@ -36,7 +36,7 @@ from solvent.ml.capture.staying import (
     take_rows,
 )
 from solvent.ml.capture.task import keeping_modes
-from solvent.ml.capture.telling import telling
+from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.beginning import find_drawn
@@ -153,10 +153,10 @@ def _require_steady(model: nn.Module, make: Callable[[], Tensor]) -> None:
 def _apply(matrix: np.ndarray, samples: np.ndarray) -> None:
     """Map samples where they are. In f64, so that another number of threads gives the same f32."""
     across = matrix.T.astype(np.float64)
-    with telling("mapping", len(samples)) as tell:
+    with stage("mapping", len(samples), "samples") as advance:
         for start in range(0, len(samples), ROWS):
             samples[start : start + ROWS] = samples[start : start + ROWS].astype(np.float64) @ across
-            tell(start)
+            advance(start)
 
 
 def _try_weights(model: nn.Module) -> dict[str, Tensor]:

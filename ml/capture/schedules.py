@@ -6,7 +6,7 @@ they set is read before every update.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from fractions import Fraction
 from typing import Any
@@ -18,6 +18,9 @@ from solvent.ml.capture.optimizers import Momenta
 from solvent.ml.capture.python_state import PythonState
 from solvent.ml.capture.updates import momentum_of
 from solvent.ml.samples.sources import TaskFileError
+from solvent.moved import forward
+
+__getattr__ = forward(__name__)
 
 BY_EPOCH = 'SCHEDULE_INTERVAL = "epoch" (in solvent.train: schedule_interval) steps it after every epoch'
 LENGTHS = ("step_size", "T_max", "T_0", "total_iters", "total_steps", "total_size")
@@ -38,9 +41,9 @@ class Interval:
 EVERY_STEP = Interval()
 
 
-def read_interval(names: Mapping[str, Any], steps: int, epoch: int) -> Interval:
-    """What a task file says of it; ``epoch``: the steps in which all samples have had their turn."""
-    said, epochs = names.get("SCHEDULE_INTERVAL"), names.get("EPOCHS", 0)
+def choose_interval(said: str | None, epochs: float, steps: int, epoch: int) -> Interval:
+    """The interval that the user ``said``: "step", "epoch" or nothing. ``epochs`` is 0 if the length of training was
+    given in steps; ``epoch`` is the number of steps in one."""
     if said not in ("step", "epoch", None):
         raise TaskFileError(f'SCHEDULE_INTERVAL is {said!r}; it must be "step" or "epoch"')
     if said == "epoch":

@@ -13,7 +13,7 @@ from torch import Tensor, nn
 from torch.utils.hooks import RemovableHandle
 
 from solvent.ml.capture.objective import Objective
-from solvent.ml.capture.telling import telling
+from solvent.ml.progress import stage
 from solvent.ml.training.artifacts import Tensors, room_for
 from solvent.ml.training.data import Dataset
 
@@ -76,13 +76,13 @@ def send_through(data: Dataset, objective: Objective, field: str, make: Callable
     """The samples with a ``field`` in place of the model's inputs: what ``make`` makes of each batch."""
     kept = {name: array for name, array in data.fields.items() if name not in objective.evidence}
     rows, found = len(data), np.empty(0, np.float32)
-    with telling(f"making {field} here", rows) as tell:
+    with stage(f"computing {field} locally", rows, "samples") as advance:
         for start in range(0, max(rows, 1), ROWS):
             made = make(take_rows(data, start))
             if not start:
                 found = room_for((rows, *made.shape[1:]), np.float32)
             found[start : start + ROWS] = made.numpy()
-            tell(start + len(made))
+            advance(start + len(made))
     return Dataset({field: found, **kept}, data.types, data.note)
 
 

@@ -39,6 +39,7 @@ from solvent.ml.capture.lowering.views import OF_DTYPE
 from solvent.ml.capture.masks import Selecting
 from solvent.ml.capture.objective import ObjectiveError
 from solvent.ml.capture.sequences import packing
+from solvent.ml.progress import stage
 from solvent.runtime.vm.program import Input
 
 TORCH_DTYPES = {"f32": torch.float32, "i32": torch.int32, "u8": torch.uint8}
@@ -288,15 +289,17 @@ class Walk:
 
     def run(self, arguments: Sequence[Ref]) -> list[Ref]:
         remaining = iter(arguments)
-        for node in self.graph.graph.nodes:
-            if node.op == "placeholder":
-                self.results[node] = next(remaining)
-            elif node.op == "output":
-                return list(self._resolve(node.args[0]))
-            elif node.op == "get_attr":
-                self.results[node] = self.constant(node)
-            elif node.users:
-                self.results[node] = self.lower(node)
+        with stage("lowering", len(self.graph.graph.nodes), "operators") as advance:
+            for done, node in enumerate(self.graph.graph.nodes, 1):
+                advance(done)
+                if node.op == "placeholder":
+                    self.results[node] = next(remaining)
+                elif node.op == "output":
+                    return list(self._resolve(node.args[0]))
+                elif node.op == "get_attr":
+                    self.results[node] = self.constant(node)
+                elif node.users:
+                    self.results[node] = self.lower(node)
         raise AssertionError("a traced graph ends in an output")
 
     def _resolve(self, argument: Any) -> Any:

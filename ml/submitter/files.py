@@ -7,13 +7,11 @@ import importlib.util
 import json
 import os
 import shutil
-import subprocess
-import sys
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from solvent.ml.capture.telling import find_reason, lending_terminal, relay_warnings
+from solvent.ml.capture.process import run_capture
 from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed
 from solvent.ml.submitter.hosted import fetch_bundle
 from solvent.ml.torch_version import warn_if_torch_is_untested
@@ -46,21 +44,15 @@ def capture(
         if importlib.util.find_spec(library) is None:
             raise ModuleNotFoundError(f"no {library}", name=library)
     warn_if_torch_is_untested()  # here, because the child's output is shown only when it fails
-    command = [sys.executable, "-m", "solvent.ml.capture.file", str(file), str(folder)]
+    command = [str(folder)]
     command += ["--steps", str(steps)] if steps else []
     command += ["--batch-size", str(batch_size)] if batch_size else []
     command += ["--shards", str(shards)] if shards > 1 else []
     command += [word for figure in figures for word in ("--set", figure)]
     said = {name: value for name, value in (archive or {}).items() if value is not None}
     command += ["--archive", json.dumps(said)] if said else []
-    paths = [str(ROOT), os.environ.get("PYTHONPATH", "")]
-    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, paths)), "OMP_NUM_THREADS": "1"}
-    with lending_terminal() as (terminal, variables):
-        environment |= variables
-        done = subprocess.run(command, env=environment, pass_fds=terminal, capture_output=True, text=True, check=False)
-    printed = relay_warnings(str(file), done.stderr)
-    if done.returncode:
-        raise CaptureFailed(find_reason(done.returncode, printed))
+    if (reason := run_capture(file, command)) is not None:
+        raise CaptureFailed(reason)
     from solvent.ml.training.bundle import Bundle
 
     return Bundle.open(folder)

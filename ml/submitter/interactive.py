@@ -126,23 +126,22 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :raises SolventError: with what is wrong and what to do. Nothing was paid unless it says so.
     """
     warn_if_torch_is_untested()
-    from solvent.ml.submitter.live import Setup, choose_batch_size, count_steps, digest_of, read_samples, stand_ins
+    from solvent.ml.submitter.live import Setup, digest_of, stand_ins
     from solvent.ml.submitter.remembered import Call
     from solvent.ml.submitter.wanted import Wanted
 
     most = None if limit is None else _units(limit)
-    said = _as_in_a_file(variables, steps, epochs)
+    said = _known_settings(variables)
     with _opened(account) as me, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
         before = _find_trainer(me.client, digest_of(model))
         start = Start(fine_tunes=before) if request.start == FRESH else request.start
-        samples, held_out = read_samples(data, validation, variables.get("target"))
-        if samples.note:
-            print(f"{samples.note[0].upper()}{samples.note[1:]}.")
-        size = choose_batch_size(batch_size, data, len(samples))
-        length = count_steps(epochs, len(samples), size) if epochs is not None else steps
         if before is not None:
-            said["INITIAL"] = stand_ins(model) | dict(variables.get("initial", {}))
-        setup = Setup(model, loss, optimizer, scheduler, samples, held_out, size, length, said)
+            said["initial"] = stand_ins(model) | dict(variables.get("initial", {}))
+        said |= {"steps": steps, "epochs": epochs, "batch_size": batch_size}
+        setup = Setup.of(model, loss, optimizer, data, scheduler=scheduler, validation=validation, **said)
+        note, held_out = setup.config.train.note, setup.config.test
+        if note:
+            print(f"{note[0].upper()}{note[1:]}.")
         print("Trying out a few steps here, beside PyTorch ...", flush=True)
         given = setup.compile(Path(folder))
         if given.compared_steps:
@@ -171,15 +170,12 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     return model
 
 
-def _as_in_a_file(variables: Variables, steps: int | None, epochs: float | None) -> dict[str, Any]:
-    """What a task file would say. Raises `WrongRequest`."""
-    if steps is not None and epochs is not None:
-        raise WrongRequest("`steps` and `epochs` both say how long it trains: give one")
+def _known_settings(variables: Variables) -> dict[str, Any]:
+    """Raises `WrongRequest` for a keyword that `train` does not take."""
     strange = next((key for key in variables if key not in Variables.__annotations__), None)
     if strange is not None:
         raise WrongRequest(f"solvent.train takes no `{strange}`; help(solvent.train) lists what it does")
-    listed = {key: list(value) if isinstance(value, Iterator) else value for key, value in variables.items()}
-    return {key.upper(): value for key, value in listed.items()} | ({"EPOCHS": epochs} if epochs else {})
+    return dict(variables)
 
 
 def _follow(client: Client, task: bytes, label: str, keys: KeyWatch) -> Snapshot:

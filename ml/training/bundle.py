@@ -20,6 +20,7 @@ import numpy as np
 from solvent.blobs import root_of_file
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
+from solvent.ml.progress import stage
 from solvent.ml.training.artifacts import (
     PRIVATE,
     ArtifactError,
@@ -151,7 +152,7 @@ class Bundle:
     @cached_property
     def start_roots(self) -> dict[str, bytes]:
         """The root of each tensor that the submitter brings."""
-        return hash_tensors(self.start)
+        return hash_weights(self.start)
 
     @cached_property
     def start_root(self) -> bytes:
@@ -183,6 +184,8 @@ class Bundle:
         record = self.record
         scalars_root = tensor_root(self.scalars)
         source = DataSource(record.data_root, record.samples, record.fields, terms.order_seed, record.batch_size)
+        with stage("hashing the data file"):
+            data_blob = root_of_file(self.data_file)
         return TaskSpec(
             salt=terms.salt,
             program=check_program(decode_program(record.train)).root,
@@ -192,7 +195,7 @@ class Bundle:
             first_step=terms.first_step,
             seed=terms.seed,
             data=source,
-            data_blob=root_of_file(self.data_file),
+            data_blob=data_blob,
             scalar_names=record.scalar_names,
             scalars_root=scalars_root,
             scalars_blob=scalars_root,
@@ -290,6 +293,16 @@ class Bundle:
         record = self.record
         layout = {field.name: (field.dtype, (record.test_samples, *field.shape)) for field in record.fields}
         return map_tensors(self.folder / TEST_FILE, layout)
+
+
+def hash_weights(weights: Mapping[str, np.ndarray]) -> dict[str, bytes]:
+    """Compute the root of each tensor, as a stage that reports its progress."""
+    roots = dict[str, bytes]()
+    with stage("hashing the weights", len(weights), "tensors") as advance:
+        for name, tensor in weights.items():
+            roots |= hash_tensors({name: tensor})
+            advance(len(roots))
+    return roots
 
 
 def save_data_note(folder: Path, note: str) -> None:

@@ -9,9 +9,9 @@ from __future__ import annotations
 import gzip
 import re
 import struct
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path
 from zipfile import BadZipFile
 
@@ -35,6 +35,8 @@ SHUFFLE_SEED = 20_240_229
 """Fixed: a sorted file becomes the same shuffled data set everywhere."""
 PART = re.compile("^(train|test)_|_(train|test)$")
 """What in the name of an array tells whether it is held out."""
+REPORTED_SAMPLES = 256
+"""Samples that are hashed between two reports of progress."""
 TEST_FRACTION = 5
 """One sample in so many is held out where a source has no test set of its own."""
 
@@ -110,9 +112,19 @@ def data_tree_of(arrays: Mapping[str, Array], fields: tuple[Field, ...]) -> Tree
     return Tree(list(_sample_roots(arrays, fields)))
 
 
-def data_root_of(arrays: Mapping[str, Array], fields: tuple[Field, ...]) -> Hash:
-    """The root of that tree, for data of any size."""
-    return root_of(_sample_roots(arrays, fields))
+def data_root_of(
+    arrays: Mapping[str, Array], fields: tuple[Field, ...], advance: Callable[[int], None] = lambda _: None
+) -> Hash:
+    """The root of that tree, for data of any size. ``advance`` is told how many samples are hashed."""
+
+    def leaves() -> Iterator[bytes]:
+        roots, done = _sample_roots(arrays, fields), 0
+        while some := list(islice(roots, REPORTED_SAMPLES * len(fields))):
+            done += len(some) // len(fields)
+            advance(done)
+            yield from some
+
+    return root_of(leaves())
 
 
 def _sample_roots(arrays: Mapping[str, Array], fields: tuple[Field, ...]) -> Iterator[bytes]:

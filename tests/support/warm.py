@@ -10,9 +10,11 @@ import sys
 import tempfile
 import warnings
 from collections.abc import Mapping
+from multiprocessing.connection import Connection
 from pathlib import Path
 from typing import Any
 
+DEVNULL, PIPE = subprocess.DEVNULL, subprocess.PIPE
 _PROCESSES = multiprocessing.get_context("forkserver")
 _PROCESSES.set_forkserver_preload(["tests.support.warm_libraries"])
 
@@ -28,6 +30,32 @@ def run(command: list[str], *, env: Mapping[str, str] | None = None, **_: Any) -
         process.join()
         out, err = (path.read_text("utf-8") for path in paths)
     return subprocess.CompletedProcess(command, process.exitcode or 0, out, err)
+
+
+class Popen:
+    """`subprocess.Popen` of ``python -m MODULE ...`` as a context manager, for whoever reads its stderr as text."""
+
+    def __init__(self, command: list[str], *, env: Mapping[str, str], **_: Any) -> None:
+        assert command[:2] == [sys.executable, "-m"]
+        reader, writer = _PROCESSES.Pipe(duplex=False)
+        self._process = _PROCESSES.Process(target=_run_into, args=(command[2:], dict(env), writer))
+        with reader, writer:
+            self._process.start()
+            self.stderr = os.fdopen(os.dup(reader.fileno()), errors="replace")
+        self.kill = self._process.kill
+
+    def __enter__(self) -> Popen:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stderr.close()
+        self._process.join()
+        self.returncode = self._process.exitcode
+
+
+def _run_into(arguments: list[str], environment: dict[str, str], stderr: Connection) -> None:
+    os.dup2(stderr.fileno(), 2)
+    _run(arguments, environment, [Path(os.devnull)])
 
 
 def _run(arguments: list[str], environment: dict[str, str], paths: list[Path]) -> None:

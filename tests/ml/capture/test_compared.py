@@ -9,7 +9,7 @@ from typing import Any
 import numpy as np
 import pytest
 
-from solvent.ml.capture import file
+from solvent.ml.capture import compiler, file
 from solvent.ml.capture.file import capture_file
 from solvent.ml.training.bundle import Bundle
 
@@ -28,7 +28,7 @@ def build():
 def comparisons(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[int]:
     """One entry for each comparison that was really made."""
     made: list[int] = []
-    compare = file.compare_training
+    compare = compiler.compare_training
 
     def count(*arguments: Any) -> int:
         made.append(compare(*arguments))
@@ -37,7 +37,7 @@ def comparisons(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> list[int]:
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "data"))
     (tmp_path / "first.py").write_text(SOURCE)
     capture_file(tmp_path / "first.py", tmp_path / "out")  # loads what a process of its own would have loaded
-    monkeypatch.setattr(file, "compare_training", count)
+    monkeypatch.setattr(compiler, "compare_training", count)
     return made
 
 

@@ -10,11 +10,12 @@ import torch
 from torch import nn
 
 from solvent.ml.capture.comparison import DifferentTraining
-from solvent.ml.capture.file import TaskFileError, capture_file
+from solvent.ml.capture.file import capture_file
 from solvent.ml.capture.objective import ObjectiveError, find_objective
 from solvent.ml.capture.optimizers import UnsupportedOptimizer
 from solvent.ml.capture.plain import Training, putting_back
 from solvent.ml.exact.executor import Executor
+from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import local_job, programs
 

@@ -8,7 +8,7 @@ import numpy as np
 import pytest
 
 from solvent.ml.capture import file as program
-from solvent.ml.capture.telling import find_reason
+from solvent.ml.capture.process import find_reason
 from solvent.ml.training.bundle import Bundle
 
 DATA = """

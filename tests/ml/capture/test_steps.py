@@ -8,8 +8,9 @@ import pytest
 
 from solvent.ml.capture.builder import UnsupportedOperator
 from solvent.ml.capture.comparison import DifferentTraining
-from solvent.ml.capture.file import TaskFileError, capture_file
+from solvent.ml.capture.file import capture_file
 from solvent.ml.capture.objective import ObjectiveError
+from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.vm.check import decode_program
 

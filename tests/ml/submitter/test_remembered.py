@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -12,7 +12,7 @@ import torch
 from torch import Tensor, nn, optim
 
 import solvent
-from solvent.ml.capture import file
+from solvent.ml.capture import compiler
 from solvent.ml.submitter import Hosting, Request, Start, Submitter, equivalence, interactive, live
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import kept_bundle, tasks_folder
@@ -88,7 +88,9 @@ def forget_fingerprint(task: bytes) -> None:
 
 def round_otherwise(monkeypatch: pytest.MonkeyPatch) -> None:
     """A compiler whose GELU has other last bits."""
-    monkeypatch.setattr(file, "is_set", lambda _, name: name == "QUICK_GELU")
+    monkeypatch.setattr(
+        live, "compile_task", lambda config, folder: compiler.compile_task(replace(config, quick_gelu=True), folder)
+    )
     monkeypatch.setattr(live, "COMPILER", ("ml/capture/quick.py",))
 
 

@@ -1,0 +1,252 @@
+"""The compiler's driver: from a `TrainingConfig` to a bundle, by checking, tracing, hashing and comparing."""
+
+from __future__ import annotations
+
+import traceback
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+from torch import nn
+
+from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
+from solvent.ml.capture.building import find_surprises, validate_built
+from solvent.ml.capture.compared import comparing_once
+from solvent.ml.capture.comparison import compare_training
+from solvent.ml.capture.config import CustomStep, Supervised, TrainingConfig
+from solvent.ml.capture.features import keep_at_home
+from solvent.ml.capture.fitting import fit_data, types_of
+from solvent.ml.capture.loops import Loop, as_loop
+from solvent.ml.capture.mapping import map_samples, require_fresh
+from solvent.ml.capture.objective import find_objective
+from solvent.ml.capture.parts import find_parts
+from solvent.ml.capture.plain import Trainable, Training, putting_back
+from solvent.ml.capture.quick import with_quick_gelu
+from solvent.ml.capture.rare_samples import check_samples
+from solvent.ml.capture.schedules import learning_rates, read_schedule
+from solvent.ml.capture.staying import Rest
+from solvent.ml.capture.stepping import capture_loop
+from solvent.ml.capture.task import CapturedTask, capture_task
+from solvent.ml.capture.threads import leaving_room
+from solvent.ml.capture.wrappers import seeing_through, unwrap, widen
+from solvent.ml.progress import stage
+from solvent.ml.samples.sources import TaskFileError
+from solvent.ml.training.artifacts import Tensors
+from solvent.ml.training.bundle import (
+    Bundle,
+    BundleRecord,
+    ModelTensor,
+    save_bundle,
+    save_comparison,
+    save_data_note,
+    save_home,
+)
+from solvent.ml.training.data import Dataset, data_root_of
+from solvent.runtime.codec import encode
+from solvent.runtime.errors import SolventError
+
+NOT_COMPARED = "It could not be compared with PyTorch, since a cache outside of the model keeps tensors of the capture."
+
+Captured = tuple[Trainable, CapturedTask, Dataset, Dataset]
+"""A training in PyTorch, its programs, and the fields of the training and the test data that it uses."""
+
+
+def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundle:
+    """Compile a training into ``folder``: as one of so many ``shards``, which share each batch.
+
+    The user's objects keep their state, but half-precision weights become float32. Raises `SolventError`.
+    """
+    batch_size = -(-config.batch_size // shards)
+    evaluation_batch = config.evaluation_batch or min(batch_size, len(config.test) or batch_size)
+    capture, trainer = _Capture(config, batch_size, evaluation_batch), config.trainer
+    with ExitStack() as stack:
+        if isinstance(trainer, Supervised):
+            stack.enter_context(on_cpu(trainer.model, trainer.loss))
+        seen = stack.enter_context(seeing_through())
+        stack.enter_context(leaving_room())
+        stack.callback(capture.put_back)
+        training, captured, train, test = (
+            capture.supervised(trainer) if isinstance(trainer, Supervised) else capture.custom_step(trainer)
+        )
+        with stage("checking the program"):
+            captured = with_quick_gelu(captured) if config.quick_gelu else captured
+            _, init, _ = captured.check()
+            require_fresh(init, capture.home)
+        record = build_record(captured, train, test, batch_size, config.steps, evaluation_batch)
+        scalars, compared = captured.scalars.astype("<f4").tobytes(), 0
+        if config.compare:
+            compare = partial(compare_training, captured, training, train)
+            compared = comparing_once(record, scalars, captured.brought, config.source_file, compare)
+        notes = [*find_surprises(training, train), NOT_COMPARED if config.compare and not compared else ""]
+    notes += [seen.note, *(rest.note for rest in capture.local[-1:])]
+    with stage("writing the compiled task"):
+        save_bundle(folder, record, train.fields, test.fields, scalars, captured.brought)
+        if capture.local:
+            save_home(folder, capture.home)
+        save_comparison(folder, compared, " ".join(filter(None, notes)))
+        save_data_note(folder, config.train.note)
+    return Bundle(folder, record)
+
+
+@dataclass(frozen=True)
+class _Capture:
+    """One capture of a training, with the batch sizes of its programs."""
+
+    config: TrainingConfig
+    batch_size: int
+    evaluation_batch: int
+    local: list[Rest] = field(default_factory=list)
+    """Mutable: one entry for each part of the model that was taken out to run locally."""
+
+    @property
+    def home(self) -> Tensors:
+        """All tensors that stay local."""
+        return {name: tensor for rest in self.local for name, tensor in rest.home.items()}
+
+    def put_back(self) -> None:
+        """Make the user's model whole again."""
+        for rest in reversed(self.local):
+            rest.put_back()
+
+    def supervised(self, trainer: Supervised) -> Captured:
+        """Capture the standard step."""
+        config, model, loss, optimizer = self.config, unwrap(trainer.model), trainer.loss, trainer.optimizer
+        validate_built((model, loss, optimizer))
+        widen(model)
+
+        def begin(data: Dataset) -> Training:
+            objective = find_objective(model, loss, list(data.fields), config.preprocess, types_of(data))
+            return Training(model, objective, optimizer, config.clip_norm)
+
+        with stage("checking the samples"):
+            train, test = fit_data(begin, config.train, config.test, self.batch_size)
+            training = begin(train)
+            objective = training.objective
+            train, test = train.select(objective.fields), test.select(objective.fields)
+            check_samples(training, train, self.batch_size)
+        if config.features is not None:
+            self.local.append(keep_at_home(model, loss, objective, (train, test), config.features))
+            objective, train, test = self.local[-1].objective, self.local[-1].train, self.local[-1].test
+        if config.mapped:
+            with stage("mapping the samples"):
+                self.local.append(map_samples(model, loss, objective, (train, test)))
+            objective, train, test = self.local[-1].objective, self.local[-1].train, self.local[-1].test
+        with stage("reading the schedule"):
+            rates, momenta = learning_rates(config.learning_rates, config.steps), None
+            if trainer.schedulers:
+                with putting_back(training):
+                    rates, momenta = read_schedule(trainer.schedulers, optimizer, config.steps, config.interval)
+        with stage("tracing"):
+            return self._trace(replace(training, objective=objective, rates=rates, momenta=momenta), train, test)
+
+    def _trace(self, training: Training, train: Dataset, test: Dataset) -> Captured:
+        """Trace it as a custom step if the optimizer has hooks, or the model writes into its parameters."""
+        objective, optimizer = training.objective, training.optimizer
+        with putting_back(training):
+            captured, written = None, None
+            try:
+                captured = capture_task(
+                    training.model,
+                    objective.loss,
+                    optimizer,
+                    train.layout,
+                    batch_size=self.batch_size,
+                    steps=self.config.steps,
+                    learning_rates=training.rates,
+                    preprocess=objective.prepare,
+                    initial=self.config.initial,
+                    evaluation_batch=self.evaluation_batch,
+                    clip_norm=training.clip_norm,
+                    types=objective.types,
+                    momenta=training.momenta,
+                )
+            except WrittenParameter as error:  # which a step may do
+                written = error
+        if captured and not optimizer._optimizer_step_pre_hooks and not optimizer._optimizer_step_post_hooks:
+            return training, captured, train, test
+        loop = as_loop(training, train.fields, self.config.steps)
+        try:
+            stepped = self._trace_loop(loop, train)
+        except UnsupportedOperator as error:
+            raise written or error from None
+        return loop, replace(stepped, evaluation=captured.evaluation) if captured else stepped, train, test
+
+    def custom_step(self, trainer: CustomStep) -> Captured:
+        """Capture a step that the user wrote."""
+        config, step = self.config, trainer.step
+        validate_built(trainer.parts)
+        parts = find_parts(trainer.parts, step, list(config.train.fields), config.preprocess, types_of(config.train))
+        train, test = config.train.select(parts.fields), config.test.select(parts.fields)
+        first = {name: array[: self.batch_size] for name, array in train.fields.items()}
+        with stage("checking the samples"):
+            try:
+                loop = Loop(parts, step).follow(first, config.steps, config.interval)
+            except SolventError:
+                raise
+            except Exception as error:
+                raise TaskFileError(
+                    f"step({', '.join(parts.describe_arguments())}) raised an error:\n"
+                    + describe_error(error, Path(step.__code__.co_filename))
+                ) from error
+            check_samples(loop, train, self.batch_size)
+        with stage("tracing"):
+            return loop, self._trace_loop(loop, train), train, test
+
+    def _trace_loop(self, loop: Loop, train: Dataset) -> CapturedTask:
+        with putting_back(loop):
+            return capture_loop(
+                loop,
+                train.layout,
+                batch_size=self.batch_size,
+                steps=self.config.steps,
+                initial=self.config.initial,
+                evaluation_batch=self.evaluation_batch,
+            )
+
+
+def build_record(
+    captured: CapturedTask, train: Dataset, test: Dataset, batch_size: int, steps: int, evaluation_batch: int
+) -> BundleRecord:
+    """Hash the samples, and assemble a bundle's record."""
+    with stage("hashing the data", len(train), "samples") as advance:
+        data_root = data_root_of(train.fields, train.layout, advance)
+    return BundleRecord(
+        train=encode(captured.train),
+        init=encode(captured.init),
+        evaluation=encode(captured.evaluation),
+        evaluation_batch=evaluation_batch,
+        data_root=data_root,
+        samples=len(train),
+        test_samples=len(test),
+        fields=train.layout,
+        batch_size=batch_size,
+        steps=steps,
+        scalar_names=captured.scalar_names,
+        model_tensors=tuple(ModelTensor(state, name) for state, name in sorted(captured.model_tensors.items())),
+    )
+
+
+def describe_error(error: BaseException, path: Path) -> str:
+    """An error of the user's code as Python shows it, from the user's file on."""
+    trace = error.__traceback__
+    while trace is not None and Path(trace.tb_frame.f_code.co_filename) != path:
+        trace = trace.tb_next
+    return "".join(traceback.format_exception(type(error), error, trace, chain=False)).rstrip()
+
+
+@contextmanager
+def on_cpu(*modules: Any) -> Iterator[None]:
+    """Move the tensors of these modules from a GPU to the CPU, where they are captured, and back afterwards."""
+    layers = [module for module in modules if isinstance(module, nn.Module)]
+    tensors = [tensor for layer in layers for tensor in (*layer.parameters(), *layer.buffers())]
+    before = [(tensor, tensor.device) for tensor in tensors if tensor.device.type != "cpu"]
+    try:
+        for tensor, _ in before:
+            tensor.data = tensor.data.cpu()
+        yield
+    finally:
+        for tensor, device in before:
+            tensor.data = tensor.data.to(device)

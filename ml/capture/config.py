@@ -1,0 +1,118 @@
+"""`TrainingConfig`: one training, as every front end describes it and `solvent.ml.capture.compiler` reads it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+from torch import nn
+from torch.optim.lr_scheduler import LRScheduler
+
+from solvent.ml.capture.initial import Draw
+from solvent.ml.capture.objective import Loss, Preprocess
+from solvent.ml.capture.parts import Step
+from solvent.ml.capture.schedules import EVERY_STEP, Interval
+from solvent.ml.samples.sources import TaskFileError
+from solvent.ml.training.data import Dataset
+
+DEFAULT_BATCH_SIZE, DEFAULT_STEPS = 64, 1000
+MAXIMUM_STEPS = 2**31 - 1
+"""The chain's limit, ``maximum_steps`` of its market."""
+INSTEAD = (
+    ("LEARNING_RATES", "use a scheduler that build returns in step"),
+    ("CLIP_NORM", "use clip_grad_norm_ in step"),
+    ("FEATURES", "with one, the network would see the samples themselves"),
+    ("MAPPED", "with one, the network would see the samples themselves"),
+)
+"""The settings that a `CustomStep` excludes, each with the reason or the alternative."""
+
+Rate = float | Sequence[float]
+"""A learning rate, or one for each parameter group."""
+
+
+@dataclass(frozen=True)
+class Supervised:
+    """The standard step: ``loss(model(x), y)``, backward, update. Without a ``loss``, the model returns its own."""
+
+    model: nn.Module
+    loss: Loss | None
+    optimizer: torch.optim.Optimizer
+    schedulers: tuple[LRScheduler, ...] = ()
+
+
+@dataclass(frozen=True)
+class CustomStep:
+    """The user's own loop body: ``step`` is called with ``parts`` (models, optimizers, anything else) and a batch."""
+
+    step: Step
+    parts: Any
+
+
+@dataclass(frozen=True, kw_only=True)
+class TrainingConfig:
+    """What is trained, on which samples, and for how long. Raises `TaskFileError` if the values do not fit together.
+
+    It holds the user's live objects. `solvent.ml.capture.compiler.compile_task` turns it into files that can be stored.
+    """
+
+    trainer: Supervised | CustomStep
+    train: Dataset
+    test: Dataset
+    """Held out to score the model; may be empty."""
+    steps: int
+    batch_size: int
+    evaluation_batch: int | None = None
+    """The batch size of the evaluation program; by default that of training, or all test samples if they are fewer."""
+    interval: Interval = EVERY_STEP
+    """How often schedulers step."""
+    learning_rates: Sequence[Rate] | Callable[[int], Rate] | None = None
+    """The rate of each step; by default the optimizer's or its schedulers'."""
+    clip_norm: float | None = None
+    """The bound on the norm of all gradients together."""
+    preprocess: Preprocess | None = None
+    """Turns a batch of the first field into the model's input."""
+    initial: Mapping[str, tuple[float, float] | Draw] | None = None
+    """By parameter name, the distribution that replaces its current values."""
+    features: int | str | None = None
+    """The first layers, by count or name, which are frozen and run locally."""
+    mapped: bool = False
+    """Whether samples are mixed by a secret orthogonal matrix before they are uploaded."""
+    quick_gelu: bool = False
+    compare: bool = True
+    """Whether a few steps of the program are compared with PyTorch."""
+    source_file: str | None = None
+    """The file with the user's code. While it is unchanged, the comparison with PyTorch is not repeated."""
+
+    def __post_init__(self) -> None:
+        validate_sizes(self.steps, self.batch_size, len(self.train))
+        clip_norm(self.clip_norm)
+        validate_switch("MAPPED", self.mapped)
+        validate_switch("QUICK_GELU", self.quick_gelu)
+        for name, instead in INSTEAD if isinstance(self.trainer, CustomStep) else ():
+            value = getattr(self, name.lower())
+            if value is not None and value is not False:
+                raise TaskFileError(f"{name} is for files without a step function; {instead}")
+
+
+def validate_sizes(steps: int, batch_size: int, samples: int) -> None:
+    """Raise `TaskFileError` if the chain cannot run so many steps, or the samples do not fill one batch."""
+    if not 1 <= steps <= MAXIMUM_STEPS:
+        raise TaskFileError(f"{steps} steps: 1 to {MAXIMUM_STEPS}")
+    if not 1 <= batch_size <= samples:
+        advice = f"at most {samples}" if batch_size > samples else "at least 1"
+        raise TaskFileError(f"batches of {batch_size} from {samples} samples: use {advice}")
+
+
+def validate_switch(name: str, value: object) -> None:
+    """Raise `TaskFileError` unless a setting is True or False."""
+    if not isinstance(value, bool):
+        raise TaskFileError(f"{name} is {value!r}; it must be True or False")
+
+
+def clip_norm(bound: Any) -> float | None:
+    """Return a bound on the gradients' norm, or None. Raises `TaskFileError` for anything else."""
+    if bound is None or (isinstance(bound, int | float) and not isinstance(bound, bool) and bound > 0):
+        return bound
+    raise TaskFileError(f"CLIP_NORM is {bound!r}; it must be a number above 0")

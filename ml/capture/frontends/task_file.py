@@ -1,0 +1,119 @@
+"""The front end for task files: Python files with a function ``build`` and settings as top-level names.
+
+docs/models.md lists the settings, and `solvent.ml.capture.settings` tells them from the user's own names. Reading a
+file runs it.
+"""
+
+from __future__ import annotations
+
+import runpy
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+from solvent.ml.capture.building import run_build, split_parts
+from solvent.ml.capture.config import (
+    DEFAULT_BATCH_SIZE,
+    DEFAULT_STEPS,
+    CustomStep,
+    Supervised,
+    TrainingConfig,
+    validate_sizes,
+    validate_switch,
+)
+from solvent.ml.capture.schedules import Interval, choose_interval
+from solvent.ml.capture.settings import TaskFile
+from solvent.ml.capture.threads import leaving_room
+from solvent.ml.capture.variants import run_with
+from solvent.ml.capture.wrappers import seeing_through
+from solvent.ml.progress import stage
+from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data
+
+NO_DATA = "the samples are those of MNIST, since the file has no DATA"
+NO_DATA_WARNING = (
+    "The file has no DATA, so the model trains on MNIST's handwritten digits. Set DATA to your samples, or add "
+    'DATA = "mnist" if you mean these.'
+)
+
+
+def from_task_file(
+    path: Path, warn: Callable[[str], None], steps: int | None = None, batch_size: int | None = None,
+    constants: Mapping[str, Any] | None = None,
+) -> TrainingConfig:  # fmt: skip
+    """Run a task file, load its data and build its model. ``steps``, ``batch_size`` and ``constants`` replace the
+    file's own. Raises `TaskFileError`, and whatever the file raises."""
+    constants = {**(constants or {}), **({"STEPS": steps} if steps else {})}
+    with stage(f"running {path.name}"), seeing_through():
+        namespace = run_with(path, constants) if constants else runpy.run_path(str(path))
+    file = TaskFile(namespace, warn, has_steps=bool(steps))
+    if not callable(file.names.get("build")):
+        raise TaskFileError(f"{path} has no function build() -> (model, loss, optimizer); see examples/mnist.py")
+    if "DATA" not in file.names:
+        warn(NO_DATA_WARNING)
+    return from_settings(file.names, path.parent, steps, batch_size, file.read_built)
+
+
+def from_settings(
+    names: Mapping[str, Any], beside: Path, steps: int | None = None, batch_size: int | None = None,
+    read_built: Callable[[Any, list[str]], Mapping[str, Any]] | None = None,
+) -> TrainingConfig:  # fmt: skip
+    """Describe the training that a task file's settings ask for; paths are relative to ``beside``. ``read_built``
+    completes the settings from what ``build`` returns and the fields of the data."""
+    with stage("loading the data"):
+        source = call_source(names.get("DATA", "mnist"))
+        batch_size = batch_size or whole_number(names, "BATCH_SIZE", find_batch_size(source) or DEFAULT_BATCH_SIZE)
+        train, test = load_data(source, beside, names.get("TARGET"))
+    epoch = max(1, len(train) // batch_size)
+    if not steps and "EPOCHS" in names:
+        steps = whole_number(names, "EPOCHS", 1) * epoch
+    steps = steps or whole_number(names, "STEPS", DEFAULT_STEPS)
+    validate_sizes(steps, batch_size, len(train))  # before a large model is built
+    interval = read_interval(names, steps, epoch)
+    with stage("building the model"), seeing_through(), leaving_room():
+        built = run_build(names["build"])
+    names = read_built(built, list(train.fields)) if read_built else names
+    with seeing_through():
+        trainer = CustomStep(names["step"], built) if "step" in names else _as_supervised(built)
+    return TrainingConfig(
+        trainer=trainer,
+        train=train if "DATA" in names else replace(train, note=NO_DATA),
+        test=test,
+        steps=steps,
+        batch_size=batch_size,
+        evaluation_batch=names.get("EVALUATION_BATCH"),
+        interval=interval,
+        learning_rates=names.get("LEARNING_RATES"),
+        clip_norm=names.get("CLIP_NORM"),
+        preprocess=names.get("PREPROCESS"),
+        initial=names.get("INITIAL"),
+        features=names.get("FEATURES"),
+        mapped=is_set(names, "MAPPED"),
+        quick_gelu=is_set(names, "QUICK_GELU"),
+        compare=bool(names.get("COMPARE", True)),
+        source_file=names.get("__file__"),
+    )
+
+
+def _as_supervised(built: Any) -> Supervised:
+    model, loss, optimizer, *schedulers = split_parts(built)
+    return Supervised(model, loss, optimizer, tuple(schedulers))
+
+
+def read_interval(names: Mapping[str, Any], steps: int, epoch: int) -> Interval:
+    """Read how often schedulers step; ``epoch`` is the number of steps in one."""
+    return choose_interval(names.get("SCHEDULE_INTERVAL"), names.get("EPOCHS", 0), steps, epoch)
+
+
+def whole_number(names: Mapping[str, Any], name: str, default: int) -> int:
+    """Read a setting that counts something."""
+    value = names.get(name, default)
+    if not isinstance(value, int) or isinstance(value, bool) or value < 1:
+        raise TaskFileError(f"{name} is {value!r}; it must be a whole number, 1 or more")
+    return value
+
+
+def is_set(names: Mapping[str, Any], name: str) -> bool:
+    """Read a setting that turns something on."""
+    validate_switch(name, names.get(name, False))
+    return bool(names.get(name))

@@ -1,0 +1,123 @@
+"""The subprocess in which a task file is captured: how it is started, and how it reports to its parent.
+
+Libraries write to the same stderr, so a control character marks each progress report, warning and error. This module
+imports neither PyTorch nor NumPy.
+"""
+
+from __future__ import annotations
+
+import json
+import logging
+import os
+import re
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import asdict
+from functools import cache
+from pathlib import Path
+from typing import NoReturn
+
+from solvent.ml.progress import Progress, stage
+
+PROGRESS, REASON, WARNING = "\x1d", "\x1e", "\x1f"
+"""Mark one line of JSON, the error that ends the capture, and a warning of one line."""
+logger = logging.getLogger("solvent.capture")
+
+# -- In the parent ----------------------------------------------------------------------------------------------------
+
+
+def run_capture(file: Path, arguments: Sequence[str]) -> str | None:
+    """Run `solvent.ml.capture.file` on a file, relaying its stages and warnings; returns why it failed, if it did."""
+    command = [sys.executable, "-m", "solvent.ml.capture.file", str(file), *arguments, "--report-progress"]
+    paths = [str(Path(__file__).parents[3]), os.environ.get("PYTHONPATH", "")]
+    environment = {**os.environ, "PYTHONPATH": os.pathsep.join(filter(None, paths)), "OMP_NUM_THREADS": "1"}
+    with subprocess.Popen(
+        command, env=environment, stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True, errors="replace"
+    ) as process:
+        assert process.stderr is not None
+        try:
+            printed = relay(str(file), process.stderr)
+        except BaseException:
+            process.kill()
+            raise
+    return find_reason(process.returncode, printed) if process.returncode else None
+
+
+def relay(file: str, lines: Iterable[str]) -> str:
+    """Report the stages and log the warnings in a subprocess's stderr as they arrive; returns the other text."""
+    printed, starting = list[str](), ExitStack()
+    stages: dict[str, tuple[ExitStack, Callable[[int], None]]] = {}
+    starting.enter_context(stage("starting PyTorch"))
+    try:
+        for report in _read_reports(lines):
+            if isinstance(report, str):
+                printed.append(relay_warnings(file, report))
+                continue
+            starting.close()
+            if report.stage not in stages:
+                opened = ExitStack()
+                stages[report.stage] = opened, opened.enter_context(stage(report.stage, report.total, report.unit))
+            stages[report.stage][1](report.done)
+            if report.is_over:
+                stages.pop(report.stage)[0].close()
+    finally:  # the subprocess may have been killed in the middle of some
+        for opened, _ in reversed(stages.values()):
+            opened.close()
+        starting.close()
+    return "".join(printed)
+
+
+def _read_reports(lines: Iterable[str]) -> Iterator[Progress | str]:
+    for line in lines:
+        text, _, report = line.rpartition(PROGRESS)
+        try:
+            yield from (Progress(**json.loads(report)), text) if PROGRESS in line else (line,)
+        except (TypeError, ValueError):  # the user's code printed that character
+            yield line
+
+
+@cache
+def warn(file: str, text: str) -> None:
+    """Log a warning about a task file, once in a process. Unless logging is configured, it appears on stderr."""
+    logger.warning("Warning: %s: %s", file, text)
+
+
+def relay_warnings(file: str, printed: str) -> str:
+    """Log the warnings in what the subprocess wrote to stderr; returns the rest."""
+    pattern = re.compile(f"{WARNING}(.*)\n")
+    for text in pattern.findall(printed):
+        warn(file, text)
+    return pattern.sub("", printed)
+
+
+def find_reason(exit_code: int, printed: str) -> str:
+    """Explain why the subprocess failed, from its exit code and its stderr."""
+    _, is_known, reason = printed.rpartition(REASON)
+    if is_known:
+        return reason.strip()
+    if exit_code == -signal.SIGKILL:
+        return (
+            "the system has ended the capture, as it does when memory runs out; try smaller batches, or a smaller model"
+        )
+    return printed.strip() or f"the capture ended with exit code {exit_code}"
+
+
+# -- In the subprocess, where the user's file may have replaced sys.stderr ---------------------------------------------
+
+
+def report_to_parent(progress: Progress) -> None:
+    """Send the progress of a stage to `relay`."""
+    os.write(2, f"{PROGRESS}{json.dumps(asdict(progress))}\n".encode())
+
+
+def warn_parent(text: str) -> None:
+    """Send a warning to `relay`."""
+    os.write(2, f"{WARNING}{text}\n".encode())
+
+
+def fail(reason: str) -> NoReturn:
+    """Exit with a reason that `find_reason` reads."""
+    sys.exit(REASON + reason)

@@ -1,0 +1,140 @@
+"""Progress of long stages, such as tracing or hashing: the work reports it with `stage`, and `reporting` receives it.
+
+If nobody listens, stages that last longer than `PATIENCE` are shown on stderr.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import sys
+import threading
+import time
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from contextvars import ContextVar
+from dataclasses import dataclass, replace
+
+PATIENCE = 1.0
+"""Seconds that a stage lasts before it is shown."""
+INTERVAL = 0.1
+"""Seconds between two reports of a stage's count, at least."""
+TERMINAL = "SOLVENT_TERMINAL"
+"""Names the file descriptor of a terminal on which to show stages in place of stderr."""
+
+
+@dataclass(frozen=True, slots=True)
+class Progress:
+    """How far a stage is: ``done`` of ``total``, which is None if the work cannot be counted."""
+
+    stage: str
+    done: int = 0
+    total: int | None = None
+    unit: str = ""
+    is_over: bool = False
+
+    def __str__(self) -> str:
+        return (
+            self.stage if self.total is None else f"{self.stage}: {self.done:,} of {self.total:,} {self.unit}".strip()
+        )
+
+
+Listener = Callable[[Progress], object]
+_LISTENER: ContextVar[Listener | None] = ContextVar("listener", default=None)
+_OPEN: ContextVar[Callable[[], Progress] | None] = ContextVar("innermost stage", default=None)
+
+
+@contextmanager
+def reporting(listener: Listener) -> Iterator[None]:
+    """Call ``listener`` when a stage in this block starts, advances or ends. It runs in the thread that works."""
+    with ExitStack() as stack:
+        stack.callback(_LISTENER.reset, _LISTENER.set(listener))
+        stack.callback(_OPEN.reset, _OPEN.set(None))
+        yield
+
+
+@contextmanager
+def stage(name: str, total: int | None = None, unit: str = "") -> Iterator[Callable[[int], None]]:
+    """Report this block as a stage; yields a function that takes how many of ``total`` are done.
+
+    Stages nest: when an inner one ends, the outer one is reported again.
+    """
+    listener = _LISTENER.get()
+    if listener is None:
+        with _Display() as display, reporting(display.update), stage(name, total, unit) as shown:
+            yield shown
+        return
+    current, reported, outer = Progress(name, 0, total, unit), time.monotonic(), _OPEN.get()
+
+    def advance(done: int) -> None:
+        nonlocal current, reported
+        current = replace(current, done=done)
+        if time.monotonic() - reported >= INTERVAL:
+            reported = time.monotonic()
+            listener(current)
+
+    listener(current)
+    token = _OPEN.set(lambda: current)
+    try:
+        yield advance
+    finally:
+        _OPEN.reset(token)
+        listener(replace(current, is_over=True))
+        if outer is not None:
+            listener(outer())
+
+
+class _Display:
+    """Shows the current stage: in one rewritten line on a terminal or in a notebook, else in one line per stage.
+
+    Mutable; a context manager. A thread draws, because a stage such as tracing reports nothing until it ends.
+    """
+
+    def __init__(self) -> None:
+        self._lent = os.environ.get(TERMINAL)
+        self._rewrites = self._lent is not None or sys.stderr.isatty() or "ipykernel" in sys.modules
+        self._current: tuple[Progress, float] | None = None
+        self._began: dict[str, float] = {}
+        self._printed: set[str] = set()
+        self._width = 0
+        self._closed = threading.Event()
+        self._thread = threading.Thread(target=self._keep_drawing, name="progress", daemon=True)
+
+    def __enter__(self) -> _Display:
+        self._thread.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._closed.set()
+        self._thread.join()
+        if self._width:
+            self._write("\r" + " " * self._width + "\r")
+
+    def update(self, progress: Progress) -> None:
+        if progress.is_over:
+            self._began.pop(progress.stage, None)
+        else:
+            self._current = progress, self._began.setdefault(progress.stage, time.monotonic())
+
+    def _keep_drawing(self) -> None:
+        while not self._closed.wait(2 * INTERVAL):
+            self.draw(time.monotonic())
+
+    def draw(self, now: float) -> None:
+        if self._current is None:
+            return
+        progress, began = self._current
+        if self._rewrites and (self._width or now - began >= PATIENCE):
+            line = f"{progress} ({now - began:.0f} s)"[: shutil.get_terminal_size().columns - 1]
+            self._width = max(self._width, len(line))
+            self._write("\r" + line.ljust(self._width))
+        elif now - began >= PATIENCE and progress.stage not in self._printed:
+            self._printed.add(progress.stage)
+            self._write(f"{progress} ...\n")
+
+    def _write(self, text: str) -> None:
+        with suppress(OSError, ValueError):  # a closed terminal or stream must not end the work
+            if self._lent is None:
+                print(text, end="", file=sys.stderr, flush=True)
+            else:
+                os.write(int(self._lent), text.encode())

@@ -1,0 +1,79 @@
+"""Every front end produces a `TrainingConfig`, and equal trainings compile to equal tasks."""
+
+from __future__ import annotations
+
+import runpy
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import torch
+from torch import nn, optim
+
+from solvent.ml.capture.archives import Settings, from_archive
+from solvent.ml.capture.compiler import compile_task
+from solvent.ml.capture.config import CustomStep, TrainingConfig
+from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.frontends.task_file import from_task_file
+from solvent.ml.samples.sources import TaskFileError
+from solvent.ml.training.data import load_mnist
+from tests.compat.surface import DATA
+
+TASK = DATA / "task.py"
+
+
+def of_objects(**settings: Any) -> TrainingConfig:
+    names = runpy.run_path(str(TASK))
+    return from_objects(*names["build"](), names["DATA"](), **{"batch_size": 16} | settings)
+
+
+@pytest.mark.extended
+def test_a_file_and_its_objects_compile_to_the_same_task(tmp_path: Path) -> None:
+    config = from_task_file(TASK, pytest.fail, constants={"CLIP_NORM": 0.5, "QUICK_GELU": False})
+    assert compile_task(config, tmp_path / "file").record == (
+        compile_task(of_objects(epochs=3, clip_norm=0.5), tmp_path / "objects").record
+    )
+
+
+@pytest.mark.parametrize(
+    ("changes", "reason"),
+    [
+        ({"steps": -1}, "-1 steps: 1 to"),
+        ({"batch_size": 65}, "batches of 65 from 64 samples: use at most 64"),
+        ({"clip_norm": 0}, "CLIP_NORM is 0"),
+        ({"mapped": "yes"}, "MAPPED is 'yes'"),
+        ({"trainer": CustomStep(print, ()), "features": 1}, "FEATURES is for files without a step function"),
+    ],
+)
+def test_a_config_refuses_values_that_do_not_fit(changes: dict[str, Any], reason: str) -> None:
+    with pytest.raises(TaskFileError, match=reason):
+        replace(of_objects(), **changes)
+
+
+def test_objects_in_the_wrong_order_are_named() -> None:
+    model = nn.Linear(2, 2)
+    wrong: Any = (model, optim.SGD(model.parameters()), nn.MSELoss(), None)
+    with pytest.raises(TaskFileError, match=r"are \(Linear, SGD, MSELoss\); they must be \(model, loss"):
+        from_objects(*wrong)
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("line", "warnings"), [("", 1), ('DATA = "mnist"', 0)])
+def test_a_file_without_data_gets_mnist_and_a_warning(tmp_path: Path, line: str, warnings: int) -> None:
+    (tmp_path / "mine.py").write_text(TASK.read_text("utf-8").replace("def DATA", "def data") + line)
+    warned: list[str] = []
+    config = from_task_file(tmp_path / "mine.py", warned.append)
+    assert config.train.root == load_mnist()[0].root
+    assert ["has no DATA, so the model trains on MNIST" in text for text in warned] == [True] * warnings
+
+
+@pytest.mark.extended
+def test_an_archive_without_data_gets_mnist_and_a_warning(tmp_path: Path) -> None:
+    torch.export.save(torch.export.export(nn.Linear(784, 10), (torch.zeros(8, 784),)), tmp_path / "model.pt2")
+    warned: list[str] = []
+    given, default = (
+        from_archive(tmp_path / "model.pt2", warned.append, Settings(data=one)) for one in ("mnist", None)
+    )
+    assert (default.train.root, default.batch_size) == (given.train.root, 8)
+    assert ["No --data was given" in text for text in warned] == [True]
