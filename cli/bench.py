@@ -236,7 +236,7 @@ def profit(quick: bool, as_json: bool, rules: str, costs: bool, games: int | Non
 @bench_options
 def capacity(quick: bool, as_json: bool) -> None:
     """Tasks settled per block on an overloaded mainnet, and block import times, with 1,024 and 10,000 workers."""
-    measure("market.capacity", quick, as_json)
+    measure("network.capacity", quick, as_json)
 
 
 @command.command()

@@ -1,15 +1,36 @@
-"""An overloaded mainnet settles three tasks a block, with holders and signatures, and its queues stay bounded."""
+"""An overloaded mainnet settles three tasks a block, and its queues stay bounded. Rates follow from weights alone."""
 
 import pytest
 
-from solvent.bench.market import capacity
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.chain import MemoryChain
+from solvent.bench.market.harness.rules import Rules
+from solvent.bench.network import capacity
+from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.tasks.assignment import MAXIMUM_LAG
 
+pytestmark = pytest.mark.extended
 
-@pytest.mark.extended
-@pytest.mark.timeout(600)
-def test_three_tasks_settle_in_a_block():
-    """Rates follow from weights, not from the machine's speed."""
-    found = capacity.measure(100, 290)
-    assert found["settled_per_block"] >= 3
-    assert found["longest_lag_blocks"] <= 2 * MAXIMUM_LAG
+
+def test_three_tasks_settle_in_a_block_and_the_rest_is_refused():
+    rules, calls = Rules.of(system.RULES_VERSION), list(capacity.registrations(200))
+    names = {account(name): name for name in (*dict(calls), *capacity.SUBMITTERS)}
+    funds, window = dict.fromkeys(names.values(), 2 * capacity.BOND), {"market": {"challenge_blocks": capacity.WINDOW}}
+    chain = MemoryChain(rules, rules.genesis("mainnet", funds, parameters=window))
+    for first in range(0, len(calls), 200):
+        assert all(sent.ok for sent in chain.step(calls[first : first + 200]))
+    settled, failures = [], set()
+    for block in range(260):
+        events = chain.events()
+        owed = [(names[signer], call) for event in events for signer, call in capacity.answers(event)]
+        failures |= {sent.code for sent in chain.step([*owed, *capacity.submissions(chain.state, block)])}
+        settled.append(sum(isinstance(event, tasks.Settled) for event in events))
+        assert proofs.APPOINTMENTS.lag(chain.state, chain.clock) <= 2 * MAXIMUM_LAG
+    assert sum(settled[-100:]) >= 300
+    assert failures <= {"", "MarketFull", "UnknownTask"}
+
+
+def test_the_benchmark_authors_and_imports_signed_blocks():
+    found = capacity.measure(20, 4)
+    assert 0 < found["median_import_ms"] <= found["longest_import_ms"]
+    assert found["clock_per_block"] == 1

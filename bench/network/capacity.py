@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache
 from hashlib import sha512
+from itertools import product
 from typing import Any
 
 from solvent.bench.market.harness.accounts import account, seed
@@ -30,12 +31,13 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import blobs, proofs, system, tasks, workers
 from solvent.runtime.parameters import MAINNET, TOKEN
 from solvent.runtime.releases.versions import describe_version, newest_version
+from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
 
 OFFERED = 6
 """Tasks submitted in each block."""
 PLAN = TaskPlan(segments=100, fee=10 * TOKEN, training_blocks=1_000)
-HOLDERS, SUBMITTERS = 100, 20
+HOLDERS, SUBMITTERS = 100, [f"//submitter{number}" for number in range(20)]
 BOND = 100_000 * TOKEN
 WINDOW = 20
 SECRET, WITNESSES = bytes(32), (bytes([1]) * 32, bytes([2]) * 32)
@@ -86,32 +88,47 @@ class LoadedChain:
             failed = [event for event in self.step() if isinstance(event, system.ExtrinsicFailed)]
             assert not failed, failed[0]
 
-    def answer(self, event: Record) -> None:
-        """Send what an honest worker or holder owes after this event."""
-        if isinstance(event, blobs.storage.CommitteeDrawn):
-            for holder in event.committee:
-                self.send(self.names[holder], blobs.SignReceipt(event.placement))
-        elif isinstance(event, tasks.Assigned):
-            self.send(self.names[event.solver], tasks.Accept(event.task))
-        elif isinstance(event, tasks.Accepted):
-            self.send(self.names[event.solver], proofs.RegisterProof(event.task, _checkpoints(), (), SECRET))
-        elif isinstance(event, proofs.VerifierDrawn):
-            bound = (SECRET, event.verifier, event.task)
-            accept = proofs.AcceptAudit(event.task, proofs.draw_commitment(*bound), proofs.forcing_commitment(*bound))
-            self.send(self.names[event.verifier], accept)
-        elif isinstance(event, proofs.AuditOpened):
-            seals = sorted(proofs.witness_seal(one, SECRET, event.verifier, event.task) for one in WITNESSES)
-            self.send(self.names[event.verifier], proofs.SubmitVerdict(event.task, SECRET, (), tuple(seals)))
-        elif isinstance(event, proofs.WitnessCalled):
-            self.send(self.names[event.verifier], proofs.OpenWitness(event.task, WITNESSES[0], SECRET))
+
+def answers(event: Record) -> Iterator[tuple[bytes, Record]]:
+    """The calls that honest workers and holders owe after an event, with their accounts."""
+    if isinstance(event, blobs.storage.CommitteeDrawn):
+        yield from ((holder, blobs.SignReceipt(event.placement)) for holder in event.committee)
+    elif isinstance(event, tasks.Assigned):
+        yield event.solver, tasks.Accept(event.task)
+    elif isinstance(event, tasks.Accepted):
+        yield event.solver, proofs.RegisterProof(event.task, _checkpoints(), (), SECRET)
+    elif isinstance(event, proofs.VerifierDrawn):
+        bound = (SECRET, event.verifier, event.task)
+        commitments = (proofs.draw_commitment(*bound), proofs.forcing_commitment(*bound))
+        yield event.verifier, proofs.AcceptAudit(event.task, *commitments)
+    elif isinstance(event, proofs.AuditOpened):
+        seals = sorted(proofs.witness_seal(one, SECRET, event.verifier, event.task) for one in WITNESSES)
+        yield event.verifier, proofs.SubmitVerdict(event.task, SECRET, (), tuple(seals))
+    elif isinstance(event, proofs.WitnessCalled):
+        yield event.verifier, proofs.OpenWitness(event.task, WITNESSES[0], SECRET)
+
+
+def registrations(count: int) -> Iterator[tuple[str, Record]]:
+    """The calls that enrol the holders, and ``count`` workers in each role. Every tenth has the memory for a task."""
+    yield from ((f"//holder{number}", blobs.RegisterHolder(BOND)) for number in range(HOLDERS))
+    for role, number in product(workers.ROLES, range(count)):
+        yield f"//{role}{number}", workers.Register(role, BOND + number, 1 + number * 7919 % (PRICE // 10**4), 64)
+        if number % 10:
+            yield f"//{role}{number}", workers.SetLimits(role, 1, 1)
+
+
+def submissions(state: State, block: int) -> Iterator[tuple[str, Record]]:
+    """The calls that offer the tasks of one block."""
+    for salt in range(OFFERED * block, OFFERED * (block + 1)):
+        who, tiny = SUBMITTERS[salt % len(SUBMITTERS)], build_task(PLAN._replace(salt=salt), {})
+        yield from ((who, call) for call in build_order(Rules.of(system.RULES_VERSION), state, who, tiny, {}).calls)
 
 
 @contextmanager
 def open_chain(count: int, progress: Progress) -> Iterator[LoadedChain]:
-    """A chain with ``count`` workers in each role, of which every tenth has the memory for the tasks."""
-    people = {role: [f"//{role}{number}" for number in range(count)] for role in workers.ROLES}
-    holders = [f"//holder{number}" for number in range(HOLDERS)]
-    names = [*people[workers.SOLVER], *people[workers.VERIFIER], *holders, *map(_submitter, range(SUBMITTERS))]
+    """A chain on which all `registrations` are done."""
+    calls = list(registrations(count))
+    names = [*dict(calls), *SUBMITTERS]
     owner, key = (to_ss58(account(name)) for name in (VALIDATORS[0], f"{VALIDATORS[0]}//session"))
     config = {
         "id": "capacity",
@@ -125,39 +142,28 @@ def open_chain(count: int, progress: Progress) -> Iterator[LoadedChain]:
     with open_node(config) as author, open_node(config) as importer:
         chain = LoadedChain(author, importer, names)
         chain.step()
-        for name in holders:
-            chain.send(name, blobs.RegisterHolder(BOND))
-        for role, members in people.items():
-            for number, name in enumerate(members):
-                chain.send(name, workers.Register(role, BOND + number, 1 + number * 7919 % (PRICE // 10**4), 64))
-                if number % 10:
-                    chain.send(name, workers.SetLimits(role, 1, 1))
-                if number % 1_000 == 999:
-                    progress(f"{number + 1:,} of {count:,} {role}s are registered")
-                    chain.flush()
-        chain.flush()
+        for first in range(0, len(calls), 2_000):
+            progress(f"{count:,} workers a role: {first:,} of {len(calls):,} registrations")
+            for who, call in calls[first : first + 2_000]:
+                chain.send(who, call)
+            chain.flush()
         yield chain
-
-
-def _submitter(number: int) -> str:
-    return f"//submitter{number % SUBMITTERS}"
 
 
 def measure(count: int, blocks: int, progress: Progress = silent) -> dict[str, float]:
     """Overload a chain for so many blocks. The rates are those of the second half."""
     with open_chain(count, progress) as chain:
         registering, chain.import_ms = max(chain.import_ms), []
-        rules, state = Rules.of(system.RULES_VERSION), chain.author.ledger.state
+        state = chain.author.ledger.state
         seen, proved, lag, clock = Counter[str](), 0, 0, 0
         for block in range(blocks):
-            for salt in range(OFFERED * block, OFFERED * (block + 1)):
-                order = build_order(rules, state(), _submitter(salt), build_task(PLAN._replace(salt=salt), {}), {})
-                for call in order.calls:
-                    chain.send(order.submitter, call)
+            for who, call in submissions(state(), block):
+                chain.send(who, call)
             if block == blocks // 2:
                 seen, clock = Counter(), system.CLOCK.get(state())
             for event in chain.step():
-                chain.answer(event)
+                for signer, call in answers(event):
+                    chain.send(chain.names[signer], call)
                 seen[event.code if isinstance(event, system.ExtrinsicFailed) else type(event).__name__] += 1
                 proved += isinstance(event, proofs.ProofRegistered) - isinstance(event, tasks.Settled)
             lag = max(lag, proofs.APPOINTMENTS.lag(state(), system.CLOCK.get(state())))
@@ -191,7 +197,7 @@ COLUMNS: dict[str, tuple[str, Callable[[float], str]]] = {
 def run(quick: bool = False, progress: Progress = silent) -> Report:
     """Measure the runtime that a new chain would run, at 1,024 workers a role and at 10,000 if it takes so many."""
     sizes = (100,) if quick else (1_024, 10_000) if newest_version() >= system.RULES_VERSION else (1_024,)
-    runs = [measure(count, 260 if quick else 800, progress) for count in sizes]
+    runs = [measure(count, 260 if quick else 400, progress) for count in sizes]
     rows = tuple(tuple(show(one[name]) for name, (_, show) in COLUMNS.items()) for one in runs)
     title = f"Runtime {describe_version(newest_version())}, {OFFERED} tasks offered a block"
     table = Table(title, tuple(heading for heading, _ in COLUMNS.values()), rows)
