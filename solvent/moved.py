@@ -104,14 +104,47 @@ MOVED = {
 }
 """Old name -> new one, where that is more than ``solvent.`` before it."""
 
+ROWS_SINCE_0_2 = (
+    ("solvent.ml.capture", "solvent.ml.capture.frontends",
+     "archives archive_errors onnx_import settings variants:overrides"),
+    ("solvent.ml.capture", "solvent.ml.capture.trace",
+     "tracing:tracer stepping:custom_step parts:step_arguments loops:eager_step plain:eager objective branches "
+     "conditions masks selections sequences:packed_sequences experts definitions:composites decompositions "
+     "gammas:gamma quantiles holding:functional_call unread:side_effects locations:source_lines python_state "
+     "wrappers"),
+    ("solvent.ml.capture", "solvent.ml.capture.optim", "optimizers updates adafactor muon"),
+    ("solvent.ml.capture", "solvent.ml.capture.init",
+     "draws:distributions origins:provenance replaying:rng_replay inheriting:warm_start"),
+    ("solvent.ml.capture", "solvent.ml.capture.passes",
+     "fusion quick:quick_gelu features mapping:secret_map secret_maps:secret_map staying:local_layers"),
+    ("solvent.ml.capture", "solvent.ml.capture.validate",
+     "comparison compared:comparison causes:diagnosis accidents:diagnosis frozen:diagnosis fitting:coercion "
+     "rare_samples:samples"),
+    ("solvent.ml.training", "solvent.ml.training",
+     "beginning:start_weights known:hashing lean:partial_checkpoints whole:full_checkpoints "
+     "saving:checkpoint_writer zipped:npz numbers:dtypes"),
+)  # fmt: skip
+"""As `ROWS`, for modules of 0.2.0 that moved as a whole, or into another one."""
+
 SINCE_0_2 = {
+    **{
+        f"{old}.{name.partition(':')[0]}": f"{new}.{name.rpartition(':')[2]}"
+        for old, new, names in ROWS_SINCE_0_2
+        for name in names.split()
+    },
+    "solvent.ml.training.artifacts": (
+        "solvent.ml.training.tensors solvent.ml.training.hashing solvent.ml.training.tensor_files "
+        "solvent.ml.training.large_arrays solvent.ml.training.atomic_files solvent.ml.training.checkpoints"
+    ),
+    "solvent.ml.capture.building": "solvent.ml.capture.frontends.task_file solvent.ml.capture.validate.model_checks",
+    "solvent.ml.capture.initial": "solvent.ml.capture.init.initializers solvent.ml.capture.init.distributions",
     "solvent.ml.capture.file": (
         "solvent.ml.capture.frontends.task_file solvent.ml.capture.compiler solvent.ml.capture.config "
-        "solvent.ml.capture.building solvent.ml.capture.schedules solvent.ml.samples.sources"
+        "solvent.ml.capture.optim.schedules solvent.ml.samples.sources"
     ),
-    "solvent.ml.capture.schedules": "solvent.ml.capture.frontends.task_file",
+    "solvent.ml.capture.schedules": "solvent.ml.capture.optim.schedules solvent.ml.capture.frontends.task_file",
     "solvent.ml.capture.telling": "solvent.ml.capture.process solvent.ml.progress solvent.ml.capture.released",
-    "solvent.ml.submitter.live": "solvent.ml.capture.frontends.objects",
+    "solvent.ml.submitter.live": "solvent.ml.capture.frontends.objects solvent.ml.capture.released",
 }
 """Module of 0.2.0 -> the modules that have its names now, separated by spaces.
 

@@ -34,7 +34,7 @@ HOMES: dict[str, set[str]] = {
     "numpy": {"ml"},
     "safetensors": {"ml"},
     "cffi": {"ml"},
-    "onnx": {"ml/capture/onnx_import.py"},
+    "onnx": {"ml/capture/frontends/onnx_import.py"},
     "pyarrow": {"ml/samples"},
     "PIL": {"ml/samples/images.py"},
     "trio": {"node", "p2p", "rpc"},

@@ -6,15 +6,20 @@ import ast
 import os
 import subprocess
 import sys
+from importlib import import_module
 from pathlib import Path
 
 import pytest
+
+from solvent.moved import SINCE_0_2
 
 ROOT = Path(__file__).resolve().parent.parent
 FOLDERS = {link.name for link in (ROOT / "solvent").iterdir() if link.is_symlink()}
 START = (ROOT / "deploy" / "solvent.pth").read_text(encoding="utf-8")
 RELEASED = ROOT / "tests" / "compat" / "data" / "0.1.0" / "modules.txt"
 """Every module of that release, but its examples: py-libp2p installs a package of that name."""
+NAMES_OF_0_2_0 = RELEASED.parents[1] / "0.2.0" / "names.txt"
+"""In each line a module of that release, and the public names that it defined."""
 EVERY_NAME = f"""
 import warnings
 from importlib import import_module
@@ -49,6 +54,14 @@ def run(folder: Path, code: str) -> subprocess.CompletedProcess[str]:
 def test_every_old_name_leads_to_its_module(elsewhere: Path) -> None:
     done = run(elsewhere, EVERY_NAME)
     assert done.returncode == 0, done.stderr
+
+
+@pytest.mark.extended
+def test_modules_of_0_2_0_have_all_their_names() -> None:
+    rows = [line.split() for line in NAMES_OF_0_2_0.read_text(encoding="utf-8").splitlines()]
+    assert not [f"{old}.{name}" for old, *names in rows for name in names if not hasattr(import_module(old), name)]
+    assert all(import_module(old) for old in SINCE_0_2)
+    assert import_module("solvent.ml.capture.tracing") is import_module("solvent.ml.capture.trace.tracer")
 
 
 @pytest.mark.extended

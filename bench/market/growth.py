@@ -20,7 +20,7 @@ from solvent.bench.market.harness.rules import VERSIONS, Rules
 from solvent.bench.market.harness.tasks import TRAINING, TaskPlan
 from solvent.bench.report import Progress, Report, Table
 from solvent.ml.adversaries.cheats import Forger, stay
-from solvent.ml.training.artifacts import Tensors
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.registration import Offer

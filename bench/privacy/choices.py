@@ -19,10 +19,10 @@ from torch import nn
 from solvent.bench.privacy.people import Kind, open_kinds
 from solvent.bench.privacy.readers import Guesses, Seen, read_features, read_mapped, recovered
 from solvent.bench.report import Progress, Report, Table
-from solvent.ml.capture.features import keep_at_home
-from solvent.ml.capture.mapping import map_samples
-from solvent.ml.capture.objective import find_objective
-from solvent.ml.capture.staying import Rest
+from solvent.ml.capture.passes.features import keep_at_home
+from solvent.ml.capture.passes.local_layers import Rest
+from solvent.ml.capture.passes.secret_map import map_samples
+from solvent.ml.capture.trace.objective import find_objective
 from solvent.ml.privacy.keys import make_key
 from solvent.ml.privacy.sealing import HEADER_BYTES, seal, unseal
 from solvent.ml.training.data import Dataset

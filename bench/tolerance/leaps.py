@@ -19,8 +19,8 @@ from solvent.bench.tolerance.distances import INTERVAL, TASKS
 from solvent.bench.tolerance.subject import Subject, counting, towards
 from solvent.ml.tolerant.magnitudes import Ruler, measure_path, to_float
 from solvent.ml.tolerant.runner import TorchRunner
-from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.replay import State, replay
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.pallets.proofs.draw import find_largest
 
 SEGMENTS = 20

@@ -10,15 +10,15 @@ from pathlib import Path
 import numpy as np
 
 from solvent.ml.capture.file import capture_file
-from solvent.ml.capture.updates import RATE
+from solvent.ml.capture.optim.updates import RATE
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.tolerant.measuring import Meter
 from solvent.ml.tolerant.runner import TorchRunner
-from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import local_job, programs
 from solvent.ml.training.replay import Inputs, State, StepRunner, replay
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.job import Job
 

@@ -1,8 +1,8 @@
 """A whole checkpoint of GPT-2 small with Adam, part by part: for how long training stands still, and what follows
 beside it, until the file is on the disk and the node has it.
 
-The state is copied from where a training holds it, and the parts are those of `solvent.ml.training.saving`, one after
-the other. Training and disk take seconds by the clock; those of the processor are beside them.
+The state is copied from where a training holds it, and the parts are those of `solvent.ml.training.checkpoint_writer`,
+one after the other. Training and disk take seconds by the clock; those of the processor are beside them.
 """
 
 from __future__ import annotations
@@ -13,9 +13,9 @@ import numpy as np
 
 from solvent.bench.processor import Spent, timing
 from solvent.bench.report import Table
-from solvent.ml.training.artifacts import Layout, Tensors
+from solvent.ml.training.checkpoint_writer import Picture
 from solvent.ml.training.proof import Blobs
-from solvent.ml.training.saving import Picture
+from solvent.ml.training.tensors import Layout, Tensors
 from solvent.runtime.crypto import derive_seed
 
 WIDTH, BLOCKS, WORDS, PLACES = 768, 12, 50257, 1024

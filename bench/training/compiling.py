@@ -22,10 +22,10 @@ from torch import Tensor, nn
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.architectures import ARCHITECTURES, Architecture
 from solvent.bench.training.models import random_samples
-from solvent.ml.capture.comparison import compare_training
-from solvent.ml.capture.objective import find_objective
-from solvent.ml.capture.plain import Training
 from solvent.ml.capture.task import capture_task
+from solvent.ml.capture.trace.eager import Training
+from solvent.ml.capture.trace.objective import find_objective
+from solvent.ml.capture.validate.comparison import compare_training
 from solvent.ml.training.data import Dataset
 
 QUICK = 2

@@ -23,7 +23,7 @@ from solvent.bench.training.models import Segment, Shape, build_segment, capture
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, Fault, FaultyRunner, kept_values
 from solvent.ml.dispute.tracer import ElementRun
-from solvent.ml.training.artifacts import compute_state_root
+from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import State, StepRunner, replay
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import chunk_count

@@ -28,15 +28,15 @@ from solvent.bench.training.architectures import Architecture, find_architecture
 from solvent.bench.training.exact_operators import EXACT_KINDS, KINDS, torch_kind
 from solvent.bench.training.exact_proof import cpu_seconds
 from solvent.ml.capture.initial import Normal
-from solvent.ml.capture.quick import with_quick_gelu
+from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.task import capture_task, scale_bytes
 from solvent.ml.dispute.fast_tracer import kept_values
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.placement import place_compactly
-from solvent.ml.training.artifacts import compute_state_root
 from solvent.ml.training.data import Dataset
+from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import JobInputs, compute_scalars_root
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root

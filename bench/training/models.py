@@ -15,10 +15,11 @@ import torch
 from torch import nn
 
 from solvent.ml.capture.task import capture_task
-from solvent.ml.training.artifacts import Tensors, compute_state_root
 from solvent.ml.training.data import Dataset
+from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import compute_scalars_root
 from solvent.ml.training.replay import Inputs, StepRunner
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import DataSource, Field, Job
 

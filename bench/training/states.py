@@ -23,7 +23,9 @@ from solvent.bench.training.frozen import measure_frozen
 from solvent.blobs import root_of_file
 from solvent.cli.processes import Family, free_port
 from solvent.client import Client
-from solvent.ml.training.artifacts import CheckpointStore, decode_state, layout_of
+from solvent.ml.training.checkpoints import CheckpointStore
+from solvent.ml.training.tensor_files import decode_state
+from solvent.ml.training.tensors import layout_of
 from solvent.runtime.crypto import derive_seed
 
 SIZES = {"1M": 10**6, "10M": 10**7, "124M": 124 * 10**6}

@@ -22,9 +22,9 @@ from solvent.bench.report import Progress, Report, Table, silent
 from solvent.ml.submitter.files import capture
 from solvent.ml.submitter.results import MODEL
 from solvent.ml.submitter.terms import USUAL_AUDITS, thrifty_interval
-from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.local import programs, run_locally, time_step
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.workloads.course import Course, Scheme
 from solvent.ml.workloads.outlook import seconds_of_round, seconds_waited
 from solvent.ml.workloads.plan import ALONE, plan_course

@@ -25,9 +25,9 @@ from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Submit
 
 if TYPE_CHECKING:
-    from solvent.ml.training.beginning import Weights
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.local import OnStep
+    from solvent.ml.training.start_weights import Weights
 
 LOSSES = ("cross-entropy", "mse", "l1", "huber", "binary-cross-entropy")
 MOST_NAMED = 4
@@ -185,8 +185,9 @@ def run_program(program: Path, url: str, as_json: bool, **options: Any) -> None:
     It may start from where a settled task ended, or from a state file that --state or `task result --state` wrote.
     """
     from solvent.ml.exact.devices import DeviceMissing, open_backend
-    from solvent.ml.training.artifacts import encode_tensors, write_atomically
+    from solvent.ml.training.atomic_files import write_atomically
     from solvent.ml.training.local import run_locally
+    from solvent.ml.training.tensor_files import encode_tensors
 
     run, start = take(Run, options), take(Start, options)
     try:

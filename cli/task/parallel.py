@@ -178,7 +178,8 @@ def _explain(workload: Workload, error: BaseException, arguments: Sequence[str])
 
 def _tell_end(workload: Workload, trained: Trained, rounds: Sequence[Round], wishes: Wishes) -> None:
     """Write the model, and say what it is worth and what it has cost."""
-    from solvent.ml.training.artifacts import encode_tensors, write_atomically
+    from solvent.ml.training.atomic_files import write_atomically
+    from solvent.ml.training.tensor_files import encode_tensors
 
     write_atomically(wishes.out, encode_tensors(workload.course.whole.export(trained.state)))
     if wishes.as_json:

@@ -27,7 +27,7 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.tolerance import PRECISIONS
 
 if TYPE_CHECKING:
-    from solvent.ml.training.beginning import Weights
+    from solvent.ml.training.start_weights import Weights
 
 
 def _follow_market(ctx: click.Context, option: click.Parameter, value: int) -> int | None:
@@ -179,7 +179,7 @@ def describe_price(limit: int | None, going: int | None) -> str:
 
 def brought_by(offer: Offer) -> Weights | None:
     """What becomes of the first weights, where the submitter brings some."""
-    from solvent.ml.training.beginning import describe_weights
+    from solvent.ml.training.start_weights import describe_weights
 
     if offer.spec.base:
         return None

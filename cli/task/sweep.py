@@ -92,7 +92,8 @@ def _follow(trial: Sweep, is_quiet: bool) -> Variant:
 
 def _tell_end(trial: Sweep, best: Variant, out: Path, as_json: bool) -> None:
     """Write the best model and the picture, and show how all variants did."""
-    from solvent.ml.training.artifacts import encode_tensors, write_atomically
+    from solvent.ml.training.atomic_files import write_atomically
+    from solvent.ml.training.tensor_files import encode_tensors
 
     write_atomically(out, encode_tensors(best.training.given.export(best.state)))
     picture = out.with_suffix(".svg")

@@ -76,7 +76,8 @@ class Report:
 
     def finish_part(self, name: bytes) -> Score:
         """Follow a part to its end, write its model, and score that. Raises `PartFailed`."""
-        from solvent.ml.training.artifacts import encode_tensors, write_atomically
+        from solvent.ml.training.atomic_files import write_atomically
+        from solvent.ml.training.tensor_files import encode_tensors
 
         training = self.training
         steps = describe_steps(take_snapshot(training.client, name).task.spec)

@@ -19,9 +19,11 @@ from solvent.ml.adversaries.leaps import HARDLY, MisstatingTracer, leap
 from solvent.ml.adversaries.strategies import GARBLING, HONEST, SILENT
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, FaultyRunner
 from solvent.ml.tolerant.magnitudes import Ruler
-from solvent.ml.training.artifacts import CheckpointStore, Tensors, tensor_content
+from solvent.ml.training.checkpoints import CheckpointStore
+from solvent.ml.training.hashing import tensor_content
 from solvent.ml.training.proof import checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.training.replay import Inputs, State, StepRunner, replay
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session

@@ -14,8 +14,9 @@ import numpy as np
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.dispute.tracer import Buffer, ElementRun
 from solvent.ml.tolerant.magnitudes import Ruler
-from solvent.ml.training.artifacts import Tensors, compute_state_root, tensor_content
+from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.replay import State
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.training import initial_state

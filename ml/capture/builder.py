@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from functools import reduce
 
-from solvent.ml.capture.fusion import BROADCASTING, Draft, Line, Operand, fuse
+from solvent.ml.capture.passes.fusion import BROADCASTING, Draft, Line, Operand, fuse
 from solvent.ml.exact.views import View, covers
 from solvent.runtime.commitments import element_count
 from solvent.runtime.errors import ProgramError, SolventError

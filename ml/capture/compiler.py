@@ -13,28 +13,26 @@ from typing import Any
 from torch import nn
 
 from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
-from solvent.ml.capture.building import find_surprises, validate_built
-from solvent.ml.capture.compared import comparing_once
-from solvent.ml.capture.comparison import compare_training
 from solvent.ml.capture.config import CustomStep, Supervised, TrainingConfig
-from solvent.ml.capture.features import keep_at_home
-from solvent.ml.capture.fitting import fit_data, types_of
-from solvent.ml.capture.loops import Loop, as_loop
-from solvent.ml.capture.mapping import map_samples, require_fresh
-from solvent.ml.capture.objective import find_objective
-from solvent.ml.capture.parts import find_parts
-from solvent.ml.capture.plain import Trainable, Training, putting_back
-from solvent.ml.capture.quick import with_quick_gelu
-from solvent.ml.capture.rare_samples import check_samples
-from solvent.ml.capture.schedules import learning_rates, read_schedule
-from solvent.ml.capture.staying import Rest
-from solvent.ml.capture.stepping import capture_loop
+from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
+from solvent.ml.capture.passes.features import keep_at_home
+from solvent.ml.capture.passes.local_layers import Rest
+from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
+from solvent.ml.capture.passes.secret_map import map_samples, require_fresh
 from solvent.ml.capture.task import CapturedTask, capture_task
 from solvent.ml.capture.threads import leaving_room
-from solvent.ml.capture.wrappers import seeing_through, unwrap, widen
+from solvent.ml.capture.trace.custom_step import capture_loop
+from solvent.ml.capture.trace.eager import Trainable, Training, putting_back
+from solvent.ml.capture.trace.eager_step import Loop, as_loop
+from solvent.ml.capture.trace.objective import find_objective
+from solvent.ml.capture.trace.step_arguments import find_parts
+from solvent.ml.capture.trace.wrappers import seeing_through, unwrap, widen
+from solvent.ml.capture.validate.coercion import fit_data, types_of
+from solvent.ml.capture.validate.comparison import compare_training, comparing_once
+from solvent.ml.capture.validate.model_checks import find_surprises, validate_built
+from solvent.ml.capture.validate.samples import check_samples
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError
-from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.bundle import (
     Bundle,
     BundleRecord,
@@ -45,6 +43,7 @@ from solvent.ml.training.bundle import (
     save_home,
 )
 from solvent.ml.training.data import Dataset, data_root_of
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import SolventError
 

@@ -10,10 +10,10 @@ import torch
 from torch import nn
 from torch.optim.lr_scheduler import LRScheduler
 
-from solvent.ml.capture.initial import Draw
-from solvent.ml.capture.objective import Loss, Preprocess
-from solvent.ml.capture.parts import Step
-from solvent.ml.capture.schedules import EVERY_STEP, Interval
+from solvent.ml.capture.init.distributions import Draw
+from solvent.ml.capture.optim.schedules import EVERY_STEP, Interval
+from solvent.ml.capture.trace.objective import Loss, Preprocess
+from solvent.ml.capture.trace.step_arguments import Step
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.data import Dataset
 

@@ -14,12 +14,12 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from solvent.ml.capture.archives import SUFFIXES, Settings, from_archive
 from solvent.ml.capture.compiler import compile_task, describe_error
+from solvent.ml.capture.frontends.archives import SUFFIXES, Settings, from_archive
+from solvent.ml.capture.frontends.overrides import choosing_options, read_figures
 from solvent.ml.capture.frontends.task_file import from_settings, from_task_file
 from solvent.ml.capture.process import fail, report_to_parent, warn, warn_parent
-from solvent.ml.capture.variants import choosing_options, read_figures
-from solvent.ml.capture.wrappers import seeing_through
+from solvent.ml.capture.trace.wrappers import seeing_through
 from solvent.ml.progress import reporting
 from solvent.ml.samples.sources import TaskFileError
 from solvent.moved import forward
@@ -33,9 +33,9 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
     shards: int = 1, figures: Mapping[str, Any] | None = None, on_warning: Callable[[str], None] | None = None,
 ) -> None:  # fmt: skip
     """Run a task file, capture its model, and write the bundle: that of one of so many ``shards``, which share each
-    batch. ``figures`` take the place of the file's own (`solvent.ml.capture.variants`), and so do ``steps``, which a
-    schedule may follow from. Warnings are logged, or go to ``on_warning``. Raises `TaskFileError` or the capture's
-    errors."""
+    batch. ``figures`` take the place of the file's own (`solvent.ml.capture.frontends.overrides`), and so do ``steps``,
+    which a schedule may follow from. Warnings are logged, or go to ``on_warning``. Raises `TaskFileError` or the
+    capture's errors."""
     constants = {name: value for name, value in (figures or {}).items() if name.isupper()}
     options = {name: value for name, value in (figures or {}).items() if not name.isupper()}
     on_warning = on_warning or partial(warn, str(path))
@@ -67,7 +67,7 @@ def main() -> None:
     parser.add_argument("--batch-size", type=int)
     parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--set", metavar="NAME=VALUE", action="append", default=[], dest="figures")
-    parser.add_argument("--archive", metavar="JSON", help="as solvent.ml.capture.archives.Settings has it")
+    parser.add_argument("--archive", metavar="JSON", help="as solvent.ml.capture.frontends.archives.Settings has it")
     parser.add_argument("--report-progress", action="store_true", help="to the parent process, on stderr")
     given = parser.parse_args()
     sys.path.append(str(given.file.resolve().parent))  # for the user's modules beside it

@@ -1,4 +1,4 @@
-"""Functions of 0.2.0's capture that Solvent no longer uses. `solvent.moved` serves them under their old names."""
+"""Names of 0.2.0's capture that Solvent no longer uses. `solvent.moved` serves them under their old names."""
 
 from __future__ import annotations
 
@@ -7,7 +7,11 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 
+from solvent.ml.capture.compiler import on_cpu
+from solvent.ml.capture.config import DEFAULT_BATCH_SIZE
 from solvent.ml.progress import TERMINAL, stage
+
+USUAL_BATCH, on_processor = DEFAULT_BATCH_SIZE, on_cpu
 
 
 def telling(what: str, total: int) -> AbstractContextManager[Callable[[int], None]]:

@@ -22,20 +22,21 @@ import torch
 from torch import Tensor, nn
 
 from solvent.ml.capture.builder import Builder, Ref, Shape, UnsupportedOperator
-from solvent.ml.capture.holding import holding, with_tensors
-from solvent.ml.capture.initial import Draw, Normal, Uniform, UnsupportedInitialiser, find_beginning
-from solvent.ml.capture.masks import find_use
-from solvent.ml.capture.objective import Loss as Loss
-from solvent.ml.capture.objective import Objective, find_logits, find_objective, own_loss
-from solvent.ml.capture.objective import Preprocess as Preprocess
-from solvent.ml.capture.objective import scale_bytes as scale_bytes
-from solvent.ml.capture.optimizers import Momenta, Optimizer, Rates, read_optimizer
-from solvent.ml.capture.tracing import DEPENDS_ON_DATA as DEPENDS_ON_DATA
-from solvent.ml.capture.tracing import DTYPE_NAMES as DTYPE_NAMES
-from solvent.ml.capture.tracing import SILENT_WRITES as SILENT_WRITES
-from solvent.ml.capture.tracing import STATE_DTYPES, lower_function
-from solvent.ml.capture.tracing import TORCH_DTYPES as TORCH_DTYPES
-from solvent.ml.capture.tracing import WHY as WHY
+from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
+from solvent.ml.capture.init.initializers import UnsupportedInitialiser, find_beginning
+from solvent.ml.capture.optim.optimizers import Momenta, Optimizer, Rates, read_optimizer
+from solvent.ml.capture.trace.functional_call import holding, with_tensors
+from solvent.ml.capture.trace.masks import find_use
+from solvent.ml.capture.trace.objective import Loss as Loss
+from solvent.ml.capture.trace.objective import Objective, find_logits, find_objective, own_loss
+from solvent.ml.capture.trace.objective import Preprocess as Preprocess
+from solvent.ml.capture.trace.objective import scale_bytes as scale_bytes
+from solvent.ml.capture.trace.tracer import DEPENDS_ON_DATA as DEPENDS_ON_DATA
+from solvent.ml.capture.trace.tracer import DTYPE_NAMES as DTYPE_NAMES
+from solvent.ml.capture.trace.tracer import SILENT_WRITES as SILENT_WRITES
+from solvent.ml.capture.trace.tracer import STATE_DTYPES, lower_function
+from solvent.ml.capture.trace.tracer import TORCH_DTYPES as TORCH_DTYPES
+from solvent.ml.capture.trace.tracer import WHY as WHY
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.job import Field

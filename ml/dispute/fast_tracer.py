@@ -16,9 +16,10 @@ import numpy as np
 from solvent.ml.dispute import ElementRuns
 from solvent.ml.dispute.tracer import Buffer, ElementRun
 from solvent.ml.exact.executor import StepResult
-from solvent.ml.training.artifacts import Tensors, compute_state_root, tensor_content
 from solvent.ml.training.data import data_tree_of
+from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.replay import State, StepRunner
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.instructions import Address, Recipe

@@ -13,7 +13,8 @@ from typing import Protocol
 from solvent.blobs import root_of_file, root_of_pieces
 from solvent.ml.privacy.keys import Keys
 from solvent.ml.privacy.sealing import is_sealed, seal, sealed_size, unseal
-from solvent.ml.training.artifacts import ArtifactError, write_pieces
+from solvent.ml.training.atomic_files import write_pieces
+from solvent.ml.training.tensors import ArtifactError
 
 MOST_BYTES = 2**40
 

@@ -7,7 +7,7 @@ for each 4 KiB, and is needed for hardly any state.
 
 from __future__ import annotations
 
-from solvent.ml.training.artifacts import ArtifactError
+from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime import vrf
 from solvent.runtime.commitments import CHUNK_BYTES, tensor_tree
 from solvent.runtime.pallets.disputes import Part

@@ -11,7 +11,7 @@ import secrets
 from collections.abc import Iterable, Sequence
 from hashlib import blake2b
 
-from solvent.ml.training.artifacts import ArtifactError
+from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.crypto import open_sealed, public_key, seal_for, to_ss58
 from solvent.runtime.pallets.groups import Readers, SealedKeys
 from solvent.runtime.pallets.groups.storage import KEY_BYTES

@@ -3,7 +3,8 @@
 Each task has a key of its own, so that nothing sealed under it is of use to another one. What several tasks start from
 alike, frozen weights or the models that a round's shards merge, lies in a *pack* instead: tensors in a row, sealed
 under a key that follows from their roots and the submitter's secret. The task's own start is a lean file
-(`solvent.ml.training.lean`), whose listing has that key. It opens nothing but what the task's readers may read.
+(`solvent.ml.training.partial_checkpoints`), whose listing has that key. It opens nothing but what the task's readers
+may read.
 """
 
 from __future__ import annotations
@@ -14,16 +15,11 @@ from hashlib import blake2b
 from solvent.client import BlobFailed
 from solvent.ml.privacy.blobs import PlainBlobs
 from solvent.ml.privacy.sealing import seal, sealed_size, unseal
-from solvent.ml.training.artifacts import (
-    ArtifactError,
-    Tensors,
-    encode_tensors,
-    hash_tensors,
-    layout_of,
-    tensor_content,
-)
-from solvent.ml.training.beginning import find_sources, find_untouched
-from solvent.ml.training.lean import Elsewhere, cut_tensor, note_roots, pack_listing
+from solvent.ml.training.hashing import hash_tensors, tensor_content
+from solvent.ml.training.partial_checkpoints import Elsewhere, cut_tensor, note_roots, pack_listing
+from solvent.ml.training.start_weights import find_sources, find_untouched
+from solvent.ml.training.tensor_files import encode_tensors
+from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.pallets.blobs import Item

@@ -7,8 +7,8 @@ from pathlib import Path
 import numpy as np
 
 from solvent.ml.samples.tables import list_classes
-from solvent.ml.training.artifacts import room_for
 from solvent.ml.training.data import DataMalformed, DataMissing, Dataset
+from solvent.ml.training.large_arrays import room_for
 
 SUFFIXES = (".jpg", ".jpeg", ".png", ".ppm", ".bmp", ".pgm", ".tif", ".tiff", ".webp")
 

@@ -8,7 +8,7 @@ from typing import Any
 
 import numpy as np
 
-from solvent.ml.training.artifacts import GrowingArray
+from solvent.ml.training.large_arrays import GrowingArray
 
 NUMBERS = frozenset(("bool", "int8", "int16", "int32", "int64", "uint8", "uint16", "uint32", "float", "double"))
 """Arrow's types of which float64 keeps every number that a task may have."""

@@ -19,7 +19,7 @@ from solvent.ml.samples.parts import as_array, field_names
 from solvent.ml.samples.paths import TEST_NAMES, load_pair, load_path
 from solvent.ml.samples.torch_data import behind_collates, is_hugging_face, read_samples
 from solvent.ml.training.data import DataMalformed, Dataset
-from solvent.ml.training.numbers import narrow, type_in_torch
+from solvent.ml.training.dtypes import narrow, type_in_torch
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import MAX_NAME
 

@@ -17,9 +17,9 @@ import numpy as np
 
 from solvent.ml.samples.pieces import gather
 from solvent.ml.samples.text_tables import Columns, read_text
-from solvent.ml.training.artifacts import LARGE, room_for
 from solvent.ml.training.data import DataMalformed, DataMissing, Dataset
-from solvent.ml.training.numbers import LARGEST, ROWS_AT_ONCE, SMALLEST, narrow
+from solvent.ml.training.dtypes import LARGEST, ROWS_AT_ONCE, SMALLEST, narrow
+from solvent.ml.training.large_arrays import LARGE, room_for
 from solvent.runtime.vm.check import MAX_NAME
 
 Array = np.ndarray

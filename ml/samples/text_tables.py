@@ -13,8 +13,9 @@ import numpy as np
 
 from solvent.ml.samples.pieces import gather
 from solvent.ml.samples.table_form import CURRENCY, Form, find_form, read_number
-from solvent.ml.training.artifacts import LARGE, PIECE_BYTES
 from solvent.ml.training.data import DataMalformed
+from solvent.ml.training.large_arrays import LARGE
+from solvent.ml.training.tensor_files import PIECE_BYTES
 
 Columns = Mapping[str, np.ndarray]
 WORDS = {"true": 1.0, "false": 0.0}

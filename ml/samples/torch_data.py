@@ -22,8 +22,8 @@ from torch.utils.data import (
 
 from solvent.ml.samples.collating import Collated, find_longest, has_collate
 from solvent.ml.samples.parts import Array, as_array, field_names, parts_of
-from solvent.ml.training.artifacts import room_for
 from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.training.large_arrays import room_for
 
 READ_AGAIN, READINGS, PATIENCE = 16, 40, 2.0
 """So many samples are read so often, to see whether they stay the same, until so many seconds are over: a random change

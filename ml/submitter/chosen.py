@@ -135,7 +135,7 @@ def keys_folder() -> Path:
 
 def keep_keys(task: bytes, keys: Keys) -> None:
     """Write a task's keys where nobody else on this machine can read them."""
-    from solvent.ml.training.artifacts import PRIVATE, write_atomically
+    from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 
     folder = keys_folder()
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, NamedTuple
 import numpy as np
 
 from solvent.ml.exact.executor import Executor
-from solvent.ml.training.artifacts import ArtifactError, Tensors
 from solvent.ml.training.job import JobInputs, run_segment
 from solvent.ml.training.local import local_job, programs
+from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.runtime import codec
 from solvent.runtime.vm.check import check_program, decode_program
 from solvent.runtime.vm.gas import step_time

@@ -38,8 +38,9 @@ def capture(
     archive: Mapping[str, Any] | None = None, shards: int = 1, figures: Sequence[str] = (),
 ) -> Bundle:  # fmt: skip
     """Run a task file in a process of its own and open the bundle it leaves. ``archive``: what is said beside a model
-    archive, as `solvent.ml.capture.archives.Settings` has it. ``shards``: the bundle is that of one of so many who
-    share each batch. ``figures``, such as lr=0.001, take the place of the file's own. Raises `CaptureFailed`."""
+    archive, as `solvent.ml.capture.frontends.archives.Settings` has it. ``shards``: the bundle is that of one of so
+    many who share each batch. ``figures``, such as lr=0.001, take the place of the file's own. Raises
+    `CaptureFailed`."""
     for library in ("torch", "numpy"):
         if importlib.util.find_spec(library) is None:
             raise ModuleNotFoundError(f"no {library}", name=library)
@@ -104,8 +105,8 @@ def _share(source: str, target: str) -> None:
 
 def kept_bundle(task: bytes) -> Bundle | None:
     """The bundle of a task that was submitted from this machine."""
-    from solvent.ml.training.artifacts import ArtifactError
     from solvent.ml.training.bundle import Bundle
+    from solvent.ml.training.tensors import ArtifactError
 
     try:
         return Bundle.open(tasks_folder() / task.hex())

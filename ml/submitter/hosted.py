@@ -38,8 +38,8 @@ UPLOADED = Hosting()
 
 def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
     """Read a compiled task from below a URL into a folder. Raises `ClientError` or `ArtifactError`."""
-    from solvent.ml.training.artifacts import file_limit
     from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, START_FILE, TEST_FILE, Bundle
+    from solvent.ml.training.tensor_files import file_limit
     from solvent.remote import save_url
 
     def fetch(name: str, limit: int) -> None:

@@ -16,13 +16,13 @@ from torch import Tensor, nn
 
 from solvent.ml.capture.compiler import compile_task, on_cpu
 from solvent.ml.capture.config import Supervised, TrainingConfig
-from solvent.ml.capture.fitting import fit_data, types_of
 from solvent.ml.capture.frontends.objects import WrongLength, from_objects
-from solvent.ml.capture.objective import find_logits, find_objective
-from solvent.ml.capture.plain import Training, putting_back
-from solvent.ml.capture.schedules import learning_rates, read_schedule
+from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.task import keeping_modes
-from solvent.ml.capture.wrappers import seeing_through, unwrap
+from solvent.ml.capture.trace.eager import Training, putting_back
+from solvent.ml.capture.trace.objective import find_logits, find_objective
+from solvent.ml.capture.trace.wrappers import seeing_through, unwrap
+from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import ROOT
@@ -40,7 +40,12 @@ DIRECT = ("clip_norm", "features", "mapped", "quick_gelu")
 """Settings that a fingerprint holds by name. The others count by their effect on steps, weights, rates or samples."""
 COMPILER = ("ml/capture/**/*.py", "ml/samples/*.py", "runtime/vm/*.py")
 """The sources that decide which program some code becomes."""
-TRACER = (*(f"ml/capture/{name}.py" for name in ("fitting", "objective", "wrappers")), "ml/submitter/operations.py")
+TRACER = (
+    "ml/capture/validate/coercion.py",
+    "ml/capture/trace/objective.py",
+    "ml/capture/trace/wrappers.py",
+    "ml/submitter/operations.py",
+)
 """The sources that decide what `digest_operations` sees of it."""
 
 

@@ -52,7 +52,7 @@ class Note:
 
 def write_note(task: bytes, note: Note) -> None:
     """Keep a note with the task's bundle."""
-    from solvent.ml.training.artifacts import write_atomically
+    from solvent.ml.training.atomic_files import write_atomically
 
     write_atomically(tasks_folder() / task.hex() / NOTE_FILE, json.dumps(asdict(note)).encode())
 

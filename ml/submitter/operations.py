@@ -15,8 +15,8 @@ from torch import Tensor
 from torch.multiprocessing.reductions import StorageWeakRef
 from torch.utils._python_dispatch import TorchDispatchMode
 
-from solvent.ml.capture.plain import Batch, Training, as_tensors, putting_back
 from solvent.ml.capture.task import training_mode
+from solvent.ml.capture.trace.eager import Batch, Training, as_tensors, putting_back
 
 PLAIN = (bool, int, float, complex, str, type(None), torch.dtype, torch.device, torch.layout, torch.memory_format)
 """Arguments that their ``repr`` describes."""

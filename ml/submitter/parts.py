@@ -16,8 +16,8 @@ from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets.tasks import Estimate
 
 if TYPE_CHECKING:
-    from solvent.ml.training.artifacts import Tensors
     from solvent.ml.training.bundle import Bundle
+    from solvent.ml.training.tensors import Tensors
 
 
 class Score(NamedTuple):

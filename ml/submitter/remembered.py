@@ -16,7 +16,7 @@ from solvent.ml.submitter.files import kept_bundle, tasks_folder
 from solvent.ml.submitter.names import Note, read_record
 from solvent.ml.submitter.stacking import FRESH
 from solvent.ml.submitter.terms import Request
-from solvent.ml.training.artifacts import write_atomically
+from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets.tasks import TaskSpec
 

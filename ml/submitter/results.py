@@ -19,8 +19,8 @@ from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED, SE
 if TYPE_CHECKING:
     import torch
 
-    from solvent.ml.training.artifacts import Layout, Tensors
     from solvent.ml.training.bundle import Bundle
+    from solvent.ml.training.tensors import Layout, Tensors
 
 Module = TypeVar("Module", bound="torch.nn.Module")
 MODEL = "model."
@@ -103,7 +103,8 @@ def fetch_result(
     client: Client, name: bytes, bundle: Bundle | None, out: Path, threads: int = 1, whole: Path | None = None
 ) -> Result:
     """Fetch the settled model and write it, and the ``whole`` state where that is asked for. Raises `SolventError`."""
-    from solvent.ml.training.artifacts import encode_tensors, write_atomically
+    from solvent.ml.training.atomic_files import write_atomically
+    from solvent.ml.training.tensor_files import encode_tensors
 
     state = fetch_final_state(client, name)
     _require_whole(client, name, bundle)
@@ -164,7 +165,7 @@ def fetch_end(
 
 def _read_brought(name: bytes) -> Tensors:
     """The weights that a task brought, as far as they still lie here."""
-    from solvent.ml.training.artifacts import ArtifactError
+    from solvent.ml.training.tensors import ArtifactError
 
     bundle = kept_bundle(name)
     try:

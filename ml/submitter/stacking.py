@@ -26,9 +26,9 @@ from solvent.runtime.pallets.tasks import Task, TaskSpec
 from solvent.runtime.vm.check import check_program, decode_program
 
 if TYPE_CHECKING:
-    from solvent.ml.training.artifacts import Layout, Tensors
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.local import Course
+    from solvent.ml.training.tensors import Layout, Tensors
 
 
 @dataclass(frozen=True)
@@ -119,8 +119,8 @@ def _start_from(bundle: Bundle, start: Start, theirs: Layout, whose: str) -> Bun
     if start.continues is not None:
         require_fit(bundle, theirs, whose)
         return with_init(bundle, b"")
-    from solvent.ml.capture.inheriting import find_common, inherit
-    from solvent.ml.training.beginning import find_taken
+    from solvent.ml.capture.init.warm_start import find_common, inherit
+    from solvent.ml.training.start_weights import find_taken
 
     init = check_program(decode_program(bundle.record.init))
     taken = find_common(init, theirs, [tensor.state for tensor in bundle.record.model_tensors])
@@ -168,8 +168,9 @@ def choose_steps(whole: int, start: Start) -> tuple[int, int]:
 def choose_course(url: str, bundle: Bundle, start: Start) -> tuple[Bundle, Course]:
     """What a run on this machine does of its file's schedule, and from where: fresh weights, a state file, or a task of
     the network behind the node at ``url``. Raises `SolventError`."""
-    from solvent.ml.training.artifacts import ArtifactError, layout_of, parse_tensors
     from solvent.ml.training.local import Course
+    from solvent.ml.training.tensor_files import parse_tensors
+    from solvent.ml.training.tensors import ArtifactError, layout_of
 
     before = start.before
     if isinstance(before, bytes):
@@ -229,8 +230,8 @@ def _settled(client: Client, base: bytes) -> Task:
 def _layout_of(client: Client, base: bytes, bundle: Bundle) -> Layout:
     """The tensors of the state in which a task ended: those of its program, which the chain forgets after a while. Then
     the bundle may have the same one, and else the state itself tells."""
-    from solvent.ml.training.artifacts import layout_of
     from solvent.ml.training.proof import state_layout
+    from solvent.ml.training.tensors import layout_of
 
     program = _settled(client, base).spec.program
     data, own = client.read(tasks.PROGRAMS, program), check_program(decode_program(bundle.record.train))
@@ -274,7 +275,7 @@ def _fetch_end(client: Client, base: bytes, instead: str) -> Tensors:
 def fetch_start(client: Client, bundle: Bundle, spec: TaskSpec, hosting: Hosting = UPLOADED) -> Tensors:
     """The state that a task starts from: what its file brings, or that in which its base ended, from nodes or from the
     ``start_urls``, each of which must give it. Raises `StartMissing`, or `FetchFailed`, which says what is wrong."""
-    from solvent.ml.training.artifacts import decode_state, file_limit
+    from solvent.ml.training.tensor_files import decode_state, file_limit
     from solvent.remote import fetch_checked
 
     state = {} if spec.base else bundle.start

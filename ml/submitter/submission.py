@@ -24,8 +24,8 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.sending import describe_refusal, send_and_wait
 
 if TYPE_CHECKING:
-    from solvent.ml.training.artifacts import Tensors
     from solvent.ml.training.bundle import Bundle
+    from solvent.ml.training.tensors import Tensors
 
 
 class Submission(NamedTuple):
@@ -53,8 +53,7 @@ def submit_bundle(
     where the network asks for it; returns the task's id. What lies behind a URL (``locations``) is uploaded only where
     holders must fetch it, and what the node has is not sent again. Where only ``chosen`` workers may read the task, all
     of it is sealed for them. Raises `TooPoor`, before anything is uploaded, or `ChainRefused`."""
-    from solvent.ml.training.artifacts import tensor_content
-    from solvent.ml.training.known import get_root
+    from solvent.ml.training.hashing import get_root, tensor_content
 
     if chosen is None and spec.base and client.read(groups.READERS, spec.base) is not None:
         raise WrongRequest(
@@ -115,7 +114,7 @@ def submit_closed(client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, s
     from solvent.ml.privacy.keys import holders_seed, seal_keys
     from solvent.ml.privacy.packs import choose_packs, store_start
     from solvent.ml.privacy.sealing import sealed_size
-    from solvent.ml.training.artifacts import list_roots
+    from solvent.ml.training.hashing import list_roots
 
     if not chosen.keys:
         spec, chosen = seal_samples(client, seed, bundle, spec, chosen)

@@ -28,8 +28,8 @@ from solvent.runtime.crypto import public_key
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.files import Source
-    from solvent.ml.training.artifacts import Tensors
     from solvent.ml.training.bundle import Bundle
+    from solvent.ml.training.tensors import Tensors
 
 
 @dataclass(frozen=True)

@@ -12,8 +12,8 @@ import numpy as np
 
 from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.executor import Executor
-from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.replay import Inputs, State, StepRunner
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.tolerance import MAGNITUDE, comparison_job, magnitude_program
 

@@ -10,8 +10,9 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
 from solvent.ml.exact.executor import Executor
-from solvent.ml.training.artifacts import Tensors, list_roots, tensor_content
+from solvent.ml.training.hashing import list_roots, tensor_content
 from solvent.ml.training.replay import State, StepRunner, replay, replay_roots
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.job import Job

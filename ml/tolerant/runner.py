@@ -21,9 +21,9 @@ from solvent.ml.exact.executor import ExecutorError
 from solvent.ml.tolerant.operators import OPERATORS, PRODUCTS
 from solvent.ml.tolerant.places import Function, uniform
 from solvent.ml.torch_version import warn_if_torch_is_untested
-from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.job import JobInputs
 from solvent.ml.training.replay import Inputs, State
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.operator_base import Application

@@ -21,21 +21,11 @@ from solvent.blobs import root_of_file
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage
-from solvent.ml.training.artifacts import (
-    PRIVATE,
-    ArtifactError,
-    Layout,
-    Tensors,
-    decode_tensors,
-    encode_tensors,
-    hash_tensors,
-    join_roots,
-    map_tensors,
-    parse_tensors,
-    write_atomically,
-    write_tensors,
-)
+from solvent.ml.training.atomic_files import PRIVATE, write_atomically
+from solvent.ml.training.hashing import hash_tensors, join_roots
 from solvent.ml.training.job import standalone_job
+from solvent.ml.training.tensor_files import decode_tensors, encode_tensors, map_tensors, parse_tensors, write_tensors
+from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
 from solvent.runtime.codec import U32, U63, U64, Hash, Record, decode, encode
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import CodecError

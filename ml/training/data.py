@@ -17,11 +17,11 @@ from zipfile import BadZipFile
 
 import numpy as np
 
-from solvent.ml.training.artifacts import LARGE, room_for
 from solvent.ml.training.data_errors import DataMalformed as DataMalformed
 from solvent.ml.training.data_errors import DataMissing as DataMissing
-from solvent.ml.training.numbers import narrow, type_in_torch
-from solvent.ml.training.zipped import read_npz
+from solvent.ml.training.dtypes import narrow, type_in_torch
+from solvent.ml.training.large_arrays import LARGE, room_for
+from solvent.ml.training.npz import read_npz
 from solvent.runtime.codec import Hash
 from solvent.runtime.commitments import sample_roots
 from solvent.runtime.trees import Tree, root_of

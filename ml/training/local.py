@@ -16,10 +16,12 @@ from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.placement import place_compactly
-from solvent.ml.training.artifacts import Tensors, compute_state_root, map_tensors
-from solvent.ml.training.beginning import Weights, describe_weights
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment
+from solvent.ml.training.start_weights import Weights, describe_weights
+from solvent.ml.training.tensor_files import map_tensors
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets.tasks.needs import BROUGHT

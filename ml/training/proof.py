@@ -15,19 +15,17 @@ from typing import Protocol
 
 from solvent.blobs import root_of_file
 from solvent.errors import BlobFailed
-from solvent.ml.training.artifacts import (
+from solvent.ml.training.checkpoints import (
     MAX_MANIFEST_BYTES,
-    ArtifactError,
     CheckpointStore,
-    Layout,
     Manifest,
     StoredState,
-    Tensors,
     decode_manifest,
     encode_manifest,
-    file_limit,
 )
-from solvent.ml.training.lean import Find, find_nothing, read_hashed, read_state
+from solvent.ml.training.partial_checkpoints import Find, find_nothing, read_hashed, read_state
+from solvent.ml.training.tensor_files import file_limit
+from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.vm.check import CheckedProgram
 

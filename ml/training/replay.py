@@ -13,10 +13,10 @@ from typing import Protocol
 import numpy as np
 
 from solvent.ml.exact.executor import Executor, Patch, StepResult
-from solvent.ml.training.artifacts import RootKeeper, Tensors
-from solvent.ml.training.beginning import find_sources, find_untouched
+from solvent.ml.training.hashing import RootKeeper, get_root
 from solvent.ml.training.job import JobInputs
-from solvent.ml.training.known import get_root
+from solvent.ml.training.start_weights import find_sources, find_untouched
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job
 

@@ -17,9 +17,9 @@ import secrets
 import numpy as np
 
 from solvent.ml.tolerant.measuring import Meter
-from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, State
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.journal import Journal
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError

@@ -17,10 +17,11 @@ from solvent.client import ClientError
 from solvent.ml.dispute import Defender
 from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.tolerant.magnitudes import Ruler, measure_path, to_float
-from solvent.ml.training.artifacts import Manifest, Tensors
-from solvent.ml.training.lean import Elsewhere
+from solvent.ml.training.checkpoints import Manifest
+from solvent.ml.training.full_checkpoints import list_whole, put_whole
+from solvent.ml.training.partial_checkpoints import Elsewhere
 from solvent.ml.training.proof import INTERIM, Blobs, checkpoint_steps, upload_manifest, upload_proof
-from solvent.ml.training.whole import list_whole, put_whole
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.answering import answer_reports
 from solvent.ml.workers.audit.auditing import Auditor
 from solvent.ml.workers.audit.disputing import Player, play_disputes

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from solvent.ml.submitter.errors import WrongRequest
-from solvent.ml.training.artifacts import write_atomically
+from solvent.ml.training.atomic_files import write_atomically
 
 AGREED_FILE = "agreed.json"
 

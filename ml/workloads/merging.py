@@ -16,7 +16,7 @@ from typing import NamedTuple
 
 from solvent.ml.capture.builder import Builder, Ref
 from solvent.ml.submitter.results import MODEL
-from solvent.ml.training.artifacts import Layout, Tensors, layout_of
+from solvent.ml.training.tensors import Layout, Tensors, layout_of
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.pallets import proofs
 from solvent.runtime.trees import Tree

@@ -11,9 +11,9 @@ from solvent.ml.submitter.chosen import find_chosen
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.room import ENVELOPE_BYTES
 from solvent.ml.submitter.terms import Offer, Request, make_offer
-from solvent.ml.training.artifacts import HEADER_ALLOWANCE
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.training.lean import note_roots
+from solvent.ml.training.partial_checkpoints import note_roots
+from solvent.ml.training.tensor_files import HEADER_ALLOWANCE
 from solvent.ml.workloads.course import Course
 from solvent.ml.workloads.merging import Base, merge_program, trace_ends
 from solvent.ml.workloads.purse import with_rise

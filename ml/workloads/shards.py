@@ -11,10 +11,12 @@ from pathlib import Path
 import numpy as np
 
 from solvent.ml.submitter.errors import WrongRequest
-from solvent.ml.training.artifacts import Tensors, map_tensors, write_atomically, write_tensors
+from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import DATA_FILE, HOME_FILE, RECORD_FILE, SCALARS_FILE, START_FILE, TEST_FILE, Bundle
 from solvent.ml.training.data import data_root_of
 from solvent.ml.training.job import epoch_order
+from solvent.ml.training.tensor_files import map_tensors, write_tensors
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.vm.job import DataSource
 from solvent.runtime.vm.program import Program

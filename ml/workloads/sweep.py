@@ -30,8 +30,8 @@ if TYPE_CHECKING:
     from solvent.ml.submitter.snapshots import Snapshot
     from solvent.ml.submitter.submitter import Submitter
     from solvent.ml.submitter.terms import Request
-    from solvent.ml.training.artifacts import Tensors
     from solvent.ml.training.bundle import Bundle
+    from solvent.ml.training.tensors import Tensors
     from solvent.runtime.pallets.tasks import Task
 
 MOST_VARIANTS = 64

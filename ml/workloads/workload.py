@@ -35,8 +35,8 @@ from solvent.ml.submitter.submission import complete_submission, prepare, seal_s
 from solvent.ml.submitter.submitter import SubmittedTask
 from solvent.ml.submitter.terms import Offer, Request, with_limit
 from solvent.ml.submitter.training import paid_for
-from solvent.ml.training.artifacts import write_atomically
-from solvent.ml.training.known import note_root
+from solvent.ml.training.atomic_files import write_atomically
+from solvent.ml.training.hashing import note_root
 from solvent.ml.training.proof import INTERIM
 from solvent.ml.workloads.course import Course, layout_of_state
 from solvent.ml.workloads.kept import KeptEnds
@@ -55,8 +55,8 @@ from solvent.sending import describe_refusal, send_all, send_and_wait
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.submitter import Submitter
-    from solvent.ml.training.artifacts import Tensors
     from solvent.ml.training.bundle import Bundle
+    from solvent.ml.training.tensors import Tensors
 
 NOTES_FILE = "workload.json"
 SEED, MERGED, ASIDE, ENDS, SENT, SETTLED = "seed", "merged", "aside", "ends-", "sent", "settled"

@@ -2,7 +2,7 @@
 they come, and nothing on the chain ties one to the other: who signs for the file has to look.
 
 The file is safetensors with one tensor [samples, *field shape] for each field, as workers read it
-(``solvent.ml.training.artifacts``). Here it is read without NumPy, which nodes do not need.
+(``solvent.ml.training.tensor_files``). Here it is read without NumPy, which nodes do not need.
 """
 
 from __future__ import annotations

@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from solvent.bench.training.checkpoints import gpt2_layout, measure_parts, tabulate
-from solvent.ml.training.artifacts import map_tensors
+from solvent.ml.training.tensor_files import map_tensors
 from solvent.runtime.commitments import element_count
 from tests.scenarios.market import BlobsInMemory
 

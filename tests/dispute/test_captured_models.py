@@ -13,14 +13,15 @@ from torch import Tensor, nn, optim
 from torch.nn import functional
 
 from solvent.ml.capture.initial import Normal
-from solvent.ml.capture.quick import QUICK, with_quick_gelu
+from solvent.ml.capture.passes.quick_gelu import QUICK, with_quick_gelu
 from solvent.ml.capture.task import capture_task
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, Fault, FaultyRunner, faulty_trace
 from solvent.ml.dispute.reference import Inputs as Nothing
-from solvent.ml.training.artifacts import Tensors, compute_state_root
 from solvent.ml.training.data import Dataset
+from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import Inputs, StepRunner, replay
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import replace as changed
 from solvent.runtime.dispute.bounds import maximum_moves
 from solvent.runtime.dispute.moves import Party

@@ -20,8 +20,10 @@ from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.results import fetch_final_state
 from solvent.ml.submitter.snapshots import follow
 from solvent.ml.submitter.submission import seal_samples, submit_bundle
-from solvent.ml.training.artifacts import ArtifactError, Tensors, compute_state_root, write_atomically
+from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.hashing import compute_state_root
+from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit import withheld
 from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workers.common.limits import TaskRefused

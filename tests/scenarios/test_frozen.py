@@ -20,10 +20,16 @@ from solvent.ml.submitter.parts import Rule
 from solvent.ml.submitter.results import fetch_final_state
 from solvent.ml.submitter.stacking import Start
 from solvent.ml.submitter.submission import prepare, submit_bundle
-from solvent.ml.training import artifacts, lean, saving
-from solvent.ml.training.artifacts import ArtifactError, compute_state_root, decode_manifest, decode_state
+from solvent.ml.training import checkpoint_writer as saving
+from solvent.ml.training import hashing
+from solvent.ml.training import partial_checkpoints as lean
+from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.checkpoints import Manifest, decode_manifest
+from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.proof import read_manifest
+from solvent.ml.training.tensor_files import decode_state, file_limit
+from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.ml.workers import solver as solving
 from solvent.ml.workers.audit.withheld import StateMissing, fetch_start
 from solvent.ml.workers.common.computing import SolverStrategy
@@ -102,7 +108,7 @@ def count_moved(market: Market, monkeypatch: pytest.MonkeyPatch) -> Counter[str]
 
     monkeypatch.setattr(chain, "put_blob", put_blob)
     monkeypatch.setattr(chain, "get_blob", get_blob)
-    for module in (artifacts, lean, saving):
+    for module in (hashing, lean, saving):
         monkeypatch.setattr(module, "tensor_root", hash_tensor)
     return moved
 
@@ -172,7 +178,7 @@ def test_a_demanded_state_is_placed_whole_by_a_solver_whose_download_was_damaged
     market.run_until(name, "proved")
     del market.chain.blobs[market.chain.read(proofs.PROOFS, name).manifest]
     download = max((solver.session.folder / DOWNLOADS).iterdir(), key=lambda path: path.stat().st_size)
-    artifacts.write_atomically(download, download.read_bytes()[:-1] + b"?")
+    write_atomically(download, download.read_bytes()[:-1] + b"?")
 
     assert not market.run_until(name, "settled").slashes
     assert "state_placed" in solver.session.journal.names()
@@ -280,7 +286,7 @@ def test_a_solver_declines_a_start_that_lists_a_tensor_twice(
     """It could train with the one and name the other in its checkpoints, for which it would be slashed."""
     store = packs._store_pack
 
-    def store_twice(blobs: Any, secret: bytes, tensors: artifacts.Tensors) -> list[lean.Elsewhere]:
+    def store_twice(blobs: Any, secret: bytes, tensors: Tensors) -> list[lean.Elsewhere]:
         false = store(blobs, secret, {name: -array for name, array in tensors.items()})
         return [*false, *store(blobs, secret, tensors), *false]
 
@@ -325,7 +331,7 @@ def test_a_solver_cannot_put_off_the_demand_for_a_state_by_calling_it_large(
     """A verifier waits the longer for a state the larger it is."""
     upload = solving.upload_manifest
 
-    def boast(blobs: Any, secret: bytes, manifest: artifacts.Manifest) -> bytes:
+    def boast(blobs: Any, secret: bytes, manifest: Manifest) -> bytes:
         states = tuple(codec.replace(one, blob=bytes(32), size=2**62) for one in manifest.states)
         return upload(blobs, secret, codec.replace(manifest, states=states, url=""))
 
@@ -336,13 +342,13 @@ def test_a_solver_cannot_put_off_the_demand_for_a_state_by_calling_it_large(
     materials = solver.materials(name, market.run_until(name, "proved"))
     with pytest.raises(StateMissing) as missing:
         fetch_start(solver.session, materials, market.chain.read(proofs.PROOFS, name), 2)
-    assert missing.value.size == artifacts.file_limit(materials.layout)
+    assert missing.value.size == file_limit(materials.layout)
 
 
 @pytest.mark.parametrize("length", [1, 128])
 def test_a_lean_file_can_be_read_with_as_many_and_as_long_names_as_a_program_may_have(length: int) -> None:
     state = {f"{number:0128}": np.zeros((1,) * 7 + (length,), np.float32) for number in range(4096)}
-    layout, root = artifacts.layout_of(state), tensor_root(bytes(4 * length))
+    layout, root = layout_of(state), tensor_root(bytes(4 * length))
     tensors = [(name, value, None) for value, name in enumerate(state)]
     places = [lean.Elsewhere(name, *layout[name], root, root, 2**40, 2**40, bytes(32)) for name in state]
     program, start = SimpleNamespace(state=tensors, start_state=tensors), SimpleNamespace(places=places)
@@ -350,5 +356,5 @@ def test_a_lean_file_can_be_read_with_as_many_and_as_long_names_as_a_program_may
     picture = saving.Picture(layout, state, Materials.left_out.func(given))
     picture.take(state)
     data = bytes(picture.content)
-    assert len(data) <= artifacts.file_limit(layout)
+    assert len(data) <= file_limit(layout)
     assert lean.read_state(data, compute_state_root(state), lambda _: state, layout).keys() == state.keys()

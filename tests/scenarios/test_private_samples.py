@@ -16,8 +16,8 @@ from solvent.client import Client
 from solvent.ml.capture.file import capture_names
 from solvent.ml.submitter.results import fetch_result
 from solvent.ml.submitter.submission import submit_bundle
-from solvent.ml.training.artifacts import ArtifactError
 from solvent.ml.training.bundle import Bundle, Terms
+from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets.disputes import CHALLENGER_WON
 from tests.scenarios.market import SUBMITTER, Market

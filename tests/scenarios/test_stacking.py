@@ -10,16 +10,12 @@ import numpy as np
 import pytest
 
 from solvent.ml.adversaries.cheats import Forger
-from solvent.ml.capture.inheriting import inherit
-from solvent.ml.training.artifacts import (
-    Tensors,
-    compute_state_root,
-    decode_manifest,
-    encode_tensors,
-    layout_of,
-    tensor_content,
-)
+from solvent.ml.capture.init.warm_start import inherit
+from solvent.ml.training.checkpoints import decode_manifest
+from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.proof import state_layout
+from solvent.ml.training.tensor_files import encode_tensors
+from solvent.ml.training.tensors import Tensors, layout_of
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import CallFailed, Session
 from solvent.ml.workers.common.training import initial_state

@@ -24,8 +24,8 @@ from solvent.client import Client
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.results import find_end
-from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.proof import fetch_hashed
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.witnessing import Witness
 from solvent.ml.workers.common.jobs import Jobs
 from solvent.ml.workers.common.journal import Journal

@@ -24,8 +24,8 @@ from solvent.client import Outcome, SubmissionRefused
 from solvent.errors import WouldFail
 from solvent.ml.adversaries.cheats import Forger, train_segment
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
-from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.replay import StepRunner
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.computing import Nowhere, SolverStrategy
 from solvent.ml.workers.common.jobs import Work
 from solvent.ml.workers.common.journal import Field, Journal

@@ -17,9 +17,11 @@ from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.rules import Rules
 from solvent.ml.privacy.keys import public_keys, seal_keys
 from solvent.ml.privacy.sealing import seal
-from solvent.ml.training.artifacts import Tensors, compute_state_root, encode_tensors, tensor_content
 from solvent.ml.training.data import data_tree_of
+from solvent.ml.training.hashing import compute_state_root, tensor_content
 from solvent.ml.training.replay import Inputs
+from solvent.ml.training.tensor_files import encode_tensors
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.pallets import proofs, tasks

@@ -13,8 +13,8 @@ from torch import nn
 from torch.optim.lr_scheduler import LRScheduler
 
 from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, DEFAULT_STEPS, Supervised, TrainingConfig
-from solvent.ml.capture.objective import Loss
-from solvent.ml.capture.schedules import choose_interval
+from solvent.ml.capture.optim.schedules import choose_interval
+from solvent.ml.capture.trace.objective import Loss
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data
 from solvent.ml.training.data import Dataset

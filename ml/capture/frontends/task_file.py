@@ -1,18 +1,19 @@
 """The front end for task files: Python files with a function ``build`` and settings as top-level names.
 
-docs/models.md lists the settings, and `solvent.ml.capture.settings` tells them from the user's own names. Reading a
-file runs it.
+docs/models.md lists the settings, and `solvent.ml.capture.frontends.settings` tells them from the user's own names.
+Reading a file runs it.
 """
 
 from __future__ import annotations
 
 import runpy
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
-from solvent.ml.capture.building import run_build, split_parts
+import torch
+
 from solvent.ml.capture.config import (
     DEFAULT_BATCH_SIZE,
     DEFAULT_STEPS,
@@ -22,11 +23,15 @@ from solvent.ml.capture.config import (
     validate_sizes,
     validate_switch,
 )
-from solvent.ml.capture.schedules import Interval, choose_interval
-from solvent.ml.capture.settings import TaskFile
+from solvent.ml.capture.frontends.overrides import run_with
+from solvent.ml.capture.frontends.settings import TaskFile
+from solvent.ml.capture.init.provenance import noting_origins
+from solvent.ml.capture.optim.schedules import Interval, choose_interval
 from solvent.ml.capture.threads import leaving_room
-from solvent.ml.capture.variants import run_with
-from solvent.ml.capture.wrappers import seeing_through
+from solvent.ml.capture.trace.source_lines import noting_birthplaces
+from solvent.ml.capture.trace.step_arguments import find_all
+from solvent.ml.capture.trace.wrappers import seeing_through, unwrap, widen
+from solvent.ml.capture.validate.model_checks import _has_weights, validate_built
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data
 
@@ -117,3 +122,45 @@ def is_set(names: Mapping[str, Any], name: str) -> bool:
     """Read a setting that turns something on."""
     validate_switch(name, names.get(name, False))
     return bool(names.get(name))
+
+
+def run_build(build: Callable[[], Any]) -> Any:
+    """What ``build`` returns, with notes of how it came to be."""
+    with noting_birthplaces(), noting_origins():
+        return build()
+
+
+def build_parts(build: Callable[[], Any]) -> tuple[Any, ...]:
+    """What the task file's ``build`` returns: a module, a loss, an optimizer over the module's parameters, and maybe a
+    scheduler. The loss is None, or left out, where the model returns its own."""
+    built = run_build(build)
+    validate_built(built)
+    return split_parts(built)
+
+
+def split_parts(built: Any) -> tuple[Any, ...]:
+    """As `build_parts`, of what `run_build` returned."""
+    parts = tuple(built) if isinstance(built, Iterable) and not isinstance(built, torch.nn.Module) else (built,)
+    if len(parts) > 1 and isinstance(parts[1], torch.optim.Optimizer):
+        parts = (parts[0], None, *parts[1:])
+    if len(parts) > 3 and parts[1] is None and callable(parts[3]):  # the loss after the optimizer
+        parts = (parts[0], parts[3], parts[2], *parts[4:])
+    parts = (unwrap(parts[0]), *parts[1:])
+    is_one = all(hasattr(part, "step") and not isinstance(part, torch.optim.Optimizer) for part in parts[3:])
+    has_loss = is_one and len(parts) >= 3 and (parts[1] is None or callable(parts[1]))
+    if not has_loss or not isinstance(parts[0], torch.nn.Module):
+        raise TaskFileError(_describe_parts(parts))
+    widen(parts[0])
+    return parts
+
+
+def _describe_parts(parts: tuple[Any, ...]) -> str:
+    """What is wrong with them, and what to do."""
+    models = [one for one in find_all(parts, torch.nn.Module) if _has_weights(one)]
+    if len(models) > 1 or len(list(find_all(parts, torch.optim.Optimizer))) > 1:
+        return (
+            "several models or optimizers are trained by a function step beside build(): the body of your training "
+            "loop, called with what build() returns and a batch of data, as in examples/gan.py"
+        )
+    found = ", ".join(type(part).__name__ for part in parts if part is not None)
+    return f"build() returned ({found}); it must return (model, loss, optimizer[, schedulers])"

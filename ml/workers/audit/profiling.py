@@ -9,8 +9,8 @@ from __future__ import annotations
 
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.tolerant.measuring import Measurement
-from solvent.ml.training.artifacts import Tensors
 from solvent.ml.training.replay import replay
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.audit.reporting import Noted, Reporter, runner_of
 from solvent.runtime.codec import decode, encode

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from solvent.ml.dispute.fast_tracer import FaultyRunner
-from solvent.ml.training.artifacts import ArtifactError, Tensors
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner, replay_roots
+from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit.withheld import fetch_start
 from solvent.ml.workers.common.materials import Materials, fetch_materials
 from solvent.ml.workers.common.notebook import Notebook

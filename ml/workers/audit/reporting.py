@@ -14,7 +14,7 @@ import numpy as np
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.executor import Executor
 from solvent.ml.tolerant.measuring import Measurement, Meter
-from solvent.ml.training.artifacts import list_roots
+from solvent.ml.training.hashing import list_roots
 from solvent.ml.training.replay import Inputs, State, StepRunner, replay
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.audit.surveying import Surveyor

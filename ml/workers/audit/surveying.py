@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.tolerant.magnitudes import Ruler, to_float
-from solvent.ml.training.artifacts import list_roots
+from solvent.ml.training.hashing import list_roots
 from solvent.ml.training.replay import State
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.runtime.codec import U32, Hash, Record, decode, encode

@@ -21,20 +21,12 @@ from solvent.ml.exact.backend import DTYPES
 from solvent.ml.privacy.blobs import SealedBlobs
 from solvent.ml.privacy.demanded import OtherTensor, open_tensor, seal_tensor, show_part
 from solvent.ml.privacy.keys import holders_seed, seed_behind
-from solvent.ml.training.artifacts import (
-    ArtifactError,
-    CheckpointStore,
-    Layout,
-    StoredState,
-    Tensors,
-    checkpoint_name,
-    compute_state_root,
-    file_limit,
-    list_roots,
-    tensor_content,
-)
-from solvent.ml.training.lean import read_state
+from solvent.ml.training.checkpoints import CheckpointStore, StoredState, checkpoint_name
+from solvent.ml.training.hashing import compute_state_root, list_roots, tensor_content
+from solvent.ml.training.partial_checkpoints import read_state
 from solvent.ml.training.proof import Blobs, checkpoint_steps, fetch_manifest, fetch_state
+from solvent.ml.training.tensor_files import file_limit
+from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
 from solvent.ml.workers.common.closed import blobs_of, find_keys
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session

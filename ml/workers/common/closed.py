@@ -6,8 +6,9 @@ from functools import partial
 
 from solvent.ml.privacy.blobs import PlainBlobs, SealedBlobs
 from solvent.ml.privacy.keys import Keys, open_keys
-from solvent.ml.training.artifacts import PRIVATE, ArtifactError, write_atomically
+from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.ml.training.proof import Name, name_plainly
+from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.pallets import groups
 

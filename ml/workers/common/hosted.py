@@ -12,7 +12,9 @@ from functools import partial
 from pathlib import Path
 
 from solvent.client import MAX_BLOB_BYTES, BlobFailed, ClientError
-from solvent.ml.training.artifacts import Layout, Tensors, decode_state, file_limit, tensor_content
+from solvent.ml.training.hashing import tensor_content
+from solvent.ml.training.tensor_files import decode_state, file_limit
+from solvent.ml.training.tensors import Layout, Tensors
 from solvent.ml.workers.common.session import Session
 from solvent.reach import PUBLIC_ONLY
 from solvent.runtime.pallets.tasks import Location

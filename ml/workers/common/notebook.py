@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from solvent.ml.training.artifacts import write_atomically
+from solvent.ml.training.atomic_files import write_atomically
 
 
 class Notebook:

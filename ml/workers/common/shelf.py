@@ -16,15 +16,11 @@ from typing import NamedTuple
 
 from solvent.client import BadAnswer, BlobFailed, RpcFailed
 from solvent.ml.privacy.blobs import SealedBlobs
-from solvent.ml.training.artifacts import (
-    ArtifactError,
-    StoredState,
-    Tensors,
-    checkpoint_name,
-)
-from solvent.ml.training.lean import Elsewhere
+from solvent.ml.training.checkpoints import StoredState, checkpoint_name
+from solvent.ml.training.full_checkpoints import put_whole
+from solvent.ml.training.partial_checkpoints import Elsewhere
 from solvent.ml.training.proof import checkpoint_steps, find_lean, read_manifest
-from solvent.ml.training.whole import put_whole
+from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.common.closed import blobs_of
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session

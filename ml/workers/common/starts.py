@@ -14,18 +14,12 @@ from pathlib import Path
 from solvent.client import BlobFailed
 from solvent.ml.privacy.packs import open_blob
 from solvent.ml.privacy.sealing import sealed_size, unseal
-from solvent.ml.training.artifacts import (
-    ArtifactError,
-    Tensors,
-    check_state,
-    file_limit,
-    parse_tensors,
-    require_layout,
-    tensor_content,
-    write_atomically,
-)
-from solvent.ml.training.lean import Elsewhere, cut_tensor, split_listing
+from solvent.ml.training.atomic_files import write_atomically
+from solvent.ml.training.hashing import check_state, tensor_content
+from solvent.ml.training.partial_checkpoints import Elsewhere, cut_tensor, split_listing
 from solvent.ml.training.proof import Blobs
+from solvent.ml.training.tensor_files import file_limit, parse_tensors
+from solvent.ml.training.tensors import ArtifactError, Tensors, require_layout
 from solvent.ml.workers.common.closed import find_keys, find_readers
 from solvent.ml.workers.common.hosted import HostedBlobs
 from solvent.ml.workers.common.limits import BLOBS

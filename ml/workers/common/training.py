@@ -10,11 +10,11 @@ from pathlib import Path
 
 import numpy as np
 
-from solvent.ml.training.artifacts import Tensors
-from solvent.ml.training.beginning import find_untouched
+from solvent.ml.training.checkpoint_writer import Saver
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, keep_unchanged, replay
-from solvent.ml.training.saving import Saver
+from solvent.ml.training.start_weights import find_untouched
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.materials import Materials
 from solvent.runtime.pallets.tasks import segment_job

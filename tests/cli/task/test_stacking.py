@@ -22,9 +22,10 @@ from solvent.ml.submitter.files import capture
 from solvent.ml.submitter.stacking import Start, choose_part, choose_start, fetch_start
 from solvent.ml.submitter.submission import submit_bundle
 from solvent.ml.submitter.terms import Request, spec_of
-from solvent.ml.training.artifacts import Tensors, encode_tensors
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.proof import fetch_manifest, fetch_state, state_layout
+from solvent.ml.training.tensor_files import encode_tensors
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.tasks import Task, task_id

@@ -11,9 +11,9 @@ import pytest
 import torch
 from torch import nn, optim
 
-from solvent.ml.capture.archives import Settings, from_archive
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.config import CustomStep, TrainingConfig
+from solvent.ml.capture.frontends.archives import Settings, from_archive
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.task_file import from_task_file
 from solvent.ml.samples.sources import TaskFileError

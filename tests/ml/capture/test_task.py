@@ -11,9 +11,9 @@ import torch
 from torch import Tensor, nn
 
 from solvent.ml.capture.builder import UnsupportedOperator
-from solvent.ml.capture.locations import noting_birthplaces
-from solvent.ml.capture.optimizers import UnsupportedOptimizer
+from solvent.ml.capture.optim.optimizers import UnsupportedOptimizer
 from solvent.ml.capture.task import CapturedTask, capture_task
+from solvent.ml.capture.trace.source_lines import noting_birthplaces
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.data import Dataset, load_mnist
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment

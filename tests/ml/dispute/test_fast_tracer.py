@@ -6,8 +6,9 @@ import pytest
 
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, FaultyRunner, first_layer_gradient
-from solvent.ml.training.artifacts import Tensors, compute_state_root
+from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import StepRunner, replay
+from solvent.ml.training.tensors import Tensors
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.dispute.game import apply_move, open_game, turn
 from solvent.runtime.dispute.moves import Move, Party

@@ -8,7 +8,7 @@ import pytest
 
 from solvent.ml.privacy.keys import make_key, open_keys, public_keys, seal_keys
 from solvent.ml.privacy.sealing import HEADER_BYTES, PIECE_BYTES, TAG_BYTES, is_sealed, seal, sealed_size, unseal
-from solvent.ml.training.artifacts import ArtifactError
+from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.codec import replace
 from solvent.runtime.crypto import NotForThisKey, public_key
 from solvent.runtime.pallets.groups import Readers

@@ -16,8 +16,8 @@ from pyarrow import parquet
 from solvent.ml.samples import tables, text_tables
 from solvent.ml.samples.sources import load_data
 from solvent.ml.samples.tables import build_dataset, find_layout, read_table
-from solvent.ml.training import artifacts
 from solvent.ml.training import data as data_module
+from solvent.ml.training import large_arrays
 from solvent.ml.training.data import DataMalformed, DataMissing, Dataset
 
 CLEAN = """length,width,weight,count,species
@@ -216,7 +216,7 @@ def test_a_table_that_is_read_in_pieces_has_the_same_numbers(
     whole = load_data(path, tmp_path)
     for module, name, value in ((tables, "LARGE", 1), (text_tables, "LARGE", 1), (text_tables, "PIECE_BYTES", 1000)):
         monkeypatch.setattr(module, name, value)
-    monkeypatch.setattr(artifacts, "LARGE", 1)
+    monkeypatch.setattr(large_arrays, "LARGE", 1)
     monkeypatch.setattr(data_module, "LARGE", 100)
     for one, other in zip(whole, load_data(path, tmp_path), strict=True):
         assert one.root == other.root

@@ -91,7 +91,7 @@ def round_otherwise(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(
         live, "compile_task", lambda config, folder: compiler.compile_task(replace(config, quick_gelu=True), folder)
     )
-    monkeypatch.setattr(live, "COMPILER", ("ml/capture/quick.py",))
+    monkeypatch.setattr(live, "COMPILER", ("ml/capture/passes/quick_gelu.py",))
 
 
 def test_terms_have_the_text_of_the_release_until_a_new_field_is_given() -> None:

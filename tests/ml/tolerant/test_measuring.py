@@ -8,7 +8,7 @@ import torch
 
 from solvent.ml.tolerant.measuring import Measurement, Meter
 from solvent.ml.tolerant.runner import TorchRunner
-from solvent.ml.training.artifacts import compute_state_root
+from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import StepRunner, replay
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.check import check_job

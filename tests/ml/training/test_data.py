@@ -11,7 +11,7 @@ import numpy as np
 import pytest
 
 from solvent.ml.exact.executor import ExecutorError
-from solvent.ml.training import artifacts
+from solvent.ml.training import large_arrays
 from solvent.ml.training.data import (
     DataMalformed,
     DataMissing,
@@ -150,7 +150,7 @@ def test_the_root_of_data_needs_no_tree() -> None:
 def test_arrays_by_path_have_the_types_that_pytorch_gives_them(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, save: Callable[..., None], large: int
 ) -> None:
-    monkeypatch.setattr(artifacts, "LARGE", large)
+    monkeypatch.setattr(large_arrays, "LARGE", large)
     arrays = {"tokens": np.arange(20).reshape(10, 2), "mask": np.arange(10) % 2 == 0, "x": np.eye(10, order="F")}
     save(tmp_path / "samples.npz", **arrays)
     train, test = load_arrays(tmp_path / "samples.npz")

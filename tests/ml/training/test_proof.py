@@ -7,7 +7,7 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from solvent.ml.training.artifacts import ArtifactError, CheckpointStore, Tensors
+from solvent.ml.training.checkpoints import CheckpointStore
 from solvent.ml.training.proof import (
     checkpoint_steps,
     fetch_manifest,
@@ -16,6 +16,7 @@ from solvent.ml.training.proof import (
     upload_manifest,
     upload_proof,
 )
+from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.runtime.codec import replace
 from tests.scenarios.market import DirectChain
 from tests.scenarios.tiny import INTERVAL, STEPS, tiny_task

@@ -12,7 +12,7 @@ import torch
 
 import solvent.ml.workers.caution
 from solvent.ml.tolerant.runner import TorchRunner
-from solvent.ml.training.artifacts import Tensors
+from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.caution import CautiousLearner, TooCoarse
 from solvent.ml.workers.common.journal import Journal
 from solvent.runtime.codec import replace

@@ -12,8 +12,8 @@ from types import SimpleNamespace
 import pytest
 
 from solvent.client import BlobFailed
-from solvent.ml.training.artifacts import file_limit
 from solvent.ml.training.proof import state_layout
+from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.limits import Limits, Need, Room, TaskRefused, compute_need, data_layout, usable_disk
 from solvent.ml.workers.common.materials import fetch_materials

@@ -12,7 +12,8 @@ import pytest
 
 from solvent.client import NodeUnreachable, SubmissionRefused
 from solvent.errors import TooPoor
-from solvent.ml.training.artifacts import ArtifactError, encode_tensors
+from solvent.ml.training.tensor_files import encode_tensors
+from solvent.ml.training.tensors import ArtifactError
 from solvent.ml.workers.common import training
 from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.materials import fetch_inputs

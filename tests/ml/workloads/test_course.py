@@ -10,16 +10,12 @@ import pytest
 from solvent.ml.exact.executor import Executor
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import capture
-from solvent.ml.training.artifacts import (
-    Tensors,
-    compute_state_root,
-    hash_tensors,
-    layout_of,
-    parse_tensors,
-)
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.hashing import compute_state_root, hash_tensors
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.local import run_locally
+from solvent.ml.training.tensor_files import parse_tensors
+from solvent.ml.training.tensors import Tensors, layout_of
 from solvent.ml.workloads.course import Course, Scheme
 from solvent.ml.workloads.merging import Base, Mix, trace_ends
 from solvent.ml.workloads.plan import plan_course, suited_merging

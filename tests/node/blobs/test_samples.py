@@ -8,8 +8,9 @@ from pathlib import Path
 import numpy as np
 import pytest
 
-from solvent.ml.training.artifacts import ArtifactError, encode_tensors, map_tensors
 from solvent.ml.training.data import Dataset
+from solvent.ml.training.tensor_files import encode_tensors, map_tensors
+from solvent.ml.training.tensors import ArtifactError
 from solvent.node.blobs.samples import WrongSamples, check_samples
 from solvent.runtime.codec import replace
 

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 
 from solvent.ml.submitter.results import is_audited
-from solvent.ml.training.artifacts import compute_state_root
+from solvent.ml.training.hashing import compute_state_root
 from solvent.runtime.pallets import disputes, proofs, tasks
 from solvent.runtime.pallets.tasks import storage
 from solvent.runtime.releases.versions import newest_version

@@ -1,0 +1,165 @@
+"""Which top-level names of a task file are settings, and which are the user's own.
+
+A task file is a program, so a name that Solvent begins to read may mean something else in files that exist. New
+settings therefore start with ``SOLVENT_``; the capture sees no other name than those and the ones listed here.
+
+The `SHARED` names became settings without that prefix. A value that cannot be the setting is the user's own. Any other
+is the setting, with a warning if the file could have been written before it was one. ``SOLVENT_EPOCHS = 3`` is the
+setting beyond doubt and leaves ``EPOCHS`` to the user; so does ``SOLVENT_EPOCHS = None``, which sets nothing.
+"""
+
+from __future__ import annotations
+
+import reprlib
+from collections.abc import Callable, Mapping
+from difflib import get_close_matches
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from torch import nn
+from torch.optim import Optimizer
+
+from solvent.ml.capture.passes.features import find_first_part
+from solvent.ml.capture.trace.objective import ObjectiveError
+from solvent.ml.capture.trace.step_arguments import bind_step, find_all
+from solvent.ml.capture.trace.wrappers import unwrap
+
+PREFIX = "SOLVENT_"
+RESERVED = (
+    "build", "DATA", "BATCH_SIZE", "EVALUATION_BATCH", "STEPS", "LEARNING_RATES", "CLIP_NORM", "PREPROCESS", "INITIAL",
+)  # fmt: skip
+"""Settings since the first release."""
+SHARED = ("EPOCHS", "SCHEDULE_INTERVAL", "TARGET", "COMPARE", "QUICK_GELU", "MAPPED", "FEATURES", "step")
+"""Settings since 0.2.0, and free for any use in 0.1.0."""
+
+
+class Effect(NamedTuple):
+    """What happens to a training where a name is the setting, and where it is not."""
+
+    taken: str
+    ignored: str
+
+
+EFFECTS = {
+    "EPOCHS": Effect("training lasts that many epochs, and STEPS is ignored", "the length of training is STEPS"),
+    "SCHEDULE_INTERVAL": Effect("schedulers step once an epoch", "schedulers step after every step"),
+    "COMPARE": Effect("the program is not compared with PyTorch", "the program is compared with PyTorch"),
+    "QUICK_GELU": Effect("GELU is approximated", "GELU is not approximated"),
+    "MAPPED": Effect("samples are mixed by a secret matrix", "the samples are uploaded as they are"),
+    "FEATURES": Effect(
+        "that first part of the model is frozen and runs locally", "all layers train, and the samples are uploaded"
+    ),
+    "step": Effect("it is the training step", "the training step is loss(model(x), y)"),
+}
+FIXED_LENGTH = Effect("schedulers are checked against that many epochs", "the length of training is as requested")
+"""Of ``EPOCHS``, where the caller sets the number of steps."""
+
+
+class TaskFile:
+    """The settings in a task file's namespace. Mutable: ``names`` is complete after `read_built`.
+
+    ``warn`` gets a sentence for each name that could be read in two ways. ``has_steps``: the caller sets their number.
+    """
+
+    def __init__(self, namespace: Mapping[str, Any], warn: Callable[[str], None], has_steps: bool = False) -> None:
+        self.names = {
+            name: value
+            for name, value in namespace.items()
+            if name in (*RESERVED, "__file__") or name.startswith(PREFIX)
+        }
+        self._warn, self._effects = warn, EFFECTS | ({"EPOCHS": FIXED_LENGTH} if has_steps else {})
+        self._may_be_old = _is_old_data(namespace.get("DATA", "mnist"))
+        self._open: dict[str, Any] = {}
+        for name in SHARED:
+            if _prefixed(name) in namespace:
+                if namespace[_prefixed(name)] is not None:
+                    self.names[name] = namespace[_prefixed(name)]
+            elif namespace.get(name) is not None:
+                self._open[name] = namespace[name]
+        self._read_plain(has_steps)
+
+    def _read_plain(self, has_steps: bool) -> None:
+        """Decide the names whose value alone tells."""
+        for name, value in self._open.items():
+            match name, value:
+                case ("MAPPED" | "QUICK_GELU" | "FEATURES", False) | ("COMPARE", True):
+                    pass  # the default, under either reading
+                case ("TARGET", str()):  # only tables have a target, and 0.1.0 read none
+                    self.names[name] = value
+                case ("SCHEDULE_INTERVAL", str("step")):
+                    self.names[name] = value
+                case ("MAPPED" | "QUICK_GELU", True) | ("COMPARE", int()) | ("SCHEDULE_INTERVAL", str("epoch")):
+                    self._take(name, self._may_be_old)
+                case ("EPOCHS", int() | float()) if has_steps or (type(value) is int and value > 0):
+                    self._take(name, self._may_be_old or ("STEPS" in self.names and not has_steps))
+                case ("EPOCHS" | "SCHEDULE_INTERVAL" | "COMPARE" | "MAPPED" | "QUICK_GELU", _):
+                    self._ignore(name)
+
+    def read_built(self, built: Any, fields: list[str]) -> Mapping[str, Any]:
+        """Decide ``FEATURES`` and ``step`` by what ``build`` returned and the fields of the data; returns `names`."""
+        is_plain = _is_plain(built)
+        first = self._open.get("FEATURES", False)
+        if any(_may_name_part(unwrap(model), first) for model in find_all(built, nn.Module)):
+            self._take("FEATURES", isinstance(first, int) or (self._may_be_old and is_plain))
+        elif first is not False:
+            self._ignore("FEATURES")
+        if callable(self._open.get("step")):
+            if is_plain and not self._may_step(built, fields):
+                self._ignore("step")
+            else:
+                self._take("step", self._may_be_old and is_plain)
+        return self.names
+
+    def _may_step(self, built: Any, fields: list[str]) -> bool:
+        """Whether ``step`` takes what a training step is given. In a file for 0.1.0, rates or clipping among the
+        settings show that it is not one."""
+        try:
+            _, data = bind_step(self._open["step"], len(built), fields)
+        except (ObjectiveError, TypeError, ValueError):  # the last two: it has no signature
+            return False
+        has_own = any(self.names.get(name) is not None for name in ("LEARNING_RATES", "CLIP_NORM"))
+        return bool(data) and not (has_own and self._may_be_old)
+
+    def _take(self, name: str, is_doubtful: bool) -> None:
+        self.names[name] = self._open[name]
+        if is_doubtful:
+            self._warn(
+                f"{self._show(name)} is read as a Solvent setting: {self._effects[name].taken}. If the name is your "
+                f"own, add {_prefixed(name)} = None to the file; if you mean the setting, add {_prefixed(name)} = "
+                f"{name}."
+            )
+
+    def _ignore(self, name: str) -> None:
+        self._warn(
+            f"{self._show(name)} cannot be the Solvent setting of that name, and is read as your own: "
+            f"{self._effects[name].ignored}. If you mean the setting, call it {_prefixed(name)}; if not, add "
+            f"{_prefixed(name)} = None to the file."
+        )
+
+    def _show(self, name: str) -> str:
+        value = self._open[name]
+        return f"The function {name}" if callable(value) else f"{name} = {' '.join(reprlib.repr(value).split())}"
+
+
+def _prefixed(name: str) -> str:
+    return PREFIX + name.upper()
+
+
+def _is_old_data(source: Any) -> bool:
+    """Whether 0.1.0 may have accepted this ``DATA``: "mnist", a folder, or a function."""
+    return callable(source) or (isinstance(source, str | Path) and not Path(source).suffix)
+
+
+def _is_plain(built: Any) -> bool:
+    """Whether ``build`` returned (model, loss, optimizer[, scheduler]), which trains without a ``step``."""
+    if not isinstance(built, tuple | list) or len(built) not in (3, 4):
+        return False
+    is_one = len(list(find_all(built, Optimizer))) == 1 and isinstance(built[2], Optimizer)
+    return is_one and isinstance(built[0], nn.Module) and callable(built[1])
+
+
+def _may_name_part(model: nn.Module, first: Any) -> bool:
+    """Whether a value counts or names layers. A misspelt name counts, and is refused later: to ignore it would upload
+    samples that were meant to stay local."""
+    is_misspelt = isinstance(first, str) and get_close_matches(first, dict(model.named_modules()), cutoff=0.8)
+    return bool(is_misspelt or find_first_part(model, first))

@@ -1,0 +1,1 @@
+"""Initial weights: drawn from the task's seed, uploaded, or inherited from another task."""

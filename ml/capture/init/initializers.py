@@ -1,0 +1,252 @@
+"""Which numbers a task starts from: drawn anew by its initialisation program, written in it, or brought.
+
+A tensor whose numbers are one random draw is *drawn* anew from the task's seed. `origins` has noted that while a task
+file built its model. Where nobody saw it, as of a model that was built before, it takes a proof: `replaying` finds the
+very numbers among those that PyTorch has drawn for linear, convolutional and recurrent layers and embeddings. All
+others start as they are, however they look. The program writes constants and a few small tensors; the rest is
+*brought*: the submitter uploads it, and the program reads it as a part of the task's start.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
+from functools import cache, partial
+
+import torch
+from torch import Tensor, nn
+from torch.nn.modules.conv import _ConvNd
+
+from solvent.ml.capture.builder import Builder, Ref, join
+from solvent.ml.capture.init.distributions import Draw as Draw
+from solvent.ml.capture.init.distributions import Normal as Normal
+from solvent.ml.capture.init.distributions import Uniform as Uniform
+from solvent.ml.capture.init.distributions import normal_of as normal_of
+from solvent.ml.capture.init.provenance import Origin, origin_of, was_zeroed
+from solvent.ml.capture.init.rng_replay import Wanted, find_replayed
+from solvent.runtime.commitments import element_count
+from solvent.runtime.errors import SolventError
+
+MOST_LISTED = 256
+"""Elements of a tensor that is written into the program of initialisation as it is."""
+MOST_LISTED_TOGETHER = 1024
+"""Elements of all such tensors; with more, all of them are brought."""
+MOST_ZERO_ROWS = 64
+"""Rows of zeros that are kept in a drawn tensor: an embedding has one for padding."""
+
+Emit = Callable[[Builder], Ref]
+
+
+class UnsupportedInitialiser(SolventError):
+    """A tensor's numbers are of a kind that the chain does not have."""
+
+
+@dataclass(frozen=True)
+class Beginning:
+    """How a model's tensors begin: the initialisation program makes some, and reads those that are ``brought``."""
+
+    made: Mapping[str, Emit]
+    brought: tuple[str, ...]
+
+
+def find_beginning(model: nn.Module, tensors: Mapping[str, Tensor], given: Mapping[str, Draw]) -> Beginning:
+    """Decide it for every parameter and buffer. ``given`` says of some how they are drawn."""
+    made = {name: _emitter(draw, tensors[name]) for name, draw in given.items() if name in tensors}
+    for name, tensor in tensors.items():
+        pattern = None if name in made else _find_pattern(tensor)
+        if pattern is not None:
+            made[name] = pattern
+    rest = {name: tensors[name] for name in sorted(tensors.keys() - made.keys())}
+    made |= _draw_anew(rest, _find_origins(model, rest))
+    kept = {name: tensor for name, tensor in rest.items() if name not in made}
+    if _is_short(kept.values()):
+        return Beginning(made | {name: _lister(tensor) for name, tensor in kept.items()}, ())
+    return Beginning(made, tuple(kept))
+
+
+def _is_short(kept: Collection[Tensor]) -> bool:
+    sizes = [tensor.numel() for tensor in kept]
+    is_listable = all(size <= MOST_LISTED for size in sizes) and sum(sizes) <= MOST_LISTED_TOGETHER
+    return is_listable and all(tensor.dtype != torch.uint8 for tensor in kept)
+
+
+def _lister(tensor: Tensor) -> Emit:
+    return lambda builder: list_numbers(builder, tensor)
+
+
+def _emitter(draw: Draw, tensor: Tensor) -> Emit:
+    return lambda builder: draw.emit(builder, tuple(tensor.shape))
+
+
+# -- What is drawn anew -----------------------------------------------------------------------------------------------
+
+
+def _draw_anew(tensors: Mapping[str, Tensor], origins: Mapping[str, Origin]) -> dict[str, Emit]:
+    """What draws those tensors that are one random draw each, of which no other numbers were made that stay. Copies of
+    one draw are drawn together."""
+    drawn = {name for name, origin in origins.items() if origin.draw is not None and _may_redraw(tensors[name], origin)}
+    bound = {origin for name, origin in origins.items() if name not in drawn}
+    bound = bound.union(*(origin.made_of for origin in origins.values()))
+    emitters, found = dict[Origin, Emit](), dict[str, Emit]()
+    for name in sorted(drawn):
+        origin, tensor = origins[name], tensors[name]
+        if origin in bound or not origin.made_of.isdisjoint(origins.values()):
+            continue
+        assert origin.draw is not None
+        emit = emitters.setdefault(origin, cache(_emitter(origin.draw, tensor)))
+        found[name] = _keeping_zero_rows(emit, tensor)
+    return found
+
+
+def _may_redraw(tensor: Tensor, origin: Origin) -> bool:
+    """Whether its numbers are those of the draw still, but for a few rows of zeros."""
+    if tensor.dtype != torch.float32 or origin.draw is None:
+        return False
+    rows, others = _split_rows(tensor)
+    has_holes = was_zeroed(origin) and int((others == 0).sum()) > others.numel() // 100_000
+    return len(rows) <= MOST_ZERO_ROWS and not has_holes and origin.draw.fits(others)
+
+
+def _split_rows(tensor: Tensor) -> tuple[list[int], Tensor]:
+    """The rows of zeros, and the numbers of the others."""
+    numbers = tensor.detach()
+    if tensor.dim() < 2:
+        return [], numbers
+    is_zero = (numbers.flatten(1) == 0).all(1)
+    rows = [int(row) for row in is_zero.nonzero().flatten()]
+    return rows, numbers[~is_zero] if rows else numbers
+
+
+def _keeping_zero_rows(emit: Emit, tensor: Tensor) -> Emit:
+    """The draw in the tensor's shape, with zeros in the rows that are zeros in it."""
+    rows, _ = _split_rows(tensor)
+
+    def emit_with_rows(builder: Builder) -> Ref:
+        drawn = builder.reshape(emit(builder), tuple(tensor.shape))
+        shape = (len(tensor), *[1] * (tensor.dim() - 1))
+        places = builder.reshape(builder.emit("iota", (), (0, 1, len(tensor))), shape)
+        for row in rows:
+            is_row = builder.emit("equal", [places, builder.emit("iota", (), (row, 0, 1))])
+            drawn = builder.emit("select", [is_row, builder.constant(0.0), drawn])
+        return drawn
+
+    return emit_with_rows
+
+
+def _find_origins(model: nn.Module, tensors: Mapping[str, Tensor]) -> dict[str, Origin]:
+    """Where the tensors' numbers come from, as noted, else as the generator's replay shows."""
+    noted = {name: origin for name, tensor in tensors.items() if (origin := origin_of(tensor)) is not None}
+    fresh = _find_fresh(model, {name: tensor for name, tensor in tensors.items() if name not in noted})
+    # Equal numbers, as of a model and its slowly following copy, are one draw.
+    alike = {_start(tensors[name]): Origin(draw) for name, draw in fresh.items()}
+    return {name: Origin() for name in tensors} | noted | {name: alike[_start(tensors[name])] for name in fresh}
+
+
+def _find_fresh(model: nn.Module, unseen: Mapping[str, Tensor]) -> dict[str, Draw]:
+    """The weights that are as their layers drew them. None at all if any layer has others: what was learned there goes
+    with the rest, also with a layer that never changed."""
+    wanted = dict[str, Wanted]()
+    for name, tensor in unseen.items():
+        owner, _, kind = name.rpartition(".")
+        layer = model.get_submodule(owner)
+        draw = _default_draw(layer, kind)
+        if draw is None:
+            continue
+        if not (tensor.dtype == torch.float32 and _is_as_made(layer, tensor) and draw.fits(_split_rows(tensor)[1])):
+            return {}
+        wanted[name] = Wanted(tensor, draw, getattr(layer, "padding_idx", None))
+    found = find_replayed(wanted)
+    others = {_start(tensor) for name, tensor in unseen.items() if name not in found}
+    if any(_start(one.tensor) in others and (name in found or one.marks) for name, one in wanted.items()):
+        return {}
+    return {name: wanted[name].draw for name in found}
+
+
+def _start(tensor: Tensor) -> tuple[float, ...]:
+    """What copies have in common, and other tensors do not."""
+    flat = tensor.detach().reshape(-1)
+    return (*tensor.shape, *flat[:16].tolist(), *flat[-16:].tolist())
+
+
+def _is_as_made(layer: nn.Module, tensor: Tensor) -> bool:
+    """Whether nobody is known to have loaded or written a tensor but its layer's constructor: by PyTorch's count of
+    writes, and the empty table of hooks that unpickling leaves. An embedding without any write was handed over."""
+    if tensor._backward_hooks is not None and not tensor._backward_hooks:
+        return False
+    if isinstance(layer, nn.Embedding):
+        return tensor._version == 1 + (layer.padding_idx is not None)
+    return tensor._version <= 1
+
+
+def _default_draw(module: nn.Module, kind: str) -> Draw | None:
+    """PyTorch's default for a layer's weight or bias.
+
+    kaiming_uniform_(a=sqrt(5)) is uniform within sqrt(6 / ((1 + 5) fan_in)) = 1 / sqrt(fan_in), as is the bias.
+    """
+    limit = 0.0
+    if isinstance(module, nn.Embedding) and kind == "weight":
+        return Normal(0.0, 1.0)
+    if isinstance(module, nn.Linear | _ConvNd) and kind in ("weight", "bias"):
+        limit = 1 / math.sqrt(module.weight[0].numel())
+    elif isinstance(module, nn.RNNBase | nn.RNNCellBase):
+        limit = 1 / math.sqrt(module.hidden_size)
+    elif isinstance(module, nn.MultiheadAttention) and kind == "in_proj_weight":
+        limit = math.sqrt(6 / (4 * module.embed_dim))
+    return Uniform(-limit, limit) if limit else None
+
+
+# -- What the program writes ------------------------------------------------------------------------------------------
+
+
+def list_numbers(builder: Builder, tensor: Tensor) -> Ref:
+    """A small tensor, such as the means of colours or the edges of a graph, number by number."""
+    flat = tensor.detach().reshape(-1).tolist()
+    if tensor.dtype == torch.float32:
+        numbers = [builder.constant(number, (1,)) for number in flat]
+    else:
+        numbers = [builder.emit("iota", (), (int(number), 0, 1)) for number in flat]
+    return builder.reshape(join(builder, numbers, 0), tuple(tensor.shape))
+
+
+def _find_pattern(tensor: Tensor) -> Emit | None:
+    """Tensors that a few nodes write: one number repeated, whole numbers in steps, triangles of ones."""
+    shape, flat = tuple(tensor.shape), tensor.detach().reshape(-1)
+    if tensor.dtype == torch.float32 and bool((flat == flat[0]).all()):
+        number = float(flat[0])
+        return lambda builder: builder.constant(number, shape)
+    if tensor.dtype == torch.uint8:
+        return None
+    first, step = int(flat[0] == 1) if tensor.dtype == torch.bool else 0, 0
+    if tensor.dtype in (torch.int32, torch.int64):
+        first, step = int(flat[0]), int(flat[1] - flat[0]) if len(flat) > 1 else 0
+    if tensor.dtype != torch.float32 and bool((flat == _steps(flat, first, step)).all()):
+        return lambda builder: builder.reshape(builder.emit("iota", (), (first, step, element_count(shape))), shape)
+    return _find_triangle(tensor)
+
+
+def _steps(flat: Tensor, first: int, step: int) -> Tensor:
+    return torch.arange(len(flat)) * step + first
+
+
+def _find_triangle(tensor: Tensor) -> Emit | None:
+    """Ones on one side of a diagonal near the main one, zeros on the other."""
+    if tensor.dim() < 2 or not bool(((tensor == 0) | (tensor == 1)).all()):
+        return None
+    ones = torch.ones(tensor.shape)
+    for shift in (-1, 0, 1):
+        for lower in (True, False):
+            triangle = torch.tril(ones, shift) if lower else torch.triu(ones, shift)
+            if torch.equal(tensor.detach().float(), triangle):
+                return partial(_emit_triangle, tensor, shift, lower)
+    return None
+
+
+def _emit_triangle(tensor: Tensor, shift: int, lower: bool, builder: Builder) -> Ref:
+    rows, columns = tensor.shape[-2:]
+    row = builder.reshape(builder.emit("iota", (), (shift, 1, rows)), (rows, 1))
+    pair = [row, builder.emit("iota", (), (0, 1, columns))]
+    outside = builder.emit("less", pair if lower else pair[::-1])
+    inside = builder.emit("equal", [outside, builder.emit("iota", (), (0, 0, 1))])
+    result = builder.emit("cast", [inside], [0]) if tensor.dtype == torch.float32 else inside
+    return builder.materialise(builder.expand(result, tuple(tensor.shape)))

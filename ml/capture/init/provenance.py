@@ -1,0 +1,176 @@
+"""Where a tensor's numbers come from, noted operation by operation while a task file builds its model.
+
+A tensor whose last write was one random draw of the whole of it can be drawn anew. Whatever else was written, such as a
+checkpoint or an orthogonal matrix, is the submitter's own. So is a draw from which other weights were computed, as the
+vectors of a spectral norm are: drawn anew, it would not go with them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+from weakref import WeakSet
+
+import torch
+from torch import Tensor
+from torch.multiprocessing.reductions import StorageWeakRef
+from torch.utils._python_dispatch import TorchDispatchMode
+
+from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
+
+
+@dataclass(frozen=True, eq=False)
+class Origin:
+    """One event: a ``draw``, or anything else. Copies of a tensor share it. ``made_of`` are the draws whose numbers
+    went into it."""
+
+    draw: Draw | None = None
+    made_of: frozenset[Origin] = frozenset()
+
+
+_NOTED: dict[int, tuple[StorageWeakRef, Origin]] = {}
+"""Address of a storage -> what was last written there. Mutable: filled by `noting_origins`. As long as there is a weak
+reference to a storage, no other one gets its address."""
+_ZEROED: WeakSet[Origin] = WeakSet()
+"""Mutable: those of which a part was set to zero later."""
+MOST_NOTED = 20_000
+"""Entries after which those of tensors that are gone are dropped."""
+
+
+def origin_of(tensor: Tensor) -> Origin | None:
+    """Where a tensor's numbers come from; None where nobody saw it."""
+    found = _NOTED.get(tensor.untyped_storage()._cdata) if tensor.layout == torch.strided else None
+    return None if found is None else found[1]
+
+
+def was_zeroed(origin: Origin) -> bool:
+    """Whether zeros among a draw's numbers may have been written, and not drawn."""
+    return any(one in _ZEROED for one in (origin, *origin.made_of))
+
+
+@contextmanager
+def noting_origins() -> Iterator[None]:
+    """Note meanwhile where the numbers of every tensor come from."""
+    with _Noting():  # type: ignore[no-untyped-call]
+        yield
+    for place, (weak, origin) in list(_NOTED.items()):
+        storage = torch.UntypedStorage._new_with_weak_ptr(weak.cdata) if origin.draw is not None else None
+        if storage is not None and not storage.resizable():  # NumPy shares it, whose writes nobody sees
+            _NOTED[place] = (weak, Origin(None, _draws_in([origin])))
+
+
+COPIES = ("clone", "_to_copy")
+OVERWRITES = ("copy_", "fill_", "zero_", "uniform_", "normal_")
+"""Operations that write without reading what was there."""
+SILENT_WRITES = {"native_batch_norm": (3, 4)}
+"""Arguments that are written though the schema does not say so: running statistics."""
+
+
+class _Noting(TorchDispatchMode):  # type: ignore[no-untyped-call]
+    def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        name, kwargs = func._schema.name.removeprefix("aten::"), kwargs or {}
+        given = list(_tensors([*args, *kwargs.values()]))
+        read = given[1:] if name in OVERWRITES else given
+        known = [origin for origin in map(origin_of, read) if origin is not None]
+        result = func(*args, **kwargs)
+        written = list(_written(func, name, args, kwargs)) if name != "set_" else []  # a tensor gets another storage
+        origin = _find_origin(name, args, known)
+        for tensor in written:
+            before = origin_of(tensor)
+            if _is_whole(tensor):
+                _note(tensor, origin)
+            elif not _writes_zeros(name, args):
+                _note(tensor, Origin(None, _draws_in([*known, *([before] if before else [])])))
+            elif before is not None:  # as into the padding row of an embedding, which `initial` sees to
+                _ZEROED.add(before)
+        if name == "set_" and origin_of(result) is None:  # as torch.load makes its tensors
+            _note(result, Origin())
+        if written or name == "set_":
+            return result
+        if name in COPIES and _is_whole(given[0]) and given[0].is_contiguous():
+            if not known:
+                return result  # nobody saw where the numbers come from; the copy's own will tell
+            origin = known[0]
+        places = {_place(tensor) for tensor in given}
+        for tensor in _tensors([result]):
+            if _place(tensor) not in places:
+                _note(tensor, origin)
+        return result
+
+
+def _tensors(values: Iterable[Any]) -> Iterator[Tensor]:
+    for value in values:
+        if isinstance(value, Tensor):
+            yield value
+        elif isinstance(value, list | tuple):
+            yield from _tensors(value)
+
+
+def _place(tensor: Tensor) -> int:
+    return tensor.untyped_storage()._cdata if tensor.layout == torch.strided else 0
+
+
+def _note(tensor: Tensor, origin: Origin) -> None:
+    if tensor.layout != torch.strided:
+        return
+    if len(_NOTED) > MOST_NOTED:
+        gone = [place for place, (storage, _) in _NOTED.items() if storage.expired()]  # type: ignore[no-untyped-call]
+        for place in gone:
+            del _NOTED[place]
+    storage = tensor.untyped_storage()
+    _NOTED[storage._cdata] = (StorageWeakRef(storage), origin)  # type: ignore[no-untyped-call]
+
+
+def _written(func: Any, name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Iterator[Tensor]:
+    """The tensors that an operation writes to."""
+    yield from (args[place] for place in SILENT_WRITES.get(name, ()) if isinstance(args[place], Tensor))
+    if func._schema.is_mutable:
+        for place, argument in enumerate(func._schema.arguments):
+            if argument.alias_info is not None and argument.alias_info.is_write:
+                yield from _tensors([args[place] if place < len(args) else kwargs.get(argument.name)])
+
+
+def _is_whole(tensor: Tensor) -> bool:
+    return tensor.layout == torch.strided and tensor.nbytes == tensor.untyped_storage().nbytes()
+
+
+def _writes_zeros(name: str, args: Sequence[Any]) -> bool:
+    return name == "zero_" or (name == "fill_" and not isinstance(args[1], Tensor) and args[1] == 0)
+
+
+def _draws_in(origins: Iterable[Origin]) -> frozenset[Origin]:
+    found = frozenset[Origin]()
+    for origin in origins:
+        found |= origin.made_of if origin.draw is None else origin.made_of | {origin}
+    return found
+
+
+def _find_origin(name: str, args: Sequence[Any], known: Sequence[Origin]) -> Origin:
+    """What an operation writes, of which the tensors that it read are ``known``."""
+    numbers = [float(number) for number in args[1:3] if isinstance(number, int | float)]
+    match name:
+        case "uniform_":
+            low, high = (*numbers, *(0.0, 1.0)[len(numbers) :])
+            return Origin(Uniform(low, high))
+        case "normal_":
+            mean, deviation = (*numbers, *(0.0, 1.0)[len(numbers) :])
+            return Origin(Normal(mean, deviation))
+        case "randn" | "randn_like":
+            return Origin(Normal(0.0, 1.0))
+        case "rand" | "rand_like":
+            return Origin(Uniform(0.0, 1.0))
+        case "mul" | "mul_" | "div" | "div_" if len(known) == 1 and known[0].draw is not None:
+            factor = _factor(args[1])
+            if factor > 0:
+                scaled = known[0].draw.scaled(1 / factor if name.startswith("div") else factor)
+                return Origin(scaled, _draws_in(known))
+    return Origin(None, _draws_in(known))
+
+
+def _factor(given: Any) -> float:
+    """The one number that a tensor is multiplied with; 0 where there are several."""
+    if isinstance(given, Tensor):
+        return float(given) if given.numel() == 1 else 0.0
+    return float(given)

@@ -1,0 +1,51 @@
+"""Fine-tuning: an init program that takes over weights of another task's model, and draws what that has not.
+
+It reads the whole state in which the other task ended, and leaves the state that the new training reads. So the first
+weights of a fine-tuned model can be replayed and disputed like any others.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from solvent.ml.training.proof import state_layout
+from solvent.ml.training.tensors import Layout
+from solvent.runtime.codec import replace
+from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.program import Input, Named, Program
+
+
+def find_common(init: CheckedProgram, before: Layout, names: Collection[str]) -> frozenset[str]:
+    """Those of the tensors ``names`` that another state has with the same name, dtype and shape."""
+    made = state_layout(init)
+    return frozenset(name for name in names if name in before and before[name] == made[name])
+
+
+def inherit(init: CheckedProgram, before: Layout, taken: Collection[str]) -> Program:
+    """The init program that takes over the tensors ``taken`` of a state with the layout ``before``, and makes the
+    others as ``init`` does, which must not be brought. What nobody needs any more is left out."""
+    program = init.program
+    own = [value for value, source in enumerate(program.inputs) if source.kind != "state"]
+    state = tuple(Input("state", name, dtype, tuple(shape)) for name, (dtype, shape) in sorted(before.items()))
+    read = {source.name: len(own) + place for place, source in enumerate(state)}
+    numbers = {value: place for place, value in enumerate(own)}
+    following, nodes = len(own) + len(state), []
+    ends = (*init.node_starts[1:], len(init.values))
+    needed = _needed_nodes(init, {entry.value for entry in program.state if entry.name not in taken}, ends)
+    for index in needed:
+        nodes.append(replace(program.nodes[index], inputs=tuple(numbers[one] for one in program.nodes[index].inputs)))
+        for value in range(init.node_starts[index], ends[index]):
+            numbers[value], following = following, following + 1
+    left = (Named(one.name, read[one.name] if one.name in taken else numbers[one.value]) for one in program.state)
+    inputs = (*(program.inputs[value] for value in own), *state)
+    return replace(program, inputs=inputs, nodes=tuple(nodes), state=tuple(left))
+
+
+def _needed_nodes(init: CheckedProgram, wanted: set[int], ends: tuple[int, ...]) -> list[int]:
+    """The nodes behind some values, in program order."""
+    found = []
+    for index in reversed(range(len(init.program.nodes))):
+        if not wanted.isdisjoint(range(init.node_starts[index], ends[index])):
+            wanted |= set(init.program.nodes[index].inputs)
+            found.append(index)
+    return found[::-1]

@@ -1,0 +1,217 @@
+"""The optimizers that have an exact definition, with gradients clipped by their norm.
+
+`solvent.ml.capture.optim.updates` defines them. Every parameter's update is one node. What changes from step to step is
+a column of the table of step scalars, one for all groups that share its numbers, rounded once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import torch
+from torch import nn
+
+from solvent.ml.capture.builder import Builder, Ref, Shape, join
+from solvent.ml.capture.lowering.sums import total
+from solvent.ml.capture.optim.updates import DEFINITIONS, MOMENTUM, Columns, Group, momentum_of, with_momentum
+from solvent.runtime.errors import SolventError
+from solvent.runtime.vm.operators_map import MAX_INPUTS
+
+Rates = Sequence[float | Sequence[float]]
+"""A learning rate a step; where the optimizer has several groups of parameters, maybe one for each."""
+
+
+Momenta = Sequence[Sequence[float]]
+"""For each step every group's momentum, or beta1."""
+
+
+WITHOUT_DEFINITION = {
+    "LBFGS": "how often it computes the loss depends on the data, and a program is the same at every step; use Adam",
+    "SparseAdam": "gradients are dense in a program, also those of nn.Embedding(sparse=True); use Adam",
+}
+
+
+class UnsupportedOptimizer(SolventError):
+    """The optimizer, or one of its options, has no exact definition."""
+
+
+@dataclass(frozen=True)
+class Optimizer:
+    """What a step updates, and how. ``groups`` and ``shapes`` are by name of the parameter; ``columns`` maps names of
+    step scalars to their values of every step. What the optimizer keeps begins as ``start``."""
+
+    groups: dict[str, Group]
+    shapes: dict[str, Shape]
+    columns: Columns
+    clip_norm: float | None
+    start: float
+
+    @property
+    def trained(self) -> list[str]:
+        return sorted(self.groups)
+
+    def buffers(self) -> dict[str, Shape]:
+        """State names of all tensors that the optimizer keeps, and their shapes."""
+        return {f"{prefix}.{name}": shape for name in self.trained for prefix, shape in self._kept(name).items()}
+
+    def _kept(self, name: str) -> dict[str, Shape]:
+        return self.groups[name].kept(self.shapes[name])
+
+    def table(self) -> np.ndarray:
+        """The f32 table of shape (steps, columns)."""
+        return np.stack(list(self.columns.values()), axis=1).astype(np.float32)
+
+    def emit(
+        self, builder: Builder, numbers: dict[str, Ref], gradients: dict[str, Ref], untouched: Container[str] = ()
+    ) -> dict[str, int]:
+        """Add every update to a program; returns the next state's values by name. Those ``untouched`` have no
+        gradient, and stay as they are."""
+        factor = None if self.clip_norm is None else _clip_factor(builder, list(gradients.values()), self.clip_norm)
+        state: dict[str, int] = {}
+        for name in self.trained:
+            group, prefixes = self.groups[name], self._kept(name)
+            if name in untouched:
+                state |= {f"{kept}.{name}": numbers[f"{kept}.{name}"].value for kept in ("model", *prefixes)}
+                continue
+            kept = [numbers[f"{prefix}.{name}"] for prefix in prefixes]
+            tensors = [numbers[f"model.{name}"], builder.materialise(gradients[name]), *kept]
+            *buffers, new = group.definition.update(builder, group, tensors, numbers, factor)
+            state[f"model.{name}"] = new.value
+            state |= {f"{prefix}.{name}": ref.value for prefix, ref in zip(prefixes, buffers, strict=True)}
+        return state
+
+
+def _clip_factor(builder: Builder, gradients: list[Ref], limit: float) -> Ref:
+    """min(1, limit / (norm + 1e-6)), the norm being that of all gradients together."""
+    parts = [builder.emit("block_square_sum", [gradient]) for gradient in gradients]
+    norm = builder.emit("sqrt", [total(builder, join(builder, parts, 0))])
+    ratio = builder.emit("div", [builder.constant(limit), builder.emit("add", [norm, builder.constant(1e-6)])])
+    return builder.emit("minimum", [ratio, builder.constant(1.0)])
+
+
+# -- Reading PyTorch's optimizers -------------------------------------------------------------------------------------
+
+
+def read_optimizer(
+    optimizer: torch.optim.Optimizer,
+    model: nn.Module,
+    clip_norm: float | None,
+    steps: int,
+    rates: Rates | None = None,
+    momenta: Momenta | None = None,
+) -> Optimizer:
+    """The options of every parameter that the optimizer updates, and the table of step scalars; without ``rates`` and
+    ``momenta`` every group keeps its own. Raises `UnsupportedOptimizer`."""
+    if clip_norm is not None and not clip_norm > 0:
+        raise UnsupportedOptimizer(f"gradients clipped to norm {clip_norm}; it must be above 0")
+    columns: Columns = {}
+    groups = {name: updates[0] for name, updates in read_groups(optimizer, model, columns, (steps, 1), rates, momenta)}
+    if not groups:
+        raise UnsupportedOptimizer("the optimizer holds no parameter of the model")
+    return Optimizer(groups, _shapes(model), columns, clip_norm, _start(optimizer))
+
+
+def read_groups(
+    optimizer: torch.optim.Optimizer,
+    model: nn.Module,
+    columns: Columns,
+    updates: tuple[int, int],
+    rates: Rates | None = None,
+    momenta: Momenta | None = None,
+) -> Iterator[tuple[str, list[Group]]]:
+    """For every parameter of the model that the optimizer holds, its group, once for each of a step's updates.
+    ``updates``: how many there are in all, and in a step. Step scalars are entered in ``columns``."""
+    if type(optimizer) not in DEFINITIONS:
+        name = type(optimizer).__name__
+        known = ", ".join(known.__name__ for known in DEFINITIONS)
+        other = f"it has no exact definition, but its update can be written in a function step; torch.optim has {known}"
+        raise UnsupportedOptimizer(f"{name}: {WITHOUT_DEFINITION.get(name, other)}")
+    for place, (options, course) in enumerate(
+        zip(optimizer.param_groups, _courses(optimizer, updates[0], rates), strict=True)
+    ):
+        owned = {id(parameter) for parameter in options["params"]}
+        names = [name for name, one in model.named_parameters() if id(one) in owned and one.requires_grad]
+        if names:
+            given = (
+                dict(options) if momenta is None else with_momentum(options, np.array([row[place] for row in momenta]))
+            )
+            group = _read_group(type(optimizer), given, course, columns, updates[1])
+            yield from ((name, group) for name in names)
+
+
+def join_optimizers(
+    model: nn.Module, groups: Mapping[str, Group], columns: Columns, optimizers: Sequence[torch.optim.Optimizer]
+) -> Optimizer:
+    """Several optimizers as one, for what they keep."""
+    starts = {_start(optimizer) for optimizer in optimizers} or {0.0}
+    if len(starts) > 1:
+        raise UnsupportedOptimizer("optimizers that differ in initial_accumulator_value have no exact definition")
+    return Optimizer(dict(groups), _shapes(model), columns, None, *starts)
+
+
+def _start(optimizer: torch.optim.Optimizer) -> float:
+    return float(optimizer.defaults.get("initial_accumulator_value", 0.0))
+
+
+def _shapes(model: nn.Module) -> dict[str, Shape]:
+    return {name: tuple(parameter.shape) for name, parameter in model.named_parameters()}
+
+
+def _courses(optimizer: torch.optim.Optimizer, steps: int, rates: Rates | None) -> np.ndarray:
+    """Every group's learning rate at every step, of shape (groups, steps)."""
+    own = [float(group["lr"]) for group in optimizer.param_groups]
+    rows = [own] * steps if rates is None else list(rates)
+    if len(rows) != steps:
+        raise UnsupportedOptimizer(f"{len(rows)} learning rates for {steps} steps")
+    for step, row in enumerate(rows):
+        if isinstance(row, Sequence) and len(row) != len(own):
+            raise UnsupportedOptimizer(f"step {step} has {len(row)} learning rates for {len(own)} parameter groups")
+    wide = [list(row) if isinstance(row, Sequence) else [row] * len(own) for row in rows]
+    return np.array(wide, dtype=np.float64).reshape(steps, len(own)).T
+
+
+def _read_group(
+    kind: type[torch.optim.Optimizer], options: dict[str, Any], course: np.ndarray, columns: Columns, in_a_step: int
+) -> list[Group]:
+    """A group with its columns, which it shares with groups that have the same numbers: once for each update in a
+    step."""
+    definition, momentum = DEFINITIONS[kind], momentum_of(options)
+    if "betas" in options and not isinstance(momentum, np.ndarray):
+        options["betas"] = tuple(float(beta) for beta in options["betas"])  # PyTorch takes tensors, too
+    changes = isinstance(momentum, np.ndarray)
+    if changes and kind in (torch.optim.NAdam, torch.optim.Muon):
+        raise _no_such_momentum(kind, "that changes from step to step")
+    if changes and "betas" not in options and not momentum.all():  # PyTorch leaves the buffer alone at these steps
+        raise _no_such_momentum(kind, "that is 0 at some steps only")
+    own = definition.columns(options, course)
+    if changes:
+        own[MOMENTUM] = 1 - momentum if "betas" in options else momentum
+    if 2 + len(definition.kept(options, ())) + len(own) > MAX_INPUTS:
+        raise _no_such_momentum(kind, "that changes from step to step, beside amsgrad and weight decay")
+    return [
+        Group(
+            definition,
+            options,
+            {name: _column(columns, name, numbers[first::in_a_step]) for name, numbers in own.items()},
+        )
+        for first in range(in_a_step)
+    ]
+
+
+def _no_such_momentum(kind: type[torch.optim.Optimizer], which: str) -> UnsupportedOptimizer:
+    advice = "OneCycleLR and CyclicLR take cycle_momentum=False"
+    return UnsupportedOptimizer(f"{kind.__name__} with a momentum {which} has no exact definition; {advice}")
+
+
+def _column(columns: Columns, prefix: str, numbers: np.ndarray) -> str:
+    """The name of a column with these numbers, which is entered unless there is one."""
+    alike = [name for name in columns if name.partition(".")[0] == prefix]
+    for name in alike:
+        if np.array_equal(columns[name], numbers):
+            return name
+    name = f"{prefix}.{len(alike)}" if alike else prefix
+    columns[name] = numbers
+    return name

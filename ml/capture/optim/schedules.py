@@ -1,0 +1,180 @@
+"""Learning rates of every step, known in advance: as a task file lists them, or as its schedulers make them.
+
+Schedulers run through the whole training beforehand, in the order in which a step calls optimizers and schedulers. What
+they set is read before every update.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from fractions import Fraction
+from typing import Any
+
+import torch
+from torch.optim.lr_scheduler import CosineAnnealingLR, LRScheduler, ReduceLROnPlateau
+
+from solvent.ml.capture.optim.optimizers import Momenta
+from solvent.ml.capture.optim.updates import momentum_of
+from solvent.ml.capture.trace.python_state import PythonState
+from solvent.ml.samples.sources import TaskFileError
+
+BY_EPOCH = 'SCHEDULE_INTERVAL = "epoch" (in solvent.train: schedule_interval) steps it after every epoch'
+LENGTHS = ("step_size", "T_max", "T_0", "total_iters", "total_steps", "total_size")
+"""Where PyTorch's schedulers keep how long something lasts."""
+Row = float | tuple[float, ...]
+
+
+@dataclass(frozen=True)
+class Interval:
+    """After how many ``steps`` schedulers are stepped. Unless that ``is_said``, a schedule that seems to count epochs
+    is refused; ``epochs`` is their number, where the user thinks in them."""
+
+    steps: Fraction = Fraction(1)
+    is_said: bool = False
+    epochs: float = 0
+
+
+EVERY_STEP = Interval()
+
+
+def choose_interval(said: str | None, epochs: float, steps: int, epoch: int) -> Interval:
+    """The interval that the user ``said``: "step", "epoch" or nothing. ``epochs`` is 0 if the length of training was
+    given in steps; ``epoch`` is the number of steps in one."""
+    if said not in ("step", "epoch", None):
+        raise TaskFileError(f'SCHEDULE_INTERVAL is {said!r}; it must be "step" or "epoch"')
+    if said == "epoch":
+        return Interval(steps / Fraction(epochs) if 0 < epochs <= steps else Fraction(epoch), is_said=True)
+    return Interval(is_said=said is not None, epochs=epochs)
+
+
+@dataclass
+class Course:
+    """What one optimizer's groups have at each of its updates. Mutable while it is recorded."""
+
+    rates: list[Row]
+    momenta: list[tuple[Any, ...]]
+
+    @property
+    def changing_momenta(self) -> Momenta | None:
+        """None where they stay what they are."""
+        return self.momenta if len(set(self.momenta)) > 1 else None
+
+
+def learning_rates(rates: Any, steps: int) -> list[Row] | None:
+    """A rate a step, or a row of one for each parameter group; None where the optimizer's own are meant throughout."""
+    if rates is None:
+        return None
+    try:
+        given = [rates(step) for step in range(steps)] if callable(rates) else list(rates)
+        numbers = [tuple(map(float, one)) if isinstance(one, tuple | list) else float(one) for one in given]
+    except (TypeError, ValueError) as error:
+        raise TaskFileError(f"LEARNING_RATES must be a sequence of numbers, one a step: {error}") from None
+    if len(numbers) < steps:
+        raise TaskFileError(f"LEARNING_RATES has {len(numbers)} rates for {steps} steps")
+    return numbers[:steps]
+
+
+def read_schedule(
+    scheduler: Any, optimizer: torch.optim.Optimizer, steps: int, interval: Interval = EVERY_STEP
+) -> tuple[list[Row], Momenta | None]:
+    """Every group's rate at every step, from a scheduler, or several, which are stepped after each ``interval`` of
+    steps, and the momenta if they change them."""
+    schedulers = list(scheduler) if isinstance(scheduler, list | tuple) else [scheduler]
+    (course,) = run_schedules(schedulers, [optimizer], [optimizer, *schedulers], steps, interval)
+    return course.rates, course.changing_momenta
+
+
+def scheduled_rates(scheduler: Any, optimizer: torch.optim.Optimizer, steps: int) -> list[Row]:
+    """The rates alone, for programs that were written for 0.1.0."""
+    return read_schedule(scheduler, optimizer, steps)[0]
+
+
+def run_schedules(
+    schedulers: Sequence[Any],
+    optimizers: Sequence[torch.optim.Optimizer],
+    order: Sequence[Any],
+    steps: int,
+    interval: Interval = EVERY_STEP,
+) -> list[Course]:
+    """The course of each optimizer. ``order`` lists the optimizers and schedulers that a step calls. There are no
+    gradients yet, so that the optimizers' own steps do nothing. Schedulers step once in an ``interval`` of steps."""
+    for scheduler in schedulers:
+        if not isinstance(scheduler, LRScheduler) or isinstance(scheduler, ReduceLROnPlateau):
+            name = type(scheduler).__name__
+            raise TaskFileError(
+                f"{name} is no schedule that is known in advance; use another of torch.optim.lr_scheduler, or list the "
+                "rates in LEARNING_RATES"
+            )
+        if not interval.is_said:
+            _refuse_lengths(scheduler, steps, interval.epochs)
+    with PythonState(schedulers).putting_back():
+        courses = _record(schedulers, optimizers, order, steps, interval.steps)
+    for scheduler in () if interval.is_said else schedulers:
+        for optimizer, course in zip(optimizers, courses, strict=True):
+            if optimizer is scheduler.optimizer:
+                refuse_epochs(type(scheduler).__name__, [_highest(row) for row in course.rates])
+    return courses
+
+
+def _record(
+    schedulers: Sequence[Any], optimizers: Sequence[torch.optim.Optimizer], order: Sequence[Any], steps: int,
+    interval: Fraction,
+) -> list[Course]:  # fmt: skip
+    courses = [Course([], []) for _ in optimizers]
+    found = {id(optimizer): course for optimizer, course in zip(optimizers, courses, strict=True)}
+    before = [_fixed(optimizer) for optimizer in optimizers]
+    for number in range(1, steps + 1):
+        for one in order:
+            if id(one) in found:
+                found[id(one)].rates.append(tuple(float(group["lr"]) for group in one.param_groups))
+                found[id(one)].momenta.append(tuple(momentum_of(group) for group in one.param_groups))
+            if id(one) in found or number % interval < 1:
+                one.step()
+        if [_fixed(optimizer) for optimizer in optimizers] != before:
+            names = ", ".join(type(scheduler).__name__ for scheduler in schedulers)
+            raise TaskFileError(f"{names} changes weight_decay or beta2 too, which are fixed in a program")
+    return courses
+
+
+def _with_inner(scheduler: Any) -> Iterator[Any]:
+    yield scheduler
+    for inner in getattr(scheduler, "_schedulers", ()):
+        yield from _with_inner(inner)
+
+
+def _refuse_lengths(scheduler: Any, steps: int, epochs: float) -> None:
+    """Raise `TaskFileError` where the numbers that a scheduler was given look like epochs."""
+    parts = list(_with_inner(scheduler))
+    turns = [turn for one in parts for turn in (*getattr(one, "milestones", ()), *getattr(one, "_milestones", ()))]
+    last = parts[-1]
+    if isinstance(last, CosineAnnealingLR) and steps > max(turns, default=0) + 2 * last.T_max:
+        raise TaskFileError(
+            f"CosineAnnealingLR is over after T_max={last.T_max} of {steps} steps, and rises again; it is "
+            f"stepped after every step. {BY_EPOCH}; CosineAnnealingWarmRestarts is for rates that rise again"
+        )
+    longest = max([*turns, *(vars(one).get(name) or 0 for one in parts for name in LENGTHS)])
+    if 0 < longest <= epochs < steps:
+        raise TaskFileError(
+            f"{type(scheduler).__name__} counts to {longest:g}, in a training of {epochs:g} epochs and {steps} steps: "
+            f'say which it counts. {BY_EPOCH}, "step" after every step'
+        )
+
+
+def _fixed(optimizer: torch.optim.Optimizer) -> list[Any]:
+    return [(group.get("weight_decay"), group.get("betas", ())[1:]) for group in optimizer.param_groups]
+
+
+def _highest(row: Row) -> float:
+    return max(row) if isinstance(row, tuple) else row
+
+
+def refuse_epochs(name: str, rates: Sequence[float]) -> None:
+    """Raise `TaskFileError` where a schedule is over before a tenth of the steps: its author counted epochs."""
+    highest = max(rates)
+    last = max((step for step, rate in enumerate(rates, 1) if rate > highest / 10), default=len(rates))
+    if last < len(rates) / 10:
+        raise TaskFileError(
+            f"{name} has brought the learning rate below a tenth of its highest for good after {last} of {len(rates)} "
+            f"steps; it is stepped after every step, so give it numbers of steps. {BY_EPOCH}"
+        )

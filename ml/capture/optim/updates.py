@@ -1,0 +1,385 @@
+"""How optimizers update a parameter in one step: the formulas of `torch.optim`, every operation rounded.
+
+Each optimizer has an entry in `DEFINITIONS`. What changes from step to step (learning rate, bias corrections, decay) is
+computed in double precision for the table of step scalars; the rest is one node for each parameter, but for Adafactor.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import torch
+
+from solvent.ml.capture.builder import Builder, LineWriter, Ref, Shape, float_bits
+from solvent.ml.capture.optim.adafactor import adafactor_columns, apply_adafactor, kept_by_adafactor
+from solvent.ml.capture.optim.muon import apply_muon
+from solvent.ml.capture.passes.fusion import Operand
+from solvent.runtime.vm.opcodes import Opcode
+from solvent.runtime.vm.operators_map import MAX_INPUTS
+
+RATE, ROOT, DECAY, AHEAD, CORRECTION = "lr", "root", "decay", "lr_ahead", "correction"
+SHARE = "share"
+"""Of the gradient that SGD with dampening adds to its momentum, and of the weights that ASGD adds to their average."""
+MOMENTUM = "scheduled_momentum"
+"""Where a schedule changes it: SGD's and RMSprop's momentum, or 1 - beta1."""
+ADD, SUB, MUL, DIV = Opcode.ADD_F32, Opcode.SUB_F32, Opcode.MUL_F32, Opcode.DIV_F32
+MAX, SQRT = Opcode.MAX_F32, Opcode.SQRT_F32
+Options = Mapping[str, Any]
+"""Those of a parameter group, as PyTorch names them. The momentum, or beta1, that a schedule changes is an array."""
+Columns = dict[str, np.ndarray]
+
+
+def momentum_of(options: Options) -> Any:
+    """The option that schedules change beside the learning rate: beta1, or the momentum, if there is one."""
+    return options["betas"][0] if "betas" in options else options.get("momentum")
+
+
+def with_momentum(options: Options, momentum: Any) -> dict[str, Any]:
+    """The options with another one."""
+    changed = {"betas": (momentum, options["betas"][1])} if "betas" in options else {"momentum": momentum}
+    return {**options, **changed}
+
+
+@dataclass(frozen=True)
+class Group:
+    """One parameter group. ``columns`` says where the table of step scalars has each of the definition's columns."""
+
+    definition: Definition
+    options: Options
+    columns: Mapping[str, str]
+
+    def kept(self, shape: Shape) -> dict[str, Shape]:
+        """State tensors of a parameter of this shape: the prefix of their names, and their shapes."""
+        return self.definition.kept(self.options, shape)
+
+
+Update = Callable[[Builder, Group, list[Ref], Mapping[str, Ref], Ref | None], list[Ref]]
+"""Gives the next values of what is kept of a parameter, and of the parameter. The tensors are the parameter, its
+gradient and what is kept; the numbers are the program's inputs by name; the last clips the gradient."""
+
+
+@dataclass(frozen=True)
+class Definition:
+    """An optimizer. ``kept`` names the tensors that it keeps of a parameter, with their shapes, and ``columns`` gives
+    the step scalars for a learning rate a step."""
+
+    kept: Callable[[Options, Shape], dict[str, Shape]]
+    columns: Callable[[Options, np.ndarray], Columns]
+    update: Update
+
+
+@dataclass(frozen=True)
+class Formula:
+    """An update in the making. ``numbers`` are the program's inputs by name."""
+
+    line: LineWriter
+    group: Group
+    numbers: Mapping[str, Ref]
+
+    def scalar(self, column: str) -> Operand:
+        """This step's number of a column."""
+        return self.line.read(self.numbers[self.group.columns[column]])
+
+    def option(self, name: str) -> Operand:
+        option = self.group.options[name]
+        return self.scalar(MOMENTUM) if isinstance(option, np.ndarray) else self.line.number(option)
+
+    def decay(self, p: Operand, g: Operand) -> tuple[Operand, Operand]:
+        """Parameter and gradient after weight decay, which is decoupled where it has a column."""
+        if DECAY in self.group.columns:
+            return self.line.step(MUL, p, self.scalar(DECAY)), g
+        if self.group.options["weight_decay"]:
+            return p, self.line.step(ADD, g, self.line.step(MUL, self.option("weight_decay"), p))
+        return p, g
+
+    def mean(self, m: Operand, g: Operand, beta: float | np.ndarray) -> Operand:
+        """The running mean m + (1 - beta) (g - m)."""
+        weight = self.scalar(MOMENTUM) if isinstance(beta, np.ndarray) else self.line.number(1 - beta)
+        return self.line.step(ADD, m, self.line.step(MUL, weight, self.line.step(SUB, g, m)))
+
+    def mean_square(self, v: Operand, g: Operand, beta: float) -> Operand:
+        """The running mean beta v + (1 - beta) g g."""
+        square = self.line.step(MUL, self.line.step(MUL, self.line.number(1 - beta), g), g)
+        return self.line.step(ADD, self.line.step(MUL, self.line.number(beta), v), square)
+
+
+def _in_one_node(formula: Callable[[Formula, Operand, Operand, list[Operand]], list[Operand]]) -> Update:
+    """An update that is element-wise. The formula is given the parameter, its gradient and what is kept."""
+
+    def update(
+        builder: Builder, group: Group, tensors: list[Ref], numbers: Mapping[str, Ref], factor: Ref | None
+    ) -> list[Ref]:
+        if len(tensors) + len(group.columns) >= MAX_INPUTS:
+            tensors, factor = _clipped(builder, tensors, factor), None
+        line = builder.line()
+        p, g, *kept = (line.read(ref) for ref in tensors)
+        if factor is not None:
+            g = line.step(MUL, g, line.read(factor))
+        if group.options.get("maximize"):
+            g = line.step(MUL, line.number(-1.0), g)
+        return line.finish(*formula(Formula(line, group, numbers), p, g, kept))
+
+    return update
+
+
+def _clipped(builder: Builder, tensors: list[Ref], factor: Ref | None) -> list[Ref]:
+    parameter, gradient, *kept = tensors
+    return tensors if factor is None else [parameter, builder.emit("mul", [gradient, factor]), *kept]
+
+
+def _in_many_nodes(apply: Callable[[Builder, Options, list[Ref], Mapping[str, Ref]], list[Ref]]) -> Update:
+    """An update for which elements need each other. ``apply`` is given its step scalars by column."""
+
+    def update(
+        builder: Builder, group: Group, tensors: list[Ref], numbers: Mapping[str, Ref], factor: Ref | None
+    ) -> list[Ref]:
+        parameter, gradient, *kept = _clipped(builder, tensors, factor)
+        if group.options.get("maximize"):
+            gradient = builder.emit("neg", [gradient])
+        scalars = {column: numbers[name] for column, name in group.columns.items()}
+        return apply(builder, group.options, [parameter, gradient, *kept], scalars)
+
+    return update
+
+
+# -- The definitions --------------------------------------------------------------------------------------------------
+
+
+def _sgd(
+    builder: Builder, group: Group, tensors: list[Ref], numbers: Mapping[str, Ref], factor: Ref | None
+) -> list[Ref]:
+    """The `sgd` operator, whose momentum is fixed, and may be 0; or a formula."""
+    if MOMENTUM in group.columns or SHARE in group.columns or group.options["maximize"]:
+        return _in_one_node(_sgd_by_formula)(builder, group, tensors, numbers, factor)
+    options, has_momentum, tensors = group.options, len(tensors) == 3, _clipped(builder, tensors, factor)
+    if not has_momentum:
+        tensors = [*tensors, builder.constant(0.0, builder.shape(tensors[0]))]
+    attributes = float_bits(options["momentum"]), float_bits(options["weight_decay"]), int(options["nesterov"])
+    outputs = builder.emit_all("sgd", [*tensors, numbers[group.columns[RATE]]], attributes)
+    return list(outputs) if has_momentum else [outputs[-1]]
+
+
+def _sgd_by_formula(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
+    """SGD whose momentum changes from step to step, or has dampening."""
+    step, momentum = formula.line.step, formula.option("momentum")
+    p, g = formula.decay(p, g)
+    if not kept:
+        return [step(SUB, p, step(MUL, formula.scalar(RATE), g))]
+    added = step(MUL, formula.scalar(SHARE), g) if SHARE in formula.group.columns else g
+    buffer = step(ADD, step(MUL, momentum, kept[0]), added)
+    direction = step(ADD, g, step(MUL, momentum, buffer)) if formula.group.options["nesterov"] else buffer
+    return [buffer, step(SUB, p, step(MUL, formula.scalar(RATE), direction))]
+
+
+def _rate(options: Options, rates: np.ndarray) -> Columns:
+    return {RATE: rates}
+
+
+def _sgd_columns(options: Options, rates: np.ndarray) -> Columns:
+    """With dampening, the momentum begins with the whole gradient."""
+    if not options["dampening"] or not np.any(options["momentum"]):
+        return {RATE: rates}
+    return {RATE: rates, SHARE: np.array([1.0] + [1 - options["dampening"]] * (len(rates) - 1))}
+
+
+def _decay(options: Options, rates: np.ndarray) -> Columns:
+    """The factor 1 - lr * weight decay of an optimizer whose decay is decoupled."""
+    decoupled = options["decoupled_weight_decay"] and options["weight_decay"]
+    return {DECAY: 1 - rates * options["weight_decay"]} if decoupled else {}
+
+
+def _adam_columns(options: Options, rates: np.ndarray) -> Columns:
+    """lr / (1 - beta1^t) and sqrt(1 - beta2^t); t counts from 1."""
+    times, (beta1, beta2) = np.arange(1, len(rates) + 1), options["betas"]
+    return {RATE: rates / (1 - beta1**times), ROOT: np.sqrt(1 - beta2**times)} | _decay(options, rates)
+
+
+def _adam(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
+    """Adam and AdamW (Kingma and Ba 2015; Loshchilov and Hutter 2019); with AMSGrad the root is of the largest mean of
+    squares so far (Reddi et al. 2018)."""
+    step, (m, v, *rest), (beta1, beta2) = formula.line.step, kept, formula.group.options["betas"]
+    p, g = formula.decay(p, g)
+    m, v = formula.mean(m, g, beta1), formula.mean_square(v, g, beta2)
+    largest = [step(MAX, before, v) for before in rest]
+    root = step(DIV, step(SQRT, largest[0] if largest else v), formula.scalar(ROOT))
+    direction = step(DIV, m, step(ADD, root, formula.option("eps")))
+    return [m, v, *largest, step(SUB, p, step(MUL, formula.scalar(RATE), direction))]
+
+
+def _adamax_columns(options: Options, rates: np.ndarray) -> Columns:
+    """lr / (1 - beta1^t); t counts from 1."""
+    return {RATE: rates / (1 - options["betas"][0] ** np.arange(1, len(rates) + 1))}
+
+
+def _adamax(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
+    """Adamax (Kingma and Ba 2015), by the largest gradient so far, which fades."""
+    step, (beta1, beta2) = formula.line.step, formula.group.options["betas"]
+    p, g = formula.decay(p, g)
+    m = formula.mean(kept[0], g, beta1)
+    faded = step(MUL, formula.line.number(beta2), kept[1])
+    largest = step(MAX, faded, step(ADD, step(Opcode.ABS_F32, g), formula.option("eps")))
+    return [m, largest, step(SUB, p, step(DIV, step(MUL, formula.scalar(RATE), m), largest))]
+
+
+def nadam_momenta(options: Options, steps: int) -> np.ndarray:
+    """NAdam's momentum at each of the first steps, which nears beta1."""
+    decay, beta1 = float(options["momentum_decay"]), float(options["betas"][0])
+    return beta1 * (1 - 0.5 * 0.96 ** (np.arange(1, steps + 1) * decay))
+
+
+def _nadam_columns(options: Options, rates: np.ndarray) -> Columns:
+    """The rates of the gradient and of its mean, 1 - beta2^t, and the decay; t counts from 1."""
+    momenta, times = nadam_momenta(options, len(rates) + 1), np.arange(1, len(rates) + 1)
+    now, following, products = momenta[:-1], momenta[1:], np.cumprod(momenta)
+    columns = {
+        RATE: rates * (1 - now) / (1 - products[:-1]),
+        AHEAD: rates * following / (1 - products[1:]),
+        CORRECTION: 1 - options["betas"][1] ** times,
+    }
+    return columns | _decay(options, rates)
+
+
+def _nadam(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
+    """NAdam, which is Adam with Nesterov momentum (Dozat 2016)."""
+    step, (beta1, beta2) = formula.line.step, formula.group.options["betas"]
+    p, g = formula.decay(p, g)
+    m, v = formula.mean(kept[0], g, beta1), formula.mean_square(kept[1], g, beta2)
+    root = step(ADD, step(SQRT, step(DIV, v, formula.scalar(CORRECTION))), formula.option("eps"))
+    p = step(SUB, p, step(DIV, step(MUL, formula.scalar(RATE), g), root))
+    return [m, v, step(SUB, p, step(DIV, step(MUL, formula.scalar(AHEAD), m), root))]
+
+
+def _radam_columns(options: Options, rates: np.ndarray) -> Columns:
+    """lr / (1 - beta1^t), and sqrt(1 - beta2^t) times the rectification, 0 where the variance is not to be used yet; t
+    counts from 1."""
+    times, (beta1, beta2) = np.arange(1, len(rates) + 1), options["betas"]
+    limit, correction = 2 / (1 - beta2) - 1, 1 - beta2**times
+    length = limit - 2 * times * beta2**times / correction
+    root, known = np.zeros(len(rates)), length > 5
+    rho = length[known]
+    rectified = (rho - 4) * (rho - 2) * limit / ((limit - 4) * (limit - 2) * rho)
+    root[known] = np.sqrt(correction[known]) * np.sqrt(rectified)
+    return {RATE: rates / (1 - beta1**times), ROOT: root} | _decay(options, rates)
+
+
+def _radam(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
+    """RAdam (Liu et al. 2020), which leaves the variance out until it is known well enough."""
+    step, (beta1, beta2) = formula.line.step, formula.group.options["betas"]
+    p, g = formula.decay(p, g)
+    m, v = formula.mean(kept[0], g, beta1), formula.mean_square(kept[1], g, beta2)
+    root, one = formula.scalar(ROOT), formula.line.number(1.0)
+    scale = step(DIV, root, step(ADD, step(SQRT, v), formula.option("eps")))
+    scale = step(Opcode.SELECT_F32, step(Opcode.LESS_F32, formula.line.number(0.0), root), scale, one)
+    return [m, v, step(SUB, p, step(MUL, step(MUL, formula.scalar(RATE), m), scale))]
+
+
+def _rmsprop(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
+    """RMSprop (Tieleman and Hinton 2012), maybe centered: by the variance of the gradients (Graves 2013)."""
+    step, options, (v, *rest) = formula.line.step, formula.group.options, kept
+    p, g = formula.decay(p, g)
+    v = formula.mean_square(v, g, options["alpha"])
+    after, spread = [v], v
+    if options["centered"]:
+        m = formula.mean(rest.pop(0), g, options["alpha"])
+        after, spread = [v, m], step(SUB, v, step(MUL, m, m))
+    root = step(ADD, step(SQRT, spread), formula.option("eps"))
+    if not np.any(options["momentum"]):
+        return [*after, step(SUB, p, step(DIV, step(MUL, formula.scalar(RATE), g), root))]
+    buffer = step(ADD, step(MUL, formula.option("momentum"), rest[0]), step(DIV, g, root))
+    return [*after, buffer, step(SUB, p, step(MUL, formula.scalar(RATE), buffer))]
+
+
+def _adagrad_columns(options: Options, rates: np.ndarray) -> Columns:
+    """lr / (1 + (t - 1) lr_decay); t counts from 1."""
+    return {RATE: rates / (1 + np.arange(len(rates)) * options["lr_decay"])}
+
+
+def _adagrad(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
+    """Adagrad (Duchi et al. 2011), which keeps the sum of the squares of all gradients."""
+    step = formula.line.step
+    p, g = formula.decay(p, g)
+    total = step(ADD, kept[0], step(MUL, g, g))
+    root = step(ADD, step(SQRT, total), formula.option("eps"))
+    return [total, step(SUB, p, step(DIV, step(MUL, formula.scalar(RATE), g), root))]
+
+
+def _adadelta(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
+    """Adadelta (Zeiler 2012), which scales a step by the root of the mean of the squares of former ones."""
+    step, rho = formula.line.step, formula.group.options["rho"]
+    p, g = formula.decay(p, g)
+    v, eps = formula.mean_square(kept[0], g, rho), formula.option("eps")
+    former, spread = (step(SQRT, step(ADD, square, eps)) for square in (kept[1], v))
+    moved = step(MUL, step(DIV, former, spread), g)
+    return [v, formula.mean_square(kept[1], moved, rho), step(SUB, p, step(MUL, formula.scalar(RATE), moved))]
+
+
+def _asgd_columns(options: Options, rates: np.ndarray) -> Columns:
+    """lr / (1 + lambd lr t)^alpha, the decay by it, and 1 / max(1, t - t0); t counts from 0."""
+    times = np.arange(len(rates))
+    slower = rates / (1 + options["lambd"] * rates * times) ** options["alpha"]
+    return {RATE: slower, DECAY: 1 - options["lambd"] * slower, SHARE: 1 / np.maximum(1, times - options["t0"])}
+
+
+def _asgd(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
+    """Averaged SGD (Polyak and Juditsky 1992)."""
+    step = formula.line.step
+    if formula.group.options["weight_decay"]:
+        g = step(ADD, g, step(MUL, formula.option("weight_decay"), p))
+    p = step(SUB, step(MUL, p, formula.scalar(DECAY)), step(MUL, formula.scalar(RATE), g))
+    return [step(ADD, kept[0], step(MUL, step(SUB, p, kept[0]), formula.scalar(SHARE))), p]
+
+
+def _rprop(formula: Formula, p: Operand, g: Operand, kept: list[Operand]) -> list[Operand]:
+    """Rprop (Riedmiller and Braun 1993): each element has a step size of its own, which is kept as 0 before the first
+    step and begins as the learning rate."""
+    step, line, options = formula.line.step, formula.line, formula.group.options
+    (smaller, larger), (least, most), zero = options["etas"], options["step_sizes"], line.number(0.0)
+    product = step(MUL, g, kept[0])
+    turned, goes_on = step(Opcode.LESS_F32, product, zero), step(Opcode.LESS_F32, zero, product)
+    size = step(Opcode.SELECT_F32, step(Opcode.LESS_F32, zero, kept[1]), kept[1], formula.scalar(RATE))
+    factor = step(Opcode.SELECT_F32, goes_on, line.number(larger), line.number(1.0))
+    factor = step(Opcode.SELECT_F32, turned, line.number(smaller), factor)
+    size = step(Opcode.MIN_F32, step(MAX, step(MUL, size, factor), line.number(least)), line.number(most))
+    g = step(Opcode.SELECT_F32, turned, zero, g)
+    down = step(Opcode.SELECT_F32, step(Opcode.LESS_F32, zero, g), size, zero)
+    up = step(Opcode.SELECT_F32, step(Opcode.LESS_F32, g, zero), size, zero)
+    return [g, size, step(ADD, step(SUB, p, down), up)]
+
+
+def _kept_by_rmsprop(options: Options) -> tuple[str, ...]:
+    return "square", *["mean"] * options["centered"], *["momentum"] * bool(np.any(options["momentum"]))
+
+
+def _muon_columns(options: Options, rates: np.ndarray) -> Columns:
+    return {RATE: rates} | ({DECAY: 1 - rates * options["weight_decay"]} if options["weight_decay"] else {})
+
+
+def _alike(names: Callable[[Options], Sequence[str]]) -> Callable[[Options, Shape], dict[str, Shape]]:
+    """Tensors that have the parameter's own shape."""
+    return lambda options, shape: dict.fromkeys(names(options), shape)
+
+
+MOMENTS = _alike(lambda options: ("mean", "square"))
+ADAM = Definition(
+    _alike(lambda options: ("mean", "square", *["largest"] * options["amsgrad"])), _adam_columns, _in_one_node(_adam)
+)
+DEFINITIONS: dict[type[torch.optim.Optimizer], Definition] = {
+    torch.optim.SGD: Definition(
+        _alike(lambda options: ("momentum",) if np.any(options["momentum"]) else ()), _sgd_columns, _sgd
+    ),
+    torch.optim.Adam: ADAM,
+    torch.optim.AdamW: ADAM,
+    torch.optim.Adamax: Definition(_alike(lambda options: ("mean", "largest")), _adamax_columns, _in_one_node(_adamax)),
+    torch.optim.NAdam: Definition(MOMENTS, _nadam_columns, _in_one_node(_nadam)),
+    torch.optim.RAdam: Definition(MOMENTS, _radam_columns, _in_one_node(_radam)),
+    torch.optim.Adagrad: Definition(_alike(lambda options: ("sum",)), _adagrad_columns, _in_one_node(_adagrad)),
+    torch.optim.RMSprop: Definition(_alike(_kept_by_rmsprop), _rate, _in_one_node(_rmsprop)),
+    torch.optim.Adafactor: Definition(kept_by_adafactor, adafactor_columns, _in_many_nodes(apply_adafactor)),
+    torch.optim.Adadelta: Definition(_alike(lambda options: ("square", "moved")), _rate, _in_one_node(_adadelta)),
+    torch.optim.ASGD: Definition(_alike(lambda options: ("average",)), _asgd_columns, _in_one_node(_asgd)),
+    torch.optim.Rprop: Definition(_alike(lambda options: ("gradient", "size")), _rate, _in_one_node(_rprop)),
+    torch.optim.Muon: Definition(_alike(lambda options: ("momentum",)), _muon_columns, _in_many_nodes(apply_muon)),
+}

@@ -1,0 +1,94 @@
+"""The first part of a model at home: its outputs are what the network trains on, and not the data.
+
+``FEATURES = 2`` keeps the first two layers of an ``nn.Sequential``, ``FEATURES = "backbone"`` a module by its name.
+That part is frozen. It runs here, over all samples, and a layer that does nothing takes its place in what the network
+trains. Its weights stay with the compiled task, so that the result is one ordinary model.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from solvent.ml.capture.passes.local_layers import (
+    Batch,
+    Reached,
+    Rest,
+    gives,
+    leaving_out,
+    run_until,
+    send_through,
+    take_rows,
+)
+from solvent.ml.capture.task import keeping_modes
+from solvent.ml.capture.trace.objective import Loss, Objective, find_objective
+from solvent.ml.samples.sources import TaskFileError
+from solvent.ml.training.bundle import FEATURES_FIELD
+from solvent.ml.training.data import Dataset
+
+
+def keep_at_home(
+    model: nn.Module, loss: Loss | None, objective: Objective, data: tuple[Dataset, Dataset], first: Any
+) -> Rest:
+    """Run the ``first`` part of a model over all samples. Raises `TaskFileError` where it cannot be told from the
+    rest."""
+    names = _find(model, first)
+    last, parts = model.get_submodule(names[-1]), {name: model.get_submodule(name) for name in names}
+    with keeping_modes(model):
+        model.eval()
+        make = partial(_output_of, last, partial(objective.output, model))
+        train, test = (send_through(one, objective, FEATURES_FIELD, make) for one in data)
+        with torch.no_grad():
+            whole = objective.output(model, take_rows(data[0]))
+        with leaving_out(model, parts):
+            rest = find_objective(model, loss, list(train.fields), None, objective.types)
+            if not gives(rest, model, take_rows(train), whole):
+                raise TaskFileError(
+                    f"forward does more with its input than to give it to {names[-1]!r}, so that this part cannot stay "
+                    "at home: have forward begin with it, and FEATURES name it"
+                )
+    numbers = int(np.prod(train.fields[FEATURES_FIELD].shape[1:]))
+    note = (
+        f"The network sees {numbers:,} numbers for each sample, which {names[-1]!r} makes of it here, and the targets. "
+        "That is not encryption: much of a sample can often be told from its features."
+    )
+    weights = {f"{name}.{key}": value for name, part in parts.items() for key, value in part.state_dict().items()}
+    home = {name: value.detach().cpu().contiguous().numpy() for name, value in weights.items()}
+    return Rest(model, rest, train, test, home, note, parts)
+
+
+def find_first_part(model: nn.Module, first: Any) -> list[str]:
+    """The modules that ``first`` counts or names, the last one last; none where it does neither."""
+    modules = dict(model.named_modules())
+    if isinstance(first, str) and first in modules and first:
+        return [first]
+    if isinstance(first, int) and isinstance(model, nn.Sequential) and 0 < first < len(model):
+        return [name for name, _ in list(model.named_children())[:first]]
+    return []
+
+
+def _find(model: nn.Module, first: Any) -> list[str]:
+    if names := find_first_part(model, first):
+        return names
+    known = ", ".join(name for name, _ in model.named_children())
+    length = f"a number from 1 to {len(model) - 1}, or " if isinstance(model, nn.Sequential) else ""
+    raise TaskFileError(f"FEATURES is {first!r}; it is {length}the name of a module: {known}")
+
+
+def _output_of(last: nn.Module, run: Callable[[Batch], Any], batch: Batch) -> Tensor:
+    """What a module gives during a forward pass, which ends there."""
+    seen: list[Any] = []
+
+    def note(_: nn.Module, __: Any, output: Any) -> None:
+        seen.append(output)
+        raise Reached
+
+    run_until(last.register_forward_hook(note), partial(run, batch))
+    if not seen or not isinstance(seen[0], Tensor) or not seen[0].is_floating_point():
+        raise TaskFileError("the part that FEATURES names has to give one tensor of fractions in every forward pass")
+    return seen[0].to(torch.float32)

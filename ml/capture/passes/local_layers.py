@@ -1,0 +1,110 @@
+"""What features and mapped samples have in common: a model's first part runs here, and the network trains the rest."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+from torch.utils.hooks import RemovableHandle
+
+from solvent.ml.capture.trace.objective import Objective
+from solvent.ml.progress import stage
+from solvent.ml.training.data import Dataset
+from solvent.ml.training.large_arrays import room_for
+from solvent.ml.training.tensors import Tensors
+
+ROWS = 256
+"""Samples that go through the first part at once."""
+TOLERANCE = 1e-4
+"""Between two ways to compute the same outputs."""
+
+Batch = Mapping[str, Tensor]
+
+
+class Reached(Exception):
+    """Ends a forward pass where the first part does."""
+
+
+@dataclass(frozen=True)
+class Rest:
+    """What the network trains: the ``model`` without its first part, on samples that have come through that."""
+
+    model: nn.Module
+    objective: Objective
+    train: Dataset
+    test: Dataset
+    home: Tensors
+    """The tensors that stay here, as `solvent.ml.training.bundle.Bundle.complete` reads them."""
+    note: str
+    """Who can read what."""
+    replaced: Mapping[str, nn.Module]
+    """By name, the layers in whose place there is one that does nothing."""
+
+    def put_back(self) -> None:
+        """Make the model whole again."""
+        put_into(self.model, self.replaced)
+
+
+@contextmanager
+def leaving_out(model: nn.Module, parts: Mapping[str, nn.Module]) -> Iterator[None]:
+    """Put layers that do nothing in the place of some. They stay, unless something is wrong with that."""
+    put_into(model, {name: nn.Identity() for name in parts})
+    try:
+        yield
+    except Exception:
+        put_into(model, parts)
+        raise
+
+
+def put_into(model: nn.Module, parts: Mapping[str, nn.Module]) -> None:
+    """Put modules where those of their names are."""
+    for name, module in parts.items():
+        parent, _, own = name.rpartition(".")
+        setattr(model.get_submodule(parent), own, module)
+
+
+def take_rows(data: Dataset, start: int = 0) -> dict[str, Tensor]:
+    """A batch of the samples."""
+    return {name: torch.as_tensor(np.array(array[start : start + ROWS])) for name, array in data.fields.items()}
+
+
+def send_through(data: Dataset, objective: Objective, field: str, make: Callable[[Batch], Tensor]) -> Dataset:
+    """The samples with a ``field`` in place of the model's inputs: what ``make`` makes of each batch."""
+    kept = {name: array for name, array in data.fields.items() if name not in objective.evidence}
+    rows, found = len(data), np.empty(0, np.float32)
+    with stage(f"computing {field} locally", rows, "samples") as advance:
+        for start in range(0, max(rows, 1), ROWS):
+            made = make(take_rows(data, start))
+            if not start:
+                found = room_for((rows, *made.shape[1:]), np.float32)
+            found[start : start + ROWS] = made.numpy()
+            advance(start + len(made))
+    return Dataset({field: found, **kept}, data.types, data.note)
+
+
+def run_until(handle: RemovableHandle, run: Callable[[], Any]) -> None:
+    """A forward pass that a hook ends by `Reached`."""
+    try:
+        with torch.no_grad():
+            run()
+    except Reached:
+        pass
+    finally:
+        handle.remove()
+
+
+def gives(rest: Objective, model: Callable[..., Any], batch: Batch, whole: Any) -> bool:
+    """Whether the rest makes of its samples what the ``whole`` model has made of the user's."""
+    try:
+        with torch.no_grad():
+            again = rest.output(model, batch)
+        if not isinstance(again, Tensor) or not isinstance(whole, Tensor) or again.shape != whole.shape:
+            return False
+        return bool(torch.allclose(again, whole, rtol=TOLERANCE, atol=TOLERANCE * float(whole.abs().max())))
+    except (RuntimeError, TypeError, ValueError, IndexError):
+        return False

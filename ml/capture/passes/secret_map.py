@@ -1,0 +1,210 @@
+"""``MAPPED = True``: the network trains on samples that a secret orthogonal matrix M has mixed.
+
+This is for models that begin with a fully connected layer. Whatever happens to a sample before that layer, such as
+scaling, happens here. The layer learns weights W for mapped samples M x; W M are the same weights for plain ones. M
+stays with the compiled task, which makes an ordinary model of the result.
+
+It hides little (docs/private-data.md): M keeps all distances between samples, and as many known samples as a sample has
+numbers give M away.
+
+M is drawn from a seed of the operating system, which never leaves this machine.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import secrets
+from collections.abc import Callable
+from contextlib import ExitStack
+from functools import partial
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+from torch.nn.modules.batchnorm import _BatchNorm
+from torch.nn.modules.conv import _ConvNd
+
+from solvent.ml.capture.passes.local_layers import (
+    ROWS,
+    Batch,
+    Reached,
+    Rest,
+    gives,
+    leaving_out,
+    run_until,
+    send_through,
+    take_rows,
+)
+from solvent.ml.capture.task import keeping_modes
+from solvent.ml.capture.trace.functional_call import with_tensors
+from solvent.ml.capture.trace.objective import Loss, Objective, find_objective
+from solvent.ml.progress import stage
+from solvent.ml.samples.sources import TaskFileError
+from solvent.ml.training.atomic_files import write_secret
+from solvent.ml.training.bundle import MAP, MAPPED_FIELD
+from solvent.ml.training.data import Dataset
+from solvent.ml.training.start_weights import find_drawn
+from solvent.ml.training.tensor_files import PIECE_BYTES
+from solvent.ml.training.tensors import Tensors
+from solvent.places import data_path
+from solvent.runtime.vm.check import CheckedProgram
+
+MOST_NUMBERS = 4096
+"""Of a sample. Their map has the square of that, and takes a quarter of a minute to draw."""
+ONLY = "MAPPED is for models that begin with a fully connected layer"
+REASONS = (
+    (_ConvNd, "reads neighbours, and a map leaves none"),
+    (nn.Embedding, "looks up whole numbers, and a map leaves none"),
+    (_BatchNorm, "treats each number of a sample by itself, and a map mixes them: scale them in PREPROCESS instead"),
+    (nn.LayerNorm, "treats each number of a sample by itself, and a map mixes them: scale them in PREPROCESS instead"),
+)
+
+
+def map_samples(model: nn.Module, loss: Loss | None, objective: Objective, data: tuple[Dataset, Dataset]) -> Rest:
+    """Map what the model's first layer reads. Raises `TaskFileError` with the reason where that cannot be."""
+    batch = take_rows(data[0])
+    with keeping_modes(model):
+        model.eval()
+        layer, before = _find_layer(model, partial(objective.output, model, batch))
+        make, weight = partial(_read_by, model, layer, objective), f"{layer}.weight"
+        _require_steady(model, partial(make, batch))
+        train, test = (send_through(one, objective, MAPPED_FIELD, make) for one in data)
+        matrix = draw_map(train.fields[MAPPED_FIELD])
+        for one in (train, test):
+            _apply(matrix, one.fields[MAPPED_FIELD])
+        tensors = _try_weights(model)
+        with torch.no_grad():
+            whole = objective.output(with_tensors(model, tensors), batch)
+            tensors[weight] = tensors[weight] @ torch.from_numpy(matrix).T
+        with leaving_out(model, before):
+            rest = find_objective(model, loss, list(train.fields), None, objective.types)
+            if not gives(rest, with_tensors(model, tensors), take_rows(train), whole):
+                raise TaskFileError(
+                    f"{ONLY}. This one does more with its samples than to give them to {layer!r}: scale them in "
+                    "PREPROCESS, and have nothing else read them or the weights of that layer"
+                )
+    note = (
+        f"The network sees {len(matrix):,} numbers for each sample, mixed by a secret map, and the targets as they "
+        "are. That is not encryption: distances between samples stay as they are, and whoever knows some samples, or "
+        "similar ones, can tell much of the others."
+    )
+    return Rest(model, rest, train, test, {MAP + weight: matrix}, note, before)
+
+
+def require_fresh(init: CheckedProgram, home: Tensors) -> None:
+    """Raises `TaskFileError` where a layer that is to read mapped samples begins with what it has learned of others."""
+    drawn = frozenset(find_drawn(init))
+    for name in home:
+        weight = name.removeprefix(MAP)
+        if name.startswith(MAP) and f"model.{weight}" not in drawn:
+            raise TaskFileError(
+                f"MAPPED needs a first layer that begins anew, and {weight} has numbers of its own, which would mean "
+                f'nothing to mapped samples: leave it as PyTorch draws it, or say INITIAL = {{"{weight}": (low, high)}}'
+            )
+
+
+def _find_layer(model: nn.Module, run: Callable[[], Any]) -> tuple[str, dict[str, nn.Module]]:
+    """The fully connected layer that reads the samples, and the layers without weights that these pass before it."""
+    called = list[str]()
+    modules = {name: one for name, one in model.named_modules() if not any(True for _ in one.children())}
+    with ExitStack() as hooks, torch.no_grad():
+        for name, one in modules.items():
+            hooks.enter_context(one.register_forward_pre_hook(lambda _, __, name=name: called.append(name)))
+        run()
+    learned = [name for name in called if modules[name].state_dict()]
+    if not learned:
+        raise TaskFileError(f"{ONLY}, an nn.Linear, and this one calls none")
+    name, first = learned[0], modules[learned[0]]
+    if not isinstance(first, nn.Linear) or "weight" not in dict(first.named_parameters()):
+        reason = next((why for kind, why in REASONS if isinstance(first, kind)), "is no nn.Linear")
+        raise TaskFileError(f"{ONLY}. This one begins with {name!r}, a {type(first).__name__}, which {reason}")
+    return name, {one: modules[one] for one in called[: called.index(name)] if called.count(one) == 1}
+
+
+def _read_by(model: nn.Module, layer: str, objective: Objective, batch: Batch) -> Tensor:
+    """What a layer is given during a forward pass, which ends there."""
+    seen = list[Tensor]()
+
+    def note(_: nn.Module, given: tuple[Tensor, ...]) -> None:
+        seen.extend(given)
+        raise Reached
+
+    hook = model.get_submodule(layer).register_forward_pre_hook(note)
+    run_until(hook, partial(objective.output, model, batch))
+    if len(seen) != 1 or seen[0].ndim != 2:
+        shapes = ", ".join(str(list(one.shape[1:])) for one in seen)
+        raise TaskFileError(f"{ONLY} of whole samples, flat ones. {layer!r} reads samples of shape {shapes}")
+    if seen[0].shape[1] > MOST_NUMBERS:
+        raise TaskFileError(
+            f"MAPPED takes samples of up to {MOST_NUMBERS:,} numbers, and {layer!r} reads {seen[0].shape[1]:,}: the "
+            "map has the square of that; make them smaller in PREPROCESS"
+        )
+    return seen[0].to(torch.float32)
+
+
+def _require_steady(model: nn.Module, make: Callable[[], Tensor]) -> None:
+    """Samples that change in every step cannot be mapped once."""
+    with torch.random.fork_rng(devices=[]):
+        model.train()
+        steady = torch.equal(make(), make())
+        model.eval()
+    if not steady:
+        raise TaskFileError(
+            "the samples are changed at random before the first layer, in every step anew, and mapped ones cannot be: "
+            "have DATA give samples that are changed already, some copies of each"
+        )
+
+
+def _apply(matrix: np.ndarray, samples: np.ndarray) -> None:
+    """Map samples where they are. In f64, so that another number of threads gives the same f32."""
+    across = matrix.T.astype(np.float64)
+    with stage("mapping", len(samples), "samples") as advance:
+        for start in range(0, len(samples), ROWS):
+            samples[start : start + ROWS] = samples[start : start + ROWS].astype(np.float64) @ across
+            advance(start)
+
+
+def _try_weights(model: nn.Module) -> dict[str, Tensor]:
+    """Weights like the model's, none of which is 0 or 1 by chance: each must show whether it has to do with samples."""
+    own, drawn = dict(model.named_parameters()), torch.Generator().manual_seed(0)
+    return {
+        name: one.detach() * (1 + 0.1 * torch.randn(one.shape, generator=drawn))
+        + 0.01 * torch.randn(one.shape, generator=drawn)
+        for name, one in own.items()
+    }
+
+
+SEED_BYTES = 32
+
+
+def draw_map(samples: np.ndarray) -> np.ndarray:
+    """The f32 matrix of shape (numbers, numbers) for ``samples`` of shape (rows, numbers)."""
+    digest = hashlib.blake2b(key=_read_seed(), digest_size=32)
+    rows = max(1, PIECE_BYTES // max(1, samples[:1].nbytes))
+    for start in range(0, len(samples), rows):
+        digest.update(np.ascontiguousarray(samples[start : start + rows]).tobytes())
+    return orthogonal(digest.digest(), samples.shape[1]).astype(np.float32)
+
+
+def orthogonal(seed: bytes, size: int) -> np.ndarray:
+    """One of all orthogonal matrices, each as likely as any other: the Q of a matrix of normal numbers, with the signs
+    that make the diagonal of its R positive."""
+    pairs = -(-size * size // 2)
+    drawn = np.frombuffer(hashlib.shake_256(seed).digest(16 * pairs), "<u8") >> np.uint64(11)
+    radius, angle = (drawn.reshape(2, pairs) + 0.5) * 2.0**-53
+    length = np.sqrt(-2 * np.log(radius))
+    normal = np.concatenate([length * np.cos(2 * np.pi * angle), length * np.sin(2 * np.pi * angle)])
+    factor, rest = np.linalg.qr(normal[: size * size].reshape(size, size))
+    return np.asarray(factor * np.sign(np.diag(rest)))
+
+
+def _read_seed() -> bytes:
+    """This machine's seed, which is drawn when it is first needed. Raises `TaskFileError` where it is damaged."""
+    path = data_path("maps.seed")
+    if not path.exists():
+        write_secret(path, secrets.token_bytes(SEED_BYTES))
+    seed = path.read_bytes()
+    if len(seed) != SEED_BYTES:
+        raise TaskFileError(f"{path} has {len(seed)} bytes instead of {SEED_BYTES}: restore it, or delete it")
+    return seed

@@ -1,0 +1,281 @@
+"""A task file's ``step``, traced as it is: forward and backward passes, and an optimizer's update where it is called.
+
+While it runs, models and optimizers hold traced tensors. ``optimizer.step()`` leaves nodes of an operator of its own in
+the graph, which become the exact update of `solvent.ml.capture.optim.updates`. All else is ordinary PyTorch.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from solvent.ml.capture.builder import Builder, Ref, UnsupportedOperator
+from solvent.ml.capture.init.distributions import Draw
+from solvent.ml.capture.lowering.base import Application, lowers
+from solvent.ml.capture.optim.optimizers import Optimizer, join_optimizers, read_groups
+from solvent.ml.capture.optim.updates import Columns, Group
+from solvent.ml.capture.task import (
+    KEY,
+    CapturedTask,
+    as_draws,
+    batch_input,
+    init_program,
+    keeping_modes,
+    state_inputs,
+    training_mode,
+)
+from solvent.ml.capture.trace.eager_step import Loop, Stepped, answering_steps, shown_loss, unheard
+from solvent.ml.capture.trace.functional_call import holding
+from solvent.ml.capture.trace.masks import find_use
+from solvent.ml.capture.trace.objective import ObjectiveError, find_logits, find_objective
+from solvent.ml.capture.trace.side_effects import AsTraced, Unread
+from solvent.ml.capture.trace.tracer import lower_function
+from solvent.runtime.codec import replace
+from solvent.runtime.vm.job import Field
+from solvent.runtime.vm.program import Input, Program
+
+torch.library.define("solvent::update", "(int place, Tensor[] tensors, Tensor[] numbers) -> Tensor[]")
+
+
+@torch.library.register_fake("solvent::update")  # type: ignore[untyped-decorator]
+def _fake_update(place: int, tensors: list[Tensor], numbers: list[Tensor]) -> list[Tensor]:
+    parameter, _, *kept = tensors
+    return [torch.empty_like(one) for one in (*kept, parameter)]
+
+
+class UpdatingBuilder(Builder):
+    """A program with updates in it; ``groups`` has the group of each by its place."""
+
+    groups: Sequence[Group]
+
+
+@lowers("solvent.update.default")
+def _update(builder: Builder, node: Application) -> Any:
+    place, tensors, numbers = node.args
+    assert isinstance(builder, UpdatingBuilder)
+    group = builder.groups[place]
+    refs = [builder.materialise(ref) for ref in tensors]
+    named = dict(zip(group.columns.values(), numbers, strict=True))
+    return group.definition.update(builder, group, refs, named, None)
+
+
+@lowers("profiler._record_function_enter_new.default")
+def _name_a_part(builder: Builder, node: Application) -> None:
+    """Nothing is computed where a profiler is told the name of a part."""
+
+
+@dataclass
+class Updates:
+    """What optimizers do in a step. Mutable while it is read. ``groups``: by optimizer, for each of its updates in a
+    step, the groups of its parameters."""
+
+    columns: Columns = field(default_factory=dict)
+    groups: list[list[dict[str, Group]]] = field(default_factory=list)
+
+    @classmethod
+    def read(cls, loop: Loop, steps: int) -> Updates:
+        """Raises `UnsupportedOptimizer`."""
+        updates = cls()
+        for place, (optimizer, course) in enumerate(zip(loop.optimizers, loop.courses, strict=True)):
+            in_a_step = loop.updates(place)
+            each: list[dict[str, Group]] = [{} for _ in range(in_a_step)]
+            if in_a_step:
+                count, momenta = (steps * in_a_step, in_a_step), course.changing_momenta
+                for name, found in read_groups(optimizer, loop.model, updates.columns, count, course.rates, momenta):
+                    for groups, group in zip(each, found, strict=True):
+                        groups[name] = group
+            updates.groups.append(each)
+        return updates
+
+
+def capture_loop(
+    loop: Loop,
+    fields: Sequence[Field],
+    *,
+    batch_size: int,
+    steps: int,
+    initial: Mapping[str, tuple[float, float] | Draw] | None = None,
+    evaluation_batch: int | None = None,
+) -> CapturedTask:
+    """Capture a training whose step is the user's own, after `Loop.follow`. Raises what `capture_task` does."""
+    updates, tensors = Updates.read(loop, steps), loop.tensors
+    owners = [groups[0] for groups in updates.groups if groups]
+    twice = {name for place, one in enumerate(owners) for other in owners[:place] for name in one.keys() & other.keys()}
+    if twice:
+        raise ObjectiveError(f"two optimizers hold {min(twice)}, and each keeps numbers of its own; give it to one")
+    joined = {name: group for groups in owners for name, group in groups.items()}
+    columns = updates.columns or {"lr": np.zeros(steps)}  # a table has one at least
+    settings = join_optimizers(loop.model, joined, columns, loop.optimizers)
+    train = _train_program(loop, fields, batch_size, updates, settings)
+    init, brought = init_program(loop.model, settings, tensors, as_draws(initial))
+    return CapturedTask(
+        train=train,
+        init=init,
+        evaluation=_evaluation_program(loop, fields, evaluation_batch or batch_size),
+        scalar_names=tuple(settings.columns),
+        scalars=settings.table(),
+        model_tensors={f"model.{name}": name for name in sorted(loop.own_tensors)},
+        brought=brought,
+    )
+
+
+def _train_program(
+    loop: Loop, fields: Sequence[Field], batch_size: int, updates: Updates, settings: Optimizer
+) -> Program:
+    tensors, shapes = loop.tensors, settings.buffers()
+    batch = [batch_input(one, batch_size) for one in fields if one.name in loop.parts.fields]
+    scalars = [Input(kind="scalar", name=name, dtype="f32", shape=()) for name in settings.columns]
+    builder = UpdatingBuilder([*state_inputs(tensors, shapes), *batch, *scalars, KEY])
+    places = [(optimizer, update) for optimizer, each in enumerate(updates.groups) for update in range(len(each))]
+    flat = {(*place, name): group for place in places for name, group in updates.groups[place[0]][place[1]].items()}
+    builder.groups = list(flat.values())
+    numbers = {f"{source.kind}:{source.name}": Ref(value) for value, source in enumerate(builder.inputs)}
+    numbers |= {source.name: Ref(value) for value, source in enumerate(builder.inputs) if source.kind == "state"}
+    kept = [one for one in builder.inputs if one.kind == "state" and one.name in shapes]
+    given = [replace(one, name=f"{one.kind}:{one.name}") for one in (*batch, *kept, *scalars)]
+    order = sorted(tensors)
+
+    def step(state: dict[str, Tensor], *values: Tensor) -> list[Tensor]:
+        named = {source.name: value for source, value in zip(given, values, strict=True)}
+        tracing = _Tracing(loop, list(flat), builder.groups, named)
+        loss = tracing.run(state, {one.name: named[f"batch:{one.name}"] for one in batch})
+        return [loss, *(tracing.state[name] for name in order), *(tracing.kept[one.name] for one in kept)]
+
+    with training_mode(loop.model):
+        loss, *after = lower_function(loop.model, builder, step, tensors, (), given, numbers)
+    names = [*(f"model.{name}" for name in order), *(one.name for one in kept)]
+    state = {name: builder.materialise(ref).value for name, ref in zip(names, after, strict=True)}
+    return builder.program(state, {"loss": builder.materialise(loss).value})
+
+
+class _Tracing:
+    """One traced step. Mutable: ``state`` and ``kept`` have the tensors as they are so far."""
+
+    def __init__(
+        self, loop: Loop, places: list[tuple[int, int, str]], groups: Sequence[Group], named: Mapping[str, Tensor]
+    ) -> None:
+        self.loop = loop
+        self.places = {place: number for number, place in enumerate(places)}
+        self.groups = groups
+        self.named = named
+        self.state: dict[str, Tensor] = {}
+        self.kept = {name.removeprefix("state:"): one for name, one in named.items() if name.startswith("state:")}
+        self.done = [0] * len(loop.optimizers)
+
+    def run(self, state: Mapping[str, Tensor], batch: Mapping[str, Tensor]) -> Tensor:
+        own = self.loop.tensors
+        self.state = {
+            name: tensor.clone().detach().requires_grad_(own[name].requires_grad) for name, tensor in state.items()
+        }
+        traced = {id(tensor): self.state[name] for name, tensor in own.items()}
+        model = {name: self.state[name] for name in self.loop.own_tensors}
+        outside = {id(own[name]): tensor for name, tensor in self.state.items() if name not in model}
+        arguments, named = self.loop.parts.arguments(batch)
+        stepped = [*self.loop.optimizers, *self.loop.parts.schedulers]
+        with ExitStack() as stack:
+            stack.enter_context(_giving(self.loop.optimizers, traced))
+            stack.enter_context(answering_steps(stepped, self._answer))
+            stack.enter_context(holding(self.loop.model, model))
+            stack.enter_context(AsTraced(outside))
+            stack.enter_context(unheard())
+            returned = self.loop.function(*arguments, **named)
+            loss = shown_loss(returned.tensor if isinstance(returned, Unread) else returned)
+        self.state |= model  # in which layers may have other tensors by now
+        return loss
+
+    def _answer(self, one: Stepped) -> Callable[..., Any]:
+        place = next((place for place, other in enumerate(self.loop.optimizers) if other is one), None)
+        if place is None:
+            return lambda *_, **__: None
+
+        optimizer = self.loop.optimizers[place]
+
+        def step(closure: Callable[[], Any] | None = None) -> Any:
+            value = closure() if closure is not None else None
+            for before in optimizer._optimizer_step_pre_hooks.values():
+                before(optimizer, (), {})
+            with torch.no_grad():
+                self._update(place)
+            for after in optimizer._optimizer_step_post_hooks.values():
+                after(optimizer, (), {})
+            return value
+
+        return step
+
+    def _update(self, optimizer: int) -> None:
+        """All parameters that have a gradient."""
+        for name, parameter in self.state.items():
+            place = self.places.get((optimizer, self.done[optimizer], name))
+            if place is None or parameter.grad is None:
+                continue
+            group = self.groups[place]
+            kept = [f"{prefix}.{name}" for prefix in group.kept(tuple(parameter.shape))]
+            tensors = [parameter, parameter.grad, *(self.kept[one] for one in kept)]
+            numbers = [self.named[f"scalar:{column}"] for column in group.columns.values()]
+            *after, new = torch.ops.solvent.update(place, tensors, numbers)
+            use = find_use(parameter)
+            if use is not None:
+                new, *after = (
+                    torch.where(use, one, before)
+                    for one, before in zip((new, *after), (parameter, *tensors[2:]), strict=True)
+                )
+            self.kept |= dict(zip(kept, after, strict=True))
+            parameter.copy_(new)
+        self.done[optimizer] += 1
+
+
+@contextmanager
+def _giving(optimizers: Sequence[torch.optim.Optimizer], traced: Mapping[int, Tensor]) -> Iterator[None]:
+    """Let optimizers hold traced tensors in place of the parameters, as for `zero_grad`."""
+    before = [(group, group["params"]) for optimizer in optimizers for group in optimizer.param_groups]
+    for group, parameters in before:
+        group["params"] = [traced.get(id(parameter), parameter) for parameter in parameters]
+    try:
+        yield
+    finally:
+        for group, parameters in before:
+            group["params"] = parameters
+
+
+# -- What the model predicts ------------------------------------------------------------------------------------------
+
+
+def _evaluation_program(loop: Loop, fields: Sequence[Field], batch_size: int) -> Program:
+    """What the first model that is trained makes of the data, if it takes them; else nothing."""
+    trained = {id(one) for optimizer in loop.optimizers for group in optimizer.param_groups for one in group["params"]}
+    for model in loop.parts.models:
+        if any(id(parameter) in trained for parameter in model.parameters()):
+            try:
+                return _predictions(loop, model, fields, batch_size)
+            except (ObjectiveError, UnsupportedOperator):
+                break
+    builder = Builder([])
+    return builder.program({}, {"outputs": builder.constant(0.0).value})
+
+
+def _predictions(loop: Loop, model: nn.Module, fields: Sequence[Field], batch_size: int) -> Program:
+    used = [one.name for one in fields if one.name in loop.parts.fields]
+    objective = find_objective(model, None, used[:1], loop.parts.prepare, loop.parts.types)
+    batch = [batch_input(one, batch_size) for one in fields if one.name in objective.evidence]
+    tensors = loop.own_tensors
+
+    def forward(state: dict[str, Tensor], *values: Tensor) -> list[Tensor]:
+        named = {source.name: value for source, value in zip(batch, values, strict=True)}
+        with torch.no_grad(), holding(loop.model, state):
+            logits = find_logits(objective.output(model, named))
+        if logits is None or logits.shape[-1] == 1:
+            raise ObjectiveError("no classes are predicted")
+        return [logits]
+
+    builder = Builder([*state_inputs(tensors, {}), *batch, KEY])
+    numbers = {source.name: Ref(value) for value, source in enumerate(builder.inputs) if source != KEY}
+    with keeping_modes(loop.model):
+        loop.model.eval()
+        (logits,) = lower_function(loop.model, builder, forward, tensors, [], batch, numbers)
+    return builder.program({}, {"logits": builder.materialise(logits).value})

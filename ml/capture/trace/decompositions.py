@@ -1,0 +1,51 @@
+"""What the operators of PyTorch that have no rule are in simpler ones, once gradients are traced, too."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import cache
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch._decomp import core_aten_decompositions
+
+from solvent.ml.capture.trace.gamma import digamma, log_gamma, polygamma
+
+HALVINGS, TERMS = 5, 8
+
+
+def matrix_exponential(matrix: Tensor) -> Tensor:
+    """exp(A) = exp(A / 32)^32, by the first terms of its series: exact to rounding for norms up to 16."""
+    small, one = matrix / 2**HALVINGS, torch.eye(matrix.shape[-1])
+    found = one.expand_as(matrix)
+    for term in range(TERMS, 0, -1):
+        found = one + small @ found / term
+    for _ in range(HALVINGS):
+        found = found @ found
+    return found
+
+
+def fake_quantize(source: Tensor, scale: float, zero: int, least: int, most: int) -> tuple[Tensor, Tensor]:
+    """The nearest numbers that a quantised tensor holds, and where they are not cut off: there the gradient passes."""
+    levels = torch.round(source * (1 / scale)) + zero
+    return (levels.clamp(least, most) - zero) * scale, (levels >= least) & (levels <= most)
+
+
+OWN: dict[Any, Callable[..., Any]] = {
+    torch.ops.aten.fake_quantize_per_tensor_affine_cachemask.default: fake_quantize,
+    torch.ops.aten.lgamma.default: log_gamma,
+    torch.ops.aten.digamma.default: digamma,
+    torch.ops.aten.polygamma.default: polygamma,
+    torch.ops.aten.linalg_matrix_exp.default: matrix_exponential,
+}
+
+
+@cache
+def find_decompositions(*ruled: str) -> dict[Any, Callable[..., Any]]:
+    """Ours, and PyTorch's of all operators but those that are ``ruled``."""
+    return OWN | {
+        operator: decomposition
+        for operator, decomposition in core_aten_decompositions().items()  # type: ignore[no-untyped-call]
+        if str(operator) not in ruled and not operator._schema.is_mutable
+    }

@@ -1,0 +1,252 @@
+"""A submitter's own training in a plain PyTorch loop: its model, loss, optimizer and schedule, as they are.
+
+`compare_training` runs it beside the captured program. PyTorch is handed the program's random numbers, in their order,
+and `putting_back` leaves every object as it was.
+"""
+
+from __future__ import annotations
+
+import copy
+from abc import ABC, abstractmethod
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+from torch.utils._python_dispatch import TorchDispatchMode
+
+from solvent.ml.capture.init.distributions import normal_of
+from solvent.ml.capture.optim.optimizers import Momenta, Rates
+from solvent.ml.capture.optim.updates import nadam_momenta, with_momentum
+from solvent.ml.capture.trace.gamma import gamma_of, shares_of
+from solvent.ml.capture.trace.objective import Objective
+from solvent.ml.capture.trace.python_state import PythonState
+
+Batch = Mapping[str, np.ndarray]
+Draws = Sequence[np.ndarray]
+"""A step's random numbers: what each `uniform` node of the program gives, in the order in which PyTorch draws."""
+ROUNDING = 2.0**-23
+KEPT = {
+    "momentum_buffer": "momentum",
+    "exp_avg": "mean", "grad_avg": "mean",
+    "exp_avg_sq": "square", "square_avg": "square", "max_exp_avg_sq": "largest", "exp_inf": "largest",
+    "sum": "sum", "acc_delta": "moved", "ax": "average", "prev": "gradient", "step_size": "size",
+    "variance": "square", "row_var": "rows", "col_var": "columns",
+}  # fmt: skip
+"""What optimizers keep of a parameter: PyTorch's name for it, and the prefix of its name in a program's state."""
+
+
+class Trainable(ABC):
+    """A training in plain PyTorch. ``rates``: a learning rate for each step, or a row of one for each parameter group;
+    else the optimizers' own."""
+
+    model: nn.Module
+    rates: Rates | None
+
+    @property
+    @abstractmethod
+    def optimizers(self) -> Sequence[torch.optim.Optimizer]:
+        """All that update the model."""
+
+    @property
+    @abstractmethod
+    def objects(self) -> list[Any]:
+        """The user's own that take part in a step."""
+
+    @property
+    def hooks(self) -> list[Any]:
+        """Those of the optimizers."""
+        return [(one._optimizer_step_pre_hooks, one._optimizer_step_post_hooks) for one in self.optimizers]
+
+    @property
+    def tensors(self) -> dict[str, Tensor]:
+        """Parameters and buffers by name."""
+        return {**dict(self.model.named_parameters()), **dict(self.model.named_buffers())}
+
+    @abstractmethod
+    def compute_loss(self, batch: Batch, draws: Draws) -> Tensor:
+        """The loss of a batch, with these random numbers."""
+
+    @abstractmethod
+    def fingerprint(self, batch: Batch, draws: Draws) -> float:
+        """A number that differs where a step does something else."""
+
+    def find_own_cause(self, batch: Batch, draws: Draws) -> str | None:
+        """Why a program may differ from just this training."""
+        return None
+
+    @abstractmethod
+    def step(self, number: int, batch: Batch, draws: Draws, roundings: int = 0) -> float:
+        """The step of this number in the schedule; returns its loss. Gradients are those of weights that are off by so
+        many ``roundings``."""
+
+    def state(self) -> dict[str, Tensor]:
+        """All that a program keeps from step to step, under its names there. No copies."""
+        tensors = self.tensors
+        state = {f"model.{name}": tensor.detach() for name, tensor in tensors.items()}
+        for optimizer in self.optimizers:
+            for name, tensor in tensors.items():
+                kept = optimizer.state.get(tensor, {})
+                found = {ours: kept[theirs] for theirs, ours in KEPT.items() if kept.get(theirs) is not None}
+                state |= {f"{ours}.{name}": value for ours, value in found.items()}
+        return state
+
+
+def place_in_schedule(optimizer: torch.optim.Optimizer, number: int, rates: Any, momenta: Any) -> None:
+    """Let an optimizer's next update be that of this number: with its learning rate, or one for each group, and its
+    momenta, where they are given."""
+    for place, group in enumerate(optimizer.param_groups):
+        if "capturable" in group:
+            group["capturable"] = False  # it is for graphics cards only
+        if rates is not None:
+            group["lr"] = rates[place] if isinstance(rates, Sequence) else rates
+        if momenta is not None:
+            group.update(with_momentum(group, momenta[place]))
+        for kept in (optimizer.state.get(parameter, {}) for parameter in group["params"]):
+            if "step" in kept:  # a step that was jumped over counts in Adam's corrections
+                kept["step"] = torch.as_tensor(kept["step"]).new_tensor(number)
+            if "mu_product" in kept:  # and in NAdam's
+                kept["mu_product"] = kept["mu_product"].new_tensor(np.prod(nadam_momenta(group, number)))
+
+
+@dataclass(frozen=True)
+class Training(Trainable):
+    """What a task file builds: loss(model(x), y). ``momenta`` are in rows of one for each parameter group."""
+
+    model: nn.Module
+    objective: Objective
+    optimizer: torch.optim.Optimizer
+    clip_norm: float | None = None
+    rates: Rates | None = None
+    momenta: Momenta | None = None
+
+    @property
+    def optimizers(self) -> Sequence[torch.optim.Optimizer]:
+        return (self.optimizer,)
+
+    @property
+    def objects(self) -> list[Any]:
+        return [self.model, self.objective.loss, self.objective.prepare, *self.hooks]
+
+    def fingerprint(self, batch: Batch, draws: Draws) -> float:
+        """Of the loss and its gradients."""
+        self.model.zero_grad()
+        with torch.enable_grad():
+            loss = self.compute_loss(batch, draws)
+            loss.backward()  # type: ignore[no-untyped-call]
+        gradients = [one.grad for one in self.model.parameters() if one.grad is not None]
+        return float(loss.detach()) + sum(float(one.abs().sum()) for one in gradients)
+
+    def compute_loss(self, batch: Batch, draws: Draws) -> Tensor:
+        with HandedDraws(draws):
+            return self.objective.compute(self.model, as_tensors(batch))
+
+    def step(self, number: int, batch: Batch, draws: Draws, roundings: int = 0) -> float:
+        rates, momenta = self.rates and self.rates[number], self.momenta and self.momenta[number]
+        place_in_schedule(self.optimizer, number, rates, momenta)
+        self.optimizer.zero_grad()
+        before = nudge(self.model, roundings, number)
+        value = self.compute_loss(batch, draws)
+        value.backward()  # type: ignore[no-untyped-call]
+        with torch.no_grad():
+            for parameter, weights in before:
+                parameter.copy_(weights)
+        if self.clip_norm is not None:
+            trained = [parameter for group in self.optimizer.param_groups for parameter in group["params"]]
+            torch.nn.utils.clip_grad_norm_(trained, self.clip_norm)
+        self.optimizer.step()
+        return float(value.detach())
+
+
+def as_tensors(batch: Batch) -> dict[str, Tensor]:
+    """Copies, as a loader's are: a step may write into them."""
+    return {name: torch.from_numpy(array).clone() for name, array in batch.items()}
+
+
+def nudge(model: nn.Module, roundings: int, seed: int) -> list[tuple[Tensor, Tensor]]:
+    """Move every weight by at most so many roundings; returns the weights, each with its numbers before."""
+    if roundings == 0:
+        return []
+    generator = torch.Generator().manual_seed(seed)
+    before: list[tuple[Tensor, Tensor]] = [(one, one.detach().clone()) for one in model.parameters()]
+    with torch.no_grad():
+        for parameter, _ in before:
+            noise = torch.rand(parameter.shape, generator=generator).mul_(2).sub_(1)  # in place: weights may be large
+            parameter.mul_(noise.mul_(ROUNDING * roundings).add_(1))
+    return before
+
+
+class HandedDraws(TorchDispatchMode):
+    """Answers PyTorch's random calls with given numbers, in order. What a program left out, because nothing needs it,
+    stays PyTorch's own."""
+
+    def __init__(self, draws: Draws) -> None:
+        super().__init__()  # type: ignore[no-untyped-call]
+        self.draws = list(draws)
+
+    def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = func(*args, **(kwargs or {}))
+        if torch.Tag.nondeterministic_seeded not in func.tags or not isinstance(result, Tensor):
+            return result
+        name = func._schema.name.removeprefix("aten::").rstrip("_")
+        if name in ("_standard_gamma", "_sample_dirichlet") and len(self.draws) > 1:
+            normals, uniforms = (torch.from_numpy(one) for one in (normal_of(self.draws.pop(0)), self.draws.pop(0)))
+            drawn = gamma_of(args[0], normals, uniforms)
+            return result.copy_(drawn if name == "_standard_gamma" else shares_of(drawn))
+        if not self.draws or self.draws[0].shape != tuple(result.shape):
+            return result
+        if name == "bernoulli":
+            usual = 0.5 if func._schema.name.endswith("_") else args[0]
+            chance = args[1] if len(args) > 1 else (kwargs or {}).get("p", usual)
+            return result.copy_(torch.from_numpy(self.draws.pop(0)) < torch.as_tensor(chance, dtype=torch.float32))
+        if name == "multinomial":
+            sums = args[0].cumsum(-1)
+            later = (torch.from_numpy(self.draws.pop(0)) * sums[..., -1:]).unsqueeze(-1) < sums.unsqueeze(-2)
+            return result.copy_(later.int().argmax(-1))
+        if name == "normal" and func._overloadname.count("_") == 1:  # with a mean or a deviation for each
+            return result.copy_(torch.from_numpy(normal_of(self.draws.pop(0)))).mul_(args[1]).add_(args[0])
+        if name in ("rand", "rand_like", "uniform"):
+            return result.copy_(torch.from_numpy(self.draws.pop(0)))
+        if name in ("randn", "randn_like", "normal"):
+            mean, deviation = (*args[1:], 0.0, 1.0)[:2] if name == "normal" and len(args) != 2 else (0.0, 1.0)
+            return result.copy_(torch.from_numpy(normal_of(self.draws.pop(0)))).mul_(deviation).add_(mean)
+        if name == "exponential":
+            return result.copy_(-torch.from_numpy(1 - self.draws.pop(0)).log()).div_((*args[1:], 1.0)[0])
+        if name == "randperm":
+            return result.copy_(torch.from_numpy(np.argsort(self.draws.pop(0), kind="stable")))
+        if name in ("randint", "randint_like"):
+            *lowest, _ = (number for number in args if isinstance(number, int))
+            return result.copy_(torch.from_numpy(self.draws.pop(0).astype(np.int64) + sum(lowest)))
+        return result
+
+
+@contextmanager
+def putting_back(training: Trainable) -> Iterator[None]:
+    """Leave weights, optimizers, Python's state and random states as they are. Meanwhile, old gradients are gone."""
+    tensors = training.tensors
+    numbers = {name: tensor.detach().clone() for name, tensor in tensors.items()}
+    gradients = {name: (tensor.grad, tensor.requires_grad) for name, tensor in tensors.items()}
+    kept = [{one: copy.deepcopy(entries) for one, entries in each.state.items()} for each in training.optimizers]
+    groups = [[dict(group) for group in optimizer.param_groups] for optimizer in training.optimizers]
+    drawn, writes = torch.get_rng_state(), tuple(tensor._version for tensor in tensors.values())
+    try:
+        for tensor in tensors.values():
+            tensor.grad = None
+        with PythonState(training.objects).putting_back():
+            yield
+    finally:
+        with torch.no_grad():
+            for name, tensor in tensors.items():
+                tensor.copy_(numbers[name])
+                tensor.grad, requires_grad = gradients[name]
+                tensor.requires_grad_(requires_grad)
+        torch._C._autograd._unsafe_set_version_counter(tuple(tensors.values()), writes)  # `initial` reads them
+        for optimizer, entries, own_groups in zip(training.optimizers, kept, groups, strict=True):
+            optimizer.state.clear()
+            optimizer.state.update(entries)
+            for group, before in zip(optimizer.param_groups, own_groups, strict=True):
+                group.update(before)
+        torch.set_rng_state(drawn)

@@ -1,0 +1,257 @@
+"""The training of a task file with a ``step`` of its own, in plain PyTorch: ``step`` runs as it is.
+
+Optimizers and schedulers are only listened to: in which order a step calls them decides which learning rate an update
+has.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, redirect_stdout
+from dataclasses import dataclass, replace
+from io import StringIO
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+from torch.optim.lr_scheduler import LRScheduler
+
+from solvent.ml.capture.optim.optimizers import Rates
+from solvent.ml.capture.optim.schedules import EVERY_STEP, Course, Interval, run_schedules
+from solvent.ml.capture.optim.updates import momentum_of
+from solvent.ml.capture.trace.eager import (
+    Batch,
+    Draws,
+    HandedDraws,
+    Trainable,
+    Training,
+    as_tensors,
+    nudge,
+    place_in_schedule,
+    putting_back,
+)
+from solvent.ml.capture.trace.objective import ObjectiveError
+from solvent.ml.capture.trace.python_state import PythonState
+from solvent.ml.capture.trace.side_effects import Outside
+from solvent.ml.capture.trace.step_arguments import ALL_FIELDS, Parts, Step
+
+Stepped = torch.optim.Optimizer | LRScheduler
+RATES_IN_A_STEP = (
+    "step sets learning rates, and a task lists them in advance; let build return a scheduler of "
+    "torch.optim.lr_scheduler, such as LambdaLR"
+)
+
+
+@dataclass(frozen=True)
+class Loop(Trainable):
+    """``order`` lists the optimizers and schedulers that a step calls, and ``courses`` has the rates of each optimizer;
+    both are read by `follow`, as is ``constants``: tensors from outside that the step reads."""
+
+    parts: Parts
+    function: Step
+    order: tuple[Stepped, ...] = ()
+    courses: tuple[Course, ...] = ()
+    constants: tuple[Tensor, ...] = ()
+    within: tuple[Any, ...] = ()
+    """The user's objects behind a ``function`` that is not the user's."""
+
+    @property
+    def tensors(self) -> dict[str, Tensor]:
+        """Parameters, buffers and constants by name."""
+        return self.own_tensors | {f"constant{place}": tensor for place, tensor in enumerate(self.constants)}
+
+    @property
+    def own_tensors(self) -> dict[str, Tensor]:
+        """Those of the model."""
+        return super().tensors
+
+    @property
+    def model(self) -> nn.Module:  # type: ignore[override]
+        return self.parts.model
+
+    @property
+    def optimizers(self) -> Sequence[torch.optim.Optimizer]:
+        return self.parts.optimizers
+
+    @property
+    def rates(self) -> Rates | None:  # type: ignore[override]
+        """The highest of each step."""
+        rates = [np.max(np.array(course.rates), axis=1).reshape(-1, self.updates(place))
+                 for place, course in enumerate(self.courses) if course.rates]  # fmt: skip
+        return [float(max(row.max() for row in rows)) for rows in zip(*rates, strict=True)] if rates else None
+
+    def updates(self, optimizer: int) -> int:
+        """How often a step lets this optimizer update the model."""
+        return sum(one is self.optimizers[optimizer] for one in self.order)
+
+    def _rates_now(self) -> list[float]:
+        return [float(group["lr"]) for one in self.optimizers for group in one.param_groups]
+
+    def follow(self, batch: Batch, steps: int, interval: Interval = EVERY_STEP) -> Loop:
+        """The same, with its order and courses. Schedulers that ``step`` does not call are stepped once in an
+        ``interval`` of steps. Raises what ``step`` raises."""
+        called: list[Stepped] = []
+
+        def listening(one: Stepped) -> Callable[..., Any]:
+            own = one.step
+
+            def step(*arguments: Any, **named: Any) -> Any:
+                called.append(one)
+                return own(*arguments, **named) if isinstance(one, torch.optim.Optimizer) else None
+
+            return step
+
+        given = as_tensors(batch)
+        outside = Outside([*self.tensors.values(), *given.values()])
+        with putting_back(self), answering_steps([*self.optimizers, *self.parts.schedulers], listening), outside:
+            before = {name: tensor.detach().clone() for name, tensor in self.own_tensors.items()}
+            rates = self._rates_now()
+            self._run(given)
+            if self._rates_now() != rates:
+                raise ObjectiveError(RATES_IN_A_STEP)
+            is_same = all(torch.equal(tensor, before[name]) for name, tensor in self.own_tensors.items())
+        if is_same and not any(isinstance(one, torch.optim.Optimizer) for one in called):
+            raise ObjectiveError("step calls no optimizer's step(), so that nothing would be trained")
+        if not self.parts.schedulers and PythonState([self.function]).schedulers:
+            raise ObjectiveError(RATES_IN_A_STEP)
+        if any(isinstance(one, LRScheduler) for one in called):
+            interval = EVERY_STEP
+        else:
+            called += self.parts.schedulers
+        with putting_back(self):
+            courses = run_schedules(self.parts.schedulers, self.optimizers, called, steps, interval)
+        return replace(self, order=tuple(called), courses=tuple(courses), constants=tuple(outside.found))
+
+    @property
+    def objects(self) -> list[Any]:
+        return [self.function, self.parts.prepare, *self.parts.given, *self.hooks, *self.within]
+
+    def fingerprint(self, batch: Batch, draws: Draws) -> float:
+        """Of the loss, and of all tensors and rates after the step."""
+        loss = self._run_quietly(batch, draws)
+        sums = sum(float(tensor.detach().double().sum()) for tensor in self.tensors.values())
+        return float(loss) + sums + sum(self._rates_now())
+
+    def find_own_cause(self, batch: Batch, draws: Draws) -> str | None:
+        """Gradients that add up from step to step."""
+        with putting_back(self):
+            usual = self.fingerprint(batch, draws)
+        with putting_back(self):
+            for tensor in self.tensors.values():
+                tensor.grad = torch.ones_like(tensor) if tensor.requires_grad else None
+            loaded = self.fingerprint(batch, draws)
+        if loaded == usual:
+            return None
+        return "gradients add up from step to step, and a program begins each without any; call zero_grad() in step"
+
+    def compute_loss(self, batch: Batch, draws: Draws) -> Tensor:
+        with putting_back(self):
+            return self._run_quietly(batch, draws)
+
+    def step(self, number: int, batch: Batch, draws: Draws, roundings: int = 0) -> float:
+        moved = [(weight, weight.detach() - before) for weight, before in nudge(self.model, roundings, number)]
+        done = dict.fromkeys(map(id, self.optimizers), 0)
+        places = {id(optimizer): place for place, optimizer in enumerate(self.optimizers)}
+
+        def placed(one: Stepped) -> Callable[..., Any]:
+            if not isinstance(one, torch.optim.Optimizer):
+                return _silent(one)
+            own, place = one.step, places[id(one)]
+
+            def step(*arguments: Any, **named: Any) -> Any:
+                update = number * self.updates(place) + done[id(one)]
+                course = self.courses[place]
+                momenta = course.changing_momenta
+                place_in_schedule(one, update, course.rates[update], momenta and momenta[update])
+                done[id(one)] += 1
+                return own(*arguments, **named)
+
+            return step
+
+        with HandedDraws(draws), answering_steps([*self.optimizers, *self.parts.schedulers], placed), unheard():
+            value = float(self._run(as_tensors(batch)))
+        with torch.no_grad():
+            for parameter, noise in moved:
+                parameter.sub_(noise)
+        return value
+
+    def _run_quietly(self, batch: Batch, draws: Draws) -> Tensor:
+        with HandedDraws(draws), answering_steps(self.parts.schedulers, _silent), unheard():
+            return self._run(as_tensors(batch))
+
+    def _run(self, batch: Mapping[str, Tensor]) -> Tensor:
+        given, named = self.parts.arguments(batch)
+        with torch.enable_grad():
+            return shown_loss(self.function(*given, **named))
+
+
+def as_loop(training: Training, data: Mapping[str, np.ndarray], steps: int) -> Loop:
+    """The usual training as a step of its own, in which the hooks of its optimizer are traced, too."""
+    model, optimizer = training.model, training.optimizer
+
+    def step(model: nn.Module, optimizer: torch.optim.Optimizer, batch: Mapping[str, Tensor]) -> Tensor:
+        optimizer.zero_grad()
+        loss = training.objective.compute(model, batch)
+        loss.backward()  # type: ignore[no-untyped-call]
+        if training.clip_norm is not None:
+            trained = [parameter for group in optimizer.param_groups for parameter in group["params"]]
+            nn.utils.clip_grad_norm_(trained, training.clip_norm)
+        optimizer.step()
+        return loss
+
+    groups = optimizer.param_groups
+    rates = training.rates or [tuple(float(group["lr"]) for group in groups)] * steps
+    momenta = training.momenta or [tuple(momentum_of(group) for group in groups)] * steps
+    types = {name: torch.from_numpy(array[:0]).dtype for name, array in data.items()}
+    parts = Parts(
+        given=(model, optimizer), places=("model", "optimizer"), model=model, models=(model,), optimizers=(optimizer,),
+        schedulers=(), names={ALL_FIELDS: ALL_FIELDS}, data=tuple(data), types=types, prepare=None,
+    )  # fmt: skip
+    course = Course([_as_row(row) for row in rates], [tuple(row) for row in momenta])
+    return Loop(parts, step, (optimizer,), (course,), within=tuple(training.objects))
+
+
+def _as_row(row: float | Sequence[float]) -> float | tuple[float, ...]:
+    return tuple(row) if isinstance(row, Sequence) else row
+
+
+def _silent(one: Stepped) -> Callable[..., Any]:
+    """Nothing happens where a scheduler steps: its rates are known."""
+    return lambda *_, **__: None
+
+
+@contextmanager
+def unheard() -> Iterator[None]:
+    """Keep what a step prints to itself: once is enough."""
+    with redirect_stdout(StringIO()):
+        yield
+
+
+@contextmanager
+def answering_steps(objects: Sequence[Any], answer: Callable[[Any], Callable[..., Any]]) -> Iterator[None]:
+    """Let ``answer(object)`` be called instead of each object's ``step``."""
+    before = [one.__dict__.get("step") for one in objects]
+    answers = [answer(one) for one in objects]
+    for one, found in zip(objects, answers, strict=True):
+        one.__dict__["step"] = found
+    try:
+        yield
+    finally:
+        for one, own in zip(objects, before, strict=True):
+            if own is None:
+                del one.__dict__["step"]
+            else:
+                one.__dict__["step"] = own
+
+
+def shown_loss(returned: Any) -> Tensor:
+    """The loss that ``step`` returns; of several the first."""
+    while isinstance(returned, tuple | list | dict) and returned:
+        returned = next(iter(returned.values() if isinstance(returned, dict) else returned))
+    if isinstance(returned, int | float):
+        return torch.tensor(float(returned))
+    if isinstance(returned, Tensor) and returned.numel() == 1:
+        return returned.detach().reshape(()).float()
+    what = f"a tensor of shape {list(returned.shape)}" if isinstance(returned, Tensor) else type(returned).__name__
+    raise ObjectiveError(f"step returns {what}; let it end in `return loss`, the number that is shown")

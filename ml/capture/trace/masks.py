@@ -1,0 +1,185 @@
+"""Indexing by masks, as in ``x[mask]`` and ``torch.where(mask)``, while a model is traced: it gives a `Selection`."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.overrides import TorchFunctionMode, _get_current_function_mode_stack
+
+from solvent.ml.capture.builder import Refused
+from solvent.ml.capture.trace.selections import (
+    INSTEAD,
+    ONE_BY_ONE,
+    Selection,
+    apply_to_rows,
+    beside,
+    first_for_others,
+    refuse,
+)
+from solvent.ml.capture.trace.side_effects import as_traced
+
+Index = tuple[Any, ...]
+
+
+class Selecting(TorchFunctionMode):
+    """Makes selections, and does with them what a program can. Mutable: ``origins`` says how each mask was computed, so
+    that ``chosen == 3`` is the same mask wherever it stands; ``asked`` has the masks of which a condition says that
+    they select something, and ``emptied`` those that are to select nothing. ``uses`` has the rows that each parameter
+    meets, or none where it meets others."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.origins: dict[int, tuple[Tensor, Any]] = {}
+        self.uses: dict[int, tuple[Tensor, list[Selection | None]]] = {}
+        self.asked: list[Any] = []
+        self.emptied: list[Any] = []
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        kwargs = {name: as_traced(one) for name, one in (kwargs or {}).items()}
+        args = tuple(map(as_traced, args))
+        name = getattr(func, "__name__", "").strip("_")
+        if name in ("getitem", "setitem"):
+            index = args[1] if isinstance(args[1], tuple) else (args[1],)
+            if isinstance(args[0], Selection) or any(isinstance(one, Selection) or is_mask(one) for one in index):
+                return (self._read if name == "getitem" else self._write)(args[0], index, *args[2:])
+        if name in ("where", "nonzero", "argwhere") and len(args) == 1 and isinstance(args[0], Tensor):
+            places = self._places(args[0])
+            is_tuple = name == "where" or kwargs.get("as_tuple", False)
+            return places if is_tuple else places[0].like(torch.stack([one.rows for one in places], 1))
+        if name == "masked_select":
+            return self._read(*_both_expanded(*args[:2]))
+        given = [one for one in _flat((*args, *kwargs.values())) if isinstance(one, Tensor)]
+        found = [one for one in given if isinstance(one, Selection)]
+        if found:
+            if any(one.key != found[0].key for one in found):
+                raise Refused(f"rows that two masks select, whose numbers may differ; use one mask, or {INSTEAD}")
+            self._note_use(given, found[0])
+            return apply_to_rows(found[0], func, name, args, kwargs)
+        result = func(*args, **kwargs)
+        if torch.is_grad_enabled() and isinstance(result, Tensor) and result.grad_fn is not None:
+            self._note_use(given, None)
+        if name in ONE_BY_ONE or name in ("getitem", "sort"):
+            made = (name, *map(self.key_of, args), *map(self.key_of, kwargs.values()))
+            for place, one in enumerate(result if isinstance(result, tuple) else (result,)):
+                self.origins[id(one)] = one, (place, *made)
+        return result
+
+    def key_of(self, one: Any) -> Any:
+        """The same for everything that has the same values."""
+        if isinstance(one, Tensor):
+            if id(one) not in self.origins:
+                self.origins[id(one)] = one, ("tensor", id(one))
+            return (*self.origins[id(one)][1], one._version)
+        return tuple(map(self.key_of, one)) if isinstance(one, tuple | list) else one
+
+    def assume(self, mask: Tensor, is_emptied: bool = False) -> None:
+        """Let a mask select something, as a condition says; or nothing, though the condition holds."""
+        key = mask.key if isinstance(mask, Selection) else self.key_of(mask)
+        self.asked.append(key)
+        if isinstance(mask, Selection):
+            mask.is_asked = True
+        if is_emptied:
+            self.emptied.append(key)
+
+    def _note_use(self, given: list[Tensor], rows: Selection | None) -> None:
+        for one in given if torch.is_grad_enabled() else ():
+            if one.requires_grad and one.grad_fn is None:
+                self.uses.setdefault(id(one), (one, []))[1].append(rows)
+
+    def use_of(self, parameter: Tensor) -> Tensor | None:
+        """Whether conditions let a parameter be used; None where it is used anyway."""
+        _, uses = self.uses.get(id(parameter), (parameter, []))
+        masks = [use.mask.any() for use in uses if use is not None and use.is_asked]
+        return torch.stack(masks).any() if masks and len(masks) == len(uses) else None
+
+    def _read(self, source: Tensor, index: Index) -> Any:
+        """x[mask], x[mask, 0], x[places], x[places, :, 3]."""
+        first, *rest = index
+        if isinstance(source, Selection):
+            if first is not Ellipsis and not (isinstance(first, slice) and first == slice(None)):
+                raise refuse("a selection")
+            return source.like(source.rows[index])
+        if is_mask(first) and not any(isinstance(one, Tensor) for one in rest):
+            rows = source.flatten(0, first.dim() - 1)
+            return self._select(first, rows[(slice(None), *rest)] if rest else rows)
+        if first is None and len(rest) == 1:  # x[None, places], of which reshape makes rows again
+            return self._read(source, tuple(rest))
+        places = self._as_places(index)
+        one = next(one for one in places if isinstance(one, Selection))
+        if places[0] is not one:
+            raise refuse("a later dimension")
+        return one.like(source[tuple(other.rows if isinstance(other, Selection) else other for other in places)])
+
+    def _select(self, mask: Tensor, rows: Tensor) -> Selection:
+        """Those of the rows, one for each place of the mask, that it selects."""
+        key, flat = self.key_of(mask), (self._settled(mask) != 0).flatten()
+        return Selection.of(first_for_others(rows, flat), flat, key, key in self.asked)
+
+    def _settled(self, mask: Tensor) -> Tensor:
+        return torch.zeros_like(mask) if self.key_of(mask) in self.emptied else mask
+
+    def _write(self, target: Tensor, index: Index, value: Any) -> None:
+        """The same places written."""
+        first, *rest = index
+        if isinstance(target, Selection):
+            raise refuse("an assignment to a part")
+        if is_mask(first) and not any(isinstance(one, Tensor) for one in rest):
+            part = target[(*(slice(None),) * first.dim(), *rest)]
+            part.copy_(torch.where(beside(self._settled(first), part), self._rows(value, first, part), part))
+            return
+        places = self._as_places(index)
+        one = next(one for one in places if isinstance(one, Selection))
+        plain = tuple(other.rows if isinstance(other, Selection) else other for other in places)
+        new = value.rows if isinstance(value, Selection) else torch.as_tensor(value, dtype=target.dtype)
+        new = new.expand_as(target[plain])
+        count = beside(one.mask, new)
+        hit = torch.zeros_like(target).index_put(plain, count.expand_as(new).to(target.dtype), accumulate=True)
+        found = torch.zeros_like(target).index_put(plain, torch.where(count, new, 0), accumulate=True)
+        target.copy_(torch.where(hit != 0, found, target))
+
+    def _rows(self, value: Any, mask: Tensor, part: Tensor) -> Any:
+        """What is written, in the shape of what it is written to."""
+        if isinstance(value, Selection):
+            if value.key != self.key_of(mask):
+                raise Refused(f"rows that another mask selects, whose number may differ; use one mask, or {INSTEAD}")
+            return value.rows.reshape(part.shape)
+        if isinstance(value, Tensor) and value.dim() > part.dim() - mask.dim() and value.shape[0] != 1:
+            raise Refused(f"a fixed number of rows for what a mask selects; {INSTEAD}")
+        return value
+
+    def _as_places(self, index: Index) -> Index:
+        """An index with the places of its masks."""
+        return tuple(place for one in index for place in (self._places(one) if is_mask(one) else (one,)))
+
+    def _places(self, mask: Tensor) -> tuple[Selection, ...]:
+        """The coordinates of what a mask selects."""
+        places = torch.arange(mask.numel(), device=mask.device)
+        found = []
+        for size in reversed(mask.shape):
+            found.append(self._select(mask, places % size))
+            places = places // size
+        return tuple(reversed(found))
+
+
+def find_use(parameter: Tensor) -> Tensor | None:
+    """That of `Selecting.use_of`, while a model is traced."""
+    modes = [mode for mode in _get_current_function_mode_stack() if isinstance(mode, Selecting)]  # type: ignore[no-untyped-call]
+    return modes[-1].use_of(parameter) if modes else None
+
+
+def is_mask(one: Any) -> bool:
+    """Whether indexing by it selects."""
+    return isinstance(one, Tensor) and one.dtype == torch.bool and one.dim() > 0 and not isinstance(one, Selection)
+
+
+def _both_expanded(source: Tensor, mask: Tensor) -> tuple[Tensor, Index]:
+    source, mask = torch.broadcast_tensors(source, mask)  # type: ignore[no-untyped-call]
+    return source, (mask,)
+
+
+def _flat(values: Iterable[Any]) -> Iterable[Any]:
+    for one in values:
+        yield from _flat(one) if isinstance(one, tuple | list) else (one,)

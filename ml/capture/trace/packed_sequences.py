@@ -1,0 +1,145 @@
+"""Packed sequences, whose lengths are data, in a program, whose steps are the same for all data.
+
+What is packed is a `Selection` of all steps of all samples, one step after another, as PyTorch orders it. Recurrent
+layers take every step, and a sample that is over keeps what it had.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Any
+from unittest import mock
+
+import torch
+from torch import _VF, Tensor
+from torch.nn import functional
+
+from solvent.ml.capture.builder import Refused
+from solvent.ml.capture.trace.masks import Selecting
+from solvent.ml.capture.trace.selections import Selection, beside
+
+Hidden = tuple[Tensor, ...]
+"""What a layer carries from step to step: of an LSTM, its output and its cell."""
+
+
+@dataclass(frozen=True)
+class Lengths:
+    """In place of PyTorch's ``batch_sizes``, of which the first is asked for. ``going`` [steps, samples]: which samples
+    are not over yet."""
+
+    going: Tensor
+    device = torch.device("cpu")
+
+    def __getitem__(self, place: int) -> int:
+        if place != 0:
+            raise Refused("how many sequences are left at a step, which depends on the data")
+        return self.going.shape[1]
+
+    def size(self, _: int) -> int:
+        """The number of steps."""
+        return self.going.shape[0]
+
+
+@contextmanager
+def packing(selecting: Selecting) -> Iterator[None]:
+    """Replace PyTorch's functions for packed sequences."""
+
+    def pack(padded: Tensor, lengths: Tensor, batch_first: bool) -> tuple[Selection, Lengths]:
+        steps = padded.transpose(0, 1) if batch_first else padded
+        going = torch.arange(len(steps)).unsqueeze(1) < lengths
+        key = ("sequence", len(steps), selecting.key_of(lengths))
+        return Selection.of(steps.flatten(0, 1), going.flatten(), key), Lengths(going)
+
+    own = {"_pack_padded_sequence": pack, "_pad_packed_sequence": _pad}
+    own |= {name: _recurrent(getattr(_VF, name), cell) for name, cell in CELLS.items()}
+    with ExitStack() as stack:
+        for name, function in own.items():
+            stack.enter_context(mock.patch.object(_VF, name, function))
+        yield
+
+
+def _pad(data: Selection, lengths: Lengths, batch_first: bool, number: float, total: int) -> tuple[Tensor, Tensor]:
+    steps = _by_step(data, lengths)
+    found = torch.where(beside(lengths.going, steps), steps, number)
+    if total > len(steps):
+        more = found.new_full((total - len(steps), *found.shape[1:]), number)
+        found = torch.cat([found, more])
+    return found.transpose(0, 1) if batch_first else found, lengths.going.sum(0)
+
+
+def _by_step(data: Selection, lengths: Lengths) -> Tensor:
+    return data.rows.reshape(*lengths.going.shape, *data.rows.shape[1:])
+
+
+# -- Recurrent layers -------------------------------------------------------------------------------------------------
+
+
+def _lstm(given: Tensor, own: Tensor, hidden: Hidden) -> Hidden:
+    keep_in, forget, new, keep_out = (given + own).chunk(4, 1)
+    cell = forget.sigmoid() * hidden[1] + keep_in.sigmoid() * new.tanh()
+    return keep_out.sigmoid() * cell.tanh(), cell
+
+
+def _gru(given: Tensor, own: Tensor, hidden: Hidden) -> Hidden:
+    (reset, update, new), (own_reset, own_update, own_new) = given.chunk(3, 1), own.chunk(3, 1)
+    update = (update + own_update).sigmoid()
+    new = (new + (reset + own_reset).sigmoid() * own_new).tanh()
+    return ((hidden[0] - new) * update + new,)
+
+
+def _tanh(given: Tensor, own: Tensor, _: Hidden) -> Hidden:
+    return ((given + own).tanh(),)
+
+
+def _relu(given: Tensor, own: Tensor, _: Hidden) -> Hidden:
+    return ((given + own).relu(),)
+
+
+Cell = Callable[[Tensor, Tensor, Hidden], Hidden]
+CELLS: dict[str, Cell] = {"lstm": _lstm, "gru": _gru, "rnn_tanh": _tanh, "rnn_relu": _relu}
+"""PyTorch's names, and what a step makes of the input's share of its gates, the last output's, and what is carried."""
+
+
+def _recurrent(usual: Callable[..., Any], cell: Cell) -> Callable[..., Any]:
+    """A recurrent layer that takes packed sequences, too."""
+
+    def run(data: Any, lengths: Any, *given: Any) -> Any:
+        if not isinstance(lengths, Lengths):
+            return usual(data, lengths, *given)
+        start, weights, has_bias, layers, dropout, training, both_ways = given
+        if dropout and training and layers > 1:
+            raise Refused("dropout between the layers of packed sequences; use several layers of one, and nn.Dropout")
+        whole, ways = start if isinstance(start, tuple) else (start,), 1 + both_ways
+        each = len(weights) // (layers * ways)
+        if each != (4 if has_bias else 2):
+            raise Refused("packed sequences in an LSTM with proj_size; use a linear layer after it")
+        steps, last = _by_step(data, lengths), list[Hidden]()
+        for layer in range(layers):
+            outputs = []
+            for way in range(ways):
+                place = layer * ways + way
+                own = weights[place * each : (place + 1) * each]
+                found, hidden = _walk(cell, steps, lengths.going, own, tuple(one[place] for one in whole), way == 1)
+                outputs.append(found)
+                last.append(hidden)
+            steps = torch.cat(outputs, 2)
+        return data.like(steps.flatten(0, 1)), *(torch.stack(parts) for parts in zip(*last, strict=True))
+
+    return run
+
+
+def _walk(
+    cell: Cell, steps: Tensor, going: Tensor, weights: Sequence[Tensor], hidden: Hidden, backwards: bool
+) -> tuple[Tensor, Hidden]:
+    """All outputs in one direction, and what is carried in the end."""
+    inner, own, *biases = weights
+    given = functional.linear(steps, inner, biases[0] if biases else None)
+    outputs = list[Tensor]()
+    for step in reversed(range(len(steps))) if backwards else range(len(steps)):
+        new = cell(given[step], functional.linear(hidden[0], own, biases[1] if biases else None), hidden)
+        is_on = going[step].unsqueeze(1)
+        hidden = tuple(torch.where(is_on, after, before) for after, before in zip(new, hidden, strict=True))
+        outputs.append(hidden[0])
+    return torch.stack(outputs[::-1] if backwards else outputs), hidden

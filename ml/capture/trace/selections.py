@@ -1,0 +1,280 @@
+"""Rows that a mask selects, in a program, whose shapes are the same for all data.
+
+A `Selection` has a row for every place of the mask. Those that are not selected repeat the first one that is: they take
+part in what is done row by row, and are left out where rows are added up or averaged. What would mix rows in another
+way is refused.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any
+
+import torch
+from torch import Tensor
+
+from solvent.ml.capture.builder import Refused
+from solvent.ml.capture.trace.side_effects import Unread
+
+INSTEAD = "use torch.where, or multiply by the mask"
+Given = tuple[Any, ...]
+Named = Mapping[str, Any]
+
+_ELEMENTWISE = """
+    add radd sub rsub mul rmul truediv rtruediv div neg abs pow rpow square sqrt rsqrt reciprocal exp expm1 log log1p
+    sin cos tanh sigmoid logsigmoid softplus relu relu6 leaky_relu elu selu celu gelu silu mish hardtanh hardswish
+    hardsigmoid softsign clamp clamp_min clamp_max minimum maximum floor ceil round sign eq ne lt le gt ge logical_and
+    logical_or logical_not and or invert isnan isfinite nan_to_num where masked_fill lerp addcmul float double long int
+    bool to type type_as detach clone contiguous zeros_like ones_like full_like
+"""
+ONE_BY_ONE = frozenset(_ELEMENTWISE.split())
+"""Functions of single elements, as PyTorch names them, without underscores at either end."""
+LOSSES = frozenset(
+    (
+        "mse_loss", "l1_loss", "smooth_l1_loss", "huber_loss", "binary_cross_entropy",
+        "binary_cross_entropy_with_logits", "kl_div", "poisson_nll_loss", "soft_margin_loss",
+    )
+)  # fmt: skip
+"""Losses of single elements."""
+OF_ROWS = {
+    "linear": 2, "matmul": 2, "conv1d": 3, "conv2d": 4, "max_pool2d": 4, "avg_pool2d": 4, "adaptive_avg_pool2d": 4,
+    "group_norm": 2, "scaled_dot_product_attention": 3, "one_hot": 1, "embedding": 1,
+}  # fmt: skip
+"""Functions that treat each row by itself, and how many dimensions their argument has at least."""
+ALONG: dict[str, tuple[int, Any]] = {
+    **dict.fromkeys(("softmax", "log_softmax", "logsumexp", "sum", "mean", "prod", "var", "std", "any"), (1, None)),
+    **dict.fromkeys(("all", "amax", "amin", "max", "min", "argmax", "argmin", "cumsum", "unsqueeze"), (1, None)),
+    "squeeze": (1, None),
+    **dict.fromkeys(("flatten", "cat", "stack"), (1, 0)), **dict.fromkeys(("chunk", "split"), (2, 0)),
+    **dict.fromkeys(("normalize", "cosine_similarity"), (2, 1)), "glu": (1, -1), "norm": (2, None), "topk": (2, -1),
+}  # fmt: skip
+"""Functions along dimensions: at which place they are given, and what they are without."""
+
+
+class Selection(Tensor):
+    """Rows of which those count at which ``mask`` [N] holds. ``key`` is the same for all that one mask selects.
+    ``is_asked``: whether a condition before says that there are some."""
+
+    rows: Tensor
+    mask: Tensor
+    key: Any
+    is_asked: bool
+
+    @staticmethod
+    def of(rows: Tensor, mask: Tensor, key: Any, is_asked: bool = False) -> Selection:
+        one: Selection = torch.Tensor._make_wrapper_subclass(Selection, rows.shape, dtype=rows.dtype)
+        one.rows, one.mask, one.key, one.is_asked = rows, mask, key, is_asked
+        return one
+
+    @classmethod
+    def __torch_dispatch__(  # type: ignore[override]
+        cls, func: Any, types: Any, args: Any = (), kwargs: Any = None
+    ) -> Any:
+        raise refuse(str(func))
+
+    def like(self, rows: Any) -> Any:
+        """Other rows for the same places; several, where a function gives several."""
+        if isinstance(rows, tuple | list):
+            return type(rows)([self.like(one) for one in rows])
+        return Selection.of(rows, self.mask, self.key, self.is_asked)
+
+    def counting(self) -> Tensor:
+        """The rows, with 0 in all that do not count."""
+        return torch.where(beside(self.mask, self.rows), self.rows, 0)
+
+    def view(self, *sizes: Any) -> Any:
+        """PyTorch takes no number that depends on data."""
+        return self.like(_in_shape(self, "view", sizes))
+
+    def reshape(self, *sizes: Any) -> Any:
+        """As `view`."""
+        return self.like(_in_shape(self, "reshape", sizes))
+
+    @property
+    def count(self) -> Tensor:
+        return self.mask.sum()
+
+    @property
+    def divisor(self) -> Tensor:
+        """What a mean divides by."""
+        return self.count.clamp(min=1) if self.is_asked else self.count
+
+
+def refuse(what: str) -> Refused:
+    return Refused(f"{what} of what a mask selects, whose number depends on the data; {INSTEAD}")
+
+
+def beside(mask: Tensor, rows: Tensor) -> Tensor:
+    """A mask with further dimensions of size 1."""
+    return mask.reshape(*mask.shape, *(1,) * (rows.dim() - mask.dim()))
+
+
+def first_for_others(rows: Tensor, mask: Tensor) -> Tensor:
+    """The first selected row in place of all that are not selected."""
+    first = mask.float().argmax().reshape(1)
+    return torch.where(beside(mask, rows), rows, rows.detach().index_select(0, first))
+
+
+# -- Functions of selections ------------------------------------------------------------------------------------------
+
+
+def _plain(one: Any) -> Any:
+    """Selections as all their rows."""
+    if isinstance(one, tuple | list):
+        return type(one)(map(_plain, one))
+    return one.rows if isinstance(one, Selection) else one
+
+
+def apply_to_rows(one: Selection, func: Callable[..., Any], name: str, args: Given, named: Named) -> Any:
+    """A function of rows that one mask selects. Raises `Refused`."""
+    if name == "get":
+        return _attribute(one, func)
+    if name in ("size", "numel", "len", "dim"):
+        return _size(one, name, *args[1:], **named)
+    if name in ("index_add", "index_select"):
+        return _by_place(one, func, name, args)
+    if name in ("cross_entropy", "nll_loss"):
+        return _classify(one, func, args, named)
+    if name in ("view", "reshape", "expand"):
+        return one.like(_in_shape(one, name, args[1:] or tuple(named.values())))
+    if name in ("dropout", "dropout1d", "dropout2d", "alpha_dropout"):
+        if named.get("training", True) and named.get("p", 0.5) > 0:
+            raise Refused("dropout of what a mask selects; let it drop from all rows, before or after")
+        return one
+    plain, others = _plain(args), {key: _plain(value) for key, value in named.items()}
+    if name in LOSSES:
+        found = one.like(func(*plain, **others | {"reduction": "none"}))
+        return _reduce(found, others.get("reduction", "mean"))
+    if name in ("sum", "mean") and _meets_rows(one, name, args, named):
+        return _reduce_rows(one, name, args, named)
+    if not _goes_by_row(one, name, args, named):
+        raise refuse(name or str(func))
+    result = func(*plain, **others)
+    if name not in IN_PLACE and f"{name}_" != getattr(func, "__name__", ""):
+        return one.like(result)
+    if not isinstance(args[0], Selection):
+        raise refuse("a change")
+    args[0].rows = result
+    return args[0]
+
+
+IN_PLACE = frozenset(("iadd", "isub", "imul", "itruediv"))
+
+
+def _goes_by_row(one: Selection, name: str, args: Given, named: Named) -> bool:
+    """Whether a function treats each row by itself."""
+    rank = one.rows.dim()
+    if name in ONE_BY_ONE or name in IN_PLACE:
+        return all(_goes_beside(other, rank) for other in args if isinstance(other, Tensor))
+    if name == "matmul" and not (isinstance(args[0], Selection) and args[1].dim() <= 2):
+        return rank >= 3 and _are_selected(args)
+    if name == "scaled_dot_product_attention" and not _are_selected(args[:3]):
+        return False
+    if name in OF_ROWS:
+        return isinstance(args[0], Selection) and args[0].rows.dim() >= OF_ROWS[name]
+    if name in ("layer_norm", "rms_norm"):
+        return len(args[1]) < rank
+    if name in ("cat", "stack") and not _are_selected(args[0]):
+        return False
+    return name in ALONG and not _meets_rows(one, name, args, named)
+
+
+def _goes_beside(other: Tensor, rank: int) -> bool:
+    """Whether an operand is one for each row, or the same for all."""
+    if isinstance(other, Selection):
+        return other.rows.dim() == rank
+    return other.dim() < rank or (other.dim() == rank and other.shape[0] == 1)
+
+
+def _are_selected(given: Iterable[Any]) -> bool:
+    return all(isinstance(one, Selection) for one in given)
+
+
+def _meets_rows(one: Selection, name: str, args: Given, named: Named) -> bool:
+    """Whether a function along dimensions goes along that of the rows."""
+    at, without = ALONG[name]
+    given = named.get("dim", named.get("axis", named.get("start_dim", args[at] if len(args) > at else without)))
+    rank = one.rows.dim() + (name in ("unsqueeze", "stack"))
+    dims = given if isinstance(given, tuple | list) else (given,)
+    return any(dim is None or dim % rank == 0 for dim in dims)
+
+
+def _attribute(one: Selection, func: Callable[..., Any]) -> Any:
+    if func == Tensor.shape.__get__:  # type: ignore[attr-defined]
+        return (Unread(one.count), *one.rows.shape[1:])
+    found = func(one.rows)
+    if isinstance(found, Tensor):
+        raise refuse("an attribute")
+    return found
+
+
+def _size(one: Selection, name: str, dim: int | None = None) -> Any:
+    """How many there are: a number that is known once there are data."""
+    shape = (Unread(one.count), *one.rows.shape[1:])
+    if name == "dim":
+        return len(shape)
+    if name == "len":
+        raise refuse("len()")
+    if name == "numel":
+        return Unread(one.count * math.prod(one.rows.shape[1:]))
+    return shape if dim is None else shape[dim]
+
+
+def _by_place(one: Selection, func: Callable[..., Any], name: str, args: Given) -> Any:
+    """x.index_select(0, places) and x.index_add(0, places, rows)."""
+    source, dim, places, *given = args
+    if isinstance(source, Selection) or dim % source.dim() != 0 or not isinstance(places, Selection):
+        raise refuse(name)
+    if name == "index_select":
+        return one.like(func(source, dim, places.rows))
+    rows = given[0].counting() if isinstance(given[0], Selection) else given[0]
+    return func(source, dim, places.rows, rows)
+
+
+def _in_shape(one: Selection, name: str, sizes: Given) -> Any:
+    """As many rows in another shape."""
+    first, *rest = sizes[0] if isinstance(sizes[0], tuple | list) else sizes
+    is_same = name == "expand" or math.prod(rest) == math.prod(one.rows.shape[1:])
+    if not (isinstance(first, Unread) or (first == -1 and is_same)):
+        raise refuse("another number of rows")
+    return getattr(one.rows, name)(one.rows.shape[0], *rest)
+
+
+def _classify(one: Selection, func: Callable[..., Any], args: Given, named: Named) -> Any:
+    """Cross-entropy, in which classes of rows that do not count are ignored."""
+    logits, target, *others = args
+    if not (isinstance(target, Selection) and isinstance(logits, Selection)) or others:
+        raise refuse("the loss of a part")
+    if target.rows.is_floating_point():
+        each = one.like(func(logits.rows, target.rows, **{**named, "reduction": "none"}))
+        return _reduce(each, named.get("reduction", "mean"))
+    ignored = named.get("ignore_index", -100)
+    classes = torch.where(beside(one.mask, target.rows), target.rows, ignored)
+    if one.is_asked and named.get("reduction", "mean") == "mean":
+        shares = torch.ones(logits.rows.shape[1]) if named.get("weight") is None else named["weight"]
+        total = torch.where(classes != ignored, shares[classes.clamp(min=0)], 0).sum()
+        return func(logits.rows, classes, **{**named, "reduction": "sum"}) / torch.where(total > 0, total, 1)
+    result = func(logits.rows, classes, **named)
+    return one.like(result) if named.get("reduction") == "none" else result
+
+
+def _reduce(one: Selection, reduction: str) -> Any:
+    """What is left of a loss of every element."""
+    if reduction == "none":
+        return one
+    summed = one.counting().sum()
+    if reduction == "sum":
+        return summed
+    return summed / (one.divisor * (1 if reduction == "batchmean" else math.prod(one.rows.shape[1:])))
+
+
+def _reduce_rows(one: Selection, name: str, args: Given, named: Named) -> Any:
+    """A sum or a mean of all elements, or of all rows."""
+    given = named.get("dim", args[1] if len(args) > 1 else None)
+    if given is None:
+        return _reduce(one, name)
+    if given not in (0, (0,), [0]):
+        raise refuse(name)
+    summed = one.counting().sum(0, keepdim=named.get("keepdim", False))
+    return summed / one.divisor if name == "mean" else summed

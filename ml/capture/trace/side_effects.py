@@ -1,0 +1,111 @@
+"""What loops do that leaves no trace by itself: reading numbers for logs, writing to ``.data``, operators on lists."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.overrides import TorchFunctionMode
+
+from solvent.ml.capture.init.initializers import MOST_LISTED
+
+
+class Unread(float):
+    """What ``item()`` gives while nothing is computed yet, shown as nan. What is calculated with it is calculated with
+    its tensor; what is decided by it depends on data."""
+
+    tensor: Tensor
+
+    def __new__(cls, tensor: Tensor) -> Unread:
+        number = super().__new__(cls, "nan")
+        number.tensor = tensor
+        return number
+
+    def __bool__(self) -> bool:
+        return bool(self.tensor)
+
+    def __hash__(self) -> int:
+        return id(self)
+
+
+def _calculating(name: str) -> Callable[..., Any]:
+    """An operator of numbers, done to the tensor."""
+
+    def calculate(number: Unread, *others: Any) -> Any:
+        result = getattr(number.tensor, name)(*map(as_traced, others))
+        return result if any(isinstance(other, Tensor) for other in others) else Unread(result)
+
+    return calculate
+
+
+def as_traced(one: Any, outside: Mapping[int, Tensor] | None = None) -> Any:
+    if isinstance(one, Unread):
+        return one.tensor
+    if outside and isinstance(one, Tensor):
+        return outside.get(id(one), one)
+    if outside and isinstance(one, tuple | list) and type(one) in (tuple, list):
+        return type(one)(as_traced(part, outside) for part in one)
+    return one
+
+
+for _name in (
+    "add", "radd", "sub", "rsub", "mul", "rmul", "truediv", "rtruediv", "pow", "neg", "abs",
+    "lt", "le", "gt", "ge", "eq", "ne",
+):  # fmt: skip
+    setattr(Unread, f"__{_name}__", _calculating(f"__{_name}__"))
+
+
+class Outside(TorchFunctionMode):
+    """Finds larger tensors that a step reads, though neither its models and data nor itself made them: tables of a
+    schedule of noise, for one. Mutable."""
+
+    def __init__(self, known: Iterable[Tensor]) -> None:
+        super().__init__()
+        self.known = {tensor.untyped_storage()._cdata for tensor in known}
+        self.found: list[Tensor] = []
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        for tensor in _tensors(args):
+            if tensor.untyped_storage()._cdata not in self.known:
+                self._note(tensor)
+        result = func(*args, **(kwargs or {}))
+        self.known.update(tensor.untyped_storage()._cdata for tensor in _tensors([result]))
+        return result
+
+    def _note(self, tensor: Tensor) -> None:
+        self.known.add(tensor.untyped_storage()._cdata)
+        if tensor.numel() > MOST_LISTED and not tensor.requires_grad:
+            self.found.append(tensor)
+
+
+def _tensors(values: Iterable[Any]) -> Iterator[Tensor]:
+    for value in values:
+        if isinstance(value, Tensor) and value.layout == torch.strided:
+            yield value
+        elif isinstance(value, list | tuple):
+            yield from _tensors(value)
+
+
+class AsTraced(TorchFunctionMode):
+    """Does all this so that it is traced. ``outside``: what is traced for tensors from outside, by their identity."""
+
+    def __init__(self, outside: Mapping[int, Tensor]) -> None:
+        super().__init__()
+        self.outside = outside
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        if func == Tensor.data.__get__:  # type: ignore[attr-defined]
+            return args[0].detach()
+        if func == Tensor.data.__set__:  # type: ignore[attr-defined]
+            with torch.no_grad():
+                return args[0].detach().copy_(args[1])
+        if func is Tensor.item:
+            return Unread(args[0].detach())
+        name = getattr(func, "__name__", "")
+        if name.startswith("_foreach_"):
+            each, count = getattr(Tensor, name.removeprefix("_foreach_")), len(args[0])
+            rows = zip(*(one if isinstance(one, tuple | list) else [one] * count for one in args), strict=True)
+            return [each(*row, **(kwargs or {})) for row in rows]
+        return func(*(as_traced(one, self.outside) for one in args), **(kwargs or {}))

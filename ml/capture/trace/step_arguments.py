@@ -1,0 +1,131 @@
+"""What a task file's ``build`` makes for its ``step``: models, optimizers, schedulers, and anything else.
+
+``step`` is an ordinary training loop's body. It is given what ``build`` returned, in its order, and then fields of a
+batch: those that it names, else the first ones; a parameter called ``batch`` gets all of them, by name.
+"""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.optim.lr_scheduler import LRScheduler
+
+from solvent.ml.capture.trace.objective import KINDS, ObjectiveError, Preprocess, scale_bytes
+from solvent.ml.capture.trace.wrappers import unwrap, widen
+
+ALL_FIELDS = "batch"
+Step = Callable[..., Any]
+
+
+@dataclass(frozen=True)
+class Parts:
+    """``model`` holds every model, each under the name of its parameter; a single one is itself, with names as its own
+    ``state_dict`` has them. ``names``: for each further parameter of ``step`` the field that it gets."""
+
+    given: tuple[Any, ...]
+    places: tuple[str, ...]
+    model: nn.Module
+    models: tuple[nn.Module, ...]
+    optimizers: tuple[torch.optim.Optimizer, ...]
+    schedulers: tuple[LRScheduler, ...]
+    names: Mapping[str, str]
+    data: tuple[str, ...]
+    types: Mapping[str, torch.dtype]
+    prepare: Preprocess | None
+
+    @property
+    def fields(self) -> frozenset[str]:
+        """All that is used."""
+        return frozenset(self.data if ALL_FIELDS in self.names.values() else self.names.values())
+
+    def arguments(self, batch: Mapping[str, Tensor]) -> tuple[tuple[Any, ...], dict[str, Any]]:
+        """What ``step`` is called with."""
+        values = {name: self._as_given(name, tensor) for name, tensor in batch.items()}
+        return self.given, {
+            name: values if field == ALL_FIELDS else values[field] for name, field in self.names.items()
+        }
+
+    def describe_arguments(self) -> Iterator[str]:
+        """What each parameter of ``step`` is."""
+        for name, part in zip(self.places, self.given, strict=False):
+            yield f"{name}: {type(part).__name__}"
+        yield from (f"{name}: the field {field}" for name, field in self.names.items())
+
+    def _as_given(self, name: str, tensor: Tensor) -> Tensor:
+        """A field as a loader of the user's data would give it; bytes as floats in [0, 1]."""
+        if self.prepare is not None and name == self.data[0]:
+            return self.prepare(tensor)
+        if name in self.types:
+            return tensor != 0 if self.types[name] == torch.bool else tensor.to(self.types[name])
+        return tensor.long() if tensor.dtype == torch.int32 else scale_bytes(tensor)
+
+
+def find_parts(
+    built: Any,
+    step: Step,
+    data: Sequence[str],
+    prepare: Preprocess | None = None,
+    types: Mapping[str, torch.dtype] | None = None,
+) -> Parts:
+    """What ``build`` returned, and who gets which of the fields ``data``. Raises `ObjectiveError`."""
+    given = tuple(map(unwrap, built)) if isinstance(built, tuple | list) else (unwrap(built),)
+    places, names = bind_step(step, len(given), data)
+    models = {name: found for name, part in zip(places, given, strict=False) if (found := _as_model(part)) is not None}
+    optimizers = tuple(find_all(given, torch.optim.Optimizer))
+    if not models:
+        raise ObjectiveError("build returns no model: step is given what build returns, and data")
+    whole = next(iter(models.values())) if len(models) == 1 else nn.ModuleDict(models)
+    widen(whole)
+    return Parts(
+        given,
+        tuple(places),
+        whole,
+        tuple(models.values()),
+        optimizers,
+        tuple(find_all(given, LRScheduler)),
+        names,
+        tuple(data),
+        types or {},
+        prepare,
+    )
+
+
+def bind_step(step: Step, built: int, data: Sequence[str]) -> tuple[list[str], dict[str, str]]:
+    """The parameters of ``step``, and the field that each gets after the ``built`` first. Raises `ObjectiveError`."""
+    taken = [one for one in inspect.signature(step).parameters.values() if one.kind in KINDS]
+    places = [one.name for one in taken]
+    needed = [one.name for one in taken[built:] if one.default is inspect.Parameter.empty]
+    open_fields = [name for name in data if name not in places]
+    if len(places) < built or len([name for name in needed if name not in (*data, ALL_FIELDS)]) > len(open_fields):
+        raise ObjectiveError(
+            f"step takes {', '.join(places) or 'nothing'}; it is called with what build returns, in that order, which "
+            f"is {built}, and then with fields of the data, which are {', '.join(data)}"
+        )
+    names = {name: name for name in places[built:] if name in (*data, ALL_FIELDS)}
+    return places, names | dict(zip([name for name in needed if name not in names], open_fields, strict=False))
+
+
+def _as_model(part: Any) -> nn.Module | None:
+    """A part as one module, if it holds weights or buffers; so are lists and dictionaries of modules."""
+    if isinstance(part, tuple | list):
+        part = nn.ModuleList(one for one in part if isinstance(one, nn.Module))
+    elif isinstance(part, dict):
+        part = nn.ModuleDict({name: one for name, one in part.items() if isinstance(one, nn.Module)})
+    if not isinstance(part, nn.Module):
+        return None
+    return part if any(True for _ in (*part.parameters(), *part.buffers())) else None
+
+
+def find_all(part: Any, kind: type[Any]) -> Iterator[Any]:
+    """Everything of a kind among nested parts."""
+    if isinstance(part, kind):
+        inner = getattr(part, "optimizer", None)  # wrappers, as of accelerate, are optimizers that hold one
+        yield inner if kind is torch.optim.Optimizer and isinstance(inner, kind) else part
+    elif isinstance(part, tuple | list | dict):
+        for one in part.values() if isinstance(part, dict) else part:
+            yield from find_all(one, kind)

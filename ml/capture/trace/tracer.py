@@ -1,0 +1,366 @@
+"""A function of PyTorch, traced and lowered: the graph of what it computes becomes nodes of a program.
+
+It runs under fake tensors, so nothing is computed. Each operator of the graph is said in those of the chain by its rule
+in ``solvent.ml.capture.lowering``; what has none is refused, with the user's line that it comes from.
+"""
+
+from __future__ import annotations
+
+import copy
+import gc
+import logging
+import operator
+import warnings
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch._functorch._aot_autograd.functional_utils import from_fun, has_data_mutation, to_fun
+from torch._subclasses.fake_tensor import DataDependentOutputException, DynamicOutputShapeException, FakeTensor
+from torch._subclasses.functional_tensor import FunctionalTensorMode
+from torch.func import functionalize
+from torch.fx import traceback as fx_traceback
+from torch.fx.experimental.proxy_tensor import make_fx
+from torch.fx.experimental.symbolic_shapes import GuardOnDataDependentSymNode
+
+from solvent.ml.capture.builder import Builder, Ref, Refused, UnsupportedOperator, WrittenParameter
+from solvent.ml.capture.init.initializers import MOST_LISTED, list_numbers
+from solvent.ml.capture.lowering import RULES, Application, spread
+from solvent.ml.capture.lowering.complex_numbers import is_complex, lower_complex
+from solvent.ml.capture.lowering.views import OF_DTYPE
+from solvent.ml.capture.trace.branches import without_branches
+from solvent.ml.capture.trace.composites import by_definition
+from solvent.ml.capture.trace.conditions import Assuming
+from solvent.ml.capture.trace.decompositions import find_decompositions
+from solvent.ml.capture.trace.experts import asking_every_expert
+from solvent.ml.capture.trace.masks import Selecting
+from solvent.ml.capture.trace.objective import ObjectiveError
+from solvent.ml.capture.trace.packed_sequences import packing
+from solvent.ml.capture.trace.source_lines import keeping_whole_stacks, locate, locate_error
+from solvent.ml.progress import stage
+from solvent.runtime.vm.program import Input
+
+TORCH_DTYPES = {"f32": torch.float32, "i32": torch.int32, "u8": torch.uint8}
+DTYPE_NAMES = {dtype: name for name, dtype in TORCH_DTYPES.items()}
+STATE_DTYPES = {**DTYPE_NAMES, torch.int64: "i32", torch.bool: "i32"}
+"""How buffers are kept: counters and masks as i32."""
+
+
+def lower_function(
+    model: nn.Module,
+    builder: Builder,
+    function: Callable[..., list[Tensor]],
+    tensors: Mapping[str, Tensor],
+    trained: Sequence[str],
+    batch: Sequence[Input],
+    numbers: Mapping[str, Ref],
+) -> list[Ref]:
+    """Trace function(state dict, *batch) and lower its graph; returns one `Ref` per result. What the quick way of
+    tracing cannot do, or refuses, goes the thorough way, which knows the user's lines."""
+    arguments = [numbers[f"model.{name}"] for name in sorted(tensors)] + [numbers[source.name] for source in batch]
+    before = copy.deepcopy(vars(builder))
+    try:
+        return Walk(model, builder, _trace_quickly(model, function, tensors, trained, batch)).run(arguments)
+    except UnsupportedOperator:
+        vars(builder).update(before)
+    return Walk(model, builder, trace_function(model, function, tensors, trained, batch)).run(arguments)
+
+
+def trace_function(
+    model: nn.Module,
+    function: Callable[..., list[Tensor]],
+    tensors: Mapping[str, Tensor],
+    trained: Sequence[str],
+    batch: Sequence[Input],
+) -> torch.fx.GraphModule:
+    """The graph of function(state dict, *batch), whose inputs are the tensors in the order of their names, then the
+    batch. Nothing in it writes into a tensor."""
+    names, _, examples = _arguments(tensors, trained, batch)
+    graph = _trace_conditions(model, _flatten(function, tensors), examples)
+    _refuse_writes(model, graph, dict(zip(graph.graph.find_nodes(op="placeholder"), names, strict=False)), trained)
+    if any(_mutates(node) for node in graph.graph.nodes):
+        again = torch.fx.Interpreter(graph)
+        with fx_traceback.preserve_node_meta(), torch.no_grad():  # the graph has the gradients already
+            graph = _trace(model, functionalize(again.run, remove="mutations"), examples)
+    return graph
+
+
+def _trace_conditions(model: nn.Module, function: Callable[..., Any], examples: list[Tensor]) -> torch.fx.GraphModule:
+    """Read from masks, and go where they select something, unless an error waits there."""
+    denied: list[int] = []
+    while True:
+        with Selecting() as selecting, packing(selecting), Assuming(selecting, denied) as assuming:
+            try:
+                return _trace(model, function, examples)
+            except UnsupportedOperator as error:
+                if assuming.asked in (0, *denied) or isinstance(error.__cause__, (Refused, *OPEN)):
+                    raise
+                denied.append(assuming.asked)
+
+
+def _trace_quickly(
+    model: nn.Module,
+    function: Callable[..., list[Tensor]],
+    tensors: Mapping[str, Tensor],
+    trained: Sequence[str],
+    batch: Sequence[Input],
+) -> torch.fx.GraphModule:
+    """As `trace_function` in one pass instead of two, by a graph that does not know the user's lines. Raises
+    `UnsupportedOperator` for what only that one can tell."""
+    _, flags, examples = _arguments(tensors, trained, batch)
+    flat, written = _flatten(function, tensors), False
+
+    def functional(*arguments: Tensor) -> list[Any]:
+        nonlocal written
+        with FunctionalTensorMode():
+            wrapped = [to_fun(one) for one in arguments]
+            results = flat(*wrapped)
+            written = any(has_data_mutation(one) for one, flag in zip(wrapped, flags, strict=False) if flag)
+            return [from_fun(one) for one in results]
+
+    graph = _trace(model, functional, examples, is_quick=True)
+    if written:
+        raise UnsupportedOperator("the training step", "an unknown line", "it writes into a parameter")
+    return graph
+
+
+def _arguments(
+    tensors: Mapping[str, Tensor], trained: Sequence[str], batch: Sequence[Input]
+) -> tuple[list[str], list[bool], list[Tensor]]:
+    """The tensors' names in order, which of them are trained, and examples of all that a traced function is given."""
+    names = sorted(tensors)
+    flags = [name in trained for name in names]
+    examples = [_example(tensors[name]).requires_grad_(flag) for name, flag in zip(names, flags, strict=True)]
+    return names, flags, examples + [torch.zeros(one.shape, dtype=TORCH_DTYPES[one.dtype]) for one in batch]
+
+
+def _flatten(function: Callable[..., list[Tensor]], tensors: Mapping[str, Tensor]) -> Callable[..., list[Tensor]]:
+    """The function with its state as single arguments."""
+    names = sorted(tensors)
+
+    def flat(*arguments: Tensor) -> list[Tensor]:
+        state = {name: tensor.to(tensors[name].dtype) for name, tensor in zip(names, arguments, strict=False)}
+        return function(state, *arguments[len(names) :])
+
+    return flat
+
+
+def _example(tensor: Tensor) -> Tensor:
+    """A tensor as the state holds it."""
+    return tensor.detach().to(TORCH_DTYPES[STATE_DTYPES[tensor.dtype]], copy=True)
+
+
+def _trace(
+    model: nn.Module, function: Callable[..., Any], examples: list[Tensor], is_quick: bool = False
+) -> torch.fx.GraphModule:
+    decompositions = find_decompositions(*RULES, *WHY)
+    if is_quick:  # gradients are traced above it, and a third of a recurrent layer's operations are one of these
+        unchanged = torch.ops.aten.detach.default, torch.ops.aten.alias.default
+        decompositions = decompositions | dict.fromkeys(unchanged, lambda tensor: tensor)
+    # mkldnn has recurrent layers of its own; without it they are traced step by step.
+    with (
+        _quiet(), _keeping_garbage(), keeping_whole_stacks(), asking_every_expert(), without_branches(),
+        by_definition(), torch.backends.mkldnn.flags(enabled=False),
+    ):  # fmt: skip
+        try:
+            tracer = make_fx(
+                function,
+                decompositions,
+                "fake",
+                record_stack_traces=not is_quick,
+                _allow_non_fake_inputs=True,
+            )
+            return tracer(*examples)
+        except ObjectiveError:
+            raise
+        except Exception as error:  # whatever the user's code raises
+            source, reason = locate_error(error, model), (str(error) or type(error).__name__).splitlines()[0]
+            if isinstance(error, Refused):
+                raise UnsupportedOperator("an operation", source, str(error)) from error
+            if "FunctionalTensor" in reason:  # which belongs to another trace
+                raise UnsupportedOperator(EARLIER, source, KEPT) from error
+            if isinstance(error, OPEN):
+                raise UnsupportedOperator("a branch or shape", source, DEPENDS_ON_DATA) from error
+            raise UnsupportedOperator("the training step", source, f"it cannot be traced: {reason}") from error
+
+
+@contextmanager
+def _keeping_garbage() -> Iterator[None]:
+    """Nearly all that a trace makes stays, so that looking through it again and again frees nothing."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
+
+
+@contextmanager
+def _quiet() -> Iterator[None]:
+    """Keep torch from printing what the exception says anyway."""
+    log = logging.getLogger("torch._subclasses.fake_tensor")
+    before, log.disabled = log.disabled, True
+    try:
+        with warnings.catch_warnings():
+            warnings.simplefilter("ignore")
+            yield
+    finally:
+        log.disabled = before
+
+
+OPEN = GuardOnDataDependentSymNode, DataDependentOutputException, DynamicOutputShapeException
+"""What PyTorch raises where something depends on numbers that are not there yet."""
+DEPENDS_ON_DATA = (
+    "it depends on the data or on chance, but a program is the same at every step; use torch.where or x[mask], and set "
+    "what skips layers by chance, such as layerdrop, to 0"
+)
+INTO_THE_MODEL = "make the loss or teacher that holds it a part of the model, or let build return it to a function step"
+EARLIER = "a tensor of an earlier call"
+KEPT = "a layer keeps it in an attribute, and a program keeps buffers only; use register_buffer"
+DECOMPOSES = (
+    "matrices are taken apart by Cholesky only: do it in build if the matrix never changes, or use solve() for a "
+    "pseudo-inverse and spectral_norm for the largest singular value"
+)
+DENSE = "tensors are dense in a program; use to_dense() in build, or index_add over the edges"
+WHY = {
+    **dict.fromkeys(
+        (
+            "aten._local_scalar_dense.default", "aten.nonzero.default", "aten.masked_select.default",
+            "aten._unique2.default",
+        ),
+        (DEPENDS_ON_DATA,),
+    ),
+    **dict.fromkeys(
+        (
+            "aten._linalg_svd.default", "aten._linalg_eigh.default", "aten.linalg_eig.default",
+            "aten.linalg_qr.default", "aten.geqrf.default", "aten.linalg_lstsq.default",
+        ),
+        (DECOMPOSES,),
+    ),
+    "aten._sparse_addmm.default": (DENSE,),
+}  # fmt: skip
+"""Explanations of operators that no program can have."""
+SAYS_WHY = ("aten.index.Tensor", "aten.index_put.default")
+"""Operators whose rules tell more about a shape that depends on data."""
+SILENT_WRITES = {"aten.native_batch_norm.default": ((3, 3), (4, 4))}
+"""Operators that write to arguments though their schema does not say so: (argument, position of its new value)."""
+
+
+def _mutates(node: torch.fx.Node) -> bool:
+    return isinstance(node.target, torch._ops.OpOverload) and node.target._schema.is_mutable
+
+
+def _refuse_writes(
+    model: nn.Module, graph: torch.fx.GraphModule, inputs: Mapping[torch.fx.Node, str], trained: Sequence[str]
+) -> None:
+    """Raise `UnsupportedOperator` where the step writes into a parameter that the optimizer updates."""
+    owner = dict(inputs)
+    for node in graph.graph.nodes:
+        if not isinstance(node.target, torch._ops.OpOverload):
+            continue
+        for place, argument in enumerate(node.target._schema.arguments):
+            given = node.args[place] if place < len(node.args) else None
+            if argument.alias_info is None or not isinstance(given, torch.fx.Node) or given not in owner:
+                continue
+            if argument.alias_info.is_write and owner[given] in trained:
+                why = f"it writes into the parameter {owner[given]}, which only the optimizer may change; use a buffer"
+                raise WrittenParameter(str(node.target), locate(node.stack_trace or "", model), why)
+            owner[node] = owner[given]
+
+
+def _memory(node: torch.fx.Node) -> tuple[bool, bool]:
+    """Whether the first argument lies in C order in PyTorch's memory, and from its start."""
+    given = node.args[0] if node.args else None
+    source = given.meta.get("val") if isinstance(given, torch.fx.Node) else None
+    return (source.is_contiguous(), source.storage_offset() == 0) if isinstance(source, Tensor) else (False, False)
+
+
+class Walk:
+    """Mutable: one pass over a traced graph that lowers node after node."""
+
+    def __init__(self, model: nn.Module, builder: Builder, graph: torch.fx.GraphModule) -> None:
+        self.model = model
+        self.builder = builder
+        self.graph = graph
+        self.results: dict[torch.fx.Node, Any] = {}
+
+    def run(self, arguments: Sequence[Ref]) -> list[Ref]:
+        remaining = iter(arguments)
+        with stage("lowering", len(self.graph.graph.nodes), "operators") as advance:
+            for done, node in enumerate(self.graph.graph.nodes, 1):
+                advance(done)
+                if node.op == "placeholder":
+                    self.results[node] = next(remaining)
+                elif node.op == "output":
+                    return list(self._resolve(node.args[0]))
+                elif node.op == "get_attr":
+                    self.results[node] = self.constant(node)
+                elif node.users:
+                    self.results[node] = self.lower(node)
+        raise AssertionError("a traced graph ends in an output")
+
+    def _resolve(self, argument: Any) -> Any:
+        return torch.fx.map_arg(argument, lambda node: self.results[node])
+
+    def lower(self, node: torch.fx.Node) -> Any:
+        """What a node gives: a `Ref`, or a tuple of them. Raises `UnsupportedOperator`."""
+        args, kwargs = self._resolve(node.args), self._resolve(node.kwargs)
+        if node.target is operator.getitem:
+            return args[0][args[1]]
+        name = str(node.target)
+        result = node.meta.get("val")
+        complex_result = isinstance(result, Tensor) and result.dtype.is_complex
+        with_complex = complex_result or any(map(is_complex, args))
+        if name not in RULES and not with_complex:
+            raise UnsupportedOperator(name, locate(node.stack_trace or "", self.model), *WHY.get(name, ()))
+        shape, dtype = (tuple(result.shape), result.dtype) if isinstance(result, Tensor) else ((), None)
+        several = result if isinstance(result, tuple | list) else ()
+        shapes = tuple(tuple(one.shape) for one in several if isinstance(one, Tensor))
+        if name not in SAYS_WHY and any(not isinstance(size, int) for one in (shape, *shapes) for size in one):
+            raise UnsupportedOperator(name, locate(node.stack_trace or "", self.model), DEPENDS_ON_DATA)
+        application = Application(name, tuple(args), dict(kwargs), shape, dtype, shapes, *_memory(node))
+        try:
+            lowered = (lower_complex if with_complex else RULES[name])(self.builder, application)
+        except Refused as refusal:
+            raise UnsupportedOperator(name, locate(node.stack_trace or "", self.model), str(refusal)) from None
+        for argument, position in SILENT_WRITES.get(name, ()):
+            written = node.args[argument]
+            if isinstance(written, torch.fx.Node):
+                self.results[written] = lowered[position]
+        if isinstance(result, Tensor) and not complex_result:
+            if result.dtype not in OF_DTYPE:
+                why = f"it gives {result.dtype}; a program has float32, integers up to 32 bits and bool"
+                raise UnsupportedOperator(name, locate(node.stack_trace or "", self.model), why)
+            lowered = spread(self.builder, lowered, shape)
+            found = self.builder.dtype(lowered), self.builder.shape(lowered)
+            assert found == (OF_DTYPE[result.dtype], shape), f"{name} gives {shape}, its rule {found}"
+        return lowered
+
+    def constant(self, node: torch.fx.Node) -> Ref:
+        """A tensor that the traced code made or found by itself. Raises `UnsupportedOperator`."""
+        value = getattr(self.graph, str(node.target))
+        if isinstance(value, FakeTensor):
+            raise UnsupportedOperator(EARLIER, locate(node.stack_trace or "", self.model), KEPT)
+        if isinstance(value, Tensor) and value.requires_grad:
+            why = f"it is read from outside of the model; {INTO_THE_MODEL}"
+            raise UnsupportedOperator("a parameter", locate(node.stack_trace or "", self.model), why)
+        if isinstance(value, torch.Generator):
+            why = "a program draws from the seed of its task; leave generator= out"
+            raise UnsupportedOperator("a generator", locate(node.stack_trace or "", self.model), why)
+        if isinstance(value, Tensor) and value.dtype == torch.float32 and value.numel() == 0:
+            return spread(self.builder, self.builder.constant(0.0), tuple(value.shape))
+        if isinstance(value, Tensor) and value.dtype == torch.float32 and value.numel() > 0:
+            first = value.reshape(-1)[0]
+            if bool((value == first).all()):
+                return self.builder.constant(float(first), tuple(value.shape))
+        if isinstance(value, Tensor) and value.dtype in STATE_DTYPES and 0 < value.numel() <= MOST_LISTED:
+            listed = list_numbers(self.builder, value)
+            return self.builder.note_bool(listed) if value.dtype == torch.bool else listed
+        raise UnsupportedOperator(
+            f"constant {node.target}",
+            locate(node.stack_trace or "", self.model),
+            f"a tensor made outside the model; use register_buffer, or {INTO_THE_MODEL}",
+        )

@@ -1,0 +1,130 @@
+"""What people wrap around a training to make it fast: seen through, since it does not change what is learned.
+
+`seeing_through` lets ``torch.compile`` and checkpointing do nothing, and has float32 wherever bfloat16 or float16 is
+asked for (autocast, ``half()``, Muon), which is wider. Loss scaling is then of no use, and does nothing either.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Any
+from unittest import mock
+
+import torch
+from torch import Tensor, nn
+from torch.amp.autocast_mode import autocast
+from torch.amp.grad_scaler import GradScaler
+from torch.overrides import TorchFunctionMode
+from torch.utils import checkpoint
+
+from solvent.ml.capture.init.provenance import noting_origins
+
+NARROW = {torch.bfloat16, torch.float16}
+NARROWING = {Tensor.bfloat16, Tensor.half}
+RECOMPUTATION = "_checkpoint_without_reentrant_generator" + ("_impl" if torch.__version__ >= "2.14.0.dev0" else "")
+"""The generator in ``torch.utils.checkpoint`` that sets up non-reentrant checkpointing."""
+
+
+@dataclass
+class Seen:
+    """What was found. Mutable."""
+
+    is_widened: bool = False
+
+    @property
+    def note(self) -> str:
+        """A sentence for the user, if there is anything to say."""
+        return "What asks for bfloat16 or float16 is trained in float32, which is wider." if self.is_widened else ""
+
+
+class _Wider(TorchFunctionMode):
+    """Gives float32 where a narrower type is asked for."""
+
+    def __init__(self, seen: Seen) -> None:
+        super().__init__()
+        self.seen = seen
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        kwargs = kwargs or {}
+        if func in NARROWING:
+            func, args = Tensor.to, (args[0], torch.float16)
+        if any(isinstance(one, torch.dtype) and one in NARROW for one in (*args, *kwargs.values())):
+            self.seen.is_widened = True
+            args = tuple(_widen(one) for one in args)
+            kwargs = {name: _widen(one) for name, one in kwargs.items()}
+            result = func(*args, **kwargs)
+            return result.clone() if func is Tensor.to and result is args[0] else result  # as a cast would give
+        return func(*args, **kwargs)
+
+
+def _widen(one: Any) -> Any:
+    return torch.float32 if isinstance(one, torch.dtype) and one in NARROW else one
+
+
+_ACTIVE: list[Seen] = []
+"""Mutable: what `seeing_through` has found so far, while it lasts."""
+
+
+@contextmanager
+def seeing_through() -> Iterator[Seen]:
+    """Let wrappers do nothing meanwhile. Inside of another one, it is that one."""
+    if _ACTIVE:
+        yield _ACTIVE[0]
+        return
+    seen = Seen()
+    enter = autocast.__enter__
+
+    def enter_disabled(one: autocast) -> Any:
+        if one._enabled:
+            seen.is_widened, one._enabled = True, False
+        return enter(one)  # type: ignore[no-untyped-call]
+
+    set_default = torch.set_default_dtype
+
+    def set_wider_default(kind: torch.dtype) -> None:  # as `from_pretrained` does for a checkpoint in half precision
+        seen.is_widened |= kind in NARROW
+        set_default(_widen(kind))
+
+    own = [
+        (torch, "compile", _compile),
+        (nn.parallel, "DistributedDataParallel", lambda model, **_: nn.DataParallel(model)),
+        (torch, "set_default_dtype", set_wider_default),
+        (autocast, "__enter__", enter_disabled),
+        (checkpoint.CheckpointFunction, "apply", lambda function, _, *given: function(*given)),
+        (checkpoint, RECOMPUTATION, lambda *_, **__: iter((None,))),
+        (GradScaler, "is_enabled", lambda _: False),
+        (GradScaler, "scale", lambda _, outputs: outputs),
+        (GradScaler, "unscale_", lambda *_: None),
+        (GradScaler, "step", lambda _, optimizer, *given, **named: optimizer.step(*given, **named)),
+        (GradScaler, "update", lambda *_, **__: None),
+    ]
+    with ExitStack() as stack:
+        for owner, name, answer in own:
+            stack.enter_context(mock.patch.object(owner, name, answer))
+        stack.enter_context(_Wider(seen))
+        _ACTIVE.append(seen)
+        stack.callback(_ACTIVE.clear)
+        yield seen
+
+
+def _compile(model: Callable[..., Any] | None = None, **_: Any) -> Any:
+    """``torch.compile``, also as a decorator with options."""
+    return model if model is not None else lambda function: function
+
+
+def unwrap(model: Any) -> Any:
+    """A model that was compiled before, or spread over graphics cards, as it was."""
+    while isinstance(model, nn.DataParallel) or hasattr(model, "_orig_mod"):
+        model = model.module if isinstance(model, nn.DataParallel) else model._orig_mod
+    return model
+
+
+def widen(model: nn.Module) -> None:
+    """Bring weights that came in a narrower type to float32."""
+    if any(tensor.dtype in NARROW for tensor in (*model.parameters(), *model.buffers())):
+        with noting_origins():
+            model.float()
+        for seen in _ACTIVE:
+            seen.is_widened = True

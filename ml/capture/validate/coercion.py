@@ -1,0 +1,74 @@
+"""Data that PyTorch does not take as they are, though there is no doubt what is meant.
+
+Files do not say whether a number is a class or an amount, or whether a target is a column. Nothing is changed of data
+that model and loss take.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from itertools import combinations
+
+import numpy as np
+import torch
+from torch import nn
+
+from solvent.ml.capture.trace.eager import Training
+from solvent.ml.capture.trace.objective import OF_FRACTIONS, TARGETS, is_of_classes
+from solvent.ml.capture.validate.samples import is_taken
+from solvent.ml.training.data import Dataset
+from solvent.ml.training.dtypes import narrow
+
+Fit = Callable[[Dataset], Dataset]
+FUNCTIONS = tuple(
+    getattr(nn.functional, name)
+    for name in ("mse_loss", "l1_loss", "smooth_l1_loss", "huber_loss", "binary_cross_entropy_with_logits")
+)
+"""Losses that compare one number with one."""
+
+
+def fit_data(begin: Callable[[Dataset], Training], train: Dataset, test: Dataset, size: int) -> tuple[Dataset, Dataset]:
+    """Both, with the fewest changes by which the training that ``begin`` makes for them takes a batch of ``size``."""
+    fits, first = list(_find_fits(begin(train), train)), train.take(slice(size))
+    for count in range(len(fits) + 1 if fits else 0):
+        for chosen in combinations(fits, count):
+            tried = _apply(chosen, first)
+            if is_taken(begin(tried), tried):
+                return _apply(chosen, train), _apply(chosen, test)
+    return train, test
+
+
+def _apply(fits: tuple[Fit, ...], data: Dataset) -> Dataset:
+    for fit in fits:
+        data = fit(data)
+    return data
+
+
+def _find_fits(training: Training, data: Dataset) -> Iterator[Fit]:
+    objective, loss = training.objective, training.objective.loss
+    if len(objective.inputs) != 1 or len(objective.targets) != 1:
+        return
+    given, target = objective.inputs[0].field, objective.targets[0].field
+    if given in TARGETS and target not in TARGETS:
+        given, target = target, given
+        yield lambda one: replace(one, fields=dict(reversed(one.fields.items())))
+    if data.fields[given].dtype == np.int32:
+        yield lambda one: replace(one, types={**one.types, given: "float32"})
+    labels = data.fields[target]
+    if is_of_classes(loss) and labels.dtype == np.float32 and labels.ndim == 1 and (labels == np.floor(labels)).all():
+        yield _changing(target, lambda array: narrow(target, array.astype(np.int64)))
+    if is_of_classes(loss) and labels.dtype != np.float32 and labels.shape[1:] == (1,):
+        yield _changing(target, lambda array: array[:, 0])
+    is_table = given == "features" and bool(data.note)
+    if is_table and labels.ndim == 1 and (isinstance(loss, OF_FRACTIONS) or loss in FUNCTIONS):
+        yield _changing(target, lambda array: narrow(target, array.astype(np.float64))[:, None])
+
+
+def _changing(name: str, change: Callable[[np.ndarray], np.ndarray]) -> Fit:
+    return lambda data: replace(data, fields={**data.fields, name: change(data.fields[name])})
+
+
+def types_of(data: Dataset) -> dict[str, torch.dtype]:
+    """Those of the fields that a model gets otherwise than they are kept."""
+    return {name: getattr(torch, kind) for name, kind in data.types.items()}

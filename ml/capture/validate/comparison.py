@@ -1,0 +1,335 @@
+"""Does the captured program train as PyTorch does? Both take a few steps, from the same weights, on the same batches
+and with the same random numbers.
+
+What is a difference, and what is rounding, PyTorch tells itself: it trains a second time, with gradients of weights
+that are off by one rounding. The program may be off by `MARGIN` times as much as that.
+
+::
+
+    SolventError
+    └── DifferentTraining    the program would train something else than PyTorch does, or PyTorch cannot train it at all
+
+For each file the latest comparison is cached, so that pricing a task and then submitting it compares once. The key is a
+digest of the programs, their inputs, and every Python file that is loaded.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import math
+import os
+import sys
+import warnings
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from itertools import islice
+from pathlib import Path
+from typing import NamedTuple
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from solvent.ml.capture.task import KEY, CapturedTask, training_mode
+from solvent.ml.capture.trace.eager import Batch, Draws, Trainable, putting_back
+from solvent.ml.capture.trace.tracer import TORCH_DTYPES
+from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
+from solvent.ml.exact.executor import Executor
+from solvent.ml.progress import stage
+from solvent.ml.training.atomic_files import write_atomically
+from solvent.ml.training.bundle import BundleRecord, hash_weights
+from solvent.ml.training.data import Dataset
+from solvent.ml.training.hashing import join_roots
+from solvent.ml.training.job import standalone_job
+from solvent.ml.training.large_arrays import room_for
+from solvent.places import data_path
+from solvent.runtime.codec import encode, replace
+from solvent.runtime.errors import SolventError
+from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.gas import step_time
+from solvent.runtime.vm.program import Named, Program
+
+FIRST_STEPS, STEPS_AT_THE_TOP = 3, 2
+"""How many steps are compared from the start, and at the schedule's highest rate."""
+LONG_STEP = 2e10
+"""Scalar operations of a step above which only one of each is compared."""
+MARGIN = 16.0
+"""A correct program is off by up to 1.6 times what one rounding of the weights does to PyTorch."""
+FLOOR = 1e-5
+"""Relative to a tensor's largest element: what different orders of summation do where weights have no say."""
+SMALLEST = 1e-2
+"""Weights that are all below it are compared with it: many start as zeros."""
+LOOKS = (1, 4, 16, 64, 64, 256, 256, 1024, 1024, 1024)
+"""By how many roundings PyTorch's weights are off in one training after another, until a difference is explained. A
+first look mostly does; the others find numbers so near to a kink, as of ReLU, that they fall on either side."""
+
+Distances = list[dict[str, float]]
+"""For every step and tensor ("loss" too), the largest difference of an element."""
+
+
+OTHERWISE = "this would not train as PyTorch does"
+
+
+class DifferentTraining(SolventError):
+    """The program would train something else than PyTorch does, or PyTorch cannot train it at all."""
+
+
+@dataclass(frozen=True)
+class Course:
+    """What both sides are given: numbers of steps in the schedule, and a batch and the random numbers of each."""
+
+    steps: Sequence[int]
+    batches: Sequence[Batch]
+    draws: Sequence[Draws]
+
+
+@dataclass
+class Reference:
+    """How PyTorch trains. Mutable while it is recorded: after every step its loss and a copy of its state."""
+
+    states: list[dict[str, Tensor]] = field(default_factory=list)
+
+    def measure(self, steps: Iterator[dict[str, Tensor]], what: str = "another run") -> Distances:
+        """How far another training of the same steps is from this one. ``what`` names it in progress reports."""
+        distances: Distances = []
+        with stage(f"comparing {what} with PyTorch", len(self.states), "steps") as advance:
+            for wanted, found in zip(self.states, steps, strict=True):
+                distances.append({name: _distance(one, found[name]) for name, one in wanted.items() if name in found})
+                advance(len(distances))
+        return distances
+
+
+def _distance(one: Tensor, other: Tensor) -> float:
+    """The largest difference of an element; infinite where only one of them is a number."""
+    if one.dtype == other.dtype == torch.float32 and one.numel():
+        largest = _largest_element(one - other)
+        if math.isfinite(largest):  # as nearly always, and soon found
+            return largest
+    if torch.equal(one, other):
+        return 0.0
+    apart = (one.double() - other.double()).abs()
+    apart[(one == other) | (one.isnan() & other.isnan())] = 0.0
+    return float(apart.nan_to_num(nan=float("inf")).max())
+
+
+def _largest_element(tensor: Tensor) -> float:
+    """The largest absolute value, found without another tensor of that size; NaN where there is one."""
+    least, most = tensor.aminmax()
+    return max(-float(least), float(most))
+
+
+def compare_training(captured: CapturedTask, training: Trainable, data: Dataset) -> int:
+    """The number of steps over which the program trained as PyTorch does. Raises `DifferentTraining`."""
+    with stage("comparing with PyTorch"):
+        return _compare(captured, training, _plan(captured, training, data))
+
+
+def _compare(captured: CapturedTask, training: Trainable, course: Course) -> int:
+    try:
+        reference = _record(training, course)
+    except LeftByTheCapture:
+        return 0
+    first = course.batches[0], course.draws[0]
+    frozen = find_frozen(training, *first)
+    if frozen is not None:
+        raise DifferentTraining(f"{OTHERWISE}: {frozen}")
+    ours, drift = reference.measure(_by_program(captured, training, course), "the program"), list[dict[str, float]]()
+    difference, enough = Difference("", 0.0), 0.0
+    for roundings in LOOKS:
+        if roundings < enough:
+            continue  # it would explain nothing more
+        with _running(training):
+            nudged = reference.measure(_by_pytorch(training, course, roundings), "a perturbed run")
+        drift = [_largest(*both) for both in zip(drift or nudged, nudged, strict=True)]
+        found = _first_difference(reference, ours, drift)
+        if found is None:
+            return len(course.steps)
+        difference, enough = found, min(roundings * found.excess, LOOKS[-1])
+    cause = find_cause(training, *first)
+    raise DifferentTraining(f"{OTHERWISE}: {difference.what}; {cause}")
+
+
+class LeftByTheCapture(Exception):
+    """Something outside of the model, such as a cache, holds tensors of the capture, so that PyTorch cannot run."""
+
+
+def _record(training: Trainable, course: Course) -> Reference:
+    """PyTorch's own training. Raises `DifferentTraining` where it fails, or warns of a target of another shape."""
+    reference = Reference()
+    with stage("running PyTorch for comparison", len(course.steps), "steps") as advance, _running(training) as warned:
+        try:
+            for state in _by_pytorch(training, course):
+                reference.states.append(_copy(state))
+                advance(len(reference.states))
+        except Exception as error:  # whatever the user's code or PyTorch raises
+            if "FakeTensor" in str(error):
+                raise LeftByTheCapture from error
+            whole = {name: array for name, array in course.batches[0].items() if array.dtype == np.int32}
+            held = "".join(f"; {name} holds {array.min()} to {array.max()}" for name, array in whole.items())
+            reason = (str(error) or "no reason given").splitlines()[0]
+            raise DifferentTraining(f"PyTorch cannot train this: {type(error).__name__}: {reason}{held}") from error
+    for warning in warned:
+        if "different to the input size" in str(warning.message):
+            sizes = str(warning.message).partition(". ")[0]
+            raise DifferentTraining(f"the loss compares every output with every target: {sizes}; give both one shape")
+    return reference
+
+
+def _copy(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
+    """On the disk, if it is large: several states of a model would fill the memory."""
+    room = torch.from_numpy(room_for((sum(-(-tensor.nbytes // 8) * 8 for tensor in state.values()),), np.uint8))
+    copies, start = dict[str, Tensor](), 0
+    for name, tensor in state.items():
+        copies[name] = room[start : start + tensor.nbytes].view(tensor.dtype).view(tensor.shape).copy_(tensor)
+        start += -(-tensor.nbytes // 8) * 8
+    return copies
+
+
+def _largest(one: Mapping[str, float], other: Mapping[str, float]) -> dict[str, float]:
+    return {name: max(found, one.get(name, 0.0)) for name, found in other.items()}
+
+
+class Difference(NamedTuple):
+    """One that rounding does not explain: ``excess`` is how many times larger it is than what rounding does."""
+
+    what: str
+    excess: float
+
+
+def _first_difference(reference: Reference, ours: Distances, drift: Distances) -> Difference | None:
+    """The first tensor that rounding does not explain, with its step."""
+    for number, (wanted, apart, rounding) in enumerate(zip(reference.states, ours, drift, strict=True), 1):
+        sizes = _sizes(wanted)
+        if not np.isfinite([*sizes.values()]).all():
+            return None  # PyTorch's own training has broken; so may the program's
+        for name, distance in apart.items():
+            explained = MARGIN * rounding[name] + FLOOR * sizes[name]
+            if distance > explained:
+                what = f"after step {number}, {name.removeprefix('model.')} is off by {distance:.2g}"
+                return Difference(what, distance / explained if explained else math.inf)
+    return None
+
+
+def _sizes(state: Mapping[str, Tensor]) -> dict[str, float]:
+    """What a difference of each tensor is judged by: its largest element. What an optimizer keeps is judged by the
+    largest of all parameters, since some gradients are zero but for rounding."""
+    sizes = {name: _largest_element(tensor) if tensor.numel() else 0.0 for name, tensor in state.items()}
+    groups: dict[str, float] = {}
+    for name, size in sizes.items():
+        groups[name.partition(".")[0]] = max(size, groups.get(name.partition(".")[0], 0.0))
+    own = {name: max(size, SMALLEST) for name, size in sizes.items() if name.startswith("model.")}
+    return {name: groups[name.partition(".")[0]] for name in sizes} | own
+
+
+# -- Both sides -------------------------------------------------------------------------------------------------------
+
+
+def _by_pytorch(training: Trainable, course: Course, roundings: int = 0) -> Iterator[dict[str, Tensor]]:
+    """The state after every step."""
+    for step, batch, draws in zip(course.steps, course.batches, course.draws, strict=True):
+        loss = training.step(step, batch, draws, roundings)
+        yield {"loss": torch.tensor(loss), **training.state()}
+
+
+def _by_program(captured: CapturedTask, training: Trainable, course: Course) -> Iterator[dict[str, Tensor]]:
+    """The same steps by the captured program, with the exact kernels."""
+    checked = check_program(captured.train)
+    executor, job = Executor(checked), standalone_job(checked, captured.scalar_names)
+    tensors = training.state()
+    executor.load(
+        {
+            name: tensors[name].to(TORCH_DTYPES[kind.dtype]).numpy() if name in tensors else np.zeros(kind.shape, "<f4")
+            for name, _, kind in checked.start_state
+        }
+    )
+    read = [source.name for source in captured.train.inputs if source.kind == "batch"]
+    for step, batch in zip(course.steps, course.batches, strict=True):
+        metrics = executor.advance(job, step, {name: batch[name] for name in read}, captured.scalars[step])
+        state = {name: torch.from_numpy(array) for name, array in executor.state().items()}
+        yield {"loss": torch.from_numpy(metrics["loss"]), **state}
+
+
+# -- What both are given ----------------------------------------------------------------------------------------------
+
+
+@contextmanager
+def _running(training: Trainable) -> Iterator[list[warnings.WarningMessage]]:
+    """As the capture traces: recurrent layers step by step, warnings noted; and all is put back."""
+    with putting_back(training), training_mode(training.model), warnings.catch_warnings(record=True) as warned:
+        warnings.simplefilter("always")
+        with torch.backends.mkldnn.flags(enabled=False):
+            yield warned
+
+
+def _plan(captured: CapturedTask, training: Trainable, data: Dataset) -> Course:
+    """The first steps, and those at the highest rate."""
+    total, checked = len(captured.scalars), check_program(captured.train)
+    first, top = (1, 1) if step_time(checked) > LONG_STEP else (FIRST_STEPS, STEPS_AT_THE_TOP)
+    rates = [0.0] * total if training.rates is None else [np.max(row) for row in training.rates]
+    highest = int(np.argmax(rates))
+    wanted = {*range(first), *range(highest, highest + top)}
+    spare = (step for step in range(first, first + 2 * top) if step not in wanted)  # the highest rate may be the first
+    steps = sorted(step for step in (*wanted, *islice(spare, first + top - len(wanted))) if step < total)
+    size = next(source.shape[0] for source in captured.train.inputs if source.kind == "batch")
+    return Course(steps, [_take(data, size, step) for step in range(len(steps))], _draw(captured.train, steps))
+
+
+def _take(data: Dataset, size: int, step: int) -> Batch:
+    """Samples from all over the data; in the first step also those with the least and the largest integers."""
+    rows = np.random.default_rng(step).integers(0, len(data), size)
+    if step == 0:
+        columns = [array.reshape(len(data), -1) for array in data.fields.values() if array.dtype == np.int32]
+        ends = [int(end(column)) // column.shape[1] for column in columns for end in (np.argmin, np.argmax)]
+        rows[: len(ends)] = ends[:size]
+    return {name: array[rows] for name, array in data.fields.items()}
+
+
+def _draw(train: Program, steps: Sequence[int]) -> list[Draws]:
+    """What the program's random nodes give at these steps, in the order in which they were traced."""
+    nodes = sorted((node for node in train.nodes if node.op == "uniform"), key=lambda node: node.attributes[0])
+    if not nodes:
+        return [()] * len(steps)
+    alone = Program(
+        version=train.version,
+        inputs=(KEY,),
+        nodes=tuple(replace(node, inputs=(0,)) for node in nodes),
+        state=(),
+        metrics=tuple(Named(name=f"{number:06}", value=1 + number) for number in range(len(nodes))),
+    )
+    checked = check_program(alone)
+    executor, job = Executor(checked), standalone_job(checked)
+    drawn = [executor.run_step({}, job, step, {}, ()).metrics for step in steps]
+    return [[metrics[name] for name in sorted(metrics)] for metrics in drawn]
+
+
+def comparing_once(
+    record: BundleRecord, scalars: bytes, start: Mapping[str, np.ndarray], file: str | None, compare: Callable[[], int]
+) -> int:
+    """What ``compare`` gives, or gave before. ``file`` is the user's; what is typed in a notebook is in none, and is
+    compared every time."""
+    if file is None:
+        return compare()
+    digest = hashlib.blake2b(digest_size=32)
+    for part in (encode(record), scalars, join_roots(start, hash_weights(start)), *sorted(_loaded_files(file))):
+        digest.update(hashlib.blake2b(part).digest())
+    latest = data_path("compared") / hashlib.blake2b(os.fsencode(Path(file).resolve()), digest_size=16).hexdigest()
+    with suppress(OSError, ValueError):
+        known, steps = latest.read_text("ascii").split()
+        if known == digest.hexdigest():
+            return int(steps)
+    found = compare()
+    with suppress(OSError):
+        write_atomically(latest, f"{digest.hexdigest()} {found}".encode())
+    return found
+
+
+def _loaded_files(file: str) -> set[bytes]:
+    """The user's file and those of all modules, each with its size and the time of its last change."""
+    paths = {file, *(path for module in [*sys.modules.values()] if (path := getattr(module, "__file__", None)))}
+    found = set()
+    for path in paths:
+        with suppress(OSError):
+            status = Path(path).stat()
+            found.add(f"{path} {status.st_size} {status.st_mtime_ns}".encode())
+    return found

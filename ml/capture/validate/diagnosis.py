@@ -1,0 +1,329 @@
+"""Why a program trains differently from PyTorch, or from what the user meant.
+
+The capture sees neither Python's own state, which a program freezes, nor hooks, 64-bit integers or accidental
+broadcasting. This module finds them by running the step eagerly.
+"""
+
+from __future__ import annotations
+
+import itertools
+import math
+import pickle
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from functools import partial
+from itertools import count
+from typing import Any, NamedTuple
+
+import torch
+from torch import Tensor
+from torch.overrides import TorchFunctionMode
+from torch.utils._python_dispatch import TorchDispatchMode
+
+from solvent.ml.capture.task import training_mode
+from solvent.ml.capture.trace.branches import without_branches
+from solvent.ml.capture.trace.conditions import Asking
+from solvent.ml.capture.trace.eager import Batch, Draws, Trainable, putting_back
+from solvent.ml.capture.trace.masks import Selecting
+from solvent.ml.capture.trace.objective import ObjectiveError, describe_spreading
+from solvent.ml.capture.trace.python_state import Place, PythonState, seed_chance
+from solvent.ml.capture.trace.selections import Selection
+
+CLOSE = 1e-3
+"""Relative: what another order of additions may do to a loss."""
+
+
+def find_frozen(training: Trainable, batch: Batch, draws: Draws) -> str | None:
+    """What of the forward pass hangs on Python's state, which a program would have as it was at the capture."""
+    asked: list[Tensor] = []
+
+    def note(mask: Tensor) -> bool:
+        asked.append(mask)
+        return bool(mask.any())
+
+    @contextmanager
+    def watching() -> Iterator[None]:
+        with Asking(note), Accidents(batch):
+            yield
+
+    return find_python_state(training, batch, draws, watching()) or _find_condition(training, batch, draws, len(asked))
+
+
+def _find_condition(training: Trainable, batch: Batch, draws: Draws, asked: int) -> str | None:
+    """What conditions on masks decide beside what these select. Every other mask selects nothing, and then the others:
+    a program, which goes on, and PyTorch, which does not, should come to the same."""
+    for first in range(min(asked, 2)):
+        wanted = _try_emptied(training, batch, draws, first)
+        found = _try_emptied(training, batch, draws, first, Selecting())
+        if wanted is None or found is None:
+            continue
+        if wanted.untouched != found.untouched:
+            return (
+                "a condition such as `if mask.any()` decides whether a layer is updated at all; leave it out, since "
+                "x[mask] alone gives the layer a gradient of 0"
+            )
+        if (
+            not math.isclose(wanted.loss, found.loss, rel_tol=CLOSE, abs_tol=CLOSE)
+            or found.is_broken > wanted.is_broken
+        ):
+            return (
+                "a condition such as `if mask.any()` decides more than what the mask selects, and a program is the "
+                "same at every step; let it stand before x[mask] alone, or use torch.where"
+            )
+    return None
+
+
+class _Emptied(NamedTuple):
+    """A step with masks that select nothing: its loss, whether it ends in NaN, and what has no gradient."""
+
+    loss: float
+    is_broken: bool
+    untouched: frozenset[str]
+
+
+def _try_emptied(
+    training: Trainable, batch: Batch, draws: Draws, first: int, selecting: Selecting | None = None
+) -> _Emptied | None:
+    """Nothing where it raises an error. Where conditions ask, every other mask is emptied from the ``first`` on. With
+    ``selecting``, what a program does."""
+    places = count()
+
+    def answer(mask: Tensor) -> bool:
+        is_emptied = next(places) % 2 == first
+        if selecting is not None:
+            selecting.assume(mask, is_emptied)
+        if is_emptied:
+            own = mask.mask if isinstance(mask, Selection) else mask
+            own.data = torch.zeros_like(own)
+        return selecting is not None or bool(mask.any())
+
+    with putting_back(training), training_mode(training.model), without_branches(), suppress(Exception):
+        with selecting or nullcontext(), Asking(answer):
+            loss = training.step(0, batch, draws)
+        is_broken = any(not bool(tensor.isfinite().all()) for tensor in training.state().values())
+        untouched = set()
+        for name, parameter in training.model.named_parameters():
+            used = selecting.use_of(parameter) if selecting is not None else None
+            if parameter.grad is None or (used is not None and not bool(used)):
+                untouched.add(name)
+        return _Emptied(loss, is_broken, frozenset(untouched))
+    return None
+
+
+def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:
+    """The likeliest reason why a program trains otherwise, and the way round."""
+    for name, parameter in training.model.named_parameters():
+        if parameter._backward_hooks or parameter._post_accumulate_grad_hooks:
+            return f"{name} has a hook, which is not captured; do the same in a function step, after backward()"
+    with trying(training), _Integers() as integers:
+        training.compute_loss(batch, draws)
+    own = training.find_own_cause(batch, draws)
+    if own is not None:
+        return own
+    if integers.largest is not None:
+        return f"integers have 32 bits in a program, and {integers.largest} has more; keep them below 2^31"
+    if integers.largest_sum > 2**24:
+        return f"sums of integers are exact up to 2^24 in a program, and one is {integers.largest_sum}; add them by +"
+    return find_carried(training, batch, draws) or (
+        "no cause is known, so please report it with your file; COMPARE = False in the file trains it all the same"
+    )
+
+
+class _Integers(TorchDispatchMode):
+    """Looks for integers that 32 bits do not hold."""
+
+    def __init__(self) -> None:
+        super().__init__()  # type: ignore[no-untyped-call]
+        self.largest: int | None = None
+        self.largest_sum = 0
+
+    def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = func(*args, **(kwargs or {}))
+        if isinstance(result, Tensor) and result.dtype == torch.int64 and result.numel():
+            if func._schema.name in ("aten::sum", "aten::cumsum"):
+                self.largest_sum = max(self.largest_sum, int(result.abs().max()))
+            largest = int(result.max()) if int(result.max()) >= 2**31 else int(result.min())
+            if (
+                not -(2**31) <= largest < 2**31
+                and self.largest is None
+                and not func._schema.name.startswith("aten::empty")
+            ):
+                self.largest = largest
+        return result
+
+
+CASTS = ("clone", "to", "type", "type_as", "float", "long", "int")
+VIEWS = ("view", "reshape", "flatten", "permute", "transpose", "unsqueeze", "contiguous")
+
+
+class Accidents(TorchFunctionMode):
+    """Raises `ObjectiveError` where a target is spread over all outputs, or scaled bytes are taken for whole ones.
+    Mutable: what was made of fields is kept with their names, by identity."""
+
+    def __init__(self, batch: Batch) -> None:
+        super().__init__()
+        self.batch = {(array.ctypes.data, array.shape): name for name, array in batch.items()}
+        self.bytes = {name for name, array in batch.items() if array.dtype == "uint8"}
+        self.cast: dict[int, tuple[str, Tensor]] = {}
+        self.scaled: dict[int, tuple[str, Tensor]] = {}
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        result = func(*args, **(kwargs or {}))
+        name = getattr(func, "__name__", "").strip("_")
+        if not args or not isinstance(result, Tensor) or name not in (*CASTS, *VIEWS, "sub", "mul", "div"):
+            return result
+        first, second = (*args, None)[:2]
+        field, number = self._field(first), second if isinstance(second, int | float) else None
+        if id(first) in self.scaled:
+            self._follow_bytes(name, first, number, result)
+        elif field and name in CASTS:
+            self.cast[id(result)] = field, result
+        elif field in self.bytes and (name, number) == ("mul", 1 / 255):
+            self.scaled[id(result)] = field, result
+        if name in ("sub", "mul"):
+            for output, target in ((first, second), (second, first)):
+                if self._field(target) and _is_spread(output, target):
+                    raise ObjectiveError(describe_spreading(output, [target]))
+        return result
+
+    def _field(self, one: Any) -> str:
+        """The name of the field that this is, in whatever type; empty for anything else."""
+        if id(one) in self.cast:
+            return self.cast[id(one)][0]
+        if type(one) is not Tensor or one.layout != torch.strided or not torch._C._has_storage(one):
+            return ""
+        return self.batch.get((one.data_ptr(), tuple(one.shape)), "")
+
+    def _follow_bytes(self, name: str, scaled: Tensor, number: float | None, result: Tensor) -> None:
+        field = self.scaled[id(scaled)][0]
+        if result.dtype in (torch.int64, torch.int32) or (name == "div" and number in (255, 127.5)):
+            raise ObjectiveError(
+                f"{field} holds bytes, which come as fractions of 255, and your code takes them for whole numbers; "
+                "give them as int32 or in a TensorDataset, and they stay as they are"
+            )
+        if name in (*CASTS, *VIEWS):
+            self.scaled[id(result)] = field, result
+
+
+def _is_spread(output: Any, target: Tensor) -> bool:
+    """Whether the two differ by just a second dimension of 1, which pairs every sample with every other."""
+    if not isinstance(output, Tensor) or output.grad_fn is None or len(target) == 1:
+        return False
+    short, long = sorted((tuple(output.shape), tuple(target.shape)), key=len)
+    return long == (*short[:1], 1, *short[1:])
+
+
+OTHER_SEEDS, SEARCHED_SEEDS = 32, 4096
+"""Random states in which a step is tried that asks for them; and among how many two are sought that begin with a very
+small and a very large number."""
+ROUND = 126_000
+"""Many things happen every so many steps: this number is a multiple of 1 to 10, 100 and 1000."""
+UNUSUAL_SEED = 7_340_519_826_113
+BY_CHANCE = (
+    "the forward pass draws from Python's or NumPy's random numbers; use torch.rand and torch.where, or do without, as "
+    "speech models of transformers with apply_spec_augment=False"
+)
+SEEDED = "a step calls torch.manual_seed, and a program draws other numbers at every step; seed once, in build"
+
+Variables = dict[Place, dict[Any, Any]]
+Change = tuple[Callable[[], object], str]
+"""What brings Python into another state, and what is wrong if a step does something else then."""
+
+
+@contextmanager
+def trying(training: Trainable) -> Iterator[None]:
+    """A trial of which nothing stays."""
+    with putting_back(training), training_mode(training.model), torch.no_grad():
+        torch.default_generator.manual_seed(UNUSUAL_SEED)
+        yield
+
+
+def find_python_state(
+    training: Trainable, batch: Batch, draws: Draws, watching: AbstractContextManager[Any]
+) -> str | None:
+    """What of it a step depends on, and the way round. The first trial runs within ``watching``."""
+    state = PythonState(training.objects)
+    with trying(training):
+        before, chances = state.read(), state.read_chances()
+        with watching:
+            usual = training.fingerprint(batch, draws)
+        if draws and torch.initial_seed() != UNUSUAL_SEED:
+            return SEEDED
+        once = twice = state.read()
+        if any(_count_on(before, once)):
+            training.fingerprint(batch, draws)  # what is set once, as the length of a cache, counts nothing
+            twice = state.read()
+        states = zip(state.chances, chances, state.read_chances(), strict=True)
+        drawn = [one for one, first, last in states if pickle.dumps(first) != pickle.dumps(last)]
+    with state.putting_back():
+        changes = [*_draw_otherwise(drawn), *_count_on(once, twice), *_schedule_on(state)]
+    for change, cause in changes:
+        with trying(training):
+            change()
+            try:
+                found = training.fingerprint(batch, draws)
+            except LookupError:  # a table that a counter picks from
+                return cause
+        if found != usual and (found == found or usual == usual):
+            return cause
+    return None
+
+
+def find_carried(training: Trainable, batch: Batch, draws: Draws) -> str | None:
+    """A tensor or a flag that a step leaves to the next one: a likely cause, where a difference was seen."""
+    state, kept = PythonState(training.objects), set(map(id, training.tensors.values()))
+    with trying(training):
+        before = state.read()
+        training.fingerprint(batch, draws)
+        for place, variables in state.read().items():
+            for key, value in variables.items():
+                earlier = before[place].get(key, None if place.is_list else value)
+                if earlier is value or id(earlier) in kept:
+                    continue
+                if isinstance(value, bool):
+                    return f"{place.name(key)} is set by a step, in Python; do in build what happens only once"
+                if isinstance(value, Tensor):
+                    return f"{place.name(key)} is kept for the next step; make it the model's own by register_buffer"
+    return None
+
+
+def _draw_otherwise(drawn: list[Any]) -> Iterator[Change]:
+    for one in drawn:
+        firsts = sorted((seed_chance(one, seed).random(), seed) for seed in range(SEARCHED_SEEDS))
+        for seed in (firsts[0][1], firsts[-1][1], *range(OTHER_SEEDS)):
+            yield partial(seed_chance, one, seed), BY_CHANCE
+
+
+def _count_on(before: Variables, after: Variables) -> Iterator[Change]:
+    """Numbers that have moved, and lists that have grown, as they would be later."""
+    for place, variables in after.items():
+        if place.is_list and len(variables) > len(before[place]):
+            entries = [variables[len(variables) - 1]] * 1000
+            yield partial(place.holder.extend, entries), _describe(place.label.replace("[{}]", ""))
+            continue
+        for key, value in variables.items():
+            for later in _later(before[place].get(key), value):
+                yield partial(place.write, key, later), _describe(place.name(key))
+
+
+def _later(first: Any, second: Any) -> list[Any]:
+    if isinstance(second, itertools.count):
+        return [itertools.count(start) for start in (1, ROUND - 1, ROUND)]
+    if not isinstance(second, int | float) or isinstance(second, bool) or second is first:
+        return []
+    first = first if isinstance(first, int | float) else 0
+    stride = second - first
+    return [first, second, first + 1000 * stride, ROUND - stride, ROUND] if stride else []
+
+
+def _schedule_on(state: PythonState) -> Iterator[Change]:
+    """Schedulers count, too, though no trial steps them."""
+    for place in state.schedulers:
+        yield partial(place.write, "last_epoch", ROUND + 1), _describe(place.name("last_epoch"))
+
+
+def _describe(name: str) -> str:
+    return (
+        f"{name} changes from step to step, in Python, and a program does the same in every step; make it a tensor of "
+        "the model by register_buffer, and choose by torch.where"
+    )

@@ -1,0 +1,47 @@
+"""Crash-safe writes: a file is either complete or absent."""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import threading
+from collections.abc import Iterable
+from contextlib import suppress
+from functools import partial
+from pathlib import Path
+
+PRIVATE = 0o600
+
+
+def write_atomically(path: Path, data: bytes, mode: int = 0o666) -> None:
+    """Write a whole file or nothing: a crash at any instant leaves the old file or the new one. With a ``mode`` of
+    `PRIVATE` only its owner can read it, from the first byte on."""
+    write_pieces(path, (data,), mode)
+
+
+def write_pieces(path: Path, pieces: Iterable[bytes | memoryview], mode: int = 0o666) -> None:
+    """Write a file as `write_atomically` does, of which only a piece at a time is in memory. Where that fails, as on a
+    full disk, nothing of it stays."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    temporary = path.with_name(f".{path.name}.{threading.get_native_id()}")
+    try:
+        with open(temporary, "wb", opener=partial(os.open, mode=mode)) as file:
+            for piece in pieces:
+                file.write(piece)
+            file.flush()
+            os.fsync(file.fileno())
+        temporary.replace(path)
+    except BaseException:
+        temporary.unlink(missing_ok=True)
+        raise
+
+
+def write_secret(path: Path, data: bytes) -> None:
+    """Write a file that only its owner can read, unless there is one already: whoever came first has it right."""
+    path.parent.mkdir(parents=True, exist_ok=True)
+    with tempfile.NamedTemporaryFile(dir=path.parent) as file:
+        file.write(data)
+        file.flush()
+        os.fsync(file.fileno())
+        with suppress(FileExistsError):
+            os.link(file.name, path)

@@ -1,0 +1,175 @@
+"""Bringing the states of a training to the disk while it goes on.
+
+At a checkpoint the state is copied into a *picture* of its file, in memory that is there already. Its root, the file
+and the root of that follow on a thread of their own, and the next checkpoint waits for them. The chunks of most tensors
+are chunks of the file, too, and what a training leaves untouched stays the same, so that nearly all is hashed once.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+from typing import Self
+
+import numpy as np
+
+from solvent.ml.training.atomic_files import write_pieces
+from solvent.ml.training.checkpoints import CheckpointStore
+from solvent.ml.training.partial_checkpoints import Elsewhere, pack_listing
+from solvent.ml.training.tensor_files import FILE_ORDER, PIECE_BYTES, encode_header
+from solvent.ml.training.tensors import DTYPES, Layout, Tensors, layout_of
+from solvent.runtime.commitments import (
+    CHUNK_BYTES,
+    chunk_count,
+    chunk_leaf,
+    chunk_leaves,
+    state_tree,
+    tensor_bytes,
+    tensor_root,
+)
+from solvent.runtime.hashing import HASH_BYTES
+from solvent.runtime.trees import root_of_joined
+
+
+class Picture:
+    """The file of a state, in memory. Mutable: it is used for one state after the other, of which the tensors that are
+    ``untouched`` never change. Those that are ``left_out`` are only listed
+    (`solvent.ml.training.partial_checkpoints`)."""
+
+    def __init__(self, whole: Layout, untouched: Collection[str], left_out: Sequence[Elsewhere] = ()) -> None:
+        listing, absent = pack_listing(left_out), {one.name: one.root for one in left_out}
+        layout = {name: kind for name, kind in whole.items() if name not in absent} | layout_of(listing)
+        self._layout, self._untouched, self._absent = whole, {*untouched, *listing}, absent
+        sizes = {name: tensor_bytes(*kind) for name, kind in layout.items()}
+
+        def place(name: str) -> tuple[bool, int, int, str]:
+            """Whole chunks come first, so that the chunks of these tensors are chunks of the file."""
+            return sizes[name] % CHUNK_BYTES > 0, FILE_ORDER.index(layout[name][0]), -sizes[name], name
+
+        order = sorted(layout, key=place)
+        header = encode_header({name: layout[name] for name in order}, CHUNK_BYTES)
+        content = np.empty(len(header) + sum(sizes.values()), np.uint8)
+        content[: len(header)] = np.frombuffer(header, np.uint8)
+        self.content: memoryview = content.data
+        self.tensors: Tensors = {}
+        """The arrays in it that hold a state."""
+        self._places: dict[str, tuple[int, int]] = {}
+        end = len(header)
+        for name in order:
+            start, end = end, end + sizes[name]
+            dtype, shape = layout[name]
+            self.tensors[name] = content[start:end].view(DTYPES[dtype]).reshape(shape)
+            self._places[name] = start, end
+        for name, array in listing.items():
+            np.copyto(self.tensors.pop(name), array)
+        for one in left_out:  # read only, so that no runner copies it, and of no bytes
+            self.tensors[one.name] = np.broadcast_to(np.zeros((), DTYPES[one.dtype]), one.shape)
+        self._leaves = bytearray(HASH_BYTES * chunk_count(len(content)))
+        self._roots: dict[str, bytes] = {}
+        self._has_state = False
+
+    def take(self, state: Mapping[str, np.ndarray]) -> None:
+        """Copy a state in, as far as it does not lie here already."""
+        for name, array in self.tensors.items():
+            is_here = state[name] is array or (self._has_state and name in self._untouched)
+            if not is_here and name not in self._absent:
+                np.copyto(array, state[name], casting="no")
+        self._has_state = True
+
+    def hash(self) -> tuple[bytes, bytes]:
+        """The roots of the state and of the file."""
+        for first, last in self._find_changed():
+            leaves = chunk_leaves(self.content[first * CHUNK_BYTES : last * CHUNK_BYTES])
+            self._leaves[first * HASH_BYTES : last * HASH_BYTES] = leaves
+        for name in self._places:
+            if name not in self._roots or name not in self._untouched:
+                self._roots[name] = self._root_of(name)
+        roots = self._roots | self._absent
+        entries = ((name, *self._layout[name], roots[name]) for name in sorted(self._layout))
+        return state_tree(entries).root, root_of_joined(bytes(self._leaves))
+
+    def write(self, path: Path) -> None:
+        """Write the file, whole or not at all."""
+        write_pieces(path, (self.content[at : at + PIECE_BYTES] for at in range(0, len(self.content), PIECE_BYTES)))
+
+    def _find_changed(self) -> list[tuple[int, int]]:
+        """From which chunk of the file to which (exclusive) something may differ from the state before."""
+        if not self._roots:
+            return [(0, chunk_count(len(self.content)))]
+        found: list[tuple[int, int]] = []
+        for name, (start, end) in self._places.items():
+            first, last = start // CHUNK_BYTES, -(-end // CHUNK_BYTES)
+            if name in self._untouched or start == end:
+                continue
+            if found and first <= found[-1][1]:
+                first = found.pop()[0]
+            found.append((first, last))
+        return found
+
+    def _root_of(self, name: str) -> bytes:
+        start, end = self._places[name]
+        if start % CHUNK_BYTES or start == end:
+            return tensor_root(self.content[start:end])
+        whole = end // CHUNK_BYTES
+        leaves = bytes(self._leaves[start // CHUNK_BYTES * HASH_BYTES : whole * HASH_BYTES])
+        if end % CHUNK_BYTES:
+            leaves += chunk_leaf(self.content[whole * CHUNK_BYTES : end])
+        return root_of_joined(leaves)
+
+
+Saved = Callable[[int, bytes, bytes], None]
+"""saved(step, root of the state, root of its file): the file is safe on the disk."""
+
+
+class Saver:
+    """Saves the checkpoints of one training, in order. Mutable. A context manager, which ends when all are on the disk.
+    What befalls one of them ends it: later ones are not saved, and the next call raises the same."""
+
+    def __init__(self, store: CheckpointStore, untouched: Collection[str], left_out: Sequence[Elsewhere] = ()) -> None:
+        self._store = store
+        self._picture = Picture(store.layout, untouched, left_out)
+        self._thread = ThreadPoolExecutor(1, "saving")
+        self._last: Future[None] = self._thread.submit(lambda: None)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        self._thread.shutdown()
+        if kind is None:
+            self._last.result()
+
+    def begin(self, state: Mapping[str, np.ndarray]) -> None:
+        """Take the state with which the training begins, which nobody may change, while that goes on."""
+        self._follow(partial(self._picture.take, state))
+
+    def take(self, read: Callable[[Tensors], Mapping[str, np.ndarray]]) -> None:
+        """Copy the present state, as soon as the one before is saved. ``read`` gives it, and may use the arrays that it
+        gets for that."""
+        self._last.result()
+        self._picture.take(read(self._picture.tensors))
+
+    def save(self, step: int, saved: Saved) -> None:
+        """Have the state that was taken last written as that after a ``step``."""
+        self._follow(partial(self._write, step, saved))
+
+    def check(self) -> None:
+        """Raise what befell a checkpoint, if that is known."""
+        if self._last.done():
+            self._last.result()
+
+    def _follow(self, work: Callable[[], None]) -> None:
+        """Have something done after all that was begun, unless that failed."""
+
+        def run(before: Future[None]) -> None:
+            before.result()
+            work()
+
+        self._last = self._thread.submit(run, self._last)
+
+    def _write(self, step: int, saved: Saved) -> None:
+        root, blob = self._picture.hash()
+        self._picture.write(self._store.path(step, root))
+        saved(step, root, blob)

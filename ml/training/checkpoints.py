@@ -1,0 +1,103 @@
+"""The checkpoints of a task on disk, and the *manifest* that lists those of a proof in the blob store."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from pathlib import Path
+
+import numpy as np
+
+from solvent.ml.training.hashing import check_state, compute_state_root
+from solvent.ml.training.tensor_files import map_tensors, write_tensors
+from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
+from solvent.runtime.codec import U63, Hash, Record, decode, encode
+from solvent.runtime.errors import CodecError
+
+MAX_MANIFEST_BYTES = 1024 * 1024
+
+
+class StoredState(Record):
+    """One checkpoint of a manifest: after how many steps, the state's root, and the blob that holds it."""
+
+    step: U63
+    root: Hash
+    blob: Hash
+    size: U63
+
+
+class Manifest(Record):
+    """Where the checkpoints of one task's proof lie, in step order. ``url`` is where their solver serves them, each
+    under its `checkpoint_name`; empty if all are in the blob store."""
+
+    task: Hash
+    states: tuple[StoredState, ...]
+    url: str
+
+
+def checkpoint_name(step: int, root: bytes) -> str:
+    """The file name of a checkpoint, on the solver's disk and below its URL."""
+    return f"step-{step:09d}-{root.hex()}.safetensors"
+
+
+def encode_manifest(manifest: Manifest) -> bytes:
+    return encode(manifest)
+
+
+def decode_manifest(data: bytes) -> Manifest:
+    """Read a manifest; `ArtifactError` for anything but one canonical record."""
+    try:
+        return decode(data, Manifest, MAX_MANIFEST_BYTES)
+    except CodecError as error:
+        raise ArtifactError(f"not a manifest: {error}") from None
+
+
+class CheckpointStore:
+    """The checkpoints of one task on this machine's disk. Mutable: it grows as training proceeds.
+
+    A file's name holds its step and its state root, so a restarted worker learns from the names alone how far it came,
+    and a damaged file is found out when it is read.
+    """
+
+    def __init__(self, folder: Path, layout: Layout) -> None:
+        self.folder = folder
+        self.layout = layout
+
+    def path(self, step: int, root: bytes) -> Path:
+        return self.folder / checkpoint_name(step, root)
+
+    def save(self, step: int, state: Mapping[str, np.ndarray], root: bytes | None = None) -> bytes:
+        """Write the state after ``step`` steps and return its root, which is computed unless it is known."""
+        root = root or compute_state_root(state)
+        write_tensors(self.path(step, root), state)
+        return root
+
+    def roots(self) -> dict[int, bytes]:
+        """Step to state root of every checkpoint on disk, ascending."""
+        found = {}
+        for path in sorted(self.folder.glob("step-*.safetensors")):
+            _, step, root = path.name.removesuffix(".safetensors").split("-")
+            found[int(step)] = bytes.fromhex(root)
+        return found
+
+    def read(self, step: int, root: bytes) -> bytes:
+        """The bytes of one checkpoint's state file."""
+        return self.path(step, root).read_bytes()
+
+    def load(self, step: int, root: bytes) -> Tensors:
+        """One checkpoint, checked against its root. Its tensors stay in the file, and are read only."""
+        return check_state(map_tensors(self.path(step, root), self.layout), root)
+
+    def forget_after(self, step: int) -> None:
+        """Delete the checkpoints of all later steps."""
+        for later, root in self.roots().items():
+            if later > step:
+                self.path(later, root).unlink(missing_ok=True)
+
+    def last(self) -> tuple[int, bytes, Tensors] | None:
+        """The latest undamaged checkpoint (step, root, state); damaged ones are deleted."""
+        for step, root in reversed(self.roots().items()):
+            try:
+                return step, root, self.load(step, root)
+            except (ArtifactError, OSError):
+                self.path(step, root).unlink(missing_ok=True)
+        return None

@@ -1,0 +1,147 @@
+"""Numbers of any type, as the chain has them: bytes, 32-bit integers and float32. What would be lost is refused.
+
+Integers have to fit. Floats are rounded, as ``.float()`` does it for a training in PyTorch, unless that changes what
+they tell: a time in seconds since 1970 comes out in steps of 128.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+
+from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.training.large_arrays import room_for
+
+Array = np.ndarray
+KEPT = (np.dtype(np.uint8), np.dtype(np.int32), np.dtype(np.float32))
+"""Types that the chain has itself."""
+SMALLEST, LARGEST = -(2**31), 2**31 - 1
+ROWS_AT_ONCE = 4096
+RESOLUTION = 1000
+"""Rounding may cost so small a part of the range of a column."""
+NOISE = 1e-12
+"""A column that varies less, for its size, is a constant with rounding errors of its own."""
+
+
+def type_in_torch(dtype: np.dtype[Any]) -> str:
+    """The type in which a model expects what is kept in another; empty where that is the same."""
+    if dtype.kind == "b":
+        return "bool"
+    return "int64" if dtype in (np.int64, np.uint32, np.uint64) else ""
+
+
+def narrow(name: str, given: Any) -> Array:
+    """An array with the same numbers, contiguous, in a type that the chain has; the very array where it is that
+    already. Raises `DataMalformed` with the place and the value of a number that does not survive."""
+    if isinstance(given, np.ma.MaskedArray) and given.mask.any():
+        raise DataMalformed(
+            f"{name}{list(_first(np.ma.getmaskarray(given)))} is masked: fill what is missing, or leave such rows out"
+        )
+    array = np.asarray(given)
+    if array.dtype == object:
+        array = _unpacked(name, array)
+    if array.dtype in KEPT:
+        return np.ascontiguousarray(array)
+    if array.dtype.kind in "iu":
+        return _narrow_integers(name, array)
+    if array.dtype.kind == "f":
+        return _narrow_floats(name, array)
+    if array.dtype.kind == "b":
+        return array.astype(np.int32)
+    example = f": {describe(name, array, (0,) * array.ndim)}" if array.size else ""
+    raise DataMalformed(f"{name} holds {array.dtype}, not numbers{example}. {_advice(array)}")
+
+
+def describe(name: str, array: Array, place: tuple[int, ...]) -> str:
+    """``name[row, column] is value``, as a person would look it up."""
+    value = array[place]
+    return f"{name}{list(place)} is {value.item() if isinstance(value, np.generic) else value!r}"
+
+
+def _first(flags: Array) -> tuple[int, ...]:
+    """The place of the first flag that is set."""
+    return tuple(int(one) for one in np.unravel_index(int(flags.argmax()), flags.shape))
+
+
+def _advice(array: Array) -> str:
+    if array.dtype.kind in "mM":
+        return "Turn times into numbers that tell what matters, such as the hour, or the days since the first"
+    if array.dtype.kind == "c":
+        return "Give real and imaginary parts as two columns"
+    return "Number the categories (pandas.factorize) or tokenize the text first"
+
+
+def _unpacked(name: str, array: Array) -> Array:
+    """An array of Python objects as one of numbers, if they are numbers, or rows of numbers of the same length."""
+    try:
+        numbers = np.array(array.tolist())
+    except ValueError:
+        shapes = [np.shape(row) for row in array]
+        row = next(row for row, shape in enumerate(shapes) if shape != shapes[0])
+        raise DataMalformed(
+            f"{name}[0] has shape {shapes[0]} and {name}[{row}] has {shapes[row]}: pad all rows to one length"
+        ) from None
+    if numbers.dtype.kind in "biuf":
+        return numbers
+    for place in np.ndindex(array.shape):
+        if array[place] is None or str(array[place]) in ("<NA>", "NaT"):
+            raise DataMalformed(f"{describe(name, array, place)}: fill what is missing, or leave such rows out")
+        if not isinstance(array[place], int | float | np.number):
+            raise DataMalformed(f"{describe(name, array, place)}, no number. {_advice(numbers)}")
+    raise DataMalformed(f"{name} holds numbers of a type that is not known here: {numbers.dtype}")
+
+
+def _narrow_integers(name: str, array: Array) -> Array:
+    if array.size and (array.min() < SMALLEST or array.max() > LARGEST):
+        outside = (array < SMALLEST) | (array > LARGEST)
+        raise DataMalformed(
+            f"{describe(name, array, _first(outside))}: integers go from {SMALLEST} to {LARGEST}. Number the values "
+            "from 0 (numpy.unique with return_inverse), or make them floats if they are amounts"
+        )
+    narrowed = room_for(array.shape, np.int32)
+    for first in range(0, len(array) if array.ndim else 0, ROWS_AT_ONCE):
+        narrowed[first : first + ROWS_AT_ONCE] = array[first : first + ROWS_AT_ONCE]
+    return narrowed if array.ndim else array.astype(np.int32)
+
+
+def _narrow_floats(name: str, array: Array) -> Array:
+    """Rows are taken some at a time, so that nothing but the result takes memory."""
+    narrowed = room_for(array.shape, np.float32)
+    if array.dtype == np.float16:
+        narrowed[...] = array
+        return narrowed
+    shape = array.shape[1:]
+    low, high, error = np.full(shape, np.inf), np.full(shape, -np.inf), np.zeros(shape)
+    for first in range(0, len(array), ROWS_AT_ONCE):
+        rows, kept = array[first : first + ROWS_AT_ONCE], narrowed[first : first + ROWS_AT_ONCE]
+        with np.errstate(over="ignore", invalid="ignore"):
+            kept[...] = rows
+            overflows = np.isinf(kept) & np.isfinite(rows)
+            if overflows.any():
+                row, *rest = _first(overflows)
+                raise DataMalformed(
+                    f"{describe(name, array, (first + row, *rest))}, too large for float32: scale {name} down"
+                )
+            finite = np.isfinite(rows)
+            low = np.minimum(low, np.min(rows, axis=0, where=finite, initial=np.inf))
+            high = np.maximum(high, np.max(rows, axis=0, where=finite, initial=-np.inf))
+            error = np.maximum(error, np.max(np.abs(rows - kept), axis=0, where=finite, initial=0.0))
+    _refuse_merged(name, array, low, high, error)
+    return narrowed
+
+
+def _refuse_merged(name: str, array: Array, low: Array, high: Array, error: Array) -> None:
+    """Raise where rounding to float32 leaves of a column's range less than a thousand steps."""
+    if not len(array):
+        return
+    largest = np.maximum(np.abs(low), np.abs(high))
+    lost = (error * RESOLUTION > high - low) & (high - low > NOISE * largest)
+    if lost.any():
+        column = _first(lost)
+        numbers = array.reshape(len(array), -1)[:, np.ravel_multi_index(column, lost.shape) if column else 0]
+        row = int(np.abs(numbers - numbers.astype(np.float32)).argmax())
+        raise DataMalformed(
+            f"{describe(name, array, (row, *column))}, which float32 rounds to {float(np.float32(numbers[row])):.10g}, "
+            f"while all values lie between {low[column]:.10g} and {high[column]:.10g}: subtract the smallest first"
+        )

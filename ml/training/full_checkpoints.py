@@ -1,0 +1,99 @@
+"""Lean checkpoints for programs of release 0.1.0, which read whole files only.
+
+Where such a program could take an interest in a task, its proof names a manifest of whole files, as ever. These lie
+nowhere: their roots are computed, and one is put together when somebody asks for it. In place of a URL that manifest
+names a second one, of the lean files (`solvent.ml.training.proof.LEAN`), which is all that newer programs read. Frozen
+tensors come first in a whole file, so that they are hashed for one of them only.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from itertools import chain
+from pathlib import Path
+
+from solvent.ml.training.atomic_files import write_pieces
+from solvent.ml.training.checkpoints import Manifest, checkpoint_name
+from solvent.ml.training.hashing import tensor_content
+from solvent.ml.training.partial_checkpoints import Elsewhere, Find, is_lean, split_listing
+from solvent.ml.training.proof import LEAN, Blobs
+from solvent.ml.training.tensor_files import FILE_ORDER, encode_header, parse_tensors
+from solvent.ml.training.tensors import Layout, Tensors, layout_of
+from solvent.runtime.codec import replace
+from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, tensor_bytes
+from solvent.runtime.trees import root_of_joined
+
+REMEMBERED = 4
+"""Models of whose frozen part the hashes are kept: 8 MB for each GB."""
+_BEGINNINGS: dict[tuple[bytes, ...], tuple[bytes, bytes]] = {}
+"""Header and roots of the frozen tensors -> the leaves of the whole chunks that these fill, and the bytes after."""
+
+
+class WholeFile:
+    """The whole form of a lean file."""
+
+    def __init__(self, lean: Path, find: Find) -> None:
+        self._own, left_out = split_listing(parse_tensors(lean.read_bytes()))
+        self._frozen, self._find = _in_order(left_out), find
+        own = dict(sorted(layout_of(self._own).items(), key=lambda one: FILE_ORDER.index(one[1][0])))
+        layout: Layout = {one.name: (one.dtype, one.shape) for one in self._frozen} | own
+        self._order, self._header = list(own), encode_header(layout)
+        self.size = len(self._header) + sum(tensor_bytes(*kind) for kind in layout.values())
+
+    def compute_root(self) -> bytes:
+        """That of its blob."""
+        key = (self._header, *(one.root for one in self._frozen))
+        beginning = _BEGINNINGS.get(key) or _hash_chunks(b"", b"", self._beginning())
+        _BEGINNINGS[key] = beginning
+        for old in list(_BEGINNINGS)[:-REMEMBERED]:
+            _BEGINNINGS.pop(old, None)
+        leaves, rest = _hash_chunks(*beginning, self._end())
+        return root_of_joined(leaves + chunk_leaves(rest) if rest else leaves)
+
+    def write(self, path: Path) -> None:
+        """Put it together."""
+        write_pieces(path, chain(self._beginning(), self._end()))
+
+    def _beginning(self) -> Iterator[bytes]:
+        yield self._header
+        found: Tensors = self._find(self._frozen)
+        yield from (tensor_content(found[one.name]) for one in self._frozen)
+
+    def _end(self) -> Iterator[bytes]:
+        return (tensor_content(self._own[name]) for name in self._order)
+
+
+def _in_order(left_out: Sequence[Elsewhere]) -> list[Elsewhere]:
+    return sorted(left_out, key=lambda one: (FILE_ORDER.index(one.dtype), one.name))
+
+
+def _hash_chunks(leaves: bytes, rest: bytes, pieces: Iterator[bytes]) -> tuple[bytes, bytes]:
+    """Go on from the ``leaves`` of whole chunks and the bytes after these, through more pieces."""
+    found = [leaves]
+    for piece in pieces:
+        content = rest + piece
+        whole = len(content) - len(content) % CHUNK_BYTES
+        found.append(chunk_leaves(memoryview(content)[:whole]) if whole else b"")
+        rest = content[whole:]
+    return b"".join(found), rest
+
+
+def list_whole(lean: Manifest, root: bytes, folder: Path, find: Find) -> Manifest:
+    """The manifest of the whole files for a ``lean`` one of that ``root``, whose own lie in a folder."""
+    states = []
+    for state in lean.states:
+        path = folder / checkpoint_name(state.step, state.root)
+        whole = WholeFile(path, find) if is_lean(path) else None
+        states.append(replace(state, blob=whole.compute_root(), size=whole.size) if whole else state)
+    return Manifest(lean.task, tuple(states), LEAN + root.hex())
+
+
+def put_whole(blobs: Blobs, seed: bytes, lean: Path, find: Find, root: bytes) -> int:
+    """Store the whole form of a lean file, which has that ``root``; returns its bytes."""
+    whole, path = WholeFile(lean, find), lean.with_name(f".{root.hex()}.whole")
+    try:
+        whole.write(path)
+        blobs.put_blob(path, seed, root)
+    finally:
+        path.unlink(missing_ok=True)
+    return whole.size

@@ -1,0 +1,91 @@
+"""Merkle roots of tensors and of training states.
+
+A root that `note_root` has cached belongs to that very array, which becomes read-only. Copies and views have none.
+"""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import Collection, Mapping
+
+import numpy as np
+
+from solvent.ml.training.tensors import ArtifactError, Tensors, dtype_name
+from solvent.runtime.commitments import state_tree, tensor_root
+
+_ROOTS: dict[int, bytes] = {}
+"""By the identity of arrays, for as long as these live."""
+
+
+def note_root(array: np.ndarray, root: bytes) -> np.ndarray:
+    """The array, read only from now on. The caller has checked that this is its root."""
+    if id(array) not in _ROOTS:
+        array.flags.writeable = False
+        _ROOTS[id(array)] = root
+        weakref.finalize(array, _ROOTS.pop, id(array))
+    return array
+
+
+def get_root(array: np.ndarray) -> bytes | None:
+    """The root of an array, if that was noted."""
+    return _ROOTS.get(id(array))
+
+
+def tensor_content(array: np.ndarray) -> bytes:
+    """The little-endian, C-ordered bytes that a tensor's root commits to."""
+    return np.ascontiguousarray(array).astype(array.dtype.newbyteorder("<"), copy=False).tobytes()
+
+
+def compute_state_root(state: Mapping[str, np.ndarray]) -> bytes:
+    """The root of a training state (``solvent.runtime.commitments``: sorted by name)."""
+    return join_roots(state, hash_tensors(state))
+
+
+def hash_tensors(state: Mapping[str, np.ndarray]) -> dict[str, bytes]:
+    """The root of every tensor, computed unless it is known."""
+    return {name: get_root(array) or tensor_root(_bytes_of(array)) for name, array in state.items()}
+
+
+def list_roots(state: Mapping[str, np.ndarray]) -> tuple[bytes, ...]:
+    """The roots of the tensors in the order of their names, as calls of the chain have them."""
+    return tuple(root for _, root in sorted(hash_tensors(state).items()))
+
+
+def join_roots(state: Mapping[str, np.ndarray], roots: Mapping[str, bytes]) -> bytes:
+    """The root of a state whose tensors have been hashed."""
+    return state_tree(
+        (name, dtype_name(array), tuple(array.shape), roots[name]) for name, array in sorted(state.items())
+    ).root
+
+
+class RootKeeper:
+    """Computes the roots of one training's states, from whichever on. Mutable: tensors that the training leaves
+    ``untouched`` are hashed once."""
+
+    def __init__(self, untouched: Collection[str]) -> None:
+        self._untouched = untouched
+        self._known: dict[str, bytes] = {}
+
+    def root_of(self, state: Mapping[str, np.ndarray]) -> bytes:
+        """The root of the next state."""
+        new = hash_tensors({name: array for name, array in state.items() if name not in self._known})
+        self._known |= {name: new[name] for name in self._untouched if name in new}
+        return join_roots(state, self._known | new)
+
+
+def _bytes_of(array: np.ndarray) -> memoryview:
+    """What `tensor_content` gives, without a copy where the array lies so already."""
+    ordered = np.ascontiguousarray(array)
+    return ordered.astype(ordered.dtype.newbyteorder("<"), copy=False).reshape(-1).view("u1").data
+
+
+def check_state(state: Tensors, root: bytes) -> Tensors:
+    """The state, if it has that root. Raises `ArtifactError`."""
+    require_root(compute_state_root(state), root)
+    return state
+
+
+def require_root(found: bytes, root: bytes) -> None:
+    """Raises `ArtifactError` where a file holds another state than that with the ``root``."""
+    if found != root:
+        raise ArtifactError(f"the file holds state {found.hex()}, expected {root.hex()}: ask another holder for it")

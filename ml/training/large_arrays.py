@@ -1,0 +1,49 @@
+"""Arrays that may be larger than memory, and so are backed by temporary files."""
+
+from __future__ import annotations
+
+import mmap
+import tempfile
+from typing import Any
+
+import numpy as np
+
+from solvent.runtime.commitments import element_count
+
+LARGE = 256 * 1024 * 1024
+"""Bytes from which on samples are gathered in a file instead of the memory."""
+
+
+def room_for(shape: tuple[int, ...], dtype: np.typing.DTypeLike) -> np.ndarray:
+    """An array to be filled. A large one lies in a temporary file, which goes when the array does."""
+    size = element_count(shape) * np.dtype(dtype).itemsize
+    if size < LARGE:
+        return np.empty(shape, dtype)
+    with tempfile.TemporaryFile(prefix="solvent-") as file:
+        file.truncate(size)
+        return np.frombuffer(mmap.mmap(file.fileno(), size), dtype).reshape(shape)
+
+
+class GrowingArray:
+    """Numbers that are gathered in a temporary file, piece by piece. Mutable; a context manager, after which `whole`
+    stays."""
+
+    def __init__(self, dtype: np.dtype[Any]) -> None:
+        self.dtype = dtype
+        self._file = tempfile.TemporaryFile(prefix="solvent-")  # noqa: SIM115 - __exit__ closes it
+
+    def __enter__(self) -> GrowingArray:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._file.close()
+
+    def append(self, numbers: np.ndarray) -> None:
+        self._file.write(np.ascontiguousarray(numbers, self.dtype).data)
+
+    def whole(self) -> np.ndarray:
+        """All of them, read only."""
+        self._file.flush()
+        if not self._file.tell():
+            return np.empty(0, self.dtype)
+        return np.frombuffer(mmap.mmap(self._file.fileno(), 0, access=mmap.ACCESS_READ), self.dtype)

@@ -1,0 +1,145 @@
+"""State files that leave out what their readers have already, such as frozen weights.
+
+A *lean* file is safetensors like any other state file. In place of some tensors it has a *listing*, which says of each
+what its root is and in which blob it lies: one that the task's submitter has stored with its start. A state's root does
+not depend on that, so that proofs, demands and disputes know nothing of it. For release 0.1.0 there is
+`solvent.ml.training.full_checkpoints`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+import numpy as np
+import safetensors
+
+from solvent.ml.training.checkpoints import CheckpointStore
+from solvent.ml.training.hashing import hash_tensors, note_root, require_root
+from solvent.ml.training.tensor_files import HEADER_ALLOWANCE, parse_tensors
+from solvent.ml.training.tensors import DTYPES, ArtifactError, Layout, Tensors, layout_of, require_kinds
+from solvent.runtime.codec import U63, Hash, Record, decode, encode
+from solvent.runtime.commitments import element_count, state_tree, tensor_bytes, tensor_root
+from solvent.runtime.errors import CodecError
+from solvent.runtime.vm.check import MAX_STEP_BYTES
+from solvent.runtime.vm.operator_base import MAX_RANK
+
+LISTING = "\u00a7elsewhere"
+"""The tensor of a file that holds its listing. No program can have one of that name, which is not ASCII."""
+MAX_LISTING_BYTES = 2 * HEADER_ALLOWANCE
+"""Enough for as many tensors as a program may read, with the longest names and shapes."""
+
+
+class Elsewhere(Record):
+    """A tensor that lies in a ``blob`` of ``size`` bytes, from ``offset`` on; after that was opened with ``key``, if
+    there is one."""
+
+    name: str
+    dtype: str
+    shape: tuple[U63, ...]
+    root: Hash
+    blob: Hash
+    size: U63
+    offset: U63
+    key: bytes
+
+
+class Listing(Record):
+    """What a file leaves out."""
+
+    tensors: tuple[Elsewhere, ...]
+
+
+Find = Callable[[Sequence[Elsewhere]], Tensors]
+"""Gives tensors that lie elsewhere, by name, each checked against its root."""
+
+
+def find_nothing(wanted: Sequence[Elsewhere]) -> Tensors:
+    """For who expects whole files. Raises `ArtifactError`."""
+    raise ArtifactError(f"the file leaves out {len(wanted)} tensors, such as {wanted[0].name!r}, which nobody has here")
+
+
+def pack_listing(left_out: Sequence[Elsewhere]) -> Tensors:
+    """What stands in a file for the tensors that it leaves out."""
+    return {LISTING: np.frombuffer(encode(Listing(tuple(left_out))), np.uint8)} if left_out else {}
+
+
+def is_worth_listing(one: Elsewhere) -> bool:
+    """Whether a file is the smaller without that tensor. Readers take none that is larger than a whole one may be."""
+    return len(encode(one)) < tensor_bytes(one.dtype, one.shape)
+
+
+def split_listing(stored: Tensors) -> tuple[Tensors, tuple[Elsewhere, ...]]:
+    """The tensors that a file has, and those that it leaves out; no name comes twice. Raises `ArtifactError`."""
+    if LISTING not in stored:
+        return stored, ()
+    try:
+        listing: Listing = decode(stored[LISTING].tobytes(), Listing, MAX_LISTING_BYTES)
+    except CodecError as error:
+        raise ArtifactError(f"the file does not say which tensors it leaves out: {error}") from None
+    names = set(stored)
+    for one in listing.tensors:
+        if one.name in names:
+            raise ArtifactError(f"the file has tensor {one.name!r} twice")
+        names.add(one.name)
+        is_possible = one.dtype in DTYPES and len(one.shape) <= MAX_RANK
+        if not is_possible or element_count([size or 1 for size in one.shape]) > MAX_STEP_BYTES:
+            raise ArtifactError(f"the file lists tensor {one.name!r} with a dtype or a shape that no program has")
+    return {name: array for name, array in stored.items() if name != LISTING}, listing.tensors
+
+
+def read_hashed(data: bytes, root: bytes, find: Find, layout: Layout | None) -> tuple[Tensors, dict[str, bytes]]:
+    """All tensors of a file, whole or lean, sorted by name, and the root of each. Nothing is asked of ``find`` before
+    the file is known to be of the state with that ``root``, and of that ``layout`` where one is given. Raises
+    `ArtifactError`, and what ``find`` does."""
+    own, left_out = split_listing(parse_tensors(data))
+    kinds = layout_of(own) | {one.name: (one.dtype, one.shape) for one in left_out}
+    if layout is not None:
+        require_kinds(kinds, layout)
+    roots = hash_tensors(own) | {one.name: one.root for one in left_out}
+    require_root(state_tree((name, *kinds[name], roots[name]) for name in sorted(kinds)).root, root)
+    return dict(sorted((own | find(left_out)).items())) if left_out else own, roots
+
+
+def read_state(data: bytes, root: bytes, find: Find, layout: Layout) -> Tensors:
+    """The same without the roots."""
+    return read_hashed(data, root, find, layout)[0]
+
+
+def cut_tensor(content: bytes, one: Elsewhere, is_checked: bool = False) -> np.ndarray:
+    """A tensor out of the plain ``content`` of its blob, read only. It is hashed, unless it ``is_checked`` already.
+    Raises `ArtifactError`."""
+    size = tensor_bytes(one.dtype, one.shape)
+    part = memoryview(content)[one.offset : one.offset + size]
+    if len(part) != size or not (is_checked or tensor_root(part) == one.root):
+        raise ArtifactError(f"blob {one.blob.hex()} does not hold tensor {one.name!r}, of root {one.root.hex()}")
+    flat = np.frombuffer(part, DTYPES[one.dtype], element_count(one.shape))
+    return note_root(np.require(flat, requirements="A").reshape(one.shape), one.root)
+
+
+def note_roots(state: Mapping[str, np.ndarray]) -> Tensors:
+    """The tensors, read only from now on, so that each is hashed once at most."""
+    return {name: note_root(state[name], root) for name, root in hash_tensors(state).items()}
+
+
+class LeanStore(CheckpointStore):
+    """Checkpoints of which some may be lean. Mutable."""
+
+    def __init__(self, folder: Path, layout: Layout, find: Find) -> None:
+        super().__init__(folder, layout)
+        self._find = find
+
+    def load(self, step: int, root: bytes) -> Tensors:
+        """One checkpoint, checked against its root."""
+        if not is_lean(self.path(step, root)):
+            return super().load(step, root)
+        return read_state(self.read(step, root), root, self._find, self.layout)
+
+
+def is_lean(path: Path) -> bool:
+    """Whether a state file leaves something out."""
+    try:
+        with safetensors.safe_open(path, framework="np") as file:
+            return LISTING in set(file.keys())
+    except (safetensors.SafetensorError, OSError, ValueError):
+        return False  # whoever reads it says what is wrong

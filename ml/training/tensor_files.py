@@ -1,0 +1,121 @@
+"""Reading and writing safetensors, the format of states and datasets; never pickle, which could run a peer's code.
+
+The expected layout comes from the checked program. A file that differs is refused before its bytes are used.
+"""
+
+from __future__ import annotations
+
+import json
+import mmap
+import struct
+from collections.abc import Iterator, Mapping
+from pathlib import Path
+
+import numpy as np
+import safetensors
+import safetensors.numpy
+
+from solvent.ml.training.atomic_files import write_pieces
+from solvent.ml.training.hashing import check_state
+from solvent.ml.training.tensors import DTYPES, ArtifactError, Layout, Tensors, layout_of, require_layout
+from solvent.runtime.commitments import element_count, tensor_bytes
+
+FILE_ORDER = ("f32", "u32", "i32", "u8")
+"""In which order safetensors keeps tensors of these dtypes in a file."""
+LENGTH_BYTES = 8
+"""Of the length of a safetensors header, which comes before it."""
+PIECE_BYTES = 16 * 1024 * 1024
+"""So much of a large file is in memory at a time."""
+HEADER_ALLOWANCE = 1024 * 1024
+"""Bytes that a safetensors header may take beyond the tensors themselves."""
+
+
+def encode_tensors(tensors: Mapping[str, np.ndarray]) -> bytes:
+    """The tensors as safetensors; equal tensors give equal bytes."""
+    contiguous = {name: np.ascontiguousarray(tensors[name]).reshape(tensors[name].shape) for name in sorted(tensors)}
+    return safetensors.numpy.save(contiguous)
+
+
+def encode_header(layout: Layout, alignment: int = 8) -> bytes:
+    """How a safetensors file begins whose tensors follow in the order of ``layout``, at a multiple of ``alignment``."""
+    header, end = {}, 0
+    for name, (dtype, shape) in layout.items():
+        begin, end = end, end + tensor_bytes(dtype, shape)
+        header[name] = {"dtype": dtype.upper(), "shape": list(shape), "data_offsets": [begin, end]}
+    text = json.dumps(header, separators=(",", ":"), ensure_ascii=False).encode()
+    text += b" " * (-(LENGTH_BYTES + len(text)) % alignment)
+    return struct.pack("<Q", len(text)) + text
+
+
+def write_tensors(path: Path, tensors: Mapping[str, np.ndarray]) -> None:
+    """Write what `encode_tensors` gives, but piece by piece: the tensors may be larger than the memory."""
+    layout = layout_of(tensors)
+    order = sorted(layout, key=lambda name: (FILE_ORDER.index(layout[name][0]), name))
+
+    def pieces() -> Iterator[bytes | memoryview]:
+        yield encode_header({name: layout[name] for name in order})
+        for name in order:
+            content = np.ascontiguousarray(tensors[name]).reshape(-1).view("u1")
+            yield from (content[at : at + PIECE_BYTES].data for at in range(0, len(content), PIECE_BYTES))
+
+    write_pieces(path, pieces())
+
+
+def map_tensors(path: Path, layout: Layout) -> Tensors:
+    """The tensors of a safetensors file, which stay there: read only, and of any size. They must be exactly those of
+    ``layout``. Raises `ArtifactError`."""
+    size = path.stat().st_size
+    if size > file_limit(layout):
+        raise ArtifactError(f"{size} bytes where the expected tensors take at most {file_limit(layout)}")
+    try:
+        with safetensors.safe_open(path, framework="np") as file:  # checks all that the header says of places
+            names = set(file.keys())
+    except (safetensors.SafetensorError, OSError, ValueError) as error:
+        raise ArtifactError(f"not a safetensors file: {error}") from None
+    if names != set(layout):
+        raise ArtifactError(f"tensors {sorted(names ^ set(layout))} are missing or not expected")
+    with path.open("rb") as opened:
+        (length,) = struct.unpack("<Q", opened.read(8))
+        header = json.loads(opened.read(length))
+        content = mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)
+    found = {}
+    for name in sorted(layout):
+        dtype, shape = layout[name]
+        entry = header[name]
+        if entry["dtype"] != dtype.upper() or tuple(entry["shape"]) != tuple(shape):
+            raise ArtifactError(
+                f"tensor {name} is {entry['dtype'].lower()}{entry['shape']}, expected {dtype}{list(shape)}"
+            )
+        if tensor_bytes(dtype, shape):
+            flat = np.frombuffer(content, DTYPES[dtype], element_count(shape), 8 + length + entry["data_offsets"][0])
+            found[name] = flat.reshape(shape)
+        else:
+            found[name] = np.empty(shape, DTYPES[dtype])
+    return found
+
+
+def file_limit(layout: Layout) -> int:
+    """The most bytes that an honest file with these tensors takes."""
+    return sum(tensor_bytes(dtype, shape) for dtype, shape in layout.values()) + HEADER_ALLOWANCE
+
+
+def decode_tensors(data: bytes, layout: Layout) -> Tensors:
+    """Read safetensors bytes that must hold exactly the tensors of ``layout``; sizes are checked before parsing."""
+    limit = file_limit(layout)
+    if len(data) > limit:
+        raise ArtifactError(f"{len(data)} bytes where the expected tensors take at most {limit}")
+    return require_layout(parse_tensors(data), layout)
+
+
+def parse_tensors(data: bytes) -> Tensors:
+    """The tensors of safetensors bytes, whatever they are, sorted by name. Raises `ArtifactError` for anything else."""
+    try:
+        found = safetensors.numpy.load(data)
+    except (safetensors.SafetensorError, KeyError, ValueError, TypeError) as error:
+        raise ArtifactError(f"not a safetensors file: {error}") from None
+    return {name: np.require(found[name], requirements=("C", "A", "W")) for name in sorted(found)}
+
+
+def decode_state(data: bytes, layout: Layout, root: bytes) -> Tensors:
+    """Read a state file and check that it holds the state with that root."""
+    return check_state(decode_tensors(data, layout), root)

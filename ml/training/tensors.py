@@ -1,0 +1,55 @@
+"""Named tensors and their *layout*: the names, dtypes and shapes that a checked program prescribes."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+import numpy as np
+
+from solvent.runtime.errors import SolventError
+
+Layout = Mapping[str, tuple[str, tuple[int, ...]]]
+"""Name to (dtype, shape) of every tensor of a state or data set."""
+Tensors = dict[str, np.ndarray]
+
+DTYPES: dict[str, np.dtype[Any]] = {
+    "f32": np.dtype("<f4"),
+    "i32": np.dtype("<i4"),
+    "u32": np.dtype("<u4"),
+    "u8": np.dtype("u1"),
+}
+
+
+class ArtifactError(SolventError):
+    """An artifact's bytes are not what its name, layout or root promise."""
+
+
+def dtype_name(array: np.ndarray) -> str:
+    """Solvent's name of an array's dtype; `ArtifactError` when there is none."""
+    for name, dtype in DTYPES.items():
+        if array.dtype == dtype:
+            return name
+    raise ArtifactError(f"no tensor dtype for {array.dtype}; use one of {', '.join(DTYPES)}")
+
+
+def layout_of(tensors: Mapping[str, np.ndarray]) -> dict[str, tuple[str, tuple[int, ...]]]:
+    """The layout that these tensors have."""
+    return {name: (dtype_name(array), tuple(array.shape)) for name, array in sorted(tensors.items())}
+
+
+def require_layout(found: Tensors, layout: Layout) -> Tensors:
+    """The tensors, if they are exactly those of ``layout``. Raises `ArtifactError`."""
+    require_kinds(layout_of(found), layout)
+    return found
+
+
+def require_kinds(found: Layout, layout: Layout) -> None:
+    """Raises `ArtifactError` unless these are the same names, dtypes and shapes."""
+    if set(found) != set(layout):
+        raise ArtifactError(f"tensors {sorted(set(found) ^ set(layout))} are missing or not expected")
+    for name, (dtype, shape) in layout.items():
+        if found[name] != (dtype, tuple(shape)):
+            raise ArtifactError(
+                f"tensor {name} is {found[name][0]}{list(found[name][1])}, expected {dtype}{list(shape)}"
+            )

@@ -1,0 +1,167 @@
+"""What a mask selects trains as in PyTorch, or is refused with a way round: its number of rows depends on data."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import pytest
+import torch
+from torch import Tensor, nn
+from torch.nn import functional
+
+from solvent.ml.capture.builder import UnsupportedOperator
+from tests.ml.capture.double import Double
+from tests.ml.capture.lowering.test_coverage import BOUND, CLASSES, STEPS, WIDTH, Apply, Loss, between, vectors
+
+
+class Mixture(nn.Module):
+    """Three experts, each of which sees the samples that are sent to it."""
+
+    def __init__(self, ask: Callable[[Mixture, Tensor, Tensor, Tensor], Tensor], chosen: int = 1) -> None:
+        super().__init__()
+        self.gate, self.ask, self.chosen = nn.Linear(WIDTH, 3), ask, chosen
+        self.experts = nn.ModuleList(
+            nn.Sequential(nn.Linear(WIDTH, 5), nn.GELU(), nn.LayerNorm(5), nn.Linear(5, CLASSES)) for _ in range(3)
+        )
+
+    def forward(self, x: Tensor) -> Tensor:
+        return self.ask(self, x, *self.gate(x).softmax(1).topk(self.chosen))
+
+
+def assign(layer: Mixture, x: Tensor, shares: Tensor, chosen: Tensor) -> Tensor:
+    result = x.new_zeros(len(x), CLASSES)
+    for number, expert in enumerate(layer.experts):
+        result[chosen[:, 0] == number] = expert(x[chosen[:, 0] == number]) * shares[chosen[:, 0] == number]
+    return result
+
+
+def collect(layer: Mixture, x: Tensor, shares: Tensor, chosen: Tensor) -> Tensor:
+    result = x.new_zeros(len(x), CLASSES)
+    for number, expert in enumerate(layer.experts):
+        rows, places = torch.where(chosen == number)
+        part = x[None, rows].reshape(-1, WIDTH)
+        result.index_add_(0, rows, expert(part) * shares[rows, places, None])
+    return result
+
+
+def write_places(layer: Mixture, x: Tensor, shares: Tensor, chosen: Tensor) -> Tensor:
+    result = x.new_zeros(len(x), CLASSES)
+    for number, expert in enumerate(layer.experts):
+        rows = (chosen[:, 0] == number).nonzero().squeeze(1)
+        result[rows] += expert(x.index_select(0, rows)) * shares[rows]
+    return result
+
+
+def skip(layer: Mixture, x: Tensor, shares: Tensor, chosen: Tensor) -> Tensor:
+    """Experts to which nothing is sent are left out, and keep their weights: the optimizer finds no gradient."""
+    result = x.new_zeros(len(x), CLASSES)
+    for number, expert in enumerate(layer.experts):
+        mask = chosen[:, 0] == number
+        (rows,) = torch.where(mask)
+        if mask.sum() == 0 if number == 0 else rows.numel() == 0 if number == 1 else not mask.any():
+            continue
+        result[mask] = expert(x[mask]) * shares[mask]
+    return result
+
+
+def careful(x: Tensor) -> Tensor:
+    """What is asked for only where there is some."""
+    high, (rows,) = x[:, 0] > 0.4, torch.where(x[:, 1] > 0.4)
+    y = x.clone()
+    if high.any():
+        y[high] = x[high] * 0.5
+    if high.sum().item() > 0:
+        y = y + x[high].mean()
+    if rows.numel() > 0:
+        y.index_add_(0, rows, x[rows])
+    if torch.isnan(x).any():
+        raise ValueError(x)
+    return y
+
+
+def tokens(x: Tensor) -> Tensor:
+    """Samples replaced by one, as masked models have it, and a part of others."""
+    y = x.clone()
+    y[x[:, 0] > 0.3] = x[0] * 0.5
+    y[x[:, 1] > 0.5, 2:4] = 0.1
+    y[y > 1.2] *= 0.5
+    return y
+
+
+def numbers(x: Tensor) -> Tensor:
+    """Logarithms that only what is selected has."""
+    large = x[x > 0.2]
+    known = (x > 0)[:, 0] & (x > 0)[torch.arange(len(x)), 1]  # reading from a mask is no selection
+    return (
+        x * large.log().mean()
+        + x[known].sum() * 0.1
+        + x[x[:, 2] > 0].square().sum(0) * 0.1
+        + large.sum() / large.numel()
+    )
+
+
+def halves(x: Tensor) -> Tensor:
+    """Functions along the other dimension, products, and what is joined again."""
+    part = x[x.sum(1) > 0]
+    left, right = part.chunk(2, 1)
+    joined = torch.cat([left * right, part.max(1, keepdim=True).values], 1) @ x[:7, :6]
+    return x * joined.view(joined.shape[0], -1).softmax(1).sum(1).mean() + part.unsqueeze(2).squeeze(2).mean(0)
+
+
+def of_part(loss: Callable[..., Tensor]) -> Loss:
+    """A loss of samples with even labels."""
+
+    def compare(found: Tensor, label: Tensor) -> Tensor:
+        known = label % 2 == 0
+        return loss(found[known], label[known])
+
+    return compare
+
+
+def squares(found: Tensor, label: Tensor) -> Tensor:
+    return functional.mse_loss(found, label[:, None].to(found.dtype).expand(-1, CLASSES))
+
+
+MODELS: dict[str, Callable[[], nn.Module]] = {
+    "assignment to what a mask selects": lambda: Mixture(assign),
+    "sums at places where a condition holds": lambda: Mixture(collect, 2),
+    "assignment to places": lambda: Mixture(write_places),
+    "experts that are left out": lambda: Mixture(skip),
+    "conditions on what there is": lambda: between(Apply(careful)),
+    "one row for all that are selected": lambda: between(Apply(tokens)),
+    "sums and means of what is selected": lambda: between(Apply(numbers)),
+    "functions of rows": lambda: between(Apply(halves)),
+    "masked_select": lambda: between(Apply(lambda x: x * x.masked_select(x[:, :1] > 0).mean())),
+}
+LOSSES: dict[str, Loss] = {
+    "cross-entropy": of_part(nn.CrossEntropyLoss()),
+    "cross-entropy, summed": of_part(nn.CrossEntropyLoss(reduction="sum", label_smoothing=0.1)),
+    "squares": of_part(squares),
+    "one by one": of_part(lambda found, label: functional.cross_entropy(found, label, reduction="none").mean()),
+}
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("name", [*MODELS, *LOSSES])
+def test_selections_train_as_in_double_precision(name: str) -> None:
+    torch.manual_seed(4)
+    model = MODELS[name]() if name in MODELS else between(nn.Tanh())
+    error, where = Double(model, LOSSES.get(name, nn.CrossEntropyLoss()), vectors()).train(STEPS).worst
+    assert error < BOUND, (where, error)
+
+
+REFUSED: dict[str, tuple[Callable[[Tensor], Tensor], str]] = {
+    "rows are mixed": (lambda x: x * x[x[:, 0] > 0].softmax(0).sum(), "softmax of what a mask selects"),
+    "rows are numbered": (lambda x: x * len(x[x[:, 0] > 0]), "len.. of what a mask selects"),
+    "two masks": (lambda x: x * (x[x[:, 0] > 0] + x[x[:, 0] < 0]).sum(), "two masks select"),
+    "a result without a fixed shape": (lambda x: x[x[:, 0] > 0], "use torch.where, or multiply by the mask"),
+    "dropout": (lambda x: x * functional.dropout(x[x > 0]).sum(), "dropout of what a mask selects"),
+}
+
+
+@pytest.mark.extended(except_cases=["rows are numbered"])
+@pytest.mark.parametrize("name", REFUSED)
+def test_what_no_program_can_have_is_refused_with_a_way_round(name: str) -> None:
+    function, words = REFUSED[name]
+    with pytest.raises(UnsupportedOperator, match=words):
+        Double(between(Apply(function)), nn.CrossEntropyLoss(), vectors()).train(STEPS)

@@ -1,0 +1,74 @@
+"""Python's state is found wherever it is kept, also where it tells only long after the steps that are compared."""
+
+from __future__ import annotations
+
+import numpy as np
+import pytest
+import torch
+from torch import nn
+
+from solvent.ml.capture.trace.eager import Training
+from solvent.ml.capture.trace.objective import find_objective
+from solvent.ml.capture.validate.diagnosis import find_frozen
+
+CODE = """
+import itertools, random, numpy, torch
+calls, history, own, rng = 0, [], random.Random(0), numpy.random.default_rng(0)
+
+def counting():
+    inner = 0
+    def count():
+        nonlocal inner
+        inner += 1
+        return inner
+    return count
+
+class Net(torch.nn.Linear):
+    shared = 0
+
+    def forward(self, x):
+        global calls
+        {before}
+        return x @ self.weight.T + (self.bias if {condition} else self.bias.detach())
+
+model = Net(3, 3)
+model.kept, model.count, model.ticks = {{"steps": 0}}, counting(), itertools.count()
+optimizer = torch.optim.SGD(model.parameters())
+model.schedule = torch.optim.lr_scheduler.StepLR(optimizer, 10)
+"""
+
+
+def frozen(before: str, condition: str) -> str | None:
+    """What is found of a model whose bias learns on a condition, which its loss does not show."""
+    names: dict = {"__name__": "mine"}
+    exec(CODE.format(before=before, condition=condition), names)
+    model, batch = names["model"], {"x": np.ones((2, 3), np.float32), "y": np.ones((2, 3), np.float32)}
+    training = Training(model, find_objective(model, nn.MSELoss(), list(batch)), names["optimizer"])
+    found = find_frozen(training, batch, [torch.rand(2).numpy()])
+    assert (names["calls"], names["history"], model.shared, model.kept, model.count()) == (0, [], 0, {"steps": 0}, 1)
+    return found
+
+
+@pytest.mark.parametrize(
+    ("before", "condition", "words"),
+    [
+        ("calls += 1", "calls > 500", "calls changes"),
+        ("Net.shared += 1", "Net.shared > 500", "Net.shared changes"),
+        ("self.kept['steps'] += 1", "self.kept['steps'] % 100", "kept[steps] of Net changes"),
+        ("self.late = getattr(self, 'late', 0) + 1", "self.late > 500", "late of Net changes"),
+        ("history.append(1)", "len(history) > 500", "history changes"),
+        ("", "self.count() > 500", "inner changes"),
+        ("", "next(self.ticks) > 500", "ticks of Net changes"),
+        ("", "self.schedule.last_epoch > 500", "last_epoch of StepLR changes"),
+        ("", "random.random() < 0.002", "random numbers"),
+        ("", "own.random() > 0.99", "random numbers"),
+        ("", "rng.integers(5)", "random numbers"),
+        ("torch.manual_seed(0)", "True", "seed once, in build"),
+    ],
+)
+def test_what_decides_later_or_rarely_is_named(before: str, condition: str, words: str) -> None:
+    assert words in str(frozen(before, condition))
+
+
+def test_logs_and_what_is_set_once_decide_nothing() -> None:
+    assert frozen("calls += 1; history.append(own.random()); self.width = x.shape[1]", "self.width == 3") is None

@@ -1,0 +1,64 @@
+"""One sample that PyTorch would stumble over is found among many, before anything is paid."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+import pytest
+import torch
+from torch import Tensor, nn
+
+from solvent.ml.capture.trace.eager import Training
+from solvent.ml.capture.trace.objective import find_objective
+from solvent.ml.capture.validate.samples import check_samples
+from solvent.ml.samples.sources import as_dataset
+from solvent.ml.training.data import DataMalformed
+
+SAMPLES = 5000
+
+
+class Tabular(nn.Module):
+    """A table for each of two categories, and a number."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.tables = nn.ModuleList([nn.Embedding(10, 4), nn.Embedding(100, 4)])
+        self.head = nn.Sequential(nn.BatchNorm1d(9), nn.Linear(9, 4))
+
+    def forward(self, categories: Tensor, number: Tensor) -> Any:
+        parts = [table(categories[:, column]) for column, table in enumerate(self.tables)]
+        return self.head(torch.cat([*parts, number[:, None]], 1))
+
+
+def check(name: str = "label", place: Any = 0, value: float | None = None) -> None:
+    rng = np.random.default_rng(0)
+    fields = {
+        "categories": np.stack([rng.integers(0, 10, SAMPLES), rng.integers(0, 100, SAMPLES)], 1),
+        "number": rng.random(SAMPLES), "label": rng.integers(0, 4, SAMPLES),
+    }  # fmt: skip
+    fields["label"][7] = -100  # what cross-entropy leaves out
+    if value is not None:
+        fields[name][place] = value
+    data, model = as_dataset(fields), Tabular()
+    objective = find_objective(model, nn.CrossEntropyLoss(), list(fields))
+    check_samples(Training(model, objective, torch.optim.SGD(model.parameters())), data, batch_size=8)
+    assert model.training
+
+
+def test_ordinary_data_pass() -> None:
+    check()
+
+
+@pytest.mark.parametrize(
+    ("name", "place", "value", "words"),
+    [
+        ("label", 4321, 4, r"label\[4321\] is 4, with which PyTorch ends in IndexError: Target 4 is out of bounds"),
+        ("label", 4321, -1, r"label\[4321\] is -1, with which PyTorch ends in IndexError"),
+        ("categories", (4321, 0), 10, r"categories\[4321, 0\] is 10, with which PyTorch ends in IndexError"),
+        ("number", 4321, np.nan, r"number\[4321\] is nan, with which the loss is nan"),
+    ],
+)
+def test_the_number_in_the_way_is_named(name: str, place: Any, value: float, words: str) -> None:
+    with pytest.raises(DataMalformed, match=words):
+        check(name, place, value)

@@ -1,0 +1,147 @@
+"""Checkpoints reach the disk while training goes on, whole and in order."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from threading import Event
+
+import numpy as np
+import pytest
+
+from solvent.blobs import root_of_file
+from solvent.ml.training import checkpoint_writer as saving
+from solvent.ml.training.atomic_files import write_pieces
+from solvent.ml.training.checkpoint_writer import Saver
+from solvent.ml.training.checkpoints import CheckpointStore
+from solvent.ml.training.full_checkpoints import WholeFile
+from solvent.ml.training.hashing import compute_state_root, hash_tensors
+from solvent.ml.training.partial_checkpoints import Elsewhere, LeanStore
+from solvent.ml.training.tensor_files import decode_state, parse_tensors
+from solvent.ml.training.tensors import Tensors, layout_of
+
+SHAPES = {
+    "table": ("f4", (1031, 17)), "whole": ("f4", (2, 1024)), "frozen": ("f4", (3, 1024)), "odd": ("f4", (1025,)),
+    "bytes": ("u1", (7,)), "none": ("f4", (0, 3)), "count": ("i4", ()), "frozen too": ("u4", (5, 5)),
+}  # fmt: skip
+FROZEN = {"frozen", "frozen too"}
+
+
+def states(count: int) -> Iterator[Tensors]:
+    """States of one training, which leaves what is frozen as it is."""
+    draw = np.random.default_rng(7)
+    state = {name: draw.integers(0, 99, shape).astype(dtype) for name, (dtype, shape) in SHAPES.items()}
+    for _ in range(count):
+        yield state
+        state = {name: array if name in FROZEN else array + array.dtype.type(1) for name, array in state.items()}
+
+
+@pytest.fixture
+def store(tmp_path: Path) -> CheckpointStore:
+    return CheckpointStore(tmp_path / "task", layout_of(next(states(1))))
+
+
+def test_every_checkpoint_is_stored_under_its_root_and_the_files_root_is_told(store: CheckpointStore) -> None:
+    first, *later = states(4)
+    told: dict[int, tuple[bytes, bytes]] = {}
+
+    def saved(step: int, root: bytes, blob: bytes) -> None:
+        assert root_of_file(store.path(step, root)) == blob
+        told[step] = root, blob
+
+    with Saver(store, FROZEN) as saver:
+        saver.begin(first)
+        saver.save(0, saved)
+        for step, state in enumerate(later, 1):
+            saver.take(lambda room, state=state: state)  # type: ignore[misc]
+            saver.save(step, saved)
+    assert list(told) == [0, 1, 2, 3]
+    assert store.roots() == {step: compute_state_root(state) for step, state in enumerate((first, *later))}
+    for step, state in enumerate((first, *later)):
+        found = store.load(step, told[step][0])
+        assert all(np.array_equal(found[name], state[name]) for name in state)
+
+
+def test_training_goes_on_while_a_state_is_written_and_may_use_its_memory_only_then(
+    store: CheckpointStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    first, second = states(2)
+    may_write, write = Event(), saving.write_pieces
+
+    def slow(path: Path, pieces: Iterator[bytes]) -> None:
+        assert may_write.wait(30)
+        write(path, pieces)
+
+    def read(room: Tensors) -> Tensors:
+        assert list(store.roots()) == [0]
+        for name, array in second.items():
+            room[name][...] = array
+        return room
+
+    monkeypatch.setattr(saving, "write_pieces", slow)
+    with Saver(store, ()) as saver:
+        saver.begin(first)
+        saver.save(0, lambda *_: None)
+        saver.check()
+        assert store.roots() == {}
+        may_write.set()
+        saver.take(read)
+        saver.save(1, lambda *_: None)
+    assert store.roots() == {0: compute_state_root(first), 1: compute_state_root(second)}
+
+
+def test_a_disk_that_is_full_ends_the_training(store: CheckpointStore, monkeypatch: pytest.MonkeyPatch) -> None:
+    def full(path: Path, pieces: Iterator[bytes]) -> None:
+        raise OSError(28, "No space left on device")
+
+    def train() -> None:
+        with Saver(store, ()) as saver:
+            saver.begin(next(states(1)))
+            saver.save(0, lambda *_: None)
+            saver.take(lambda room: room)
+            monkeypatch.setattr(saving, "write_pieces", full)
+            saver.save(1, lambda *_: None)
+            with pytest.raises(OSError, match="No space"):
+                saver.take(lambda room: room)
+            with pytest.raises(OSError, match="No space"):
+                saver.check()
+            monkeypatch.undo()
+            saver.save(2, lambda *_: None)
+
+    with pytest.raises(OSError, match="No space"):
+        train()
+    assert list(store.roots()) == [0]
+
+
+def test_a_file_that_cannot_be_written_leaves_nothing_on_the_disk(tmp_path: Path) -> None:
+    def pieces() -> Iterator[bytes]:
+        yield b"half"
+        raise OSError(28, "No space left on device")
+
+    (tmp_path / "file").write_bytes(b"before")
+    with pytest.raises(OSError, match="No space"):
+        write_pieces(tmp_path / "file", pieces())
+    assert [path.name for path in tmp_path.iterdir()] == ["file"]
+    assert (tmp_path / "file").read_bytes() == b"before"
+
+
+@pytest.mark.parametrize("names", [list(SHAPES), ["bytes", "count"]], ids=["of every kind", "less than a chunk"])
+def test_a_lean_file_has_the_root_of_its_state_and_can_be_made_whole(names: list[str], tmp_path: Path) -> None:
+    state = {name: array for name, array in next(states(1)).items() if name in names}
+    frozen = {name: state[name] for name in (*FROZEN, "bytes") if name in state}
+    layout, roots = layout_of(state), hash_tensors(frozen)
+    left_out = [Elsewhere(name, *layout[name], root, root, 0, 0, b"") for name, root in roots.items()]
+
+    def find(wanted: Sequence[Elsewhere]) -> Tensors:
+        return {one.name: frozen[one.name] for one in wanted}
+
+    store, root = LeanStore(tmp_path, layout, find), compute_state_root(state)
+    with Saver(store, frozen, left_out) as saver:
+        saver.begin(state)
+        saver.save(0, lambda *_: None)
+    assert frozen.keys().isdisjoint(parse_tensors(store.read(0, root)))
+    assert store.load(0, root).keys() == state.keys()
+    whole, path = WholeFile(store.path(0, root), find), tmp_path / "whole"
+    whole.write(path)
+    assert (whole.compute_root(), whole.size) == (root_of_file(path), path.stat().st_size)
+    assert decode_state(path.read_bytes(), layout, root).keys() == state.keys()
