@@ -130,7 +130,7 @@ TALES = {
         (
             ("disputes.DisputeDecided", {"winner": "challenger", "challenger": WHISTLEBLOWER}),
             ("workers.Slashed", {"account": CHEAT}),
-            ("workers.Slashed", {"account": PARTNER}),
+            ("proofs.ProofVoided", {"solver": CHEAT}),
         ),
         later=(HONEST_SOLVER, HONEST_VERIFIER),
     ),

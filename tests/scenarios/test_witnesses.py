@@ -46,7 +46,7 @@ def test_a_forced_error_is_found_and_pays_the_jackpot_even_if_everybody_is_kille
     (stood,) = windows
     (audit,) = market.chain.read(proofs.AUDITS, name).audits
     replayed = proofs.witnessed_gas(task.spec, task.estimate, audit.segments) * task.spec.price_limit
-    prize = min(50 * replayed, POT // 10)
+    prize = min(50 * replayed, POT // 10, 20 * task.estimate.solver_fee)
     assert (stood.winners, stood.share) == ((WHISTLE,), prize)
     assert task.slashes == ()
     assert not market.chain.items(disputes.DISPUTES), "no solver is harmed, and nobody disputes"
