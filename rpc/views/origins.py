@@ -8,6 +8,7 @@ from solvent.rpc.answers.tasks import OriginJson
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.pallets.proofs.lineage import find_footings
 from solvent.runtime.state import State
 
 MOST_ORIGINS = 256
@@ -34,11 +35,12 @@ def origins_of(state: State, name: bytes) -> list[OriginJson]:
             "solver": to_ss58(task.solver) if task.solver else None,
             "steps": task.spec.steps,
             "distance": 0,
-            "footing": proofs.find_footing(state, one),
+            "footing": "proven",
             "madeOf": [{"task": hex_of(origin.base), "tensors": origin.tensors} for origin in origins],
         }
+    footings = find_footings(state, list(found))
     for one, distance in _distances(name, bases).items():
-        found[one]["distance"] = distance
+        found[one]["distance"], found[one]["footing"] = distance, footings[one]
     return list(found.values())
 
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from itertools import pairwise
 from typing import Any
 
 import pytest
@@ -23,7 +24,7 @@ from tests.market.market import (
     training_program,
     with_salt,
 )
-from tests.market.stacked import END, FINAL, Stacked
+from tests.market.stacked import END, FINAL, Stacked, stacked_on
 from tests.support.chain import account
 
 KIND = ("f32", (4,))
@@ -90,6 +91,21 @@ def test_a_task_falls_with_what_it_is_made_of() -> None:
         state = market.state
         tasks.TASKS.put(state, market.second, replace(market.record, **changes))
         assert proofs.find_footing(state, MERGE) == "fallen"
+
+
+def test_a_footing_is_inherited_through_tasks_for_which_none_is_stored() -> None:
+    """As on chains of earlier runtimes, and where a task settles before its base."""
+    market = Merging()
+    market.submit(SUBMITTER, trace(market.second, 1))
+    state, heirs = market.state, [bytes([number]) * 32 for number in range(3)]
+    settled = replace(tasks.require_task(state, MERGE), status="settled", final_root=END)
+    tasks.TASKS.put(state, MERGE, settled)
+    for base, heir in pairwise([MERGE, *heirs]):
+        tasks.TASKS.put(state, heir, replace(settled, spec=stacked_on(base)))
+    for status, footing in (("auditing", "open"), ("settled", "proven"), ("expired", "fallen")):
+        root = END if status == "settled" else b""
+        tasks.TASKS.put(state, market.second, replace(market.record, status=status, final_root=root))
+        assert proofs.find_footing(state, heirs[-1]) == footing
 
 
 def test_only_what_lies_in_both_states_is_entered() -> None:

@@ -13,6 +13,7 @@ for the tasks that started from it, as far as it reaches (`take_wasted`).
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Literal
 
 from solvent.runtime.codec import U32, Hash, Record
@@ -59,6 +60,7 @@ ORIGINS: Map[bytes, tuple[Origin, ...]] = PALLET.map("origins", Hash, tuple[Orig
 Footing = Literal["proven", "open", "fallen"]
 """What becomes of a task with its bases: all have settled in the states that were taken, some have yet to, or one never
 will."""
+WORST_LAST: tuple[Footing, ...] = ("proven", "open", "fallen")
 FOOTINGS: Map[bytes, bool] = PALLET.map("footings", Hash, bool)
 """Settled task -> whether it is proven, if that was final when it settled. `find_footing` looks no further back."""
 DEPENDENTS: Map[bytes, tuple[bytes, ...]] = PALLET.map("dependents", Hash, tuple[Hash, ...])
@@ -160,16 +162,33 @@ def find_end(state: State, name: bytes) -> bytes:
 
 def find_footing(state: State, name: bytes) -> Footing:
     """Return what has become of everything that a task descends from. One without bases is proven by itself."""
-    footing: Footing = "proven"
-    waiting, seen = [name], {name}
+    return find_footings(state, (name,))[name]
+
+
+def find_footings(state: State, names: Sequence[bytes]) -> dict[bytes, Footing]:
+    """Return the footings of these tasks, reading each ancestor once. For readers of the chain: it has no weight."""
+    judged: dict[tuple[bytes, bytes], tuple[Footing, bool]] = {}
+    heirs: dict[bytes, list[bytes]] = {}
+    footings: dict[bytes, Footing] = {}
+    waiting = list(names)
     while waiting:
-        found, undecided = _judge_bases(state, waiting.pop())
-        if found == "fallen":
-            return found
-        footing = "open" if found == "open" else footing
-        waiting += [base for base in undecided if base not in seen]
-        seen.update(undecided)
-    return footing
+        if (name := waiting.pop()) in footings:
+            continue
+        footings[name] = "proven"
+        for base in _list_bases(state, name):
+            footing, is_final = judged[base] = judged.get(base) or _judge_base(state, *base)
+            footings[name] = max(footings[name], footing, key=WORST_LAST.index)
+            if not is_final:
+                heirs.setdefault(base[0], []).append(name)
+                waiting.append(base[0])
+    waiting = list(footings)
+    while waiting:
+        name = waiting.pop()
+        for heir in heirs.get(name, ()):
+            if WORST_LAST.index(footings[name]) > WORST_LAST.index(footings[heir]):
+                footings[heir] = footings[name]
+                waiting.append(heir)
+    return footings
 
 
 def _list_bases(state: State, name: bytes) -> list[tuple[bytes, bytes]]:
@@ -179,29 +198,24 @@ def _list_bases(state: State, name: bytes) -> list[tuple[bytes, bytes]]:
     return continued + [(origin.base, origin.end) for origin in ORIGINS.get(state, name) or ()]
 
 
-def _judge_bases(state: State, name: bytes) -> tuple[Footing, list[bytes]]:
-    """Return a task's footing as far as its own bases decide it, and those whose ancestors have yet to be judged."""
-    footing: Footing = "proven"
-    undecided = []
-    for key, end in _list_bases(state, name):
-        base, is_proven = TASKS.get(state, key), FOOTINGS.get(state, key)
-        if base is None or is_proven is False or (base.status in OVER and base.final_root != end):
-            return "fallen", []
-        if base.status != SETTLED:
-            footing = "open"
-        if is_proven is None and (base.spec.base or ORIGINS.contains(state, key)):
-            undecided.append(key)
-    return footing, undecided
+def _judge_base(state: State, name: bytes, end: bytes) -> tuple[Footing, bool]:
+    """Return the footing that a base's state ``end`` gives, and whether its own ancestors can change that no more."""
+    base, is_proven = TASKS.get(state, name), FOOTINGS.get(state, name)
+    if base is None or is_proven is False or (base.status in OVER and base.final_root != end):
+        return "fallen", True
+    is_final = bool(is_proven) or not (base.spec.base or ORIGINS.contains(state, name))
+    return "proven" if base.status == SETTLED else "open", is_final
 
 
 def note_footing(ctx: Context, name: bytes) -> None:
     """Store the footing of a task that settles, if it has bases and they decide it."""
     DEPENDENTS.delete(ctx.state, name)
-    if bases := _list_bases(ctx.state, name):
-        ctx.consume(CALLS["proofs.lineage"] * len(bases))
-        footing, undecided = _judge_bases(ctx.state, name)
-        if footing == "fallen" or (footing == "proven" and not undecided):
-            FOOTINGS.put(ctx.state, name, footing == "proven")
+    judged = [_judge_base(ctx.state, *base) for base in _list_bases(ctx.state, name)]
+    ctx.consume(CALLS["proofs.lineage"] * len(judged))
+    if ("fallen", True) in judged:
+        FOOTINGS.put(ctx.state, name, False)
+    elif judged and all(one == ("proven", True) for one in judged):
+        FOOTINGS.put(ctx.state, name, True)
 
 
 def take_wasted(ctx: Context, name: bytes) -> int:

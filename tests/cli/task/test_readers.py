@@ -115,7 +115,8 @@ def test_a_verifier_that_is_removed_keeps_its_key_to_a_task_that_it_is_at_work_o
     (tmp_path / "model.py").write_text(SOURCE)
     with running_node(tmp_path / "node") as (_, client):
         owner = ("--from", "//Alice", "--url", client.url)
-        for call in (workers.Register("verifier", 10**13, 1, 4), workers.Declare("verifier", system.RULES_VERSION)):
+        offer = workers.Register("verifier", 10**13, 1, 4), workers.SetTerms("verifier", 10**13, private=True)
+        for call in (*offer, workers.Declare("verifier", system.RULES_VERSION)):
             assert client.submit_and_wait(seed("//Bob"), "workers", call).ok
         ask(group, "create", "friends", *owner)
         for who in ("//Bob", "//Dave"):
