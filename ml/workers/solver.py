@@ -26,7 +26,7 @@ from solvent.ml.workers.audit.answering import answer_reports
 from solvent.ml.workers.audit.auditing import Auditor
 from solvent.ml.workers.audit.disputing import Player, play_disputes
 from solvent.ml.workers.audit.withheld import deliver
-from solvent.ml.workers.caution import CautiousLearner, TooCoarse
+from solvent.ml.workers.caution import CautiousLearner, TooCoarse, explain_risk
 from solvent.ml.workers.common.closed import blobs_of, find_readers, naming_of
 from solvent.ml.workers.common.computing import Nowhere, SolverStrategy
 from solvent.ml.workers.common.declining import prepare_or_decline
@@ -162,7 +162,7 @@ class Solver:
             for step, root in store.roots().items():
                 publisher.add(step, store.path(step, root))
             trainer = Trainer(materials, exact, journal, heartbeat, self.session.stopped, publisher.add)
-            if self._train_cautiously(trainer) if exact is materials.trainer else trainer.train():
+            if self._train_cautiously(trainer, task) if exact is materials.trainer else trainer.train():
                 publisher.finish()
                 self._register(name, materials, publisher.roots, is_kept)
         finally:
@@ -177,11 +177,14 @@ class Solver:
         """Whether verifiers are told where this solver's folder is: not where its files have to be sealed."""
         return bool(self.states_url) and find_readers(self.session, name) is None
 
-    def _train_cautiously(self, trainer: Trainer) -> bool:
+    def _train_cautiously(self, trainer: Trainer, task: Task) -> bool:
         """Train with ordinary kernels where the task allows them, as long as that is safe; else exactly."""
         materials, notebook = trainer.materials, self.auditor.notebook
         name, spec = materials.task, materials.spec
         if spec.mode != tasks.TOLERANT or notebook.read(name, TRAINED_EXACTLY) is not None:
+            return trainer.train()
+        if reason := explain_risk(task, self.session.chain.read(system.PARAMETERS).market):
+            self.session.journal.warn("training_exactly", task=name.hex(), reason=reason)
             return trainer.train()
         meter = self.auditor.reporter.meter(name, spec)
         try:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from solvent.runtime.codec import Record
-from solvent.runtime.pallets import balances, blobs, disputes, workers
+from solvent.runtime.pallets import balances, blobs, disputes, treasury, workers
 from solvent.runtime.pallets.blobs.storage import ChunkPosted, ChunkRefused
 from solvent.runtime.pallets.jackpot import WitnessForfeited, WitnessStood
 from solvent.runtime.pallets.tasks.storage import Paid, PaymentRole
@@ -73,4 +73,5 @@ def _moved(moved: balances.HeldMoved, payer: str, paid: str, placement: bytes) -
     """What one has lost in the role of the ``payer``, and another earned; nothing where they are the same."""
     if moved.account != moved.to:
         yield Earning(moved.account, payer, placement, moved.amount, is_slash=True)
-        yield Earning(moved.to, paid, placement, moved.amount)
+        if moved.to != treasury.ACCOUNT:
+            yield Earning(moved.to, paid, placement, moved.amount)

@@ -205,7 +205,7 @@ def test_who_did_not_draw_a_segment_pays_its_holders_if_the_solver_delivers(mark
     pot = balances.held(market.state, account(OUTSIDER), blobs.pot_reason(name))
     bond = balances.held(market.state, account(OUTSIDER), disputes.demand_reason(name))
     assert bond == disputes.parameters(market.state).bond
-    market.submit(solver, market.answer_demand(2))
+    cost = market.submit(solver, market.answer_demand(2)).fee
     earned = market.owned(solver)
     placement = blobs.PLACEMENTS.get(market.state, name)
     assert placement is not None
@@ -214,7 +214,7 @@ def test_who_did_not_draw_a_segment_pays_its_holders_if_the_solver_delivers(mark
     market.until_event(StateDelivered)
     for verifier in market.auditors("opened"):
         market.give_verdict(verifier)
-    assert market.owned(solver) == earned + bond // 40, "it is paid for its trouble"
+    assert 0 <= market.owned(solver) - earned - cost - placement.pay < cost // 10, "it is repaid, and gains nothing"
     market.until("settled")
     assert market.owned(OUTSIDER) == before - fee - 3 * placement.pay - bond // 20
 

@@ -155,7 +155,7 @@ def test_demands_for_every_state_cost_the_solvers_friend_and_delay_only_as_long_
         assert proofs.AUDITS.get(market.state, task).window == window + market.clock - 1 - start, (
             "hooks see the last clock"
         )
-        assert 25 * TOKEN < before - market.wealth(SOLVER) - market.wealth(STRANGER) < 25 * TOKEN + FEES
+        assert 50 * TOKEN - FEES < before - market.wealth(SOLVER) - market.wealth(STRANGER) < 50 * TOKEN + FEES
         require_paid(market, task)
 
 

@@ -24,7 +24,17 @@ from solvent.runtime.codec import U32, AccountId, Hash, Record, encode, replace
 from solvent.runtime.commitments import state_tree, tensor_bytes
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import balances, blobs, groups, proofs, system, tasks, treasury, workers
+from solvent.runtime.pallets import (
+    balances,
+    blobs,
+    groups,
+    proofs,
+    system,
+    tasks,
+    transaction_payment,
+    treasury,
+    workers,
+)
 from solvent.runtime.pallets.disputes.forgetting import forget_demand, forget_later
 from solvent.runtime.pallets.disputes.opening import compute_bond, is_at_stake, weigh_segment
 from solvent.runtime.pallets.disputes.storage import (
@@ -51,14 +61,16 @@ from solvent.runtime.pallets.tasks.money import hold_of_bond, is_short
 from solvent.runtime.sealed_tensors import sealed_tensor_bytes
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
-from solvent.runtime.weights import CALLS
+from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 BEACON_BLOCKS = 64
 """Time allowed for the draw of a committee, whose beacon must become final first."""
 TROUBLE = 50_000_000
 """Parts of its bond that a demander pays where it was not drawn. A dispute's bond is a fraction of most stakes, and a
-solver has an hour to answer: at a twentieth, to fish for those who are away loses. Half goes to the solver and half to
-the treasury, so that the solver's friends pay, too."""
+solver has an hour to answer: at a twentieth, to fish for those who are away loses. The solver gets its costs, up to
+half, and the treasury the rest: so its friends pay, too, and it gains nothing by making others demand."""
+ANSWER_BYTES, ANSWER_BYTES_EACH = 256, 68
+"""The most that an answer's extrinsic takes, and each of its tensors."""
 DEMANDING_RULES = 4
 """The runtime version from which states can be demanded on networks without holders."""
 LOOK_BLOCKS = 4
@@ -294,6 +306,15 @@ def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
         proofs.on_state_unavailable(ctx, key.task, key.segment, demand.demander)
 
 
+def _cost_of_answer(state: State, key: DemandKey, demand: Demand) -> int:
+    """What a delivery has cost its solver: the fee of the answer, and for the upload what one seat is paid."""
+    placement, items = blobs.PLACEMENTS.get(state, demand.placement), blobs.ITEMS.get(state, demand.placement) or ()
+    length = ANSWER_BYTES + ANSWER_BYTES_EACH * len(items)
+    weight = weigh_answer([item.root for item in items]) + weigh_state(state, DemandState(key.task, key.segment, b""))
+    fee = transaction_payment.compute_fee(state, length, compute_extrinsic_weight(length, weight), 0)
+    return fee + (placement.pay if placement else 0)
+
+
 def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int) -> None:
     """Close a demand, and take so many parts of its bond for the ``trouble``. The rest goes back, and so does a pot
     that no placement took."""
@@ -302,10 +323,11 @@ def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int) -> None:
     proofs.end_delivery(ctx, key.task, key.segment)
     who, reason = demand.demander, demand_reason(demand.placement)
     bond = balances.held(ctx.state, who, reason)
-    half = parts_of(bond, trouble) // 2
-    for receiver in (tasks.require_task(ctx.state, key.task).solver, treasury.ACCOUNT):
-        balances.move_held(ctx, who, reason, receiver, half)
-    balances.release(ctx, who, reason, bond - 2 * half)
+    taken = parts_of(bond, trouble)
+    repaid = min(taken // 2, _cost_of_answer(ctx.state, key, demand)) if taken else 0
+    balances.move_held(ctx, who, reason, tasks.require_task(ctx.state, key.task).solver, repaid)
+    balances.move_held(ctx, who, reason, treasury.ACCOUNT, taken - repaid)
+    balances.release(ctx, who, reason, bond - taken)
     if not demand.answered:
         APPEALS.delete(ctx.state, demand.placement)
         reason = blobs.pot_reason(demand.placement)
