@@ -88,7 +88,7 @@ CALLS = {
     "profiles.reveal": 2_800_000,
     "profiles.submit": 1_400_000,
     "profiles.submit.root": 21_000,
-    "proofs.lineage": 200_000,
+    "proofs.lineage": 430_000,
     "proofs.open_witness": 2_100_000,
     "proofs.register": 1_400_000,
     "proofs.register.checkpoint": 330,
