@@ -30,7 +30,7 @@ from solvent.runtime.pallets import tasks
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import PREFIX_BYTES
 
-MARKS = (1_000, 10_000, 50_000, 100_000)
+MARKS = (1_000, 10_000, 50_000)
 QUICK_MARKS = (1_000, 4_000, 7_000)
 RETENTION = 3_000
 """Blocks from the end of a task until it is forgotten: a hundredth of a week."""
