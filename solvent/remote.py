@@ -19,7 +19,9 @@ import re
 import socket
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Coroutine, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from pathlib import Path
@@ -160,11 +162,40 @@ def _fetch(url: str, transfer: _Transfer, reach: Reach) -> None:
                 await (_fetch_s3 if target.scheme == "s3" else _fetch_file)(target, transfer, reach)
 
     try:
-        asyncio.run(fetch())
+        _run(fetch())
     except TimeoutError:
         raise FetchFailed(
             f"{url} took more than {patience:.0f} seconds for at most {transfer.max_bytes} bytes"
         ) from None
+
+
+def _run(fetching: Coroutine[None, None, None]) -> None:
+    """Run a coroutine to its end. If this thread already runs an event loop, as in Jupyter, use another thread."""
+    if not _is_in_event_loop():
+        asyncio.run(fetching)
+        return
+    loop = asyncio.new_event_loop()
+    task = loop.create_task(fetching)
+
+    def run() -> None:
+        with asyncio.Runner(loop_factory=lambda: loop) as runner:
+            runner.get_loop().run_until_complete(task)
+
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            pool.submit(run).result()
+        except KeyboardInterrupt:
+            with suppress(RuntimeError):  # the loop has just closed
+                loop.call_soon_threadsafe(task.cancel)
+            raise
+
+
+def _is_in_event_loop() -> bool:
+    try:
+        asyncio.get_running_loop()
+    except RuntimeError:
+        return False
+    return True
 
 
 # --- files

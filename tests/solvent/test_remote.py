@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 from collections.abc import Iterator
 from http.server import BaseHTTPRequestHandler
@@ -28,6 +29,16 @@ def trusting(*sites: Site) -> Reach:
 def test_a_file_comes_by_http() -> None:
     with serving(serve_files({"/data": DATA})) as site:
         assert fetch_url(site.url + "data", LIMIT, trusting(site)) == DATA
+
+
+def test_fetching_works_inside_an_event_loop_as_in_a_notebook() -> None:
+    async def cell(site: Site, name: str) -> bytes:
+        return fetch_url(site.url + name, LIMIT, trusting(site))
+
+    with serving(serve_files({"/data": DATA})) as site:
+        assert asyncio.run(cell(site, "data")) == DATA
+        with pytest.raises(FetchFailed, match="status 404"):
+            asyncio.run(cell(site, "other"))
 
 
 def test_this_machine_is_out_of_bounds_for_strangers() -> None:
