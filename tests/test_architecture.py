@@ -36,6 +36,7 @@ HOMES: dict[str, set[str]] = {
     "cffi": {"ml"},
     "onnx": {"ml/capture/frontends/onnx_import.py"},
     "pyarrow": {"ml/samples"},
+    "datasets": {"ml/samples/hugging_face.py"},
     "PIL": {"ml/samples/images.py"},
     "trio": {"node", "p2p", "rpc"},
     "libp2p": {"p2p"},

@@ -1,53 +1,180 @@
-"""Folders of pictures, one subfolder a class, as torchvision's ``ImageFolder`` reads them: RGB, classes by name."""
+"""Decode images to one array, as a viewer shows them: upright, with transparency applied and all bits kept."""
 
 from __future__ import annotations
 
+import io
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import numpy as np
 
-from solvent.ml.samples.tables import list_classes
-from solvent.ml.training.data import DataMalformed, DataMissing, Dataset
+from solvent.ml.training.data import DataMalformed, DataMissing
 from solvent.ml.training.large_arrays import room_for
 
-SUFFIXES = (".jpg", ".jpeg", ".png", ".ppm", ".bmp", ".pgm", ".tif", ".tiff", ".webp")
+if TYPE_CHECKING:
+    from PIL.Image import Image
+
+Array = np.ndarray
+SUFFIXES = (
+    *(".jpg", ".jpeg", ".jfif", ".jp2", ".png", ".apng", ".gif", ".webp", ".avif", ".heic"),
+    *(".bmp", ".pbm", ".pgm", ".ppm", ".pnm", ".tga", ".tif", ".tiff"),
+)
+PLAIN_MODES = ("1", "L", "LA", "RGB", "RGBA", "CMYK", "I", "I;16", "F")
+"""Pillow's modes whose pixels are intensities, not indices into a palette."""
+BACKGROUNDS = (None, 255, 0, 128)
+"""Gray levels to show behind transparent pixels, the preferred first. None keeps the colors stored in those pixels."""
+FAINT = 16
+"""A drawing that differs from its background by fewer gray levels counts as invisible."""
 
 
-def image_classes(folder: Path) -> dict[str, list[Path]]:
-    """The pictures of each subfolder that has any, in the order of the names."""
-    folders = sorted(entry for entry in folder.iterdir() if entry.is_dir() and not entry.name.startswith("."))
-    found = {one.name: sorted(path for path in one.rglob("*") if path.suffix.lower() in SUFFIXES) for one in folders}
-    return {name: paths for name, paths in found.items() if paths}
+@dataclass(frozen=True, slots=True)
+class Source:
+    """An image that is not decoded yet."""
+
+    name: str
+    load: Callable[[], Path | bytes | Image]
+    kept_modes: tuple[str, ...] = ()
+    """If all images of a column have the same one of these modes, they are not converted to RGB."""
 
 
-def read_images(classes: dict[str, list[Path]], names: tuple[str, ...]) -> Dataset:
-    """Fields ``image`` u8 (3, height, width) and ``label``, the place of the class in ``names``."""
-    strange = next((name for name in classes if name not in names), None)
-    if strange is not None:
-        raise DataMalformed(f"the test pictures have a class {strange!r}, which the training pictures lack")
-    labelled = [(path, names.index(name)) for name, paths in classes.items() for path in paths]
-    first = _read(labelled[0][0])
-    images = room_for((len(labelled), *first.shape), np.uint8)
-    for row, (path, _) in enumerate(labelled):
-        image = _read(path)
-        if image.shape != first.shape:
-            raise DataMalformed(
-                f"{path} has {image.shape[2]} x {image.shape[1]} pixels, and {labelled[0][0]} {first.shape[2]} x "
-                f"{first.shape[1]}: bring all to one size, or give DATA = torchvision.datasets.ImageFolder(...) with a "
-                "transform that does"
-            )
-        images[row] = image
-    labels = np.array([label for _, label in labelled], np.int32)
-    return Dataset({"image": images, "label": labels}, note=f"the classes are {list_classes(names)}")
+def image_file(path: Path) -> Source:
+    """Return the source for a file."""
+    return Source(str(path), lambda: path)
 
 
-def _read(path: Path) -> np.ndarray:
+def decode_columns(parts: Sequence[Mapping[str, Array]]) -> list[dict[str, Array]]:
+    """Replace columns of `Source` by pixels. The splits of a dataset are decoded together, so they get one format."""
+    decoded = [dict(part) for part in parts]
+    for name, column in parts[0].items():
+        if len(column) and isinstance(column[0], Source):
+            having = [part for part in decoded if name in part]
+            pixels = read_images([source for part in having for source in part[name]])
+            for part in having:
+                part[name], pixels = pixels[: len(part[name])], pixels[len(part[name]) :]
+    return decoded
+
+
+def read_images(sources: Sequence[Source]) -> Array:
+    """Decode images of one size to (images, 3, height, width): bytes, or floats if a pixel needs more than 8 bits.
+
+    Raises `DataMalformed` with the name of an image that does not fit.
+    """
+    modes: dict[str, str] = {}
+    whites: dict[int | None, str] = {}
+    backgrounds, fits_bytes = list(BACKGROUNDS), True
+    for source in sources:
+        with _open(source) as image:
+            _refuse_frames(source, image)
+            white = _white_level(image)
+            modes.setdefault(image.mode, source.name)
+            whites.setdefault(white, f"{source.name} has mode {image.mode}")
+            if white != 255:
+                values = np.asarray(image)
+                if not np.isfinite(values).all():
+                    raise DataMalformed(f"{source.name} has pixels that are NaN or infinite: fill them")
+                fits_bytes = fits_bytes and np.array_equal(values, values.clip(0, 255).round())
+            elif image.has_transparency_data:
+                rgba = np.asarray(image.convert("RGBA"))
+                backgrounds = [one for one in backgrounds if _is_visible(rgba, one)]
+    if len(modes) == 1 and next(iter(modes)) in sources[0].kept_modes:
+        return _stack(sources, np.asarray)
+    if None in whites and len(whites) > 1:
+        other = next(example for white, example in whites.items() if white is not None)
+        raise DataMalformed(f"{whites[None]}, which has no fixed range, and {other}: save all images in one mode")
+    background = backgrounds[0] if backgrounds else BACKGROUNDS[-1]
+    if len(whites) == 1 and fits_bytes:
+        return _stack(sources, lambda image: _to_bytes(image, background))
+    return _stack(sources, lambda image: _to_floats(image, background))
+
+
+@contextmanager
+def _open(source: Source) -> Iterator[Image]:
     try:
         from PIL import Image
     except ModuleNotFoundError:
-        raise DataMissing(f"{path} needs a library that reads pictures: pip install pillow") from None
+        raise DataMissing(f"{source.name} needs a library that reads images: pip install pillow") from None
     try:
-        with Image.open(path) as picture:
-            return np.asarray(picture.convert("RGB")).transpose(2, 0, 1)
-    except (OSError, ValueError) as error:
-        raise DataMalformed(f"{path} is no picture that can be read: {error}") from None
+        found = source.load()
+        file = io.BytesIO(found) if isinstance(found, bytes) else found
+        with file if isinstance(file, Image.Image) else Image.open(file) as image:
+            yield image
+    except (OSError, ValueError, SyntaxError, EOFError, Image.DecompressionBombError) as error:
+        raise DataMalformed(f"{source.name} is not a readable image: {error}") from None
+
+
+def _refuse_frames(source: Source, image: Image) -> None:
+    """Refuse animations and stacks. The further frames of a camera's JPEG, and a TIFF's smaller pages, are previews."""
+    frames = getattr(image, "n_frames", 1)
+    if frames == 1 or image.format == "MPO":
+        return
+    if image.format == "TIFF":
+        width = image.width
+        image.seek(1)
+        is_preview = image.width < width
+        image.seek(0)
+        if is_preview:
+            return
+    raise DataMalformed(f"{source.name} has {frames} frames: save each frame as an image, or give an array as DATA")
+
+
+def _white_level(image: Image) -> int | None:
+    """Return the pixel value of white; None for 32-bit integers and floats. Pillow opens a 16-bit PGM in mode I."""
+    if image.mode.startswith("I;16") or (image.mode, image.format) == ("I", "PPM"):
+        return 65535
+    return None if image.mode in ("I", "F") else 255
+
+
+def _is_visible(rgba: Array, background: int | None) -> bool:
+    """Check that an image can be told from this background."""
+    colors, alpha = rgba[..., :3], rgba[..., 3]
+    if alpha.min() == 255:
+        return True
+    if background is None:
+        hidden = colors[alpha == 0]
+        is_cutout = np.isin(alpha, (0, 255)).all() and (hidden == hidden[0]).all()
+        return bool(is_cutout and not (colors[alpha == 255] == hidden[0]).all(axis=1).any())
+    return not alpha.any() or bool(np.abs(colors[alpha > 0].astype(np.int16) - background).max() >= FAINT)
+
+
+def _to_bytes(image: Image, background: int | None) -> Array:
+    from PIL import Image
+
+    if _white_level(image) != 255:
+        return np.dstack([np.asarray(image).astype(np.uint8)] * 3)
+    if image.has_transparency_data:
+        image = image.convert("RGBA")
+        if background is not None:
+            image = Image.alpha_composite(Image.new("RGBA", image.size, (*[background] * 3, 255)), image)
+    return np.asarray(image.convert("RGB"))
+
+
+def _to_floats(image: Image, background: int | None) -> Array:
+    white = _white_level(image)
+    values = _to_bytes(image, background) if white == 255 else np.dstack([np.asarray(image)] * 3)
+    return values.astype(np.float32) / np.float32(white or 1)
+
+
+def _stack(sources: Sequence[Source], convert: Callable[[Image], Array]) -> Array:
+    from PIL import ImageOps
+
+    def read(source: Source) -> Array:
+        with _open(source) as image:
+            ImageOps.exif_transpose(image, in_place=True)
+            pixels = convert(image)
+        return pixels.transpose(2, 0, 1) if pixels.ndim == 3 else pixels
+
+    first = read(sources[0])
+    images = room_for((len(sources), *first.shape), first.dtype)
+    for row, source in enumerate(sources):
+        pixels = read(source)
+        if pixels.shape != first.shape:
+            raise DataMalformed(
+                f"{source.name} has {pixels.shape[-1]} x {pixels.shape[-2]} pixels, and {sources[0].name} "
+                f"{first.shape[-1]} x {first.shape[-2]} (after EXIF rotation): resize all to one size, or give a "
+                "Dataset with a transform that does"
+            )
+        images[row] = pixels
+    return images

@@ -8,7 +8,10 @@ from typing import Any
 import numpy as np
 import torch
 
-from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.samples.tables import is_field_name
+from solvent.ml.training.data import DataMalformed, Dataset
+from solvent.ml.training.dtypes import narrow, type_in_torch
+from solvent.runtime.vm.check import MAX_NAME
 
 Array = np.ndarray
 
@@ -50,3 +53,23 @@ def parts_of(sample: Any) -> dict[str, Array]:
 def _is_several(part: Any) -> bool:
     """Whether a part of a sample is a tuple of inputs, as in ((picture, age), label), which a loader keeps apart."""
     return isinstance(part, tuple) and any(isinstance(one, torch.Tensor | Array) and one.ndim for one in part)
+
+
+def build_fields(fields: Mapping[Any, Any], of_torch: bool = False) -> Dataset:
+    """Convert named arrays to the chain's number types. ``of_torch`` marks those of a PyTorch dataset."""
+    strange = next((name for name in map(str, fields) if not is_field_name(name)), None)
+    if strange is not None:
+        raise DataMalformed(f"a field is called {strange!r}: call it by 1 to {MAX_NAME} printable ASCII characters")
+    given = {str(name): as_array(array) for name, array in fields.items()}
+    types = {name: kind for name, array in given.items() if (kind := _torch_type(array, of_torch))}
+    arrays = {name: narrow(name, array) for name, array in given.items()}
+    flat = next((name for name, array in arrays.items() if array.ndim == 0), None)
+    if flat is not None:
+        raise DataMalformed(f"{flat} is one number; the first dimension of a field counts samples")
+    return Dataset(arrays, types)
+
+
+def _torch_type(array: np.ndarray, of_torch: bool) -> str:
+    """The type in which a model expects what is kept in another; empty where that is the same. Bytes in data sets of
+    PyTorch are left to the model; elsewhere it gets them as fractions of 255."""
+    return type_in_torch(array.dtype) or ("uint8" if of_torch and array.dtype == np.uint8 else "")

@@ -1,15 +1,18 @@
-"""Data by path: "mnist", IDX files, .npz, tables, and folders of tables or pictures.
+"""Data by path: "mnist", IDX files, .npz, tables, and folders of tables, images or a saved Hugging Face dataset.
 
-A part called test or validation is held out, or else a fifth of the shuffled samples.
+The first split called test or validation that has labels is held out, or else a fifth of the shuffled samples.
 """
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import numpy as np
 
-from solvent.ml.samples import images, tables
+from solvent.ml.samples import arrow_tables, hugging_face, image_folders, tables
+from solvent.ml.samples.splits import group_splits, has_labels, split_in
+from solvent.ml.samples.tables import Parts
 from solvent.ml.samples.text_tables import Columns
 from solvent.ml.training.data import (
     TEST_FRACTION,
@@ -22,9 +25,10 @@ from solvent.ml.training.data import (
     split,
 )
 
-TEST_NAMES = ("test", "validation", "valid", "val", "dev")
-"""Names of held-out parts, the preferred one first."""
-Parts = tuple[Dataset, Dataset | None]
+NOT_DATA = re.compile(r"\..*|(readme|licen[cs]e|notice|citation|classes|labels|requirements)\.txt", re.IGNORECASE)
+"""Files that lie beside the tables or images of a folder."""
+TRANSACTION_LOGS = ("_delta_log", ".hoodie")
+"""Mark a table of Delta Lake or Hudi, whose folder also holds the rows that were deleted or replaced."""
 
 
 def load_path(source: str | Path, beside: Path, target: str | None = None) -> tuple[Dataset, Dataset]:
@@ -32,8 +36,8 @@ def load_path(source: str | Path, beside: Path, target: str | None = None) -> tu
     if source == "mnist":
         return load_mnist()
     path = beside / Path(source).expanduser()
-    if tables.is_table(path):
-        train, test = _read_tables([path], [], target)
+    if tables.is_table(path) and not path.is_dir():
+        train, test = tables.build_parts(tables.read_table(path, target), None, target)
     elif path.suffix.lower() == ".npz":
         return load_arrays(path)
     elif path.is_dir():
@@ -56,55 +60,98 @@ def load_path(source: str | Path, beside: Path, target: str | None = None) -> tu
 
 def load_pair(train: str | Path, test: str | Path, beside: Path, target: str | None = None) -> tuple[Dataset, Dataset]:
     """(train, test) from two tables with the same columns."""
-    files = [beside / Path(one).expanduser() for one in (train, test)]
-    strange = next((path for path in files if not tables.is_table(path)), None)
-    if strange is not None:
-        raise DataMissing(f"{strange} is no table: name one folder that holds both parts, called train and test")
-    found, held_out = _read_tables(files[:1], files[1:], target)
+    paths = [beside / Path(one).expanduser() for one in (train, test)]
+    parts = []
+    for path in paths:
+        files = _find_shards(path) if path.is_dir() else [path] * tables.is_table(path)
+        if not files:
+            raise DataMissing(f"{path} is no table: name one folder that holds both parts, called train and test")
+        parts.append(_read_shards(files, path if path.is_dir() else path.parent, target))
+    found, held_out = tables.build_parts(parts[0], parts[1], target)
     assert held_out is not None
     return found, held_out
 
 
 def _read_folder(folder: Path, target: str | None) -> Parts | None:
-    """Tables or pictures in a folder; None where there are neither."""
-    files = sorted(path for path in folder.iterdir() if path.is_file() and tables.is_table(path))
-    if files:
-        held_out = next((found for name in TEST_NAMES if (found := _named(files, name))), [])
-        others = [path for path in files if not any(path in _named(files, name) for name in TEST_NAMES)]
-        return _read_tables(_named(files, "train") or others, held_out, target)
-    if (folder / "train").is_dir():
-        classes = images.image_classes(folder / "train")
-        test = next((folder / name for name in TEST_NAMES if (folder / name).is_dir()), None)
-        held_out_classes = images.image_classes(test) if test else {}
-    else:
-        classes, held_out_classes = images.image_classes(folder), {}
-    if not classes:
+    """Read whatever layout a folder has; None if it has neither tables nor images."""
+    if hugging_face.is_saved(folder):
+        saved = hugging_face.load_saved(folder)
+        train, test = hugging_face.choose_splits(saved, target) if isinstance(saved, dict) else (saved, None)
+        return hugging_face.read_splits(train, test, target)
+    _refuse_transaction_log(folder)
+    entries = [path for path in sorted(folder.iterdir()) if _is_shard(path)]
+    entries = [path for path in entries if path.suffix.lower() not in (".jsonl", ".feather")] or entries
+    files = [file for path in entries for file in (_find_shards(path) if path.is_dir() else [path])]
+    if all(path.name in image_folders.METADATA or path.suffix.lower() == ".jsonl" for path in files):
+        found = image_folders.read_with_metadata(folder, target) or image_folders.read_class_folders(folder)
+        if found is not None:
+            return found
+    if not files and any(folder.glob("train-images*")):
         return None
-    names = tuple(classes)
-    return (
-        images.read_images(classes, names),
-        images.read_images(held_out_classes, names) if held_out_classes else None,
+    files = files or _find_shards(folder)
+    if not files:
+        if image := image_folders.find_image(folder):
+            raise DataMalformed(
+                f"{image} has no label: put the images in one subfolder per class, or add a metadata.csv with the "
+                "columns file_name and label"
+            )
+        return None
+    first, held_out = group_splits(files, lambda path: _split_name(path.relative_to(folder)))
+    train = _read_shards(first, folder, target)
+    layout = tables.find_layout(train, target)
+    if not layout.inputs and image_folders.find_image(folder):
+        raise DataMalformed(
+            f"{first[0]} has no numbers to learn from. If it labels the images in {folder}, call it metadata.csv, and "
+            "its column of paths file_name"
+        )
+    candidates = (_read_shards(group, folder, target) for group in held_out)
+    return tables.build_parts(
+        train, next((one for one in candidates if has_labels(one, train, layout.target)), None), target
     )
 
 
-def _named(files: list[Path], part: str) -> list[Path]:
-    """The files of one part: ``test.csv``, ``test-00000-of-00002.parquet``."""
-    return [path for path in files if path.name.lower().split(".")[0].split("-")[0].split("_")[0] == part]
+def _split_name(path: Path) -> str:
+    """Return what may name a split in a path: ``split=train`` does, and ``vehicle=train`` does not."""
+    parts = (part.removeprefix("split=") for part in path.parts[:-1])
+    return "/".join([*(part for part in parts if "=" not in part), path.name])
 
 
-def _read_tables(files: list[Path], held_out: list[Path], target: str | None) -> Parts:
-    columns = _joined(files)
-    layout = tables.find_layout(columns, target)
-    test = tables.build_dataset(_joined(held_out), layout) if held_out else None
-    return tables.build_dataset(columns, layout), test
+def _is_shard(path: Path) -> bool:
+    """Check for a table. Spark writes an empty file for a partition without rows."""
+    is_empty = path.name.startswith("part-") and path.is_file() and not path.stat().st_size
+    return tables.is_table(path) and not NOT_DATA.fullmatch(path.name) and not is_empty
 
 
-def _joined(files: list[Path]) -> Columns:
-    """The rows of several files as one table."""
-    if not files:
-        raise DataMissing("the folder has test tables only; name the others train.csv, or anything else")
-    parts = [tables.read_table(path) for path in files]
-    for path, part in zip(files, parts, strict=True):
-        if list(part) != list(parts[0]):
-            raise DataMalformed(f"{path} has the columns {', '.join(part)}, and {files[0]} {', '.join(parts[0])}")
-    return parts[0] if len(parts) == 1 else {name: np.concatenate([part[name] for part in parts]) for name in parts[0]}
+def _refuse_transaction_log(folder: Path) -> None:
+    log = next((name for name in TRANSACTION_LOGS if (folder / name).is_dir()), None)
+    if log is not None:
+        raise DataMalformed(
+            f"{folder} has a transaction log ({log}), so its files may hold outdated rows: load the table with its own "
+            "library, and give the data frame as DATA"
+        )
+
+
+def _find_shards(folder: Path) -> list[Path]:
+    """List the tables below a folder. Like `pyarrow.dataset`, skip names that start with a dot or an underscore."""
+    files = sorted(filter(_is_shard, image_folders.visible_files(folder)), key=str)
+    for parent in {folder / one for path in files for one in path.relative_to(folder).parents}:
+        _refuse_transaction_log(parent)
+    return [path for path in files if not any(part.startswith("_") for part in path.relative_to(folder).parts)]
+
+
+def _read_shards(files: list[Path], folder: Path, target: str | None) -> Columns:
+    """Read several files as one table, with a column for each partition key."""
+    parts = [(path, dict(tables.read_table(path, target))) for path in files]
+    for (path, columns), keys in zip(parts, arrow_tables.read_partitions(files, folder), strict=True):
+        if not keys or not columns:
+            continue
+        last = next(reversed(columns))
+        for name, value in keys.items():
+            if name != "split" or not split_in(str(value)):
+                kind = None if isinstance(value, int | float) else object
+                columns.setdefault(name, np.full(len(columns[last]), value, kind))
+        if tables.named_target(columns, target) is None:  # partitioning must not change which column is the last
+            written = arrow_tables.last_written_column(path)
+            last = written if written is not None and written in columns else last
+            columns[last] = columns.pop(last)
+    return tables.join_tables(parts)

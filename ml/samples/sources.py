@@ -14,17 +14,13 @@ import torch
 from torch.utils.data import DataLoader
 from torch.utils.data import Dataset as TorchDataset
 
-from solvent.ml.samples import tables
-from solvent.ml.samples.parts import as_array, field_names
-from solvent.ml.samples.paths import TEST_NAMES, load_pair, load_path
-from solvent.ml.samples.torch_data import behind_collates, is_hugging_face, read_samples
+from solvent.ml.samples import hugging_face, tables
+from solvent.ml.samples.hugging_face import is_hugging_face, is_stored
+from solvent.ml.samples.parts import as_array, build_fields, field_names
+from solvent.ml.samples.paths import load_pair, load_path
+from solvent.ml.samples.torch_data import behind_collates, read_samples
 from solvent.ml.training.data import DataMalformed, Dataset
-from solvent.ml.training.dtypes import narrow, type_in_torch
 from solvent.runtime.errors import SolventError
-from solvent.runtime.vm.check import MAX_NAME
-
-FEWEST_COLUMNS = 4
-"""Of a table. Fewer, such as user, item and rating, are fields of their own."""
 
 
 class TaskFileError(SolventError):
@@ -44,12 +40,12 @@ def load_data(source: Any, beside: Path, target: str | None = None) -> tuple[Dat
         raise TaskFileError(
             f'DATA is {kind}; use "mnist", a path, arrays by field, a torch Dataset, or a function giving (train, test)'
         )
-    train, test = behind_collates(*map(_as_table, _split(source)))
-    if tables.is_frame(train):
-        columns = tables.frame_columns(train)
-        layout = tables.find_layout(columns, target)
-        held_out = None if test is None else tables.build_dataset(tables.frame_columns(test), layout)
-        return _agreeing(tables.build_dataset(columns, layout), held_out)
+    train, test = behind_collates(*_split(source, target))
+    if is_stored(train) and (test is None or is_stored(test)):
+        return _agreeing(*hugging_face.read_splits(train, test, target))
+    if tables.is_frame(train) and not is_hugging_face(train):
+        held_out = None if test is None else tables.frame_columns(test, target)
+        return _agreeing(*tables.build_parts(tables.frame_columns(train, target), held_out, target))
     lacks_test = test is None or (isinstance(test, Mapping) and not test)
     return _agreeing(as_dataset(train), None if lacks_test else as_dataset(test))
 
@@ -86,14 +82,6 @@ def _as_columns(source: Any) -> Any:
     return (as_array(first), as_array(second)) if are_columns else source
 
 
-def _as_table(part: Any) -> Any:
-    """A data set of Hugging Face with a single value in every cell is a table like any other."""
-    if not is_hugging_face(part) or part.format["type"] is not None or len(part.column_names) < FEWEST_COLUMNS:
-        return part
-    is_flat = all(type(kind).__name__ in ("Value", "ClassLabel") for kind in part.features.values())
-    return part.with_format("arrow")[:] if is_flat else part
-
-
 def call_source(source: Any) -> Any:
     """The data that a function gives; anything else is data already."""
     return _as_pair(source() if callable(source) and not isinstance(source, TorchDataset) else source)
@@ -118,22 +106,7 @@ def as_dataset(fields: Any) -> Dataset:
         fields = dict(zip(field_names(len(fields)), fields, strict=True))
     if not isinstance(fields, Mapping) or not fields:
         raise TaskFileError(f"data are {type(fields).__name__}; give a mapping of field name to array")
-    strange = next((name for name in map(str, fields) if not tables.is_field_name(name)), None)
-    if strange is not None:
-        raise DataMalformed(f"a field is called {strange!r}: call it by 1 to {MAX_NAME} printable ASCII characters")
-    given = {str(name): as_array(array) for name, array in fields.items()}
-    types = {name: kind for name, array in given.items() if (kind := _torch_type(array, of_torch))}
-    arrays = {name: narrow(name, array) for name, array in given.items()}
-    flat = next((name for name, array in arrays.items() if array.ndim == 0), None)
-    if flat is not None:
-        raise DataMalformed(f"{flat} is one number; the first dimension of a field counts samples")
-    return Dataset(arrays, types)
-
-
-def _torch_type(array: np.ndarray, of_torch: bool) -> str:
-    """The type in which a model expects what is kept in another; empty where that is the same. Bytes in data sets of
-    PyTorch are left to the model; elsewhere it gets them as fractions of 255."""
-    return type_in_torch(array.dtype) or ("uint8" if of_torch and array.dtype == np.uint8 else "")
+    return build_fields(fields, of_torch)
 
 
 def _is_array(value: Any) -> bool:
@@ -154,13 +127,21 @@ def _is_pair(value: Any) -> bool:
     return value[1] is None or _is_whole(value[1])
 
 
-def _split(source: Any) -> tuple[Any, Any]:
+def _split(source: Any, target: str | None = None) -> tuple[Any, Any]:
     """Train and test as they were given; None without a test set."""
     if _is_pair(source):
         return source[0], source[1]
-    if isinstance(source, Mapping) and "train" in source and not _is_array(source["train"]):
-        return source["train"], next((source[name] for name in TEST_NAMES if name in source), None)
+    if isinstance(source, Mapping) and _has_splits(source):
+        return hugging_face.choose_splits(source, target)
     return source, None
+
+
+def _has_splits(source: Mapping[str, Any]) -> bool:
+    """Check that a mapping names splits, not fields."""
+    if "train" not in source:
+        return is_hugging_face(source)
+    train = source["train"]
+    return tables.is_frame(train) or not _is_array(train)
 
 
 def _agreeing(train: Dataset, test: Dataset | None) -> tuple[Dataset, Dataset]:

@@ -13,6 +13,7 @@ import unicodedata
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import dropwhile
 from pathlib import Path
 from typing import IO
 
@@ -35,6 +36,8 @@ CURRENCY = re.compile("[$£¥\u20a0-\u20c0]")
 NO_VALUE = re.compile(r"[+-]?inf(inity)?|nan|n/?a|null|none|[?-]|#[A-Z/0]+[!?]?", re.IGNORECASE)
 """What stands in a cell that should hold a number."""
 YEARS = range(1900, 2100)
+INDEX = "__index_level_{}__"
+"""The name for a leading column that has none, which is how pandas and R write an index."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,12 +87,15 @@ def find_form(path: Path) -> Form:
     if width < 2 or start is None:
         raise DataMalformed(f"{path} holds no table: no line has several values, separated by , ; | or tabs")
     line, names = rows[start]
-    if not _is_heading(names, [row for _, row in rows[start + 1 : start + 4] if len(row) == width]):
+    is_heading = _is_heading(names, [row for _, row in rows[start + 1 : start + 4] if len(row) == width])
+    if start and not is_heading and (above := _index_heading(rows[start - 1][1], [row for _, row in rows[start:]])):
+        columns, body = above, rows[start:]
+    elif not is_heading:
         columns, body = tuple(f"column{place}" for place in range(1, width + 1)), rows[start:]
         if not any(row[-1] for _, row in body):  # a separator ends each line
             columns = (*columns[:-1], "")
     else:
-        columns, body = tuple(names), rows[start + 1 :]
+        columns, body = (names[0] or INDEX.format(0), *names[1:]), rows[start + 1 :]
     if not body:
         raise DataMalformed(f"{path} has column names on line {line}, and no rows below them")
     decimal = _find_decimal(path, body, separator)
@@ -121,6 +127,18 @@ def _is_heading(row: list[str], below: list[list[str]]) -> bool:
         return True
     first = int(numbers[0]) if numbers[0].isdecimal() and int(numbers[0]) in YEARS else 0
     return len(numbers) > 2 and numbers == [str(first + place) for place in range(len(numbers))]
+
+
+def _index_heading(row: list[str], below: list[list[str]]) -> tuple[str, ...] | None:
+    """Return the column names if ``row`` names all columns but an index: pandas leaves the cells above a
+    ``MultiIndex`` empty, and R writes no cell above its row names."""
+    width, names = len(below[0]), list(dropwhile(lambda cell: not cell, row))
+    if len(names) < 2 or not all(names) or len(row) not in (width - 1, width) or not _is_heading(names, []):
+        return None
+    levels = width - len(names)
+    if not any(other[-1] for other in below) or len({tuple(other[:levels]) for other in below}) < len(below):
+        return None
+    return (*map(INDEX.format, range(levels)), *names)
 
 
 def _is_number(cell: str) -> bool:

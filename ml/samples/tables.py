@@ -1,34 +1,36 @@
-"""Tables as people have them: CSV and parquet files, and data frames of pandas, Polars or Arrow.
+"""Tables as people have them: CSV, Parquet, Feather and JSON Lines files, and data frames of pandas, Polars or Arrow.
 
 All number columns but one become one field ``features`` of float32, in their order; the other is the target. Columns
-that hold lists, such as tokens, are fields of their own.
+that hold lists or images are fields of their own.
 """
 
 from __future__ import annotations
 
 import re
 import unicodedata
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
 import numpy as np
 
-from solvent.ml.samples.pieces import gather
+from solvent.ml.samples import arrow_tables, images
 from solvent.ml.samples.text_tables import Columns, read_text
 from solvent.ml.training.data import DataMalformed, DataMissing, Dataset
 from solvent.ml.training.dtypes import LARGEST, ROWS_AT_ONCE, SMALLEST, narrow
-from solvent.ml.training.large_arrays import LARGE, room_for
+from solvent.ml.training.large_arrays import room_for
 from solvent.runtime.vm.check import MAX_NAME
 
 Array = np.ndarray
+Parts = tuple[Dataset, Dataset | None]
 TEXTS = (".csv", ".tsv", ".tab", ".txt", ".csv.gz", ".tsv.gz")
-SUFFIXES = (*TEXTS, ".parquet")
+SUFFIXES = (*TEXTS, *arrow_tables.FORMATS)
 TARGETS = ("label", "labels", "target", "y", "class")
 """Names by which a target is known, the surest first."""
-INDEXES = ("", "Unnamed: 0", "__index_level_0__")
-"""Names of the row numbers that pandas writes beside a table."""
+INDEX = re.compile(r"Unnamed: \d+(\.\d+)*|__index_level_\d+__")
+"""The names that pandas gives to an index without a name."""
 AMOUNT = re.compile(r"-?\d[\d.,]*(\s\D+|[a-zA-Z]+)")
 """A number and its unit."""
 LISTED = 10
@@ -72,48 +74,87 @@ def is_frame(value: Any) -> bool:
     return hasattr(value, "columns") and hasattr(value, "shape") and len(value.shape) == 2
 
 
-def read_table(path: Path) -> Columns:
-    """The columns of a file. Raises `DataMissing`, or `DataMalformed` with the line and the value."""
+def read_table(path: Path, target: str | None = None) -> Columns:
+    """Read the columns of a file. Raises `DataMissing`, or `DataMalformed` with the line and the value."""
     if not path.is_file():
         raise DataMissing(f"there is no file {path}")
-    if path.suffix.lower() != ".parquet":
-        return read_text(path)
-    try:
-        from pyarrow import parquet
-    except ModuleNotFoundError:
-        raise DataMissing(f"{path} needs a library that reads it: pip install pyarrow") from None
-    try:
-        if path.stat().st_size >= LARGE:
-            found = gather(parquet.ParquetFile(path).iter_batches())
-            if found is not None:
-                return found
-        return frame_columns(parquet.read_table(path))
-    except (OSError, ValueError) as error:
-        raise DataMalformed(f"{path} is no parquet file that can be read: {error}") from None
+    if path.suffix.lower() in arrow_tables.FORMATS:
+        return arrow_tables.read_file(path, TARGETS if target is None else [target])
+    return read_text(path)
 
 
-def frame_columns(frame: Any) -> Columns:
-    """The columns of a data frame."""
-    names = getattr(frame, "column_names", None) or list(frame.columns)
+def join_tables(parts: Sequence[tuple[Path, Columns]]) -> Columns:
+    """Concatenate the rows of several files. Raises `DataMalformed` unless they have the same columns."""
+    if not parts:
+        raise DataMissing("the folder has test samples only: add a file or subfolder called train")
+    parts = [(path, part) for path, part in parts if any(map(len, part.values()))] or parts[:1]
+    if len(parts) == 1:
+        return parts[0][1]
+    shapes = [{name: one.shape[1:] for name, one in part.items() if not is_index(name, one)} for _, part in parts]
+    for (path, _), found in zip(parts, shapes, strict=True):
+        if found != shapes[0]:
+            these, those = (
+                ", ".join(f"{name}{list(shape) or ''}" for name, shape in one.items()) for one in (found, shapes[0])
+            )
+            raise DataMalformed(f"{path} has the columns {these}, and {parts[0][0]} {those}")
+    try:
+        return {name: np.concatenate([part[name] for _, part in parts]) for name in shapes[0]}
+    except TypeError as error:
+        raise DataMalformed(f"{parts[0][0]} and the files after it differ in a column's type: {error}") from None
+
+
+def frame_columns(frame: Any, target: str | None = None) -> Columns:
+    """Return the columns of a data frame, without its index."""
+    is_arrow = type(frame).__module__.startswith("pyarrow")
+    names = frame.column_names if is_arrow else list(frame.columns)
     twice = next((name for place, name in enumerate(names) if name in names[:place]), None)
     if twice is not None:
         raise DataMalformed(f"two columns are called {twice!r}")
-    return {str(name): np.asarray(frame[name]) for name in names}
+    if is_arrow:
+        return arrow_tables.table_columns(frame, TARGETS if target is None else [target])
+    return {str(name): _unbox(str(name), np.asarray(frame[name])) for name in names}
+
+
+def _unbox(name: str, column: Array) -> Array:
+    """Convert a column of Python numbers, such as the decimals that databases give, to a numeric type."""
+    if column.dtype != object:
+        return column
+    for row, cell in enumerate(column):
+        if isinstance(cell, list) and any(one is None for one in cell):
+            raise DataMalformed(f"{name}[{row}] has an empty entry: fill it, or leave the row out")
+    if not all(isinstance(one, int | float | Decimal | np.number | np.bool_) for one in column):
+        return column
+    return np.array([float(one) if isinstance(one, Decimal) else one for one in column])
+
+
+def named_target(names: Iterable[str], target: str | None) -> str | None:
+    """Return ``target``, else the column with one of the usual names of a target, if any."""
+    usual = (name for known in TARGETS for name in names if str(name).strip().lower() == known)
+    return target if target is not None else next(usual, None)
+
+
+def build_parts(train: Columns, test: Columns | None, target: str | None) -> Parts:
+    """Convert both splits of a table with the target and the classes of the first."""
+    layout = find_layout(train, target)
+    first, *others = images.decode_columns([train] if test is None else [train, test])
+    return build_dataset(first, layout), build_dataset(others[0], layout) if others else None
 
 
 def find_layout(columns: Columns, target: str | None) -> Layout:
     """The target: the column that is named, else one that is called so, else the last."""
-    names = [name for name, column in columns.items() if not _is_index(name, column)]
-    named = next((name for known in TARGETS for name in columns if name.strip().lower() == known), None)
-    chosen = target if target is not None else named or (names or list(columns))[-1]
+    if not columns:
+        raise DataMalformed("the table has no columns")
+    names = [name for name, column in columns.items() if not is_index(name, column)]
+    named = named_target(columns, target)
+    chosen = named if named is not None else (names or list(columns))[-1]
     if chosen not in columns:
         raise DataMalformed(f"TARGET is {chosen!r}, but the columns are {', '.join(columns)}")
-    texts = tuple(name for name in names if name != chosen and _is_text(columns[name]))
+    texts = tuple(name for name in names if name != chosen and is_text(columns[name]))
     inputs = tuple(name for name in names if name != chosen and name not in texts)
-    if not _is_text(columns[chosen]):
+    if not is_text(columns[chosen]):
         return Layout(chosen, (), texts, inputs)
-    classes = sorted({_text(value) for value in set(columns[chosen]) if not _is_missing(value)})
-    if len(classes) == 1 < len(columns[chosen]) and target is None and named is None:
+    classes = sorted({_text(value) for value in set(columns[chosen]) if not is_missing(value)})
+    if len(classes) == 1 < len(columns[chosen]) and named is None:
         raise DataMalformed(f"the last column, {chosen!r}, says {classes[0]!r} only: name the one to learn as TARGET")
     units = {found and found[1] for found in map(AMOUNT.fullmatch, classes)}
     if len(classes) > LISTED and len(units) == 1 and None not in units:
@@ -128,12 +169,12 @@ def find_layout(columns: Columns, target: str | None) -> Layout:
     return Layout(chosen, tuple(classes), texts, inputs)
 
 
-def _is_text(column: Array) -> bool:
+def is_text(column: Array) -> bool:
     """Whether a column says something in words, or nothing at all."""
     if column.dtype.kind in "UST":
         return True
     return column.dtype == object and isinstance(
-        next((one for one in column if np.ndim(one) or not _is_missing(one)), ""), str
+        next((one for one in column if np.ndim(one) or not is_missing(one)), ""), str
     )
 
 
@@ -146,8 +187,7 @@ def build_dataset(columns: Columns, layout: Layout) -> Dataset:
         raise DataMalformed(f"the training samples have a column {lacking!r}, the test samples {', '.join(columns)}")
     for name in layout.inputs:
         column = columns[name]
-        is_list = column.dtype == object and len(column) > 0 and np.ndim(column[0]) > 0
-        (lists if is_list else given)[name] = column
+        (lists if _is_nested(column) else given)[name] = column
     if layout.target not in columns or not (given or lists):
         raise DataMalformed(f"the columns are {', '.join(columns)}: a target {layout.target!r} and one more are needed")
     fields = {name: narrow(name, column) for name, column in lists.items()}
@@ -155,18 +195,19 @@ def build_dataset(columns: Columns, layout: Layout) -> Dataset:
         features = room_for((len(columns[layout.target]), len(given)), np.float32)
         numbers = []
         for name, column in given.items():
-            _refuse_missing(name, column)
+            refuse_missing(name, column)
             if column.dtype.kind in "OUST":
                 raise DataMalformed(
                     f"{name}[0] is {column[0]!r}, and a model reads numbers: leave the column out, number what it "
                     f"says, or name it as TARGET (which is {layout.target!r})"
                 )
+            _refuse_merged_integers(name, column)
             numbers.append(narrow(name, column.astype(np.float64) if column.dtype.kind in "iu" else column))
         for first in range(0, len(features), ROWS_AT_ONCE):
             rows = slice(first, first + ROWS_AT_ONCE)
             np.stack([column[rows] for column in numbers], axis=1, out=features[rows])
         fields = {"features": features, **fields}
-    return Dataset({**fields, _field_name(layout.target): _target(columns[layout.target], layout)}, note=str(layout))
+    return Dataset({**fields, _field_name(layout.target): read_target(columns, layout)}, note=str(layout))
 
 
 def _field_name(target: str) -> str:
@@ -174,11 +215,34 @@ def _field_name(target: str) -> str:
     return target if is_field_name(target) and target != "features" else "target"
 
 
-def _target(column: Array, layout: Layout) -> Array:
-    """Whole numbers as integers, text as the number of its class."""
-    if column.dtype == object and len(column) and np.ndim(column[0]):
+def _is_nested(column: Array) -> bool:
+    return column.ndim > 1 or (column.dtype == object and len(column) > 0 and np.ndim(column[0]) > 0)
+
+
+def _refuse_merged_integers(name: str, column: Array) -> None:
+    """Refuse large integers that lie close together. `narrow` would take their differences for rounding noise."""
+    if column.dtype.kind not in "iuf" or column.dtype.itemsize < 8 or not len(column):
+        return
+    low, high = column.min().item(), column.max().item()
+    size = max(abs(low), abs(high))
+    if not LARGEST < size <= 2**64:
+        return
+    may_be_rounded = column.dtype.kind == "f" and size > 2**53  # text is parsed to float64
+    if np.float32(low) == np.float32(high) and (high - low >= 1 or may_be_rounded):
+        raise DataMalformed(
+            f"{name} lies between {int(low)} and {int(high)}, which float32 cannot tell apart: subtract the smallest "
+            "value, or leave the column out"
+        )
+
+
+def read_target(columns: Columns, layout: Layout) -> Array:
+    """Convert the target column: integral values to integers, and text to class indices."""
+    if layout.target not in columns:
+        raise DataMalformed(f"the columns are {', '.join(columns)}, without the target {layout.target!r}")
+    column = columns[layout.target]
+    if _is_nested(column):
         return narrow(layout.target, column)
-    _refuse_missing(layout.target, column)
+    refuse_missing(layout.target, column)
     if layout.classes:
         numbers = {name: number for number, name in enumerate(layout.classes)}
         texts = [_text(value) for value in column]
@@ -186,8 +250,11 @@ def _target(column: Array, layout: Layout) -> Array:
         if strange is not None:
             raise DataMalformed(f"{layout.target}[{strange}] is {texts[strange]!r}, which no training sample is")
         return np.array([numbers[text] for text in texts], np.int32)
+    if column.dtype == np.float16:
+        column = column.astype(np.float32)
     if column.dtype.kind == "f" and ((column == np.floor(column)) & (column >= SMALLEST) & (column <= LARGEST)).all():
         return column.astype(np.int32)
+    _refuse_merged_integers(layout.target, column)
     return narrow(layout.target, column)
 
 
@@ -195,24 +262,26 @@ def _text(value: Any) -> str:
     return unicodedata.normalize("NFC", str(value)).strip()
 
 
-def _is_missing(value: Any) -> bool:
+def is_missing(value: Any) -> bool:
     return value is None or str(value).strip() in ("", "<NA>") or value != value
 
 
-def _is_index(name: str, column: Array) -> bool:
-    """Whether a column without a name holds nothing, or numbers of rows, which may have been filtered or shuffled."""
-    if name not in INDEXES:
+def is_index(name: str, column: Array) -> bool:
+    """Check for a pandas index, or a column without a name that is empty or numbers the rows in any order."""
+    if name and not INDEX.fullmatch(name):
         return False
+    if name.startswith("__"):
+        return True
     if column.dtype.kind not in "iuf":
-        return name == INDEXES[-1] or all(value in ("", None) for value in column)
+        return all(value in ("", None) for value in column)
     return bool((column == np.floor(column)).all() or np.isnan(column).all())
 
 
-def _refuse_missing(name: str, column: Array) -> None:
+def refuse_missing(name: str, column: Array) -> None:
     if column.dtype.kind == "f":
         missing = ~np.isfinite(column)
     elif column.dtype == object:
-        missing = np.fromiter(map(_is_missing, column), bool, len(column))
+        missing = np.fromiter(map(is_missing, column), bool, len(column))
     else:
         return
     if missing.any():

@@ -21,6 +21,7 @@ from torch.utils.data import (
 )
 
 from solvent.ml.samples.collating import Collated, find_longest, has_collate
+from solvent.ml.samples.hugging_face import is_stored, read_fields
 from solvent.ml.samples.parts import Array, as_array, field_names, parts_of
 from solvent.ml.training.data_errors import DataMalformed
 from solvent.ml.training.large_arrays import room_for
@@ -50,8 +51,8 @@ def read_samples(data: Any) -> dict[str, Array]:
             f"{type(data).__name__} is a stream, and a task names every sample in advance: give "
             "list(itertools.islice(stream, COUNT))"
         )
-    if is_hugging_face(data) and data.format["type"] != "custom":
-        return _read_columns(data)
+    if is_stored(data):
+        return read_fields(data)
     if isinstance(data, TensorDataset) and type(data).__getitem__ is TensorDataset.__getitem__:
         return dict(zip(field_names(len(data.tensors)), map(as_array, data.tensors), strict=True))
     if not hasattr(data, "__len__") or not len(data):
@@ -60,23 +61,6 @@ def read_samples(data: Any) -> dict[str, Array]:
     if isinstance(data, Collated):
         data.refuse_mixing(_spread_rows(data))
     return _read_each(data)
-
-
-def is_hugging_face(value: Any) -> bool:
-    """Whether this is a data set of the library ``datasets``."""
-    return hasattr(value, "with_format") and hasattr(value, "column_names")
-
-
-def _read_columns(data: Any) -> dict[str, Array]:
-    """The columns that are no text, which a tokenizer leaves beside its numbers."""
-    kinds = {name: data.features[name] for name in data.format["columns"] or data.column_names}
-    numbers = [name for name, kind in kinds.items() if getattr(kind, "dtype", None) not in ("string", "large_string")]
-    columns = data.select_columns(numbers).with_format("numpy")[:]
-    pictures = {name for name, kind in kinds.items() if type(kind).__name__ == "Image"}
-    return {
-        name: np.moveaxis(column, -1, 1) if name in pictures and column.ndim == 4 else column
-        for name, column in columns.items()
-    }
 
 
 def _loaded(loader: DataLoader[Any]) -> Any:

@@ -13,7 +13,7 @@ import pyarrow as pa
 import pytest
 from pyarrow import parquet
 
-from solvent.ml.samples import tables, text_tables
+from solvent.ml.samples import arrow_tables, text_tables
 from solvent.ml.samples.sources import load_data
 from solvent.ml.samples.tables import build_dataset, find_layout, read_table
 from solvent.ml.training import data as data_module
@@ -214,7 +214,11 @@ def test_a_table_that_is_read_in_pieces_has_the_same_numbers(
     path = tmp_path / f"t.{kind}"
     frame.to_csv(path, index=False) if kind == "csv" else frame.to_parquet(path)
     whole = load_data(path, tmp_path)
-    for module, name, value in ((tables, "LARGE", 1), (text_tables, "LARGE", 1), (text_tables, "PIECE_BYTES", 1000)):
+    for module, name, value in (
+        (arrow_tables, "LARGE", 1),
+        (text_tables, "LARGE", 1),
+        (text_tables, "PIECE_BYTES", 1000),
+    ):
         monkeypatch.setattr(module, name, value)
     monkeypatch.setattr(large_arrays, "LARGE", 1)
     monkeypatch.setattr(data_module, "LARGE", 100)
