@@ -136,6 +136,11 @@ SINCE_0_2 = {
         "solvent.ml.training.tensors solvent.ml.training.hashing solvent.ml.training.tensor_files "
         "solvent.ml.training.large_arrays solvent.ml.training.atomic_files solvent.ml.training.checkpoints"
     ),
+    "solvent.ml.adversaries.strategies": "solvent.ml.adversaries.verifiers solvent.ml.adversaries.whistleblowers",
+    "solvent.ml.workers.audit.replaying": "solvent.ml.adversaries.verifiers",
+    "solvent.ml.workers.common.computing": "solvent.ml.adversaries.solvers",
+    "solvent.ml.workers.common.session": "solvent.ml.adversaries.silence",
+    "solvent.ml.workers.common.strategy": "solvent.ml.adversaries.verifiers solvent.ml.adversaries.whistleblowers",
     "solvent.ml.capture.building": "solvent.ml.capture.frontends.task_file solvent.ml.capture.validate.model_checks",
     "solvent.ml.capture.initial": "solvent.ml.capture.init.initializers solvent.ml.capture.init.distributions",
     "solvent.ml.capture.file": (

@@ -21,7 +21,8 @@ from solvent.bench.market.profit_calls import Generator, Sender
 from solvent.bench.market.profit_draws import DRAWS, drawn_by
 from solvent.bench.market.profit_strategies import CHEATS, Duty, Strategy, Tactic
 from solvent.bench.market.profit_world import LEADER, World
-from solvent.ml.workers.common.strategy import VerifierStrategy, WhistleblowerStrategy
+from solvent.ml.adversaries.verifiers import VerifierStrategy
+from solvent.ml.adversaries.whistleblowers import WhistleblowerStrategy
 from solvent.runtime.codec import Record
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.registry import PALLETS

@@ -14,10 +14,10 @@ from typing import Any, NamedTuple, Protocol, cast
 
 from solvent.bench.market.harness.accounts import account
 from solvent.ml.adversaries.cheats import Corrupt, FalseStart
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter.parts import Rule
 from solvent.ml.submitter.terms import Request
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workloads.course import Course, Scheme
 from solvent.ml.workloads.workload import Patience, Round, Workload
 from solvent.runtime.dispute.records import Verdict

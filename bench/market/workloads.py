@@ -18,8 +18,8 @@ from solvent.bench.market.harness.node_line import NodeLine
 from solvent.bench.market.shards import HONEST, MALLORY, SOURCE, SUBMITTER, TALES, VERIFIERS, Play, make_workload
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training import workloads
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter.files import capture
-from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.state import State

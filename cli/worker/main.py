@@ -18,8 +18,7 @@ from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.url_options import take_reach, url_options
 from solvent.cli.worker.check import build_check
 from solvent.cli.worker.config import read_config
-from solvent.ml.adversaries.garbling import garble
-from solvent.ml.adversaries.strategies import GARBLING, HONEST, SENTENCES, SILENT, STAGES, falls_silent_at
+from solvent.ml.adversaries.strategies import HONEST, SENTENCES, SILENT, STAGES
 from solvent.places import data_path
 from solvent.runtime.crypto import public_key
 
@@ -217,7 +216,7 @@ def verifier(friend: bytes | None, **options: Any) -> None:
 
     A verdict that comes too late costs part of the bond, and so does one that is wrong.
     """
-    from solvent.ml.adversaries.strategies import verifier_strategy
+    from solvent.ml.adversaries.verifiers import verifier_strategy
     from solvent.ml.workers.verifier import Verifier
 
     if (options["strategy"] == "accomplice") != (friend is not None):
@@ -249,7 +248,7 @@ def whistleblower(extra_segments: int, price: int, **options: Any) -> None:
 
     It registers for nothing: the bond of a dispute is all that it stakes, and half of the solver's lock what it wins.
     """
-    from solvent.ml.adversaries.strategies import whistleblower_strategy
+    from solvent.ml.adversaries.whistleblowers import whistleblower_strategy
     from solvent.ml.workers.whistleblower import Whistleblower
 
     strategy = whistleblower_strategy(options["strategy"])
@@ -325,6 +324,7 @@ command.add_command(build_check((solver, verifier, whistleblower), default_work_
 def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     """Run a worker until it is told to stop; a clear message and exit code 1 when it cannot go on."""
     from solvent.client import Client, NodeUnreachable
+    from solvent.ml.adversaries.silence import with_silence
     from solvent.ml.exact.devices import open_backend
     from solvent.ml.workers.common.jobs import ThreadedJobs
     from solvent.ml.workers.common.journal import Journal
@@ -349,16 +349,14 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
         with claim_folder(folder):
             client = Client(options["url"])
             reach = take_reach(options)
-            silent_at = falls_silent_at(role, options["strategy"], options["silent_at"] or "")
             session = Session(
                 client, seed, folder, journal, jobs, threads, options["device"], stopped, limits,
-                silent_at=silent_at, garble=garble if options["strategy"] == GARBLING else None,
                 reach=None if options["no_urls"] else reach, waking=waking, news=News(client, jobs.ring),
             )  # fmt: skip
             journal.event("started", account=account, url=options["url"], folder=str(folder), jobs=jobs.limit)
             if limits.disk < options["max_disk"]:
                 journal.event("disk_limited", bytes=limits.disk, reason="the disk has less room than --max-disk")
-            worker = build(session)
+            worker = build(with_silence(session, role, options["strategy"], options["silent_at"] or ""))
             if options["metrics_port"] is not None:
                 from solvent.cli.worker.metrics import serve_metrics
 

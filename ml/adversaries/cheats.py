@@ -16,6 +16,7 @@ from functools import partial
 import numpy as np
 
 from solvent.ml.adversaries.leaps import HARDLY, MisstatingTracer, leap
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.adversaries.strategies import GARBLING, HONEST, SILENT
 from solvent.ml.dispute.fast_tracer import ExecutorTracer, FaultyRunner
 from solvent.ml.tolerant.magnitudes import Ruler
@@ -24,7 +25,6 @@ from solvent.ml.training.hashing import tensor_content
 from solvent.ml.training.proof import checkpoint_steps, fetch_manifest, fetch_state
 from solvent.ml.training.replay import Inputs, State, StepRunner, replay
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.training import initial_state
@@ -301,10 +301,11 @@ def skip(session: Session, materials: Materials) -> Iterator[Tensors]:
         yield state
 
 
-def solver_strategy(name: str = HONEST, step: int | None = None, value: int | None = None) -> SolverStrategy:
-    """The solver of that name in `strategies.SENTENCES`; ``step`` and ``value`` are for `Corrupt`."""
+def solver_strategy(name: str = HONEST, step: int | None = None, value: int | None = None) -> SolverStrategy | None:
+    """The strategy of that name in `strategies.SENTENCES`, or None for an honest solver;
+    ``step`` and ``value`` are for `Corrupt`."""
     return {
-        HONEST: SolverStrategy(),
+        HONEST: None,
         "lazy": Forger(stay),
         "stolen": Forger(jump),
         "infinitesimal": Forger(creep),

@@ -1,13 +1,18 @@
 """Every way to play a role: honestly, or as one of the adversaries that the market must catch.
 
-One table, `SENTENCES`: role, name, and what it does in a sentence, as ``solvent worker ROLE --help`` prints it. What a
-solver makes of a name is in `solvent.ml.adversaries.cheats`; verifiers and whistleblowers differ from honest ones in a
-few flags. `docs/adversaries.md` says who catches each of them, and what that costs it.
+One table, `SENTENCES`: role, name, and what it does in a sentence, as ``solvent worker ROLE --help`` prints it. The
+modules `cheats`, `verifiers`, `whistleblowers` and `silence` turn these names into subclasses of the honest workers.
+`docs/adversaries.md` says who catches each of them, and what that costs it.
 """
 
 from __future__ import annotations
 
-from solvent.ml.workers.common.strategy import VerifierStrategy, WhistleblowerStrategy
+from typing import TypeVar
+
+from solvent.moved import forward
+
+__getattr__ = forward(__name__)
+T = TypeVar("T")
 
 HONEST, SILENT, GARBLING = "honest", "silent", "garble"
 SOLVER, VERIFIER, WHISTLEBLOWER = "solver", "verifier", "whistleblower"
@@ -66,7 +71,7 @@ STAGES: dict[str, tuple[str, ...]] = {
     WHISTLEBLOWER: ("reveal", "select", "select-element", "select-operand"),
 }  # fmt: skip
 """Where a silent party may fall silent, the usual place first: calls, and moves in disputes, as
-`solvent.ml.workers.common.session.stage_of` names them."""
+`solvent.ml.adversaries.silence.stage_of` names them."""
 
 
 def falls_silent_at(role: str, strategy: str, stage: str = "") -> str:
@@ -75,28 +80,12 @@ def falls_silent_at(role: str, strategy: str, stage: str = "") -> str:
     return stage or (STAGES[role][0] if strategy in (SILENT, GARBLING) else "")
 
 
-def verifier_strategy(name: str = HONEST, friend: bytes = b"") -> VerifierStrategy:
-    """The verifier of that name in `SENTENCES`."""
-    return {
-        HONEST: VerifierStrategy(),
-        SILENT: VerifierStrategy(),
-        "rubber-stamp": VerifierStrategy(replays=False),
-        "accomplice": VerifierStrategy(replays=False, friend=friend),
-        "copy": VerifierStrategy(copies=True),
-        "accuse": VerifierStrategy(errs=True),
-        "acquit": VerifierStrategy(acquits=True),
-        "false-witness": VerifierStrategy(errs=True, acquits=True),
-        "false-alarm": VerifierStrategy(alarms=True),
-        "false-fit": VerifierStrategy(invents_profiles=True),
-        "false-unfit": VerifierStrategy(errs_profiling=True),
-    }[name]
-
-
-def whistleblower_strategy(name: str = HONEST) -> WhistleblowerStrategy:
-    """The whistleblower of that name in `SENTENCES`."""
-    return {
-        HONEST: WhistleblowerStrategy(),
-        SILENT: WhistleblowerStrategy(errs=True),
-        "accuse": WhistleblowerStrategy(errs=True),
-        "sham": WhistleblowerStrategy(shams=True),
-    }[name]
+def become(honest: object, deviant: type[T]) -> T:
+    """Give an honest worker or session the methods of a ``deviant`` subclass, and return it. If it is of another
+    subclass already, it keeps that one's methods too."""
+    own = type(honest)
+    if not issubclass(own, deviant):
+        both = deviant if issubclass(deviant, own) else type(own.__name__, (own, deviant), {})
+        object.__setattr__(honest, "__class__", both)
+    assert isinstance(honest, deviant)
+    return honest

@@ -15,12 +15,14 @@ import numpy as np
 
 from solvent.client import ClientError
 from solvent.ml.dispute import Defender
+from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.tolerant.magnitudes import Ruler, measure_path, to_float
 from solvent.ml.training.checkpoints import Manifest
 from solvent.ml.training.full_checkpoints import list_whole, put_whole
 from solvent.ml.training.partial_checkpoints import Elsewhere
 from solvent.ml.training.proof import INTERIM, Blobs, checkpoint_steps, upload_manifest, upload_proof
+from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.answering import answer_reports
 from solvent.ml.workers.audit.auditing import Auditor
@@ -28,7 +30,6 @@ from solvent.ml.workers.audit.disputing import Player, play_disputes
 from solvent.ml.workers.audit.withheld import deliver
 from solvent.ml.workers.caution import CautiousLearner, TooCoarse, explain_risk
 from solvent.ml.workers.common.closed import blobs_of, find_readers, naming_of
-from solvent.ml.workers.common.computing import Nowhere, SolverStrategy
 from solvent.ml.workers.common.declining import prepare_or_decline
 from solvent.ml.workers.common.figures import TaskProgress
 from solvent.ml.workers.common.limits import TaskRefused
@@ -36,6 +37,7 @@ from solvent.ml.workers.common.materials import Materials, fetch_materials
 from solvent.ml.workers.common.publishing import Publisher
 from solvent.ml.workers.common.session import CallFailed, Session
 from solvent.ml.workers.common.shelf import Shelf
+from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.common.training import Trainer
 from solvent.ml.workers.registration import Offer, attend, pause
 from solvent.runtime.codec import replace as change
@@ -63,22 +65,20 @@ TRAINED_EXACTLY = "exactly"
 """The note that ordinary kernels are too coarse for a tolerant task."""
 
 
-class Solver:
+class Solver(HasStrategy):
     """One solver. Mutable: it keeps the materials of its tasks, and its players, which can all be rebuilt."""
 
-    def __init__(
-        self, session: Session, offer: Offer, strategy: SolverStrategy | None = None, states_url: str = ""
-    ) -> None:
+    def __init__(self, session: Session, offer: Offer, strategy: Strategy | None = None, states_url: str = "") -> None:
         """``states_url`` is where the session's folder is served, if it is."""
         self.session = session
         self.states_url = states_url.rstrip("/")
         self.offer = offer
-        self.strategy = strategy or SolverStrategy()
         self.shelf = Shelf(session, self._find_frozen)
         self._materials: dict[bytes, Materials] = {}
         self._players: dict[tuple[bytes, int, int], Defender] = {}
         self.auditor = Auditor(session)
         """Looks into what verifiers report of tolerant tasks."""
+        self.strategy = strategy
 
     def turn(self) -> bool:
         """Begin what is due for each of this worker's tasks, for disputes first, since their clocks run."""
@@ -86,13 +86,16 @@ class Solver:
         self._forget(names)
         found = [(name, self.session.chain.read(tasks.TASKS, name)) for name in names]
         mine = [(name, task) for name, task in found if task is not None and task.solver == self.session.account]
-        if self.strategy.shares:
-            self.shelf.bring([name for name, task in mine if task.status in CHECKED])
+        self._serve_states([name for name, task in mine if task.status in CHECKED])
         due = [(name, task.status) for name, task in mine if task.status in DUE[task.spec.mode]]
         for name, status in sorted(due, key=lambda pair: pair[1] != DISPUTED):
             if self.session.jobs.run(name, partial(self._work, name, status), heavy=status == TRAINING):
                 return True
         return False
+
+    def _serve_states(self, names: list[bytes]) -> None:
+        """Upload the states of these tasks that somebody asks for."""
+        self.shelf.bring(names)
 
     def _work(self, name: bytes, status: str) -> bool:
         """Do what a task asks of its solver, unless the job before this one just did it."""
@@ -136,8 +139,7 @@ class Solver:
 
     def _train(self, name: bytes, task: Task) -> bool:
         materials = self.materials(name, task)
-        self.strategy.prepare(self.session, materials)
-        exact = self.strategy.training_runner(materials)
+        exact = self._training_runner(materials)
         reported: tasks.Progress | None = self.session.chain.read(tasks.PROGRESS, name)
         ends, allowance, sent = (1, task.spec.steps), task.estimate.gas * task.price // REPORTS_SHARE, count(1)
 
@@ -168,6 +170,10 @@ class Solver:
         finally:
             publisher.stop()
         return True
+
+    def _training_runner(self, materials: Materials) -> StepRunner:
+        """What computes the steps after the last checkpoint on disk."""
+        return materials.trainer
 
     def _keeps(self, name: bytes, materials: Materials) -> bool:
         """Whether the states of a task stay here until somebody needs them."""
@@ -204,8 +210,7 @@ class Solver:
         one where the others are kept here."""
         session, spec = self.session, materials.spec
         shared = self._shared(name)
-        if self.strategy.shares and materials.start_state is not None:
-            materials.start_state.share(materials.left_out)
+        self._share_start(materials)
         store, naming = materials.store, naming_of(session, name)
         if is_kept:
             known = {
@@ -219,8 +224,14 @@ class Solver:
             blob = self._list_whole(materials, manifest, blob)
         roots = tuple(state.root for state in manifest.states)
         moved = self._measure(materials) if spec.mode == tasks.TOLERANT else ()
+        if spec.mode == tasks.TOLERANT:
+            session.journal.event("magnitudes", task=name.hex(), moved=[f"{to_float(one):.4g}" for one in moved])
         session.call("proofs", proofs.RegisterProof(name, roots, moved, blob))
         session.journal.event("proof_registered", task=name.hex(), checkpoints=len(roots), manifest=blob.hex())
+
+    def _share_start(self, materials: Materials) -> None:
+        if materials.start_state is not None:
+            materials.start_state.share(materials.left_out)
 
     def _list_whole(self, materials: Materials, lean: Manifest, root: bytes) -> bytes:
         """Store what programs of release 0.1.0 expect of a task that they can read: a manifest of whole files, whose
@@ -239,10 +250,7 @@ class Solver:
         store, known = materials.store, materials.store.roots()
         ruler = Ruler(materials.program, materials.trainer.executor.backend)
         states = (store.load(step, known[step]) for step in checkpoint_steps(materials.spec))
-        moved = self.strategy.magnitudes(materials, measure_path(ruler, states))
-        figures = [f"{to_float(one):.4g}" for one in moved]
-        self.session.journal.event("magnitudes", task=materials.task.hex(), moved=figures)
-        return moved
+        return measure_path(ruler, states)
 
     def _answer(self, name: bytes, task: Task) -> bool:
         """Dispute what verifiers falsely report of a tolerant task."""
@@ -253,17 +261,18 @@ class Solver:
 
     def _defend(self, name: bytes, task: Task) -> bool:
         """Place the states that are demanded, and answer every dispute in which it is this worker's turn."""
-        if self.strategy.delivers and deliver(
-            self.session, self._shared(name), name, task, self.materials(name, task).store
-        ):
+        if self._deliver(name, task):
             return True
         if self._answer(name, task):
             return True
         return play_disputes(self.session, name, partial(self._player, name, task))
 
+    def _deliver(self, name: bytes, task: Task) -> bool:
+        return deliver(self.session, self._shared(name), name, task, self.materials(name, task).store)
+
     def _shared(self, name: bytes) -> Blobs:
         """Where this solver's states of a task go."""
-        return blobs_of(self.session, name) if self.strategy.shares else Nowhere()
+        return blobs_of(self.session, name)
 
     def _player(self, name: bytes, task: Task, dispute: Dispute, game: Game) -> Player:
         key = (name, dispute.attempt, dispute.segment)
@@ -278,7 +287,7 @@ class Solver:
             materials, segment = self.materials(name, task), dispute.segment
             job = segment_job(task.spec, proof.checkpoints, segment)
             start = materials.store.load(job.first_step, job.start) if segment else materials.start()
-            self._players[key] = Defender(self.strategy.tracer(materials, segment, job, start))
+            self._players[key] = Defender(self._tracer(materials, segment, job, start))
         return self._players[key]
 
     def _measurer(self, materials: Materials, proof: Proof, segment: int, job: Job) -> Defender:
@@ -286,7 +295,15 @@ class Solver:
         steps, ruler = checkpoint_steps(materials.spec), Ruler(materials.program, materials.trainer.executor.backend)
         start, end = (materials.store.load(steps[at], proof.checkpoints[at]) for at in (segment - 1, segment))
         said = proof.magnitudes[segment - 1]
-        return Defender(self.strategy.measurement(ruler, job, ruler.lay_out(start, end), said))
+        return Defender(self._magnitude_tracer(ruler, job, ruler.lay_out(start, end), said))
+
+    def _tracer(self, materials: Materials, segment: int, job: Job, start: State) -> ExecutorTracer:
+        """The replay from which a dispute about a segment is answered."""
+        return ExecutorTracer(materials.runner(segment), job, start)
+
+    def _magnitude_tracer(self, ruler: Ruler, job: Job, state: State, magnitude: int) -> ExecutorTracer:
+        """The measurement from which a dispute about a registered ``magnitude`` is answered."""
+        return ExecutorTracer(ruler.runner, job, state)
 
     def _forget(self, jobs: tuple[bytes, ...]) -> None:
         for name in set(self._materials) - set(jobs):

@@ -14,15 +14,14 @@ from itertools import islice
 
 from solvent.ml.workers.audit.auditing import Auditor
 from solvent.ml.workers.audit.challenging import commit_challenge, reveal_challenges
-from solvent.ml.workers.audit.replaying import erring_runner, honest_runner
 from solvent.ml.workers.audit.vetting import continue_profile, profile_stage
 from solvent.ml.workers.audit.withheld import Demander, StateMissing, ask_for_all
-from solvent.ml.workers.audit.witnessing import Witness, forcing_secret, secret_of
+from solvent.ml.workers.audit.witnessing import Witness, forcing_secret
 from solvent.ml.workers.common.declining import prepare_or_decline
 from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.strategy import VerifierStrategy
+from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.registration import Offer, attend, pause
-from solvent.runtime.pallets import jackpot, profiles, proofs, tasks, workers
+from solvent.runtime.pallets import jackpot, profiles, proofs, reports, tasks, workers
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
 from solvent.runtime.pallets.proofs.storage import (
@@ -35,7 +34,6 @@ from solvent.runtime.pallets.proofs.storage import (
     PASSED,
     REPLACED,
     REVEALING,
-    SEALED,
     WINDOW,
 )
 from solvent.runtime.pallets.tasks import Task
@@ -47,21 +45,19 @@ DUE = (DRAWN, OPENED, CALLED, PASSED, FAILED, DISPUTING, ACCUSING)
 """Statuses of an audit in which something may be asked of its verifier."""
 
 
-class Verifier:
+class Verifier(HasStrategy):
     """One verifier. Mutable: its auditor keeps materials and players."""
 
-    def __init__(self, session: Session, offer: Offer, strategy: VerifierStrategy | None = None) -> None:
+    def __init__(self, session: Session, offer: Offer, strategy: Strategy | None = None) -> None:
         self.session = session
         self.offer = offer
-        self.strategy = strategy or VerifierStrategy()
-        self.auditor = Auditor(session, erring_runner if self.strategy.errs else honest_runner)
+        self.auditor = Auditor(session)
         self.demander = Demander(session)
         self._drawn: dict[bytes, int] = {}
         """Task -> the attempt at it whose drawn segments have been looked at."""
-        self.profiling = Auditor(
-            session, partial(erring_runner, bit=30) if self.strategy.errs_profiling else honest_runner
-        )
-        """Another one, since those who lie about proofs need not lie about tasks."""
+        self.profiling = Auditor(session)
+        """Measures tolerant tasks before they are trained."""
+        self.strategy = strategy
 
     def turn(self) -> bool:
         """Begin what is due for each of this worker's audits and profiles."""
@@ -71,7 +67,7 @@ class Verifier:
         self.profiling.forget(set(names))
         for name in names:
             stage = profile_stage(self.session, name)
-            work = partial(continue_profile, self.profiling, name, stage, self.strategy.invents_profiles)
+            work = partial(self._profile, name, stage)
             if stage and self.session.jobs.run(name, work, stage == profiles.OPENED):
                 return True
             audit = self._audit(name)
@@ -79,6 +75,9 @@ class Verifier:
             if status in DUE and self.session.jobs.run(name, partial(self._work, name, status), status == OPENED):
                 return True
         return False
+
+    def _profile(self, name: bytes, stage: str) -> bool:
+        return continue_profile(self.profiling, name, stage)
 
     def _work(self, name: bytes, status: str) -> bool:
         """Do what an audit asks of its verifier, unless the job before this one just did it."""
@@ -115,9 +114,7 @@ class Verifier:
         proof: Proof | None = self.session.chain.read(proofs.PROOFS, name)
         if proof is None or proof.attempt != task.attempt:
             return False
-        # A verifier that has replayed nothing has no states to show: every move would be illegal.
-        can_play = self.strategy.towards(task.solver).replays
-        if audit.reported and can_play and self.auditor.play(name, task.spec, proof):
+        if audit.reported and self._defend(name, task, proof):
             return True
         if audit.status == OPENED:
             return self._give_verdict(name, task, proof, audit, secret)
@@ -126,28 +123,27 @@ class Verifier:
         if audit.status == PASSED:
             if self._expose(name, task, proof, audit) or self._object(name, task):
                 return True
-            return can_play and self.auditor.play(name, task.spec, proof)
+            return self._defend(name, task, proof)
         if audit.status == FAILED:
             self.auditor.open_dispute(name, audit.failed[0])
             return True
         return audit.status in (DISPUTING, ACCUSING) and self.auditor.play(name, task.spec, proof)
 
+    def _defend(self, name: bytes, task: Task, proof: Proof) -> bool:
+        """Move in the disputes about this verifier's reports and witness; returns whether it did."""
+        return self.auditor.play(name, task.spec, proof)
+
     def _give_verdict(self, name: bytes, task: Task, proof: Proof, audit: Audit, secret: bytes) -> bool:
-        if self.demander.waits(name) or (self.strategy.copies and self._model(name) is None):
+        if self.demander.waits(name):
             return False
         segments = proofs.audit_segments(task.spec, audit, secret)
         is_new = self._drawn.get(name) != task.attempt
         if is_new and not audit.reported:
             self.session.journal.event("audit_drawn", task=name.hex(), segments=list(segments))
         self._drawn[name] = task.attempt
-        failed: tuple[int, ...] = ()
-        manner, is_tolerant = self.strategy.towards(task.solver), task.spec.mode == tasks.TOLERANT
+        is_tolerant = task.spec.mode == tasks.TOLERANT
         try:
-            if manner.replays:
-                # One failure decides. The initialisation comes first: it needs nothing that the solver could withhold.
-                exact = [one for one in segments if one == 0 or not is_tolerant]
-                wrong = (one for one in exact if not self.auditor.holds(name, task.spec, proof, one))
-                failed = () if manner.acquits else tuple(islice(wrong, 1))
+            failed = self._find_failure(name, task, proof, [one for one in segments if one == 0 or not is_tolerant])
             if is_tolerant and not failed and self._report(name, task, proof, audit, secret, segments):
                 return True
         except StateMissing as missing:
@@ -160,6 +156,11 @@ class Verifier:
         self.session.journal.event("verdict", task=name.hex(), verdict=verdict, failed=list(failed))
         return True
 
+    def _find_failure(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> tuple[int, ...]:
+        """The first segment whose exact replay differs, if any: one decides. The initialisation comes first, since it
+        needs nothing that the solver could withhold. Raises `StateMissing`."""
+        return tuple(islice((one for one in segments if not self.auditor.holds(name, task.spec, proof, one)), 1))
+
     def _report(
         self, name: bytes, task: Task, proof: Proof, audit: Audit, secret: bytes, segments: Sequence[int]
     ) -> bool:
@@ -167,35 +168,26 @@ class Verifier:
         segment = next((one for one in segments if one and one not in audit.reported), 0)
         if not segment:
             return False
-        reporter, manner = self.auditor.reporter, self.strategy.towards(task.solver)
-        build = reporter.build_report if manner.replays and not manner.acquits else reporter.invent_report
-        source = self._model(name) if manner.copies else audit
-        self.session.call("reports", build(name, task.spec, proof, source or audit, segment, secret))
+        self.session.call("reports", self._build_report(name, task, proof, audit, segment, secret))
         self.session.journal.event("reported", task=name.hex(), segment=segment)
         return True
 
-    def _model(self, name: bytes) -> Audit | None:
-        """An audit whose verifier has reported on everything: what it said is on chain, and can be copied."""
-        board: Board | None = self.session.chain.read(proofs.AUDITS, name)
-        audits = board.audits if board else ()
-        done = (SEALED, CALLED, PASSED)
-        return next((one for one in audits if one.status in done and one.verifier != self.session.account), None)
+    def _build_report(
+        self, name: bytes, task: Task, proof: Proof, audit: Audit, segment: int, secret: bytes
+    ) -> reports.Submit:
+        return self.auditor.reporter.build_report(name, task.spec, proof, audit, segment, secret)
 
     def _witness(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Witness:
-        """The witness of this worker's replay; of nothing but its secrets where it did not replay."""
-        if not self.strategy.towards(task.solver).replays:
-            count = len(proofs.witnessed_steps(task.spec, segments))
-            labels = (b"made up" + number.to_bytes(4, "big") for number in range(count))
-            roots = tuple(secret_of(self.session, name, task.attempt, label) for label in labels)
-        else:
-            roots = self.auditor.roots(name, task.spec, proof, segments)
-        return Witness(self.session, name, task.attempt, roots)
+        """The witness of this worker's replay."""
+        return Witness(self.session, name, task.attempt, self.auditor.roots(name, task.spec, proof, segments))
+
+    def _choose_witness(self, witness: Witness, audit: Audit) -> bytes:
+        return witness.false if witness.is_forced(audit) else witness.true
 
     def _open_witness(self, name: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
         """Open the witness that the beacon and the secret demand."""
         witness = self._witness(name, task, proof, audit.segments)
-        is_false = witness.is_forced(audit) or self.strategy.alarms
-        shown = witness.false if is_false else witness.true
+        shown = self._choose_witness(witness, audit)
         self.session.call("proofs", proofs.OpenWitness(name, shown, witness.salt(shown)))
         self.session.journal.event("witness_opened", task=name.hex(), witness=shown.hex())
         return True

@@ -14,13 +14,12 @@ from functools import partial
 from solvent.ml.workers.audit.auditing import Auditor
 from solvent.ml.workers.audit.betting import Bettor
 from solvent.ml.workers.audit.challenging import commit_challenge, commit_report_challenge, reveal_challenges
-from solvent.ml.workers.audit.replaying import erring_runner, honest_runner
 from solvent.ml.workers.audit.vetting import question_profile
 from solvent.ml.workers.audit.withheld import Demander, StateMissing
 from solvent.ml.workers.common.closed import can_read
 from solvent.ml.workers.common.notebook import Notebook
 from solvent.ml.workers.common.session import Session
-from solvent.ml.workers.common.strategy import WhistleblowerStrategy
+from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.income import History, Records, estimate_income
 from solvent.ml.workers.registration import report_end
 from solvent.runtime.drawing import derive_number
@@ -34,7 +33,7 @@ from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, LIVE, PROF
 from solvent.runtime.trees import hash_tagged
 
 
-class Whistleblower:
+class Whistleblower(HasStrategy):
     """One whistleblower. Mutable: it notes which proofs it has checked."""
 
     def __init__(
@@ -42,7 +41,7 @@ class Whistleblower:
         session: Session,
         extra_segments: int = 1,
         price: int = 1,
-        strategy: WhistleblowerStrategy | None = None,
+        strategy: Strategy | None = None,
     ) -> None:
         self.session = session
         self.extra_segments = extra_segments
@@ -51,11 +50,11 @@ class Whistleblower:
         self._is_in: bool | None = None
         self._records = Records()
         self._history = History(session.chain)
-        self.strategy = strategy or WhistleblowerStrategy()
-        self.auditor = Auditor(session, erring_runner if self.strategy.errs else honest_runner)
+        self.auditor = Auditor(session)
         self.demander = Demander(session)
         self.notebook = Notebook(session.folder)
         self.bettor = Bettor(session, self.auditor)
+        self.strategy = strategy
 
     def turn(self) -> bool:
         """Begin to check proofs, and to move in disputes."""
@@ -98,7 +97,7 @@ class Whistleblower:
             return False
         if not can_read(self.session, name):
             return False  # it could neither replay it nor challenge it
-        if board.commitments and self._may_reveal(board) and self._reveal(name, task, board):
+        if board.commitments and self._reveal(name, task, board):
             return True
         if self.auditor.play(name, task.spec, proof):
             return True
@@ -108,15 +107,11 @@ class Whistleblower:
 
     def _is_due(self, name: bytes, task: Task, board: Board) -> bool:
         """Whether to check a proof now: in its challenge window, if that is worth it."""
-        return board.phase == WINDOW and (self.strategy.shams or self._is_worth_it(name, task, board))
+        return board.phase == WINDOW and self._is_worth_it(name, task, board)
 
     def _reveal(self, name: bytes, task: Task, board: Board) -> bool:
         misstated = self.auditor.surveyor.find(name, task.attempt)
         return reveal_challenges(self.session, name, task, board, misstated)
-
-    def _may_reveal(self, board: Board) -> bool:
-        """Whether to open challenges: who only wants a friend's reward does so when somebody else has found out."""
-        return not self.strategy.shams or board.disputes > 0
 
     def _may_check(self, name: bytes, task: Task) -> bool:
         mine = self.session.account in (task.solver, task.submitter)
@@ -211,7 +206,6 @@ class Whistleblower:
         left = [segment for segment in segments if segment not in audited]
         drawn = []
         randomness = hash_tagged(b"solvent:recheck", self.session.seed + name)
-        count = len(left) if self.strategy.shams else min(self.extra_segments, len(left))
-        for turn in range(count):
+        for turn in range(min(self.extra_segments, len(left))):
             drawn.append(left.pop(derive_number(randomness, turn.to_bytes(4, "big"), len(left))))
         return drawn

@@ -13,6 +13,7 @@ import pytest
 
 from solvent.client import Client
 from solvent.errors import TooPoor
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy.keys import open_keys, public_keys, seed_behind
 from solvent.ml.submitter.chosen import Chosen, change_keys, kept_keys, keys_folder, restore_keys
 from solvent.ml.submitter.errors import NoResult, WrongRequest
@@ -25,7 +26,6 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit import withheld
-from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workers.common.limits import TaskRefused
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver

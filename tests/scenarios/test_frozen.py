@@ -13,6 +13,7 @@ import pytest
 
 from solvent.bench.market.shards import HONEST, REQUEST, TALES, make_workload
 from solvent.client import Client
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy import packs
 from solvent.ml.submitter.chosen import change_keys, find_chosen, readable_blobs
 from solvent.ml.submitter.files import capture, keep_bundle
@@ -32,7 +33,6 @@ from solvent.ml.training.tensor_files import decode_state, file_limit
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.ml.workers import solver as solving
 from solvent.ml.workers.audit.withheld import StateMissing, fetch_start
-from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workers.common.limits import BLOBS as DOWNLOADS
 from solvent.ml.workers.common.materials import Materials, fetch_materials
 from solvent.ml.workers.common.training import initial_state

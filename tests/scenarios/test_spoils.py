@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.ml.adversaries.strategies import whistleblower_strategy
+from solvent.ml.adversaries.whistleblowers import whistleblower_strategy
 from solvent.ml.workers.audit.challenging import commit_challenge
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.pallets import disputes, proofs

@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 
 from solvent.ml.adversaries.leaps import MisstatingTracer
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.tolerant.magnitudes import Ruler
 from solvent.ml.training.replay import Runner, State
-from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workers.common.materials import Materials
 from solvent.runtime.pallets import disputes, proofs, reports
 from solvent.runtime.pallets.disputes import CHALLENGER_WON

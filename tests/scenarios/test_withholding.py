@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from solvent.ml.workers.common.computing import SolverStrategy
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.runtime.commitments import tensor_root

@@ -22,13 +22,13 @@ from solvent.bench.market.shards import (
     make_workload,
 )
 from solvent.client import Client
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter import results
 from solvent.ml.submitter.errors import NoResult, TooDear
 from solvent.ml.submitter.files import capture
 from solvent.ml.submitter.parts import Rule, most_of
 from solvent.ml.submitter.training import paid_for
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workloads import sweep as sweeps

@@ -12,21 +12,14 @@ from solvent.bench.market.harness.accounts import Books, account, seed
 from solvent.bench.market.harness.connection import Connection
 from solvent.bench.market.harness.holder import Holder, Validator
 from solvent.ml.adversaries.cheats import solver_strategy
-from solvent.ml.adversaries.garbling import garble
-from solvent.ml.adversaries.strategies import (
-    GARBLING,
-    HONEST,
-    SOLVER,
-    VERIFIER,
-    WHISTLEBLOWER,
-    falls_silent_at,
-    verifier_strategy,
-    whistleblower_strategy,
-)
+from solvent.ml.adversaries.silence import KeptSilent, with_silence
+from solvent.ml.adversaries.strategies import HONEST, SOLVER, VERIFIER, WHISTLEBLOWER
+from solvent.ml.adversaries.verifiers import verifier_strategy
+from solvent.ml.adversaries.whistleblowers import whistleblower_strategy
 from solvent.ml.workers.common.jobs import Jobs, Work
 from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits
-from solvent.ml.workers.common.session import KeptSilent, Session, Worker
+from solvent.ml.workers.common.session import Session, Worker
 from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.ml.workers.verifier import Verifier
@@ -94,17 +87,9 @@ class Market(Books):
     ) -> Session:
         """Return a session for an account. An adversary's falls silent where its ``strategy`` does."""
         journal = self._journal(name, role)
-        return Session(
-            self.connection(name),
-            seed(name),
-            self.folder / name.strip("/"),
-            journal,
-            self._jobs(name, journal),
-            limits=limits,
-            silent_at=falls_silent_at(role, strategy, silent_at),
-            garble=garble if strategy == GARBLING else None,
-            reach=self.reach,
-        )
+        folder, jobs = self.folder / name.strip("/"), self._jobs(name, journal)
+        session = Session(self.connection(name), seed(name), folder, journal, jobs, limits=limits, reach=self.reach)
+        return with_silence(session, role, strategy, silent_at)
 
     def _journal(self, name: str, role: str) -> Journal:
         return Journal(role, stream=io.StringIO())

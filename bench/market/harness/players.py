@@ -23,15 +23,17 @@ from solvent.bench.market.harness.storage import Recorder
 from solvent.client import Outcome, SubmissionRefused
 from solvent.errors import WouldFail
 from solvent.ml.adversaries.cheats import Forger, train_segment
+from solvent.ml.adversaries.silence import KeptSilent
+from solvent.ml.adversaries.solvers import Nowhere, SolverStrategy
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
+from solvent.ml.adversaries.verifiers import VerifierStrategy
+from solvent.ml.adversaries.whistleblowers import WhistleblowerStrategy
 from solvent.ml.training.replay import StepRunner
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workers.common.computing import Nowhere, SolverStrategy
 from solvent.ml.workers.common.jobs import Work
 from solvent.ml.workers.common.journal import Field, Journal
 from solvent.ml.workers.common.materials import Materials
-from solvent.ml.workers.common.session import HasLeft, KeptSilent, Session, Worker
-from solvent.ml.workers.common.strategy import VerifierStrategy, WhistleblowerStrategy
+from solvent.ml.workers.common.session import HasLeft, Session, Worker
 from solvent.ml.workers.common.training import initial_state
 from solvent.outcomes import describe_failure
 from solvent.runtime.block import Header

@@ -18,7 +18,7 @@ from solvent.runtime.pallets import profiles
 from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.pallets.profiles import Finding, Profile, ProfileKey
 from solvent.runtime.pallets.tasks import TaskSpec, first_segment, segment_job, state_root_of
-from solvent.runtime.trees import PADDING, hash_tagged
+from solvent.runtime.trees import PADDING
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.noise import judge_noise
 from solvent.runtime.vm.tolerance import PARTS, figures_root
@@ -36,14 +36,6 @@ class Profiler:
         found = self.measure(name, spec, ProfileKey(name, self.replayer.session.account), profile)
         start, first, replayed, *others = found.tensors
         return profiles.Submit(name, start, replayed, (first, *others), found.figures)
-
-    def invent_profile(self, name: bytes, spec: TaskSpec, profile: Profile) -> profiles.Submit:
-        """What a verifier says that has measured nothing: all ended alike."""
-        materials = self.replayer.materials_of(name, spec)
-        tensors, replays = len(materials.program.state), materials.replays
-        made_up = (hash_tagged(b"solvent:secret", self.replayer.session.seed + name),) * tensors
-        figures = bytes(4 * (tensors + 1) * (2 + replays))
-        return profiles.Submit(name, made_up, made_up, (made_up,) * (replays + 1), figures)
 
     def measure(self, name: bytes, spec: TaskSpec, key: ProfileKey, profile: Profile) -> Measurement:
         """Measure a task with the noise of a verifier's profile, once."""

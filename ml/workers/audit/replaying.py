@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from solvent.ml.dispute.fast_tracer import FaultyRunner
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
@@ -12,25 +11,19 @@ from solvent.ml.workers.audit.withheld import fetch_start
 from solvent.ml.workers.common.materials import Materials, fetch_materials
 from solvent.ml.workers.common.notebook import Notebook
 from solvent.ml.workers.common.session import Session
+from solvent.moved import forward
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import TaskSpec, claim_of
 
+__getattr__ = forward(__name__)
+
 RunnerOf = Callable[[Materials, int], StepRunner]
-"""How an auditor computes a segment: honestly, unless it is an adversary."""
+"""How an auditor computes a segment."""
 
 
 def honest_runner(materials: Materials, segment: int) -> StepRunner:
     return materials.runner(segment)
-
-
-def erring_runner(materials: Materials, segment: int, bit: int = 26) -> StepRunner:
-    """A replay that goes wrong in the first step of training: by one bit of a mantissa, or of an
-    exponent (``bit`` 23 to 30) where a tolerance would forgive the other."""
-    if segment == 0:
-        return materials.initializer
-    flip = 1 << (21 if materials.spec.mode == tasks.EXACT else bit)
-    return FaultyRunner(materials.trainer, materials.spec.first_step, flip=flip)
 
 
 class Replayer:

@@ -14,7 +14,6 @@ import numpy as np
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.executor import Executor
 from solvent.ml.tolerant.measuring import Measurement, Meter
-from solvent.ml.training.hashing import list_roots
 from solvent.ml.training.replay import Inputs, State, StepRunner, replay
 from solvent.ml.workers.audit.replaying import Replayer
 from solvent.ml.workers.audit.surveying import Surveyor
@@ -60,16 +59,6 @@ class Reporter:
         found = self.measure(name, spec, proof, audit, segment)
         start, claimed, replayed, *noisy = found.tensors
         return reports.Submit(name, secret, segment, start, claimed, replayed, tuple(noisy), found.figures)
-
-    def invent_report(
-        self, name: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int, secret: bytes
-    ) -> reports.Submit:
-        """What a verifier says that has replayed nothing: all ended as the solver says. Raises `StateMissing`."""
-        states = (self.replayer.state_before(name, spec, proof, number) for number in (segment, segment + 1))
-        start, claimed = map(list_roots, states)
-        replays = len(self.meter(name, spec).states) - 3
-        figures = bytes(4 * (len(start) + 1) * (2 + replays))
-        return reports.Submit(name, secret, segment, start, claimed, claimed, (claimed,) * replays, figures)
 
     def find_false_claim(
         self, name: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int, report: Report

@@ -20,7 +20,7 @@ def profile_stage(session: Session, name: bytes) -> str:
     return profile.status if profile is not None and is_due else ""
 
 
-def continue_profile(auditor: Auditor, name: bytes, stage: str, invents: bool) -> bool:
+def continue_profile(auditor: Auditor, name: bytes, stage: str) -> bool:
     """Do what a profile asks of its verifier, unless the job before this one just did it. Whether anything was done."""
     session, key = auditor.session, ProfileKey(name, auditor.session.account)
     task: Task | None = session.chain.read(tasks.TASKS, name)
@@ -28,8 +28,7 @@ def continue_profile(auditor: Auditor, name: bytes, stage: str, invents: bool) -
     if task is None or profile is None or profile.status != stage:
         return False
     if stage == profiles.REPORTED:
-        # A verifier that has measured nothing has no states to show: every move would be illegal.
-        return not invents and auditor.play(name, task.spec, None)
+        return auditor.play(name, task.spec, None)
     if stage == profiles.DRAWN:
 
         def fetch() -> None:
@@ -43,8 +42,7 @@ def continue_profile(auditor: Auditor, name: bytes, stage: str, invents: bool) -
         session.journal.event("profile_accepted", task=name.hex())
         return True
     auditor.prepare(name, task.spec)
-    build = auditor.profiler.invent_profile if invents else auditor.profiler.build_profile
-    session.call("profiles", build(name, task.spec, profile))
+    session.call("profiles", auditor.profiler.build_profile(name, task.spec, profile))
     found: Finding = session.chain.read(profiles.FINDINGS, key)
     session.journal.event("task_profiled", task=name.hex(), fit=found.fit)
     return True

@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import fcntl
 import os
-import re
 import time
 from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import InitVar, dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import Any, Protocol
@@ -25,6 +24,7 @@ from solvent.ml.workers.common.jobs import Jobs
 from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits, Room
 from solvent.ml.workers.common.waking import News, Waking
+from solvent.moved import forward
 from solvent.outcomes import describe_failure
 from solvent.reach import PUBLIC_ONLY, Reach
 from solvent.runtime.block import Header
@@ -34,6 +34,8 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import disputes, system
 from solvent.sending import send
+
+__getattr__ = forward(__name__)
 
 POLL_SECONDS = 0.2
 IDLE_POLLS = 10
@@ -53,16 +55,6 @@ class CallFailed(SolventError):
 
 class HasLeft(SolventError):
     """The worker has left the market, and nothing keeps it running."""
-
-
-class KeptSilent(SolventError):
-    """The worker is an adversary that says nothing at this stage."""
-
-
-def stage_of(args: Record) -> str:
-    """What `strategies.STAGES` calls a call; one that plays a move is named after the move."""
-    name = type(args.move if isinstance(args, disputes.Play) else args).__name__
-    return re.sub("(?<!^)(?=[A-Z])", "-", name).lower()
 
 
 class Chain(Protocol):
@@ -95,15 +87,18 @@ class Session:
     stopped: Callable[[], bool] = lambda: False
     limits: Limits = UNLIKELY_REACHED
     figures: Figures = field(default_factory=Figures)
-    silent_at: str = ""
-    """The stage at which an adversary falls silent."""
-    garble: Callable[[disputes.Play], disputes.Play] | None = None
-    """How it spoils the moves that it makes there all the same."""
+    silent_at: InitVar[str] = ""
+    garble: InitVar[Callable[[disputes.Play], disputes.Play] | None] = None
+    """These two are for programs of 0.1.0 and 0.2.0, and go to `solvent.ml.adversaries.silence.fall_silent`."""
     reach: Reach | None = PUBLIC_ONLY
     """Where URLs in tasks may lead it; None follows none."""
     waking: Waking = field(default_factory=Waking)
     news: News | None = None
     """Without them the worker looks for new blocks."""
+
+    def __post_init__(self, silent_at: str, garble: object) -> None:
+        if silent_at:
+            __getattr__("fall_silent")(self, silent_at, garble)
 
     @cached_property
     def room(self) -> Room:
@@ -137,12 +132,9 @@ class Session:
     def call_all(self, pallet: str, calls: Sequence[Record], anchor: Header | None = None) -> list[Outcome]:
         """As `call`, with several calls that may share a block: all are submitted before the first is waited for. Those
         at the end are left out if the node has no room for them, or finds that they would fail."""
-        spoken = [said for args in calls if (said := self._say(args)) is not None]
-        if not spoken:
-            raise KeptSilent(f"this worker says nothing where it should {self.silent_at}")
-        names = [f"{pallet}.{type(args).__name__}" for args in spoken]
+        names = [f"{pallet}.{type(args).__name__}" for args in calls]
         submitted: list[Any] = []
-        for args in spoken:
+        for args in calls:
             try:
                 submitted.append(self._send(pallet, args, anchor))
             except (SubmissionRefused, CallFailed):
@@ -194,12 +186,6 @@ class Session:
                     self.figures.unseen.append(one)
             except ExtrinsicExpired:
                 continue
-
-    def _say(self, args: Record) -> Record | None:
-        """What this worker says where it should make a call: that, unless it is an adversary at its stage."""
-        if stage_of(args) != self.silent_at:
-            return args
-        return self.garble(args) if self.garble and isinstance(args, disputes.Play) else None
 
 
 class FolderInUse(SolventError):

@@ -16,13 +16,13 @@ from solvent.bench.market.shards import HONEST, REQUEST, SOURCE, VERIFIERS
 from solvent.cli.task.parallel import Wishes, continues_shards, train_in_shards
 from solvent.cli.task.watch import TaskBars
 from solvent.client import Client
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter import Submitter
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.parts import Rule
 from solvent.ml.submitter.snapshots import find_tasks, take_snapshot
 from solvent.ml.submitter.stacking import Start
 from solvent.ml.submitter.training import paid_for
-from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workloads import workload
 from solvent.ml.workloads.together import Division, open_workload, train_together
 from solvent.ml.workloads.workload import Round

@@ -1,4 +1,4 @@
-"""What a solver computes and shows: what the task asks for. `solvent.ml.adversaries.cheats` does otherwise."""
+"""Dishonest solvers: `SolverStrategy`, which the cheats override, and the subclass of `Solver` that follows one."""
 
 from __future__ import annotations
 
@@ -6,18 +6,21 @@ from pathlib import Path
 
 from solvent.blobs import root_of_file
 from solvent.client import BlobFailed
+from solvent.ml.adversaries.strategies import become
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.tolerant.magnitudes import Ruler
 from solvent.ml.training.proof import Blobs
 from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.solver import Solver
 from solvent.runtime.commitments import tensor_root
+from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.vm.job import Job
 
 
 class SolverStrategy:
-    """An honest solver; adversaries override what they do otherwise."""
+    """What a solver computes and shares. By default it is honest; `solvent.ml.adversaries.cheats` overrides that."""
 
     shares = True
     """Whether states are put where others can get them."""
@@ -46,6 +49,43 @@ class SolverStrategy:
     def measurement(self, ruler: Ruler, job: Job, state: State, magnitude: int) -> ExecutorTracer:
         """What a dispute about the ``magnitude`` that it registered of a segment is answered from."""
         return ExecutorTracer(ruler.runner, job, state)
+
+    def take_over(self, worker: Solver) -> None:
+        """Make a solver follow this strategy."""
+        become(worker, DeviantSolver)
+
+
+class DeviantSolver(Solver):
+    """A solver that follows a `SolverStrategy`."""
+
+    strategy: SolverStrategy
+
+    def _training_runner(self, materials: Materials) -> StepRunner:
+        self.strategy.prepare(self.session, materials)
+        return self.strategy.training_runner(materials)
+
+    def _measure(self, materials: Materials) -> tuple[int, ...]:
+        return self.strategy.magnitudes(materials, super()._measure(materials))
+
+    def _tracer(self, materials: Materials, segment: int, job: Job, start: State) -> ExecutorTracer:
+        return self.strategy.tracer(materials, segment, job, start)
+
+    def _magnitude_tracer(self, ruler: Ruler, job: Job, state: State, magnitude: int) -> ExecutorTracer:
+        return self.strategy.measurement(ruler, job, state, magnitude)
+
+    def _shared(self, name: bytes) -> Blobs:
+        return super()._shared(name) if self.strategy.shares else Nowhere()
+
+    def _serve_states(self, names: list[bytes]) -> None:
+        if self.strategy.shares:
+            super()._serve_states(names)
+
+    def _share_start(self, materials: Materials) -> None:
+        if self.strategy.shares:
+            super()._share_start(materials)
+
+    def _deliver(self, name: bytes, task: Task) -> bool:
+        return self.strategy.delivers and super()._deliver(name, task)
 
 
 class Nowhere(Blobs):

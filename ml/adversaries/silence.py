@@ -1,0 +1,58 @@
+"""Adversaries that fall silent at one stage of the protocol, or send nonsense there."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Sequence
+
+from solvent.client import Outcome
+from solvent.ml.adversaries.garbling import garble as garble_move
+from solvent.ml.adversaries.strategies import GARBLING, become, falls_silent_at
+from solvent.ml.workers.common.session import Session
+from solvent.runtime.block import Header
+from solvent.runtime.codec import Record
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import disputes
+
+Garble = Callable[[disputes.Play], disputes.Play]
+
+
+class KeptSilent(SolventError):
+    """The worker is an adversary that says nothing at this stage."""
+
+
+def stage_of(args: Record) -> str:
+    """What `strategies.STAGES` calls a call; one that plays a move is named after the move."""
+    name = type(args.move if isinstance(args, disputes.Play) else args).__name__
+    return re.sub("(?<!^)(?=[A-Z])", "-", name).lower()
+
+
+class SilentSession(Session):
+    """A session that sends no calls of one stage, or only garbled moves."""
+
+    _silence: tuple[str, Garble | None]
+
+    def call_all(self, pallet: str, calls: Sequence[Record], anchor: Header | None = None) -> list[Outcome]:
+        spoken = [said for args in calls if (said := self._say(args)) is not None]
+        if not spoken:
+            raise KeptSilent(f"this worker says nothing where it should {self._silence[0]}")
+        return super().call_all(pallet, spoken, anchor)
+
+    def _say(self, args: Record) -> Record | None:
+        stage, garble = self._silence
+        if stage_of(args) != stage:
+            return args
+        return garble(args) if garble and isinstance(args, disputes.Play) else None
+
+
+def fall_silent(session: Session, stage: str, garble: Garble | None = None) -> None:
+    """Make a session hold back its calls at one of `strategies.STAGES`, or ``garble`` its moves there."""
+    become(session, SilentSession)
+    vars(session).update(_silence=(stage, garble), silent_at=stage, garble=garble)  # it is frozen
+
+
+def with_silence(session: Session, role: str, strategy: str, stage: str = "") -> Session:
+    """Return the session, which falls silent at ``stage``, else where its strategy does, if anywhere."""
+    if stage := falls_silent_at(role, strategy, stage):
+        fall_silent(session, stage, garble_move if strategy == GARBLING else None)
+    return session

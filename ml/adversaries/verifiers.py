@@ -1,0 +1,159 @@
+"""Dishonest verifiers: the ways in which one can deviate, and the subclass of `Verifier` that does."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import partial
+
+from solvent.ml.adversaries.strategies import HONEST, SILENT, become
+from solvent.ml.dispute.fast_tracer import FaultyRunner
+from solvent.ml.training.hashing import list_roots
+from solvent.ml.training.replay import StepRunner
+from solvent.ml.workers.audit.auditing import Auditor
+from solvent.ml.workers.audit.profiling import Profiler
+from solvent.ml.workers.audit.reporting import Reporter
+from solvent.ml.workers.audit.witnessing import Witness, secret_of
+from solvent.ml.workers.common.materials import Materials
+from solvent.ml.workers.verifier import Verifier
+from solvent.runtime.pallets import profiles, proofs, reports, tasks
+from solvent.runtime.pallets.profiles import Profile
+from solvent.runtime.pallets.proofs import Audit, Board, Proof
+from solvent.runtime.pallets.proofs.storage import CALLED, PASSED, SEALED
+from solvent.runtime.pallets.tasks import Task, TaskSpec
+from solvent.runtime.trees import hash_tagged
+
+
+@dataclass(frozen=True)
+class VerifierStrategy:
+    """How a verifier deviates; by default it does not."""
+
+    replays: bool = True
+    """Otherwise it makes up what only a replay could tell."""
+    errs: bool = False
+    """Its replays go wrong in the first step of training."""
+    acquits: bool = False
+    """It passes whatever it found."""
+    alarms: bool = False
+    """It shows the false witness, forced or not."""
+    copies: bool = False
+    """It waits for somebody else's reports on the same segments, and hands in their noisy replays."""
+    invents_profiles: bool = False
+    """It makes up what only a measurement could tell of a tolerant task, so that this seems fit."""
+    errs_profiling: bool = False
+    """Its measurements go wrong in the first step of training, so that tolerant tasks seem unfit."""
+    friend: bytes = b""
+    """Where there is one, only this solver's proofs are treated so."""
+
+    def towards(self, solver: bytes) -> VerifierStrategy:
+        """How it treats the proof of a solver."""
+        return self if self.friend in (b"", solver) else VerifierStrategy()
+
+    def take_over(self, worker: Verifier) -> None:
+        """Make a new verifier follow this strategy."""
+        become(worker, DeviantVerifier)
+        if self.errs:
+            worker.auditor = Auditor(worker.session, erring_runner)
+        if self.errs_profiling:
+            worker.profiling = Auditor(worker.session, partial(erring_runner, bit=30))
+        if self.invents_profiles:
+            become(worker.profiling.profiler, InventingProfiler)
+
+
+class DeviantVerifier(Verifier):
+    """A verifier that follows a `VerifierStrategy`. If it has replayed nothing, it has no states to show in a dispute:
+    every move would be illegal, so it makes none."""
+
+    strategy: VerifierStrategy
+
+    def _profile(self, name: bytes, stage: str) -> bool:
+        return not (self.strategy.invents_profiles and stage == profiles.REPORTED) and super()._profile(name, stage)
+
+    def _defend(self, name: bytes, task: Task, proof: Proof) -> bool:
+        return self.strategy.towards(task.solver).replays and super()._defend(name, task, proof)
+
+    def _give_verdict(self, name: bytes, task: Task, proof: Proof, audit: Audit, secret: bytes) -> bool:
+        waits = self.strategy.copies and self._model(name) is None
+        return not waits and super()._give_verdict(name, task, proof, audit, secret)
+
+    def _passes_all(self, task: Task) -> bool:
+        strategy = self.strategy.towards(task.solver)
+        return strategy.acquits or not strategy.replays
+
+    def _find_failure(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> tuple[int, ...]:
+        return () if self._passes_all(task) else super()._find_failure(name, task, proof, segments)
+
+    def _build_report(
+        self, name: bytes, task: Task, proof: Proof, audit: Audit, segment: int, secret: bytes
+    ) -> reports.Submit:
+        if self._passes_all(task):
+            return invent_report(self.auditor.reporter, name, task.spec, proof, segment, secret)
+        copied = self._model(name) if self.strategy.towards(task.solver).copies else None
+        return super()._build_report(name, task, proof, copied or audit, segment, secret)
+
+    def _model(self, name: bytes) -> Audit | None:
+        """An audit whose verifier has reported on everything: what it said is on chain, and can be copied."""
+        board: Board | None = self.session.chain.read(proofs.AUDITS, name)
+        audits = board.audits if board else ()
+        done = (SEALED, CALLED, PASSED)
+        return next((one for one in audits if one.status in done and one.verifier != self.session.account), None)
+
+    def _witness(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Witness:
+        if self.strategy.towards(task.solver).replays:
+            return super()._witness(name, task, proof, segments)
+        count = len(proofs.witnessed_steps(task.spec, segments))
+        labels = (b"made up" + number.to_bytes(4, "big") for number in range(count))
+        roots = tuple(secret_of(self.session, name, task.attempt, label) for label in labels)
+        return Witness(self.session, name, task.attempt, roots)
+
+    def _choose_witness(self, witness: Witness, audit: Audit) -> bytes:
+        return witness.false if self.strategy.alarms else super()._choose_witness(witness, audit)
+
+
+class InventingProfiler(Profiler):
+    """Calls every tolerant task fit without measuring it."""
+
+    def build_profile(self, name: bytes, spec: TaskSpec, profile: Profile) -> profiles.Submit:
+        """What a verifier says that has measured nothing: all ended alike."""
+        materials = self.replayer.materials_of(name, spec)
+        tensors, replays = len(materials.program.state), materials.replays
+        made_up = (hash_tagged(b"solvent:secret", self.replayer.session.seed + name),) * tensors
+        figures = bytes(4 * (tensors + 1) * (2 + replays))
+        return profiles.Submit(name, made_up, made_up, (made_up,) * (replays + 1), figures)
+
+
+def invent_report(
+    reporter: Reporter, name: bytes, spec: TaskSpec, proof: Proof, segment: int, secret: bytes
+) -> reports.Submit:
+    """What a verifier says that has replayed nothing: all ended as the solver says. Raises `StateMissing`."""
+    states = (reporter.replayer.state_before(name, spec, proof, number) for number in (segment, segment + 1))
+    start, claimed = map(list_roots, states)
+    replays = len(reporter.meter(name, spec).states) - 3
+    figures = bytes(4 * (len(start) + 1) * (2 + replays))
+    return reports.Submit(name, secret, segment, start, claimed, claimed, (claimed,) * replays, figures)
+
+
+def erring_runner(materials: Materials, segment: int, bit: int = 26) -> StepRunner:
+    """A replay that goes wrong in the first step of training: by one bit of a mantissa, or of an
+    exponent (``bit`` 23 to 30) where a tolerance would forgive the other."""
+    if segment == 0:
+        return materials.initializer
+    flip = 1 << (21 if materials.spec.mode == tasks.EXACT else bit)
+    return FaultyRunner(materials.trainer, materials.spec.first_step, flip=flip)
+
+
+def verifier_strategy(name: str = HONEST, friend: bytes = b"") -> VerifierStrategy | None:
+    """The strategy of that name in `strategies.SENTENCES`, or None for the honest verifier."""
+    return {
+        HONEST: None,
+        SILENT: VerifierStrategy(),
+        "rubber-stamp": VerifierStrategy(replays=False),
+        "accomplice": VerifierStrategy(replays=False, friend=friend),
+        "copy": VerifierStrategy(copies=True),
+        "accuse": VerifierStrategy(errs=True),
+        "acquit": VerifierStrategy(acquits=True),
+        "false-witness": VerifierStrategy(errs=True, acquits=True),
+        "false-alarm": VerifierStrategy(alarms=True),
+        "false-fit": VerifierStrategy(invents_profiles=True),
+        "false-unfit": VerifierStrategy(errs_profiling=True),
+    }[name]

@@ -1,0 +1,62 @@
+"""Adversaries are subclasses of the honest workers, however a program asks for one."""
+
+from __future__ import annotations
+
+import io
+from pathlib import Path
+from typing import Any
+from unittest import mock
+
+import pytest
+
+from solvent.bench.market.harness.market import AtOnce
+from solvent.ml.adversaries.cheats import solver_strategy
+from solvent.ml.adversaries.garbling import garble
+from solvent.ml.adversaries.silence import KeptSilent, with_silence
+from solvent.ml.adversaries.solvers import DeviantSolver
+from solvent.ml.adversaries.strategies import HONEST, SOLVER
+from solvent.ml.adversaries.verifiers import verifier_strategy
+from solvent.ml.adversaries.whistleblowers import ShamWhistleblower, whistleblower_strategy
+from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.solver import Solver
+from solvent.ml.workers.verifier import Verifier
+from solvent.ml.workers.whistleblower import Whistleblower
+from solvent.runtime.pallets import tasks
+
+OFFER = Offer(10, 1_000)
+
+
+def open_session(folder: Path, **more: Any) -> Session:
+    return Session(mock.Mock(), bytes(32), folder, Journal(SOLVER, stream=io.StringIO()), AtOnce(), **more)
+
+
+def test_the_honest_strategy_runs_the_honest_classes(tmp_path: Path) -> None:
+    session = with_silence(open_session(tmp_path), SOLVER, HONEST)
+    solver, verifier = Solver(session, OFFER, solver_strategy()), Verifier(session, OFFER, verifier_strategy())
+    whistleblower = Whistleblower(session, strategy=whistleblower_strategy())
+    assert [*map(type, (session, solver, verifier, whistleblower))] == [Session, Solver, Verifier, Whistleblower]
+
+
+def test_a_strategy_counts_as_an_argument_and_as_an_attribute(tmp_path: Path) -> None:
+    session, strategy = open_session(tmp_path), solver_strategy("withhold")
+    given, assigned = Solver(session, OFFER, strategy), Solver(session, OFFER)
+    assigned.strategy = strategy
+    assert [(type(one), one.strategy) for one in (given, assigned)] == [(DeviantSolver, strategy)] * 2
+
+
+def test_a_subclass_with_a_strategy_stays_that_subclass(tmp_path: Path) -> None:
+    class Mine(Whistleblower):
+        pass
+
+    worker = Mine(open_session(tmp_path), strategy=whistleblower_strategy("sham"))
+    assert type(worker).__mro__[1:4] == (Mine, ShamWhistleblower, Whistleblower)
+
+
+def test_a_session_takes_the_released_arguments_for_silence(tmp_path: Path) -> None:
+    session = open_session(tmp_path, silent_at="accept", garble=garble)
+    with pytest.raises(KeptSilent, match="where it should accept"):
+        session.call("tasks", tasks.Accept(bytes(32)))
+    assert isinstance(session.chain, mock.Mock)
+    assert not session.chain.mock_calls
