@@ -76,6 +76,7 @@ CALLS = {
     "groups.remove": 190_000,
     "jackpot.clear": 3_100_000,
     "jackpot.commit": 1_300_000,
+    "jackpot.contest_pass": 4_900_000,
     "jackpot.deadline": 7_900_000,
     "jackpot.deadline.audit": 7_400_000,
     "jackpot.expose": 2_200_000,

@@ -32,7 +32,7 @@ from solvent.runtime.codec import encode, replace
 from solvent.runtime.crypto import public_key
 from solvent.runtime.executive import apply_extrinsic
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import balances, disputes, proofs, system, tasks, timestamp, workers
+from solvent.runtime.pallets import balances, disputes, jackpot, proofs, system, tasks, timestamp, workers
 from solvent.runtime.pallets.disputes.lines import join
 from solvent.runtime.pallets.proofs.losses import MAXIMUM_WINNERS
 from solvent.runtime.pallets.tasks.locations import MAXIMUM_LOCATIONS, MAXIMUM_URL
@@ -248,6 +248,9 @@ def opening(world: World) -> Iterator[Case]:
     yield Case("disputes.commit", call(fat.CHALLENGER, disputes.Commit(open_name, committed)))
     failing = fat.put_audited(world, 61, "auditing", ("passed",) * 7 + ("failed",))
     yield Case("disputes.open", call(fat.verifier(fat.BOARD - 1), disputes.Open(failing, 1)))
+
+    world.write(lambda state: proofs.DISPUTES.put(state, proofs.DisputeKey(name, 6, fat.CHALLENGER, False), 1))
+    yield Case("jackpot.contest_pass", call(fat.CHALLENGER, jackpot.ContestPass(name, fat.verifier(fat.BOARD - 1), 6)))
 
     def prepare(state: State) -> None:
         board = proofs.AUDITS.get(state, name)

@@ -77,7 +77,7 @@ def test_a_silent_solver_loses_by_the_clock(market: Market) -> None:
 
 
 @pytest.mark.extended
-def test_a_whistleblower_refutes_the_solver_that_a_rubber_stamping_verifier_has_passed(market: Market) -> None:
+def test_a_rubber_stamping_verifier_is_slashed_with_the_solver_it_passed(market: Market) -> None:
     market.verifier("//Verifier1", "rubber-stamp")
     market.solver("//Mallory", "corrupt")
     market.whistleblower("//Whistle", extra_segments=0)
@@ -90,9 +90,9 @@ def test_a_whistleblower_refutes_the_solver_that_a_rubber_stamping_verifier_has_
 
     assert market.dispute().challenger == WHISTLE
     assert market.dispute().status == CHALLENGER_WON
-    assert market.slashes(name)[MALLORY] == task.estimate.solver_lock
+    assert market.slashes(name) == {MALLORY: task.estimate.solver_lock, VERIFIER1: task.estimate.verifier_lock}
     assert market.payments(name)[WHISTLE, "challenger"] > 0
-    assert (VERIFIER1, "verifier") not in market.payments(name), "if it is drawn again, its witness gives it away"
+    assert not [role for who, role in market.payments(name) if who == VERIFIER1]
     assert task.solver == SOLVER1
     assert (VERIFIER2, "verifier") in market.payments(name)
 

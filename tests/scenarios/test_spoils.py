@@ -51,7 +51,7 @@ def test_friends_on_the_same_segment_and_on_another_leave_the_whistleblower_its_
     payments = market.payments(name)
     assert {payments[who, "challenger"] for who in (WHISTLE, same, other)} == {stake // 8}
     assert market.slashes(name)[MALLORY] == stake
-    assert ACCOMPLICE not in market.slashes(name), "the solver's loss proves nothing about its verifier"
+    assert market.slashes(name)[ACCOMPLICE] == task.estimate.verifier_lock
     loss = market.chain.read(proofs.LOSSES, proofs.LossKey(name, 1, MALLORY))
     assert proofs.share_of(loss, WHISTLE) == stake // 8
     market.run(lambda: "task_over" in whistle.session.journal.names())

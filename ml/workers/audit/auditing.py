@@ -6,6 +6,7 @@ from functools import partial
 
 from solvent.ml.dispute import Challenger, Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
+from solvent.ml.workers.audit.challenging import contest_passes
 from solvent.ml.workers.audit.disputing import play_disputes
 from solvent.ml.workers.audit.profiling import Profiler
 from solvent.ml.workers.audit.replaying import Replayer, RunnerOf, honest_runner
@@ -40,7 +41,10 @@ class Auditor(Replayer):
 
     def play(self, name: bytes, spec: TaskSpec, proof: Proof | None) -> bool:
         """Make this account's moves in the disputes about a task's proof and its witnesses, or about its profile before
-        there is a proof. Whether any was made."""
+        there is a proof. A dispute with the solver is first extended to the verifiers that passed its segment. Whether
+        anything was done."""
+        if proof is not None and contest_passes(self.session, self.notebook, name, spec):
+            return True
         return play_disputes(self.session, name, partial(self.player, name, spec, proof))
 
     def forget(self, names: set[bytes]) -> None:

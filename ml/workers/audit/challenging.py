@@ -9,16 +9,19 @@ from __future__ import annotations
 from itertools import product
 
 from solvent.ml.workers.audit.surveying import Misstated
+from solvent.ml.workers.common.notebook import Notebook
 from solvent.ml.workers.common.session import CallFailed, Session
-from solvent.runtime.pallets import disputes, profiles, proofs, reports
+from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, system
 from solvent.runtime.pallets.disputes import Commitment
 from solvent.runtime.pallets.profiles import Profile, ProfileKey
 from solvent.runtime.pallets.proofs import Board
-from solvent.runtime.pallets.proofs.storage import HEARING
-from solvent.runtime.pallets.tasks import Task, segment_count
+from solvent.runtime.pallets.proofs.storage import HEARING, PASSED
+from solvent.runtime.pallets.tasks import EXACT, Task, TaskSpec, segment_count
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.tolerance import MAX_REPLAYS
 
+CONTEST_SINCE = 4
+"""The first runtime version in which a pass can be disputed. Earlier ones slash the verifier with the solver."""
 MOST_CLAIMS = MAX_REPLAYS + 2
 """Of one report: the exact replay, the perturbed ones, the comparison."""
 
@@ -83,6 +86,30 @@ def reveal_challenges(
             session.journal.event("dispute_opened", task=name.hex(), segment=reveal.segment, claim=reveal.part)
             return True
         raise CallFailed(f"commitment {number} of this account about task {name.hex()} was made with another key")
+    return False
+
+
+def contest_passes(session: Session, notebook: Notebook, name: bytes, spec: TaskSpec) -> bool:
+    """Dispute each verifier, once, that has passed a segment which this account disputes with the solver. Returns
+    whether one was. A challenger that cannot afford another bond leaves it out."""
+    board: Board | None = session.chain.read(proofs.AUDITS, name)
+    if board is None or not board.disputes or session.chain.read(system.RUNTIME_VERSION) < CONTEST_SINCE:
+        return False
+    for audit in (audit for audit in board.audits if audit.status == PASSED):
+        note = f"contested-{board.attempt}-{audit.verifier.hex()}"
+        exact = (one for one in audit.segments if one == 0 or spec.mode == EXACT)
+        keys = (proofs.DisputeKey(name, one, session.account, is_demand=False) for one in exact)
+        disputed = next((key for key in keys if session.chain.read(proofs.DISPUTES, key) is not None), None)
+        if disputed is None or notebook.read(name, note) is not None:
+            continue
+        fields = {"task": name.hex(), "segment": disputed.segment, "verifier": audit.verifier.hex()}
+        try:
+            session.call("jackpot", jackpot.ContestPass(name, audit.verifier, disputed.segment))
+            session.journal.event("pass_contested", **fields)
+        except CallFailed as error:
+            session.journal.event("pass_not_contested", **fields, reason=str(error))
+        notebook.write(name, note, b"")
+        return True
     return False
 
 

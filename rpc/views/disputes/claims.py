@@ -82,8 +82,10 @@ def _read_report(case: _Case) -> Claim:
 
 
 def _read_witness(case: _Case) -> Claim:
-    """A state inside a segment, as a verifier has found it."""
+    """A state inside a segment, as a verifier has found it; or the end of a segment that it has passed."""
     registered, (found, position) = _registered(case), _opening(case)
+    if decode_extrinsic(found.block.body[found.outcome.events[position].extrinsic]).call.name == "contest_pass":
+        return _read_segment(case)
     reveal, _ = read_call(found, position, jackpot.Reveal)
     before = (found.number, position)
     _, _, verdict = _latest(case, before, proofs.VerdictGiven)

@@ -11,6 +11,7 @@ that settles everything here. A verifier that withholds is slashed as if it had 
 
 from solvent.runtime.pallets.jackpot.calls import Commit, Expose, Reveal, bond_reason, commitment_of
 from solvent.runtime.pallets.jackpot.outcome import process_rounds
+from solvent.runtime.pallets.jackpot.passes import ContestPass
 from solvent.runtime.pallets.jackpot.storage import (
     PALLET,
     ROUNDS,
@@ -29,6 +30,7 @@ __all__ = [
     "PALLET",
     "ROUNDS",
     "Commit",
+    "ContestPass",
     "Expose",
     "Reveal",
     "Round",

@@ -9,6 +9,7 @@ from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, disputes, groups, proofs, system, tasks, treasury, workers
 from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.pallets.jackpot.calls import bond_reason, unproven
+from solvent.runtime.pallets.jackpot.passes import END, on_pass_decided
 from solvent.runtime.pallets.jackpot.storage import (
     EMPTY,
     PALLET,
@@ -155,6 +156,9 @@ def _clear(ctx: Context, name: bytes, attempt: int, audits: int) -> None:
 
 def on_witness_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:
     """A dispute about a verifier's claim ended. Winners share when all witnesses of the board are decided."""
+    if dispute.part == END:
+        on_pass_decided(ctx, dispute, verdict)
+        return
     _, _, board = proofs.require_board(ctx.state, dispute.task)
     place = proofs.find_audit(board, dispute.defender)
     assert place is not None

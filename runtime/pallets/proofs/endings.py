@@ -2,10 +2,10 @@
 
 A solver that lost any dispute loses its whole stake (`tasks.end_refuted`). At most half is for the challengers. The
 rest repays the voided audits, so that the escrow still covers the next attempt, then the pot, then the submitter. A
-verifier whose own report or witness was refuted loses its stake in the same way.
+verifier whose own report, witness or pass was refuted loses its stake in the same way.
 
-Verifiers that passed the disputed segment keep their stakes, and their audits are *voided* and repaid. A solver can
-lose a dispute about a true segment on purpose, by silence or by a false move, so its loss proves nothing about them.
+A solver can lose a dispute about a true segment on purpose, so its loss proves nothing about verifiers that passed the
+segment. Unless they lose a dispute of their own (`jackpot.passes`), their audits are *voided* and repaid.
 
 A loss without winners voids the proof and slashes nobody: it is not the solver's fault, or cannot be shown to be.
 """
@@ -77,14 +77,15 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
 
 
 def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board, place: int) -> Board:
-    """Take the lock of a verifier whose report was false, and have others audit the segment that it was about."""
+    """Take the lock of a verifier whose report or pass was false, and have others audit the segment that it was about."""
     task, board, spoils = slash_verifier(ctx, task, board, place, loss.winners)
     LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
     ctx.deposit(VerifierRefuted(key.task, key.loser, loss.winners, spoils.share, spoils.taken))
     _, proof, _ = require_board(ctx.state, key.task)
     refuted = (*loss.refuted, *loss.conceded)[0]
     board = replace(board, required=required_segments(proof, workers.parameters(ctx.state).largest_audits, refuted))
-    return replace_verifier(ctx, key.task, task, board, place, 0, "its report is false")[1]
+    reason = "its report is false" if task.spec.mode == tasks.TOLERANT else "passed a false segment"
+    return replace_verifier(ctx, key.task, task, board, place, 0, reason)[1]
 
 
 def slash_verifier(

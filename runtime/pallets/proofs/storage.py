@@ -120,8 +120,8 @@ class Board(Record):
     was a forced error, then ``done``; ``void`` after disputes that the solver lost. ``since`` is the
     block whose beacon draws the next verifiers. The search, or the window, began at clock height ``begun``.
     ``disputes`` counts the open ones, and ``commitments`` the challenges that somebody has committed to and not
-    revealed yet. ``contested`` counts open disputes about verifiers' reports; ``required`` are the segments that the
-    next verifiers must audit in any case (`draw.required_segments`).
+    revealed yet. ``contested`` counts open disputes about verifiers' reports and passes; ``required`` are the segments
+    that the next verifiers must audit in any case (`draw.required_segments`).
     """
 
     attempt: U32
@@ -173,6 +173,8 @@ RESULTS: Map[bytes, Result] = PALLET.map("results", Hash, Result)
 """Of settled tasks whose proofs are forgotten."""
 DISPUTES: Map[DisputeKey, int] = PALLET.map("disputes", DisputeKey, U32)
 """Open disputes -> the attempt that they are about."""
+CONTESTED: Map[tuple[bytes, bytes, bytes], int] = PALLET.map("contested", tuple[Hash, AccountId, AccountId], U63)
+"""(task, verifier, challenger) -> the open dispute about that verifier's pass."""
 DELIVERIES: Map[bytes, int] = PALLET.map("deliveries", AccountId, U63)
 """Solver -> the clock height until which it takes to deliver the states that were demanded, one after the other."""
 PLACED_STATES: Map[bytes, tuple[bytes, ...]] = PALLET.map("placed_states", Hash, tuple[Hash, ...])

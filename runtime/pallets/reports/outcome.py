@@ -11,7 +11,7 @@ from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.pallets.proofs import LOSSES, LossKey
 from solvent.runtime.pallets.proofs.challenges import doom
 from solvent.runtime.pallets.proofs.reporting import on_contest_ended, on_verifier_lost
-from solvent.runtime.pallets.proofs.storage import ACCUSING, Board
+from solvent.runtime.pallets.proofs.storage import ACCUSING, CONTESTED, Board
 from solvent.runtime.pallets.reports.storage import (
     ACCUSATIONS,
     PALLET,
@@ -84,6 +84,7 @@ disputes.OWNERS[disputes.REPORT] = on_report_decided
 def check(state: State) -> None:
     """Boards count the open disputes about their reports, and every accusation is disputed or will end."""
     waiting = {key for _, key in ACCUSATIONS.pending(state)}
+    passes = [name for name, _, _ in CONTESTED.keys(state)]
     contested: dict[tuple[bytes, int], int] = {}
     for key, report in REPORTS.items(state):
         count = contested.get((key.task, key.attempt), 0)
@@ -91,7 +92,7 @@ def check(state: State) -> None:
     for name, board in proofs.AUDITS.items(state):
         if not proofs.is_live(board):
             continue
-        if board.contested != contested.get((name, board.attempt), 0):
+        if board.contested != contested.get((name, board.attempt), 0) + passes.count(name):
             raise InvariantBroken(f"task {name.hex()} counts {board.contested} disputes about reports")
         for audit in board.audits:
             if audit.status != ACCUSING:
