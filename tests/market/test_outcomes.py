@@ -7,7 +7,7 @@ from itertools import permutations
 
 import pytest
 
-from solvent.runtime.pallets import balances, disputes, proofs, tasks, treasury, workers
+from solvent.runtime.pallets import balances, disputes, jackpot, proofs, tasks, treasury, workers
 from tests.market import referee
 from tests.market.market import BOND, SUBMITTER, WHISTLEBLOWERS, Market
 from tests.support.chain import account
@@ -177,6 +177,20 @@ def test_a_verifier_that_passed_the_losing_segment_keeps_its_stake() -> None:
         worker = market.worker(suri)
         assert (worker.bond, worker.locked, worker.faults, market.audit(suri).status) == (BOND, 0, 0, "voided")
     assert [slash.role for slash in market.record.slashes] == ["solver"]
+
+
+def test_only_a_challenger_of_a_segment_disputes_a_pass_and_only_once() -> None:
+    market = Market(solvers=2).to_window()
+    verifier = market.auditors()[0]
+    passed, other = market.segments(verifier)[-1], min({1, 2, 3, 4} - set(market.segments(verifier)))
+    contest = jackpot.ContestPass(market.task, account(verifier), passed)
+    market.reject(ANNA, contest, "NotChallengeable")
+    open_dispute(market, ANNA, other)
+    market.reject(ANNA, jackpot.ContestPass(market.task, account(verifier), other), "NotChallengeable")
+    open_dispute(market, ANNA, passed)
+    market.submit(ANNA, contest)
+    market.reject(ANNA, contest, "AlreadyCommitted")
+    assert market.board.contested == 1
 
 
 def test_a_verifier_that_fails_a_segment_and_wins_is_rewarded_and_repaid() -> None:

@@ -127,6 +127,23 @@ def test_holders_cannot_choose_the_solver_by_when_they_sign():
     assert chain.task(task).since > placed
 
 
+def test_a_verifier_that_the_task_needs_cannot_veto_a_solver_by_pausing():
+    chain = network()
+    send(chain, [(name, workers.SetAsk("verifier", PRICE, 0)) for name in VERIFIERS[1:]])
+    task, calls = order(chain, verifiers=2)
+    send(chain, calls)
+    until(chain, "Placed")
+    for _ in range(4 * OUTPUTS):
+        chain.step()
+    assert chain.task(task).status == "pooled"
+    send(chain, [(VERIFIERS[1], workers.SetAsk("verifier", PRICE, 8))])
+    while chain.number < chain.task(task).since + OUTPUTS:
+        chain.step()
+    drawn = until(chain.fork(), "Assigned", blocks=6).solver
+    send(chain, [(VERIFIERS[1], workers.SetAsk("verifier", PRICE, 0))])
+    assert until(chain, "Assigned", blocks=6).solver == drawn
+
+
 @pytest.mark.parametrize("event", ["Submitted", "CommitteeDrawn", "Placed", "ProofRegistered"])
 def test_draws_that_wait_at_the_upgrade_take_place(event):
     chain = network(2)

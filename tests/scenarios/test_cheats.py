@@ -173,6 +173,21 @@ def test_a_stale_proof_of_one_task_registered_for_another_is_caught_and_punished
 
 
 @pytest.mark.extended
+def test_an_honest_verifier_defends_its_pass_and_wins_the_accusers_bond(market: Market) -> None:
+    market.verifier("//Verifier1")
+    market.solver("//Solver1")
+    market.whistleblower("//Whistle", "accuse", extra_segments=0)
+    name = market.submit(tiny_task())
+
+    task = market.run_until(name, "settled")
+
+    fought = {(one.defender, one.kind, one.status) for _, one in market.chain.items(disputes.DISPUTES)}
+    assert fought >= {(SOLVER1, "proof", DEFENDER_WON), (VERIFIER1, "witness", DEFENDER_WON)}
+    assert market.dispute(1).part == 1
+    assert not task.slashes
+
+
+@pytest.mark.extended
 def test_an_honest_market_never_disputes(market: Market) -> None:
     market.verifier("//Verifier1")
     market.solver("//Solver1")

@@ -514,6 +514,8 @@ export interface CallTypes {
   "jackpot.expose": { task: Bytes; secret: Bytes; witness: Bytes; salt: Bytes; roots: Array<Bytes> };
   /** Open a commitment. `leaf` is the first one in which the witness differs, where it does. */
   "jackpot.reveal": { task: Bytes; verifier: AccountId; witness: Bytes; salt: Bytes; leaf: Integer };
+  /** Dispute a verifier's pass of a segment about which this account has an open dispute with the solver. */
+  "jackpot.contest_pass": { task: Bytes; verifier: AccountId; segment: Integer };
   /** Ask the council for money of the treasury. */
   "payments.ask": { payment: { to: AccountId; parts: Array<{ amount: Integer; after: Integer }>; purpose: string } };
   /** Ask no more, and have the bond back. */

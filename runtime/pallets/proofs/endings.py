@@ -77,7 +77,7 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
 
 
 def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board, place: int) -> Board:
-    """Take the lock of a verifier whose report or pass was false, and have others audit the segment that it was about."""
+    """Slash a verifier whose report or pass was false, and have others audit the segment that it was about."""
     task, board, spoils = slash_verifier(ctx, task, board, place, loss.winners)
     LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
     ctx.deposit(VerifierRefuted(key.task, key.loser, loss.winners, spoils.share, spoils.taken))

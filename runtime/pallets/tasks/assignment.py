@@ -125,8 +125,8 @@ def next_draw(ctx: Context, market: MarketParameters, waited: int) -> int:
 
 
 def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParameters) -> None:
-    """Draw if the task is ready for it. Holders decide when its data are placed, so the beacon is one after that;
-    meanwhile ``since`` is the task's deadline."""
+    """Draw if the task is ready for it. Holders decide when its data are placed, and a verifier may decide whether
+    there are enough verifiers. So the beacon is one after both hold; meanwhile ``since`` is the task's deadline."""
     state, placed = ctx.state, blobs.status(ctx.state, item.task) if blobs.is_on(ctx.state) else blobs.PLACED
     is_over = ctx.clock >= task.deadline or placed == blobs.FAILED
     wait = 0 if is_over else _wait_until(ctx, item.task, task, placed)
@@ -142,11 +142,12 @@ def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParamet
     elif placed != blobs.PLACED:
         put_task(state, replace(task, since=task.deadline), task.deadline, ctx.clock + 1)
     elif task.since == task.deadline or not workers.STAKES[role].remembers(state, task.since):
-        _draw_later(ctx, task, ctx.number, LOOKS)
+        _draw_later(ctx, task, market, ctx.number, LOOKS)
     else:
         randomness = system.beacon(state, task.since, b"assignment", encode((item.task, task.attempt)))
         if randomness is None or not DRAWS[task.status](ctx, item.task, task, randomness):
-            _draw_later(ctx, task, min(next_draw(ctx, market, ctx.clock - task.pooled), task.deadline - 1), RETRIES)
+            again = min(next_draw(ctx, market, ctx.clock - task.pooled), task.deadline - 1)
+            _draw_later(ctx, task, market, again, RETRIES)
 
 
 def _wait_until(ctx: Context, name: bytes, task: Task, placed: str) -> int:
@@ -166,15 +167,29 @@ def _wait_until(ctx: Context, name: bytes, task: Task, placed: str) -> int:
     return ctx.clock + MAXIMUM_LAG if is_full else 0
 
 
-def _draw_later(ctx: Context, task: Task, since: int, queue: DeadlineQueue[Look]) -> None:
-    put_task(ctx.state, replace(task, since=since), task.deadline, system.beacon_due(ctx.state, since), queue)
+def _draw_later(ctx: Context, task: Task, market: MarketParameters, since: int, queue: DeadlineQueue[Look]) -> None:
+    """Draw by the beacon after block ``since``, unless the task still lacks verifiers."""
+    look = system.beacon_due(ctx.state, since)
+    is_checked_now = task.status == POOLED and not system.has_one_author(ctx.state)
+    if is_checked_now and not _can_be_audited(ctx, task, b"", ctx.parent_hash):
+        since, queue = task.deadline, RETRIES
+        look = max(look, ctx.clock + retry_after(market, ctx.clock - task.pooled))
+    put_task(ctx.state, replace(task, since=since), task.deadline, look, queue)
+
+
+def _was_checked(state: State, task: Task) -> bool:
+    """Whether `_draw_later` found enough verifiers before the beacon was known."""
+    return task.since != task.pooled and not system.has_one_author(state)
 
 
 def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bool:
     """Assign a task of the pool."""
     solvers = _solvers(ctx, task)
     choice = solvers.auction(randomness)
-    if choice is None or not _can_be_audited(ctx, task, choice.account, randomness):
+    if choice is None:
+        return False
+    needs_check = not _was_checked(ctx.state, task) or workers.WORKERS.contains(ctx.state, (choice.account, "verifier"))
+    if needs_check and not _can_be_audited(ctx, task, choice.account, randomness):
         return False
     lock, deadline = reservation_of(ctx.state, task, workers.SOLVER), accept_by(ctx, task, ACCEPT_TASK)
     workers.lock(ctx, choice.account, workers.SOLVER, name, *lock)
@@ -209,7 +224,8 @@ def is_being_drawn(ctx: Context, name: bytes, task: Task) -> bool:
     has_data = not blobs.is_on(ctx.state) or blobs.status(ctx.state, name) == blobs.PLACED
     if not has_data or not _is_lot_legible(ctx.state, task):
         return False
-    return len(_solvers(ctx, task).draw(name, 2)) > 1 and _can_be_audited(ctx, task, b"", name)
+    has_choice = len(_solvers(ctx, task).draw(name, 2)) > 1
+    return has_choice and (_was_checked(ctx.state, task) or _can_be_audited(ctx, task, b"", name))
 
 
 def _least_price(state: State, task: Task) -> int:
