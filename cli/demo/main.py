@@ -37,7 +37,7 @@ STORIES = {
     "jackpot": "A verifier that must err on purpose, and a whistleblower that finds it and wins the jackpot.",
     "lying-verifier": "A verifier that accuses an honest solver, and loses its stake to the chain's arithmetic.",
     "withheld": "A solver that keeps its states to itself, so that nobody can check them, and loses by it.",
-    "collusion": "A solver that cheats and a verifier that covers for it, until a whistleblower refutes the proof.",
+    "collusion": "A solver that cheats and a verifier that covers for it, both found out by a whistleblower.",
     "tolerance": "A task for tensor cores, whose solver hides a segment that it did not train behind rounding errors.",
     VOTED: "No task: people lower a fee by a vote, pay somebody for work, and change the rules of their chain.",
 }

@@ -130,9 +130,10 @@ TALES = {
         (
             ("disputes.DisputeDecided", {"winner": "challenger", "challenger": WHISTLEBLOWER}),
             ("workers.Slashed", {"account": CHEAT}),
-            ("proofs.ProofVoided", {"solver": CHEAT}),
+            ("workers.Slashed", {"account": PARTNER}),
         ),
         later=(HONEST_SOLVER, HONEST_VERIFIER),
+        parameters={"disputes": {"clock_blocks": 90}},  # Dave has replayed nothing, so he cannot defend his pass
     ),
     "tolerance": Tale(
         "This task may be trained with ordinary PyTorch kernels in bf16, and no replay will end in their bits. Eve "

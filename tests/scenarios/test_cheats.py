@@ -176,7 +176,7 @@ def test_a_stale_proof_of_one_task_registered_for_another_is_caught_and_punished
 def test_an_honest_verifier_defends_its_pass_and_wins_the_accusers_bond(market: Market) -> None:
     market.verifier("//Verifier1")
     market.solver("//Solver1")
-    market.whistleblower("//Whistle", "accuse", extra_segments=0)
+    market.whistleblower("//Whistle", extra_segments=0, strategy="accuse")
     name = market.submit(tiny_task())
 
     task = market.run_until(name, "settled")

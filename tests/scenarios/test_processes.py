@@ -186,7 +186,7 @@ def test_the_demo_tells_the_whole_story(tmp_path: Path) -> None:
         ("jackpot", None, set()),
         ("lying-verifier", "operand_confirmed", {"Dave"}),
         ("withheld", None, {"Eve"}),
-        ("collusion", "wrong_result", {"Eve"}),
+        ("collusion", "wrong_result", {"Eve", "Dave"}),
         ("tolerance", None, {"Eve"}),
     ],
 )

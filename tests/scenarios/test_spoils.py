@@ -56,7 +56,7 @@ def test_friends_on_the_same_segment_and_on_another_leave_the_whistleblower_its_
     assert proofs.share_of(loss, WHISTLE) == stake // 8
     market.run(lambda: "task_over" in whistle.session.journal.names())
     told = dict(whistle.session.journal.recent)
-    assert told["task_over"]["earned"] == stake // 8 + task.estimate.verifier_lock // 2
+    assert told["task_over"]["earned"] == stake // 8 + task.estimate.verifier_lock // 8
 
 
 def test_a_solver_that_stops_sharing_its_states_once_it_is_challenged_loses_all_the_same(tmp_path: Path) -> None:

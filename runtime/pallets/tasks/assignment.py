@@ -54,7 +54,8 @@ MAXIMUM_LAG = 32
 
 def require_room(ctx: Context) -> None:
     """Raises `MarketFull` while the chain is behind with the tasks that it has."""
-    lag = max(queue.lag(ctx.state, ctx.clock) for queue in (TURNS, blobs.storage.DUES, *LATER_STAGES))
+    queues: list[DeadlineQueue[Any]] = [TURNS, blobs.storage.DUES, *LATER_STAGES]
+    lag = max(queue.lag(ctx.state, ctx.clock) for queue in queues)
     if lag > MAXIMUM_LAG:
         raise MarketFull(
             f"the network is {lag} blocks behind with the tasks that it has, and takes new ones at {MAXIMUM_LAG} or "
