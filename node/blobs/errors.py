@@ -5,6 +5,7 @@
     BlobError
     |-- BlobMismatch          the bytes do not hash to the name they were given
     |-- BlobQuotaExceeded     no room, by the account's or the store's capacity
+    |   `-- BlobTooLarge      no room for a blob that is being fetched
     |-- BlobDiskFull          the disk has no room left, whatever the quotas say
     |-- BlobOffsetMismatch    a resumed upload that does not continue where the stored part ends
     |-- BlobBusy              another request is uploading the same blob, or too many are being fetched
@@ -27,6 +28,14 @@ class BlobMismatch(BlobError):
 
 class BlobQuotaExceeded(BlobError):
     """The account's or the store's capacity does not allow this upload."""
+
+
+class BlobTooLarge(BlobQuotaExceeded):
+    """The store has no room for a blob that peers hold; ``size`` is what it was proven to have."""
+
+    def __init__(self, size: int, message: str) -> None:
+        super().__init__(message)
+        self.size = size
 
 
 class BlobDiskFull(BlobError):

@@ -7,14 +7,13 @@ push, and a node fetches for its own users alone, so a question is never passed 
 from __future__ import annotations
 
 import logging
-import math
 from collections import OrderedDict
 from collections.abc import AsyncGenerator
 
 import trio
 
 from solvent.node.blobs.errors import BlobBusy, BlobMissing
-from solvent.node.blobs.fetch import IDLE_SECONDS, SENDERS, Fetch
+from solvent.node.blobs.fetch import IDLE_SECONDS, Fetch
 from solvent.node.blobs.server import BlobServer
 from solvent.node.blobs.store import BlobStore
 from solvent.p2p.interface import Host
@@ -83,6 +82,8 @@ class BlobExchange:
             return StoredBlob(self._store, root)
         fetch = self._fetches.get(root) or self._start(root, is_owed)
         fetch.touch()
+        if is_owed:
+            fetch.hurry()
         return ArrivingBlob(fetch, await fetch.size())
 
     def _start(self, root: bytes, is_owed: bool) -> Fetch:
@@ -90,8 +91,7 @@ class BlobExchange:
             raise BlobMissing(f"neither this node nor a peer of it holds blob {root.hex()}")
         if len(self._fetches) >= FETCHES and not is_owed:
             raise BlobBusy(f"{FETCHES} blobs are being fetched from peers already; try again")
-        senders = math.inf if is_owed else SENDERS  # else peers that stall could keep out the one that sends
-        fetch = self._fetches[root] = Fetch(root, self._host, self._store, self._idle_seconds, senders)
+        fetch = self._fetches[root] = Fetch(root, self._host, self._store, self._idle_seconds)
         self._nursery.start_soon(self._run, fetch)
         return fetch
 

@@ -44,6 +44,8 @@ AGAIN_SECONDS = 5.0
 """After which a peer that did not help is asked again, should the fetch still run."""
 SENDERS = 6
 """Peers that send at once: each holds one unit in memory."""
+HEDGE_SECONDS = 0.5
+"""After `Fetch.hurry`, how long a peer is idle before it is asked for units that others have yet to send."""
 STRANGERS = 8
 """Nodes that are dialled when no peer holds the blob."""
 BAD_UNIT_POINTS = -50
@@ -54,9 +56,7 @@ logger = logging.getLogger("solvent.blobs")
 class Fetch:
     """One blob on its way here. Mutable. `run` fetches; any number of readers wait for `size` and `read`."""
 
-    def __init__(
-        self, root: bytes, host: Host, store: BlobStore, idle_seconds: float = IDLE_SECONDS, senders: float = SENDERS
-    ) -> None:
+    def __init__(self, root: bytes, host: Host, store: BlobStore, idle_seconds: float = IDLE_SECONDS) -> None:
         self.root, self._host, self._store, self._idle_seconds = root, host, store, idle_seconds
         self._part: Part | None = None
         self._failure: BlobError | None = None
@@ -66,7 +66,8 @@ class Fetch:
         self._wanted = 0
         self._changed = trio.Event()
         self._opening = trio.Lock()
-        self._senders = trio.CapacityLimiter(senders)
+        self._senders = trio.CapacityLimiter(SENDERS)
+        self._patience = math.inf
         self._active: set[PeerId] = set()
         self._next_ask: dict[PeerId, float] = {}
         self._scope = trio.CancelScope()
@@ -109,6 +110,11 @@ class Fetch:
     def touch(self) -> None:
         """Somebody wants the blob: keep the fetch alive."""
         self._scope.deadline = trio.current_time() + self._idle_seconds
+
+    def hurry(self) -> None:
+        """Let no peer that stalls keep out or hold up one that sends, at the cost of some units that come twice."""
+        self._senders.total_tokens, self._patience = math.inf, HEDGE_SECONDS
+        self._tell()
 
     def _tell(self) -> None:
         self._changed.set()
@@ -225,11 +231,15 @@ class Fetch:
         self._tell()
 
     async def _get_units(self, peer: PeerId, part: Part) -> None:
-        most = 1
+        most, hedge = 1, math.inf
         while not part.is_whole:
             units = part.take(self._wanted, most)
+            if not units and trio.current_time() >= hedge:
+                units = part.pick_outstanding()
             if not units:
-                await self._changed.wait()
+                hedge = min(hedge, trio.current_time() + self._patience)
+                with trio.move_on_at(hedge):
+                    await self._changed.wait()
                 continue
             try:
                 async with aclosing(self._units(peer, part.size, units)) as arriving:

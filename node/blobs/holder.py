@@ -14,7 +14,7 @@ from typing import Protocol
 import trio
 
 from solvent.chain.author import Signer
-from solvent.node.blobs.errors import BlobError, BlobMissing, BlobUnavailable
+from solvent.node.blobs.errors import BlobError, BlobMissing, BlobTooLarge, BlobUnavailable
 from solvent.node.blobs.samples import WrongSamples, check_samples
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES, UNIT_CHUNKS, unit_length, unit_tree
@@ -194,6 +194,8 @@ class BlobHolder:
             logger.info("blob %s did not come: %s", item.root.hex(), error)
             return False
         except (BlobError, OSError) as error:
+            if isinstance(error, BlobTooLarge) and error.size != item.size:
+                return False  # not the promised blob, so the lack of room excuses nobody
             logger.warning("this node cannot keep blob %s: %s", item.root.hex(), error)
             self._hindered.add(item.root)
             return False

@@ -96,6 +96,7 @@ class Part:
         self.path, self.units_path, self.root, self.size = path, path.with_suffix(UNITS_SUFFIX), root, size
         self.count = unit_count(size)
         self._states = bytearray(self.count)
+        self._picked = -1
         self._file = os.open(path, os.O_RDWR | os.O_CREAT, 0o644)
         self._units = os.open(self.units_path, os.O_RDWR | os.O_CREAT, 0o644)
         os.ftruncate(self._file, size)
@@ -129,6 +130,12 @@ class Part:
             self._states[last] = _TAKEN
             last += 1
         return range(first, last)
+
+    def pick_outstanding(self) -> range:
+        """One of the units that others have reserved, each in turn; none if there is none."""
+        index = self._states.find(_TAKEN, self._picked + 1)
+        self._picked = index = index if index >= 0 else self._states.find(_TAKEN)
+        return range(index, index + 1) if index >= 0 else range(0)
 
     def give_back(self, units: range) -> None:
         """These did not come; somebody else may take them."""

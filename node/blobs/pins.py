@@ -15,8 +15,9 @@ def find_pinned(
 ) -> set[bytes]:
     """Of the stored blobs (root -> owner's address), those that an open task names, and those that its submitter or its
     solver stored: the chain names a proof's manifest, and only the manifest names the checkpoints. What the node's
-    ``holder`` or its ``session_keys`` have a seat for stays, too. A solver's copy of a demanded state may go once a
-    committee holds it: else strangers could fill its node by demanding every state."""
+    ``holder`` has a seat for stays, too, and what its ``session_keys`` are asked for. Once a demanded state is placed,
+    the solver's and the validators' copies may make room: else strangers could fill their nodes by demanding every
+    state. One that is lost that way can be demanded again."""
     named: set[bytes] = set()
     parties: set[str] = set()
     for task in tasks.list_open(state):
@@ -32,7 +33,8 @@ def find_pinned(
         if any(seat.holder == holder for seat in placement.seats):
             named |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
     for name in blobs.list_validator_seats(state, session_keys):
-        named |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
+        if blobs.status(state, name) == blobs.PlacementStatus.PLACING:
+            named |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
     spare = _find_delivered(state)
     return {root for root, owner in owners.items() if root in named or (owner in parties and root not in spare)}
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from solvent.node.blobs.errors import BlobBusy, BlobOffsetMismatch, BlobQuotaExceeded
+from solvent.node.blobs.errors import BlobBusy, BlobOffsetMismatch, BlobQuotaExceeded, BlobTooLarge
 from solvent.node.blobs.parts import UNITS_SUFFIX, Part, Upload, read_pieces
 from solvent.node.blobs.units import UnitHasher, unit_count
 from solvent.node.blobs.wanted import Wanted
@@ -125,10 +125,13 @@ class BlobStore:
             )
 
     def begin_fetch(self, root: bytes, size: int) -> Part:
-        """Start or continue a fetch from peers; end it with `end_fetch`. Raises `BlobQuotaExceeded` or ``OSError``."""
+        """Start or continue a fetch from peers; end it with `end_fetch`. Raises `BlobTooLarge` or ``OSError``."""
         path = self.fetching_path(root)
         kept = path.stat().st_size if path.exists() else 0
-        self._make_room(size - kept, path, for_cache=True)
+        try:
+            self._make_room(size - kept, path, for_cache=True)
+        except BlobQuotaExceeded as error:
+            raise BlobTooLarge(size, str(error)) from None
         part = self._parts[root] = Part(path, root, size)
         return part
 

@@ -6,16 +6,19 @@ reports that, and enough such reports slash the solver. So it reports only after
 
 from __future__ import annotations
 
+import math
+from collections import Counter
+
 import trio
 
 from solvent.chain.author import Signer
 from solvent.node.blobs.holder import BlobHolder, HoldingNode
-from solvent.runtime.pallets import blobs, system
+from solvent.runtime.pallets import blobs, disputes, system, tasks
 from solvent.runtime.pallets.blobs import Item, Seat
 from solvent.runtime.state import State
 
-FETCHES = 64
-"""Blobs that a validator fetches at once: enough that solvers who stall their states delay no other."""
+STATES = 16
+"""States of one solver that a validator fetches at once. A solver that stalls them delays only its own others."""
 
 
 class ValidatorHolder(BlobHolder):
@@ -23,7 +26,7 @@ class ValidatorHolder(BlobHolder):
 
     def __init__(self, node: HoldingNode, signer: Signer, bond: int = 0) -> None:
         super().__init__(node, signer, bond)
-        self._fetches = trio.CapacityLimiter(FETCHES)
+        self._fetches = trio.CapacityLimiter(math.inf)
         self._trying: dict[bytes, int] = {}
         """Placement -> the clock height since which nothing on this node has hindered its fetch."""
 
@@ -31,7 +34,9 @@ class ValidatorHolder(BlobHolder):
         state, key = self._node.ledger.state(), self._signer.public
         trying, self._trying = self._trying, {}
         hindered, self._hindered = self._hindered, set()
-        for name in blobs.list_validator_seats(state, [key]):
+        names, fetched = blobs.list_validator_seats(state, [key]), Counter[bytes]()
+        solvers = _find_solvers(state) if names else {}
+        for name in sorted(names, key=lambda name: _deadline(state, name)):
             account, placement = blobs.seat_owner(state, name, key), blobs.PLACEMENTS.get(state, name)
             items = blobs.ITEMS.get(state, name) or ()
             self._answer_all(state, account, name)
@@ -41,9 +46,11 @@ class ValidatorHolder(BlobHolder):
             if not missing:
                 self._send("sign_receipt", blobs.SignReceipt(name))
             elif placement.status == blobs.PlacementStatus.PLACING:
-                self._fetch_all(nursery, name, missing)
-                is_able = self._is_connected() and not self._fetches.statistics().tasks_waiting
-                if is_able and hindered.isdisjoint(item.root for item in items):
+                solver = solvers.get(name, b"")
+                fetched[solver] += 1
+                if fetched[solver] <= STATES:
+                    self._fetch_all(nursery, name, missing)
+                if self._is_connected() and hindered.isdisjoint(item.root for item in items):
                     self._trying[name] = trying.get(name, system.CLOCK.get(state))
                     self._report(state, name, items)
 
@@ -55,3 +62,14 @@ class ValidatorHolder(BlobHolder):
         has_tried = system.CLOCK.get(state) - self._trying[name] >= blobs.compute_time(state, items)
         if has_tried and blobs.may_report(state, self._signer.public, blobs.ReportMissing(name)):
             self._send("report_missing", blobs.ReportMissing(name))
+
+
+def _find_solvers(state: State) -> dict[bytes, bytes]:
+    """Return the solver of each placement that a demand waits for."""
+    demands = ((key.task, demand.placement) for key, demand in disputes.DEMANDS.items(state) if demand.open)
+    return {placement: tasks.require_task(state, task).solver for task, placement in demands}
+
+
+def _deadline(state: State, name: bytes) -> int:
+    placement = blobs.PLACEMENTS.get(state, name)
+    return placement.deadline if placement else 0

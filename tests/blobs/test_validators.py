@@ -11,6 +11,7 @@ from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, w
 from solvent.runtime.pallets.blobs.storage import MISSES, POOL, CommitteeDrawn, PlacementLost
 from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
+from solvent.runtime.pallets.workers.consent import has_declared
 from solvent.runtime.parameters import TOKEN
 from tests.blobs.keeping import BOND, Keeping
 from tests.blobs.test_demands import OUTSIDER, Withholding, tensor
@@ -110,6 +111,29 @@ def test_a_solver_that_answered_is_slashed_only_if_more_than_two_thirds_report_i
         market.reject(validator, report, "NotAsked")
     assert market.loss_when_void() == (market.stake if is_slashed else 0)
     assert {one.account for one in market.record.slashes} <= {account(market.cheat)}
+
+
+def test_a_solver_that_serves_just_too_few_validators_is_slashed() -> None:
+    market = Validated().answered()
+    market.submit(key(BOB), blobs.SignReceipt(market.name))
+    market.to_reports()
+    market.author(*[(key(one), blobs.ReportMissing(market.name)) for one in (ALICE, CHARLIE)])
+    assert market.loss_when_void() == market.stake
+
+
+def test_reports_of_a_third_slash_nobody() -> None:
+    market = Validated().answered()
+    market.submit(key(CHARLIE), blobs.SignReceipt(market.name))
+    market.to_reports()
+    market.submit(key(BOB), blobs.ReportMissing(market.name))
+    assert market.loss_when_void() == 0
+
+
+def test_a_downgrade_does_not_withdraw_consent_from_a_job_at_hand() -> None:
+    market = Validated()
+    market.submit(market.solver, workers.Declare(workers.SOLVER, 2))
+    assert not has_declared(market.state, account(market.solver), workers.SOLVER, market.number + 1)
+    assert market.loss_when_void() == market.stake
 
 
 def test_a_late_receipt_outweighs_reports() -> None:

@@ -338,7 +338,8 @@ def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
     elif placement.status == PLACING and placement.committees >= COMMITTEES:
         ctx.deposit(PlacementFailed(name, count_receipts(left)))
         _close(ctx, name, replace(left, pay=0))
-        PLACEMENTS.put(ctx.state, name, replace(left, status=FAILED, seats=(), pot=0))
+        receipts = left.seats if asked_validators(ctx.state, name) else ()  # for `is_withheld`
+        PLACEMENTS.put(ctx.state, name, replace(left, status=FAILED, seats=receipts, pot=0))
     elif placement.status == PLACING and fallback is not None:
         ctx.consume(weigh_validators(ctx.state))
         _ask_validators(ctx, name, left, absent)

@@ -4,8 +4,9 @@ Holders need only a bond, so a party to a task may control them. The chain alrea
 validators' stake is dishonest. So all validators are asked, and receipts of more than a third of the stake place the
 state: dishonest validators can neither block that nor reach it alone.
 
-Validators that could not fetch the state report that. Reports of more than two thirds of the stake show that it was
-withheld: as many validators could censor the solver's answer anyway. Their silence shows nothing.
+Validators that could not fetch the state report that. It was withheld if it is not placed although more than two thirds
+of the stake signed or reported: then more than a third reported, so an honest validator did. Receipts count here, or a
+solver could serve just too few validators for either outcome. Silence shows nothing.
 
 A validator's node has only its session key, whose account owns nothing. That key may sign for the validator's seat, and
 pays no fee for it. These seats lock no bond.
@@ -19,6 +20,7 @@ from solvent.runtime.codec import AccountId, Hash, Record, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import session, system
 from solvent.runtime.pallets.blobs.storage import (
+    FAILED,
     FALLBACKS,
     PALLET,
     PLACEMENTS,
@@ -86,9 +88,12 @@ def has_quorum(state: State, name: bytes, placement: Placement) -> bool:
 
 
 def is_withheld(state: State, name: bytes) -> bool:
-    """Whether more than two thirds of the validators' stake have reported a state as missing."""
-    fallback = FALLBACKS.get(state, name)
-    return fallback is not None and _exceed(fallback.validators, set(fallback.reporters), thirds=2)
+    """Whether a placement failed although more than two thirds of the validators' stake signed or reported."""
+    placement, fallback = PLACEMENTS.get(state, name), FALLBACKS.get(state, name)
+    if placement is None or placement.status != FAILED or fallback is None:
+        return False
+    signers = (seat.holder for seat in placement.seats if seat.signed)
+    return _exceed(fallback.validators, {*signers, *fallback.reporters}, thirds=2)
 
 
 def _exceed(validators: tuple[Member, ...], some: set[bytes], thirds: int) -> bool:

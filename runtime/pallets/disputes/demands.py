@@ -58,6 +58,7 @@ from solvent.runtime.pallets.disputes.storage import (
 from solvent.runtime.pallets.tasks import Task, TaskSpec
 from solvent.runtime.pallets.tasks.duties import PLACE_STATE
 from solvent.runtime.pallets.tasks.money import hold_of_bond, is_short
+from solvent.runtime.pallets.workers.consent import has_declared
 from solvent.runtime.sealed_tensors import sealed_tensor_bytes
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
@@ -295,11 +296,10 @@ def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
     """Doom the proof of a solver that failed a demand. Its stake is lost only if the fault is shown to be its own, and
     it had agreed to that risk: by working on a network with holders, or by declaring a version with demands everywhere.
     """
-    solver = tasks.require_task(ctx.state, key.task).solver
+    task = tasks.require_task(ctx.state, key.task)
     _end(ctx, key, demand, trouble=0)
-    ctx.deposit(StateWithheld(key.task, key.segment, solver, demand.demander))
-    known = workers.KNOWLEDGE.get(ctx.state, (solver, workers.SOLVER))
-    has_agreed = blobs.is_on(ctx.state) or (known is not None and known.rules >= DEMANDING_RULES)
+    ctx.deposit(StateWithheld(key.task, key.segment, task.solver, demand.demander))
+    has_agreed = blobs.is_on(ctx.state) or has_declared(ctx.state, task.solver, workers.SOLVER, task.since)
     if has_agreed and (not demand.answered or blobs.is_withheld(ctx.state, demand.placement)):
         proofs.on_state_withheld(ctx, key.task, key.segment, demand.demander)
     else:

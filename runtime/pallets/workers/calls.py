@@ -144,6 +144,8 @@ def set_ask(ctx: Context, origin: AccountId, args: SetAsk) -> None:
 def declare(ctx: Context, origin: AccountId, args: Declare) -> None:
     """Say which rules this worker's release can work by. Who never says so knows the first version."""
     require_worker(ctx.state, origin, args.role)
+    if args.rules < consent.CONSENT_SINCE and consent.can_resume(ctx.state, origin, args.role):
+        consent.DOWNGRADED.put(ctx.state, (origin, args.role), ctx.number)
     KNOWLEDGE.put(ctx.state, (origin, args.role), Knowledge(args.rules, ctx.number))
 
 

@@ -45,6 +45,8 @@ TERMS: Map[tuple[bytes, str], Terms] = PALLET.map("terms", tuple[AccountId, str]
 """Each worker's terms. One without an entry stakes what its bond allows, and has not opted in to private tasks."""
 PAUSED: Map[tuple[bytes, str], int] = PALLET.map("paused", tuple[AccountId, str], U63)
 """Worker -> the block in which a missed acceptance paused its ask. The worker's next ask removes the entry."""
+DOWNGRADED: Map[tuple[bytes, str], int] = PALLET.map("downgraded", tuple[AccountId, str], U63)
+"""Worker -> the last block in which it declared a version before `CONSENT_SINCE` in place of a later one."""
 
 
 @PALLET.call(weight=CALLS["workers.set_terms"])
@@ -78,10 +80,17 @@ def can_resume(state: State, account: bytes, role: str) -> bool:
     return known is not None and known.rules >= CONSENT_SINCE
 
 
+def has_declared(state: State, account: bytes, role: str, since: int) -> bool:
+    """Return whether a worker has declared `CONSENT_SINCE` or later at any time from block ``since`` on. A downgrade
+    does not withdraw its consent from jobs at hand."""
+    return can_resume(state, account, role) or (DOWNGRADED.get(state, (account, role)) or -1) >= since
+
+
 def forget(state: State, account: bytes, role: str) -> None:
     """Remove the terms of a worker that has left."""
     TERMS.delete(state, (account, role))
     PAUSED.delete(state, (account, role))
+    DOWNGRADED.delete(state, (account, role))
 
 
 @PALLET.check

@@ -11,6 +11,7 @@ from typing import Protocol
 
 import pytest
 import trio
+from trio.testing import MockClock
 
 from solvent.chain.messages import (
     BLOB_SIZE,
@@ -24,6 +25,7 @@ from solvent.chain.messages import (
 )
 from solvent.node.blobs.errors import BlobBusy, BlobMissing, BlobQuotaExceeded, BlobUnavailable
 from solvent.node.blobs.exchange import FETCHES, BlobExchange
+from solvent.node.blobs.fetch import HEDGE_SECONDS
 from solvent.node.blobs.server import BURST_BYTES, BYTES_PER_SECOND, STREAMS_PER_PEER, Allowances
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES, UnitHasher, unit_tree
@@ -495,3 +497,24 @@ async def test_the_memory_that_a_fetch_takes_does_not_grow_with_the_blob(tmp_pat
             tracemalloc.stop()
         assert at == len(data)
         assert peak < 8 * MIB  # of both nodes; 3 MB when it was written
+
+
+def test_peers_that_stall_do_not_hold_up_a_blob_that_this_node_owes(tmp_path: Path) -> None:
+    async def fetch() -> float:
+        async with sites("memory", tmp_path) as start:
+            asker, data, stallers = await start(9), content(4), []
+            for number in range(1, 6):
+                peer = await start(number)
+                stallers.append(Liar(peer.host, data, lambda index, unit: unit if index == 3 else None))
+                await connect(asker.host, peer.host)
+            blob = await asker.exchange.find(tensor_root(data), is_owed=True)
+            await until(lambda: len({index for one in stallers for index in one.asked}) == 4)
+            holder = await start(6)
+            put(holder.store, data)
+            await connect(asker.host, holder.host)
+            begun = trio.current_time()
+            assert b"".join([piece async for piece in blob.read(0, blob.size)]) == data
+            return trio.current_time() - begun
+
+    simulated_seconds = trio.run(fetch, clock=MockClock(autojump_threshold=0))
+    assert simulated_seconds < 1 + 2 * HEDGE_SECONDS, "new peers are looked for every second"

@@ -4,19 +4,23 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from solvent.client import Client
 from solvent.node.blobs.errors import BlobQuotaExceeded
 from solvent.node.blobs.pins import find_pinned
+from solvent.node.blobs.validator import STATES, ValidatorHolder
 from solvent.node.config import development_genesis
+from solvent.node.keystore import SeedSigner
 from solvent.node.service import Node
-from solvent.runtime.codec import Record, encode
+from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.commitments import state_tree, tensor_bytes, tensor_root
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks, workers
 from solvent.runtime.parameters import TOKEN
+from tests.blobs.test_validators import ALICE, Validated, key
 from tests.node.blobs.test_holder import wait
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.chain import pallet_of
@@ -87,10 +91,12 @@ def test_the_author_of_a_development_chain_holds_a_state_whatever_the_solvers_qu
     author: tuple[Node, Client],
 ) -> None:
     node, client = author
-    require_held(client, demand(client, serves=True))
+    name = demand(client, serves=True)
+    require_held(client, name)
     owners, state = dict.fromkeys(ROOTS, to_ss58(public_key(SOLVER))), node.ledger.state()
-    assert find_pinned(state, owners, session_keys=node.session_keys()) == set(ROOTS)
-    assert find_pinned(state, owners) == set(), "the solver's own node may drop what is delivered"
+    assert find_pinned(state, owners, session_keys=node.session_keys()) == set(), "a placed state may make room"
+    blobs.PLACEMENTS.put(state, name, replace(client.read(blobs.PLACEMENTS, name), status="placing"))
+    assert find_pinned(state, dict.fromkeys(ROOTS, ""), session_keys=node.session_keys()) == set(ROOTS)
 
 
 @pytest.mark.extended
@@ -110,6 +116,39 @@ def test_it_reports_nothing_that_it_has_no_room_for(
     monkeypatch.setattr(node, "find_owed_blob", refuse)
     demand(client, serves=False)
     assert winners(client) == ()
+
+
+@pytest.mark.extended
+def test_it_reports_a_state_whose_roots_name_blobs_too_large_for_any_store(
+    author: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def begin(root: bytes) -> None:
+        node.blobs.begin_fetch(root, 2**50)
+
+    node, client = author
+    monkeypatch.setattr(node, "find_owed_blob", begin)
+    demand(client, serves=False)
+    assert winners(client) == (public_key(STRANGER),)
+
+
+def test_a_solver_that_stalls_many_states_delays_only_its_own() -> None:
+    market = Validated().answered()
+    state, first = market.state, market.record_of(market.segment)
+    placement = blobs.PLACEMENTS.get(state, market.name)
+    assert placement is not None
+    tasks.TASKS.put(state, TASK, replace(market.record, solver=public_key(STRANGER)))
+    stalled = [bytes([number]) * 32 for number in range(STATES + 2)]
+    for number, name in enumerate(stalled):
+        disputes.DEMANDS.put(state, disputes.DemandKey(TASK, number), replace(first, placement=name))
+        blobs.PLACEMENTS.put(state, name, replace(placement, deadline=number))
+        blobs.ITEMS.put(state, name, (blobs.Item(name, 1),))
+        blobs.FALLBACKS.put(state, name, blobs.FALLBACKS.get(state, market.name))
+    node, nursery = Mock(), Mock()
+    node.ledger.state.return_value = state
+    holder = ValidatorHolder(node, SeedSigner(derive_seed(key(ALICE))))
+    holder._look(nursery)
+    assert {call.args[1] for call in nursery.start_soon.call_args_list} == {*stalled[:STATES], market.name}
+    assert set(holder._trying) == {*stalled, market.name}, "those that wait are reported, too"
 
 
 @pytest.mark.slow
