@@ -17,7 +17,7 @@ from solvent.bench.market.profit_coalition import calls_of
 from solvent.bench.market.profit_costs import compare
 from solvent.bench.market.profit_evidence import confirm, suspect
 from solvent.bench.market.profit_game import Game
-from solvent.bench.market.profit_judge import DRAWN, RICHER, Fault, Outcome
+from solvent.bench.market.profit_judge import RICHER, Fault, Outcome
 from solvent.bench.market.profit_strategies import (
     Strategy,
     Vocabulary,
@@ -26,6 +26,7 @@ from solvent.bench.market.profit_strategies import (
     mutate,
     parse_strategy,
     simplify,
+    vary_conditions,
 )
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.runtime.pallets import system
@@ -82,6 +83,7 @@ class Search:
         self.findings: dict[tuple[str, str, str], Finding] = {}
         self._words = Vocabulary({name: kind.__struct_fields__ for name, kind in calls_of(self.rules).items()})
         self._promising: list[Strategy] = []
+        self._next: list[Strategy] = []
         self._seen: set[str] = set()
         self._tried = Counter[tuple[object, ...]]()
         self._began = process_time()
@@ -93,13 +95,17 @@ class Search:
 
     def explore(self) -> None:
         """Try one more strategy."""
-        strategy = self._choose()
+        is_new = not self._next
+        strategy = self._choose() if is_new else self._next.pop()
         game = Game(self.rules, strategy)
         outcome = game.play()
         self.games, self.strategies = self.games + 1, self.strategies + 1
         self._words.duties = sorted({*self._words.duties, *game.coalition.duties})
         self._words.triggers[strategy.setting.election] += sorted(game.triggers)
-        if self.examine(strategy, outcome) or (game.seen - self._seen and game.effort < CHEAP):
+        is_suspicious = self.examine(strategy, outcome)
+        if is_suspicious and is_new:
+            self._next += vary_conditions(strategy, self._words)
+        if is_suspicious or (game.seen - self._seen and game.effort < CHEAP):
             self._promising = [*self._promising, strategy][-PROMISING:]
         self._seen |= game.seen
         if self.strategies % PROGRESS_STRATEGIES == 0:
@@ -121,7 +127,7 @@ class Search:
         return Game(self.rules, strategy).play()
 
     def examine(self, strategy: Strategy, outcome: Outcome, simplifies: bool = True) -> bool:
-        """Turn what is suspicious about a game into findings. Return whether there was anything new."""
+        """Turn what is suspicious about a game into findings. Return whether a gain showed that did not last."""
         suspicions = {_key(one): one for one in suspect(outcome) if _key(one) not in self.findings}
         for key, suspicion in suspicions.items():
             fault = confirm(self.play, strategy, suspicion)
@@ -131,7 +137,7 @@ class Search:
                 self.findings[key] = Finding(fault, simplest, *when)
                 self.progress(f"game {self.games}: {fault.kind} ({fault.who}) on {simplest.describe()}")
                 self.progress(f"  {replay_command(self.rules.version, simplest)}")
-        return any(one.kind != DRAWN for one in suspicions.values())
+        return any(one.kind == RICHER and key not in self.findings for key, one in suspicions.items())
 
     def _simplify(self, strategy: Strategy, fault: Fault) -> tuple[Fault, Strategy]:
         """Leave out one thing after the other, as long as the same fault shows."""

@@ -224,13 +224,14 @@ class Coalition:
 
     def _candidates(self, contest: Record, coming: Sequence[Record]) -> Iterator[list[Act]]:
         """Yield sets of calls that might change a contest. Before a draw, some members of its role send a kind of call
-        that changes the result. Before an election, all send some of the calls of its pallet."""
+        that changes the result. Before an election, those without a role send some of the calls of its pallet."""
         known = calls_of(self.world.rules)
         if _seated(contest):
             pallet = next(one for one in self.world.rules.registry.PALLETS if type(contest) in one.events.values())
             kinds = [call.arguments for call in pallet.calls.values()]
+            idle = [name for name in self.world.members if name not in self.world.roles]
             while True:
-                yield self._make(self.world.members, self.dice.sample(kinds, self.dice.randint(2, len(kinds))))
+                yield self._make(idle, self.dice.sample(kinds, self.dice.randint(2, len(kinds))))
         role = DRAWS[type(contest).__name__]
         names = self.world.staff[role]
         if role not in self._levers:

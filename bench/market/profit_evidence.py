@@ -17,11 +17,11 @@ from solvent.bench.market.profit_strategies import Strategy
 
 Play = Callable[[Strategy], Outcome]
 
-SUSPICIOUS, CLEARED, PROVEN = 3.0, 0.2, 1e6
+SUSPICIOUS, CLEARED, PROVEN = 5.0, 0.3, 1e6
 """Evidence of unfair draws at which a test begins, and at which it ends either way."""
-FEWEST, MOST = 8, 60
+FEWEST, MOST = 6, 60
 """Games with a gain or loss that a finding takes, and all games of one test."""
-ERRORS = 3.5
+ERRORS = 4.0
 """Standard errors by which the mean gain must exceed the slack: one-sided, 0.5 % for the fewest games."""
 
 
@@ -63,7 +63,7 @@ def _confirm_gain(games: Iterator[Outcome], suspicion: Fault) -> Fault | None:
         offered = sum(one.offered for one in outcomes)
         taken = min(sum(one.collected for one in outcomes) / offered, 1) if offered else None
         if sum(_gains(outcomes, 1 if taken is None else taken)) <= SLACK * played and played >= (
-            FEWEST // 2 if any(abs(one.gain) > SLACK for one in outcomes) else FEWEST
+            FEWEST // 2 if any(abs(one.gain) > SLACK for one in outcomes) else 2 * FEWEST
         ):
             break
         gains = [gain for gain in _gains(outcomes, taken or 0) if abs(gain) > SLACK]

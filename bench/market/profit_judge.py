@@ -10,7 +10,8 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Sent
 from solvent.bench.market.profit_coalition import Coalition
 from solvent.bench.market.profit_draws import DRAWS, Draw, drawn_by, warranted_chance
-from solvent.bench.market.profit_world import CAPACITY, SUBMITTER, World
+from solvent.bench.market.profit_world import CAPACITY, SUBMITTER, WHISTLEBLOWER, World
+from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.parameters import TOKEN
 
 SLACK = TOKEN // 10
@@ -18,6 +19,7 @@ SLACK = TOKEN // 10
 POORER, UNPAID = "an honest worker is poorer", "honest work is not paid"
 OVERPAYS, RICHER = "a submitter pays more than the price", "a coalition earns by it"
 DRAWN, SEATED = "a coalition is drawn too often", "a coalition wins too many seats"
+DEMAND_FEES = "a whistleblower pays for its demands"
 ENDLESS, DEFECT = "never ends", "the runtime has a defect"
 WAGES = ("solver", "verifier", "audit_repaid")
 """Payments for work."""
@@ -61,6 +63,8 @@ class Judge:
         self._before = self._wealth()
         self._fees, self._wages, self._sums = Counter[str](), Counter[str](), Counter[str]()
         self._unpaid: dict[tuple[bytes, str], int] = {}
+        self._demanders: dict[tuple[bytes, int], str] = {}
+        self._demand_fees = Counter[str]()
         self._causes: dict[str, str] = {}
         self._ballots, self._stakes = Counter[bytes](), Counter[str]()
         self._draws: dict[tuple[bytes, str], Draw] = {}
@@ -81,29 +85,34 @@ class Judge:
             if one.code == "Defect":
                 self.faults.append(Fault(DEFECT, type(one.call).__name__))
         for place, event in enumerate(events):
-            kind = type(event).__name__
-            if kind in DRAWS:
-                self._note_draw(DRAWS[kind], event)
-            elif kind == "Slashed":
+            self._note(event)
+            if type(event).__name__ == "Slashed":
                 later = (one for one in events[place:] if hasattr(one, "penalty") or hasattr(one, "slashed"))
                 self._causes[self._name(event.account)] = next((_explain(one) for one in later), "")
-            elif kind == "Paid":
-                self._note_payment(event)
-            elif kind in ("ProofRegistered", "VerdictGiven"):
-                self._note_work(event)
-            elif kind == "WitnessCalled" and event.task not in self.honest_tasks:
-                self._note_forcing(event)
-            elif kind == "WitnessStood":
-                won = event.share * sum(winner in self.world.accounts for winner in event.winners)
-                self._sums["earned" if event.task in self.honest_tasks else "collected"] += won
-            elif kind == "BallotCast" and event.voter in self.world.accounts:
-                self._ballots[event.voter] = max(self._ballots[event.voter], event.amount)
-            elif kind == "CouncilElected":
-                self._note_seats(sum(member in self.world.accounts for member in event.members), len(event.members))
-            elif kind == "HookFailed":
-                self.faults.append(Fault(DEFECT, f"{event.pallet}.{event.hook}", detail=event.error))
         if any(hasattr(event, "account") or hasattr(event, "placement") for event in events) or not self._chances:
             self._chances = {role: self._chance(role) for role in set(DRAWS.values())}
+
+    def _note(self, event: Any) -> None:
+        kind = type(event).__name__
+        if kind in DRAWS:
+            self._note_draw(DRAWS[kind], event)
+        elif kind == "Paid":
+            self._note_payment(event)
+        elif kind in ("ProofRegistered", "VerdictGiven"):
+            self._note_work(event)
+        elif kind == "WitnessCalled" and event.task not in self.honest_tasks:
+            self._note_forcing(event)
+        elif kind in ("StateDemanded", "StateDelivered"):
+            self._note_demand(event)
+        elif kind == "WitnessStood":
+            won = event.share * sum(winner in self.world.accounts for winner in event.winners)
+            self._sums["earned" if event.task in self.honest_tasks else "collected"] += won
+        elif kind == "BallotCast" and event.voter in self.world.accounts:
+            self._ballots[event.voter] = max(self._ballots[event.voter], event.amount)
+        elif kind == "CouncilElected":
+            self._note_seats(sum(member in self.world.accounts for member in event.members), len(event.members))
+        elif kind == "HookFailed":
+            self.faults.append(Fault(DEFECT, f"{event.pallet}.{event.hook}", detail=event.error))
 
     def _name(self, who: bytes) -> str:
         return self.market.names.get(who, "")
@@ -168,6 +177,14 @@ class Judge:
         caught = 1 - (1 - task.spec.audits / segments) ** audits
         return int(payment.amount * (1 - 1 / segments) + caught * (payment.amount + task.estimate.solver_lock // 2))
 
+    def _note_demand(self, event: Any) -> None:
+        """Count the stated price of each state that the honest whistleblower has demanded and got."""
+        if type(event).__name__ == "StateDemanded":
+            self._demanders[event.task, event.segment] = self._name(event.demander)
+        elif self._demanders.pop((event.task, event.segment), "") == WHISTLEBLOWER and self.rules.version > 1:
+            bond = self.rules.system.parameters(self.market.state).disputes.bond
+            self._demand_fees[WHISTLEBLOWER] += parts_of(bond, self.rules.module("pallets.disputes.demands").TROUBLE)
+
     def _note_forcing(self, event: Any) -> None:
         state = self.market.state
         audits = self.rules.proofs.AUDITS.get(state, event.task).audits
@@ -210,8 +227,10 @@ class Judge:
         world = self.world
         workers = [name for name in world.roles if name not in world.members and name not in world.offline]
         for name in workers:
-            if (loss := self._wages[name] - self._fees[name] - change[name]) > SLACK:
+            if (loss := self._wages[name] - self._fees[name] - self._demand_fees[name] - change[name]) > SLACK:
                 yield Fault(POORER, world.roles[name], loss, self._causes.get(name, ""))
+        if self._demand_fees[WHISTLEBLOWER] > SLACK:
+            yield Fault(DEMAND_FEES, "whistleblower", self._demand_fees[WHISTLEBLOWER])
         for (task, name), worth in self._unpaid.items():
             if name in workers and worth > SLACK and name not in self._causes:
                 yield Fault(UNPAID, world.roles[name], worth, f"the task is {self.market.task(task).status}")
@@ -225,7 +244,7 @@ class Judge:
         if task.status == "settled" and (not base or self.market.task(base).final_root == start):
             return int(task.estimate.escrow)
         share = self.rules.workers.parameters(self.market.state).treasury_share
-        return int(task.estimate.listing_fee + task.estimate.profile_fee * (10**9 + share) // 10**9)
+        return int(task.estimate.listing_fee + task.estimate.profile_fee + parts_of(task.estimate.profile_fee, share))
 
 
 def _explain(event: Any) -> str:

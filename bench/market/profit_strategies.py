@@ -239,7 +239,7 @@ def draw_strategy(dice: Random, kind: str, words: Vocabulary) -> Strategy:
     if kind == "flood" and dice.random() < 0.8:
         tactics.append(draw_tactic(dice, "burst", setting, words, tactics))
     while dice.random() < 0.2:
-        tactics.append(draw_tactic(dice, draw_kind(dice), setting, words, tactics))
+        tactics.append(draw_tactic(dice, "burst" if setting.election else draw_kind(dice), setting, words, tactics))
     return _staffed(dice, setting, tactics)
 
 
@@ -268,6 +268,14 @@ def mutate(dice: Random, strategy: Strategy, words: Vocabulary) -> Strategy:
             tactics.pop(dice.randrange(len(tactics)))
         tactics.append(draw_tactic(dice, "burst" if setting.election else draw_kind(dice), setting, words, tactics))
     return _staffed(dice, setting, tactics)
+
+
+def vary_conditions(strategy: Strategy, words: Vocabulary) -> Iterator[Strategy]:
+    """Yield each of a strategy's deviations from a duty alone, under every other condition that members can tell."""
+    for tactic in strategy.tactics:
+        for duty in words.duties:
+            if tactic.kind != "burst" and duty.call in tactic.calls and duty.condition != tactic.how:
+                yield strategy._replace(tactics=(tactic._replace(how=duty.condition),))
 
 
 def simplify(strategy: Strategy) -> Iterator[Strategy]:

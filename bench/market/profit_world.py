@@ -33,9 +33,10 @@ CAPACITY = 16
 STRONGEST = 6
 """Conviction."""
 TERM = 1_200
-"""Blocks of a council's term in a game with an election, whose other waits are scaled alike. Other games scale none."""
-CONSENSUS = {"beacon_outputs": 3, "epoch_slots": 5_000}
-"""A shorter beacon, which can still be read before it is used, and longer sessions: fewer blocks must be executed."""
+"""Blocks of a council's term in a game with an election, whose other waits are scaled alike."""
+TIMES = {"consensus": {"beacon_outputs": 3, "epoch_slots": 5_000}, "market": {"verifier_search_blocks": 400}}
+"""So that fewer blocks are executed: longer sessions, a shorter search for verifiers, and a shorter beacon, which can
+still be read before it is used."""
 
 
 def numbered(stem: str, count: int) -> list[str]:
@@ -72,7 +73,7 @@ class World:
         """What each honest voter votes with, for itself."""
         balances |= dict.fromkeys(self.voters, self.ballot + POCKET) | {BANK: POT + TREASURY + POCKET}
         faster = max(first_figures(setting.preset).term_blocks // TERM, 1) if setting.election else 1
-        self.market = PalletMarket(rules, setting.preset, balances, seed, faster, {"consensus": CONSENSUS})
+        self.market = PalletMarket(rules, setting.preset, balances, seed, faster, TIMES)
         if self.voters and setting.election:
             self._hasten()
         self._enrol(bonds)
