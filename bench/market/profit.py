@@ -2,7 +2,7 @@
 
 Strategies are drawn at random, or mutated from those that showed something new (`profit_strategies`). Each is played on
 the market harness (`profit_game`) and judged (`profit_judge`); what may be luck is tested on fresh seeds
-(`profit_evidence`). A finding is cut down to the tactics that it needs. The same seed plays the same games.
+(`profit_evidence`). A loss is cut down to the tactics that it needs. The same seed plays the same games.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ from solvent.runtime.pallets import system
 from solvent.runtime.parameters import PRESETS, TOKEN
 
 QUICK_GAMES = 40
-MUTATED = 0.2
+MUTATED = 0.15
 """The part of the strategies that are mutations."""
 PROMISING = 12
 """Strategies that are kept for mutation."""
@@ -133,23 +133,19 @@ class Search:
             fault = confirm(self.play, strategy, suspicion)
             if fault is not None:
                 when = self.games, self.seconds
-                fault, simplest = self._simplify(strategy, fault) if simplifies else (fault, strategy)
+                fault, simplest = (
+                    self._simplify(strategy, fault) if simplifies and fault in outcome.faults else (fault, strategy)
+                )
                 self.findings[key] = Finding(fault, simplest, *when)
                 self.progress(f"game {self.games}: {fault.kind} ({fault.who}) on {simplest.describe()}")
                 self.progress(f"  {replay_command(self.rules.version, simplest)}")
         return any(one.kind == RICHER and key not in self.findings for key, one in suspicions.items())
 
     def _simplify(self, strategy: Strategy, fault: Fault) -> tuple[Fault, Strategy]:
-        """Leave out one thing after the other, as long as the same fault shows."""
-        simplest, shown = strategy, fault
-        while True:
-            games = ((one, self.play(one)) for one in simplify(simplest))
-            same = ((one, new) for one, outcome in games for new in suspect(outcome) if _key(new) == _key(fault))
-            if (found := next(same, None)) is None:
-                break
-            simplest, shown = found
-        confirmed = confirm(self.play, simplest, shown) if simplest != strategy else None
-        return (fault, strategy) if confirmed is None else (confirmed, simplest)
+        """Leave out one thing after the other, as long as the same game shows the same fault."""
+        games = ((one, self.play(one)) for one in simplify(strategy))
+        same = ((one, new) for one, outcome in games for new in outcome.faults if _key(new) == _key(fault))
+        return self._simplify(*found) if (found := next(same, None)) else (fault, strategy)
 
 
 def search(version: int, seed: int, games: float, seconds: float, progress: Progress = silent) -> Search:

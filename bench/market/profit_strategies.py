@@ -176,7 +176,7 @@ class Vocabulary:
     """Of games without and with an election. Each is there once for each game, so common ones are drawn more often."""
 
 
-TACTICS = {"cheat": 3, "omit": 4, "delay": 1, "alter": 1, "burst": 3, "flood": 4, "steer": 2}
+TACTICS = {"cheat": 5, "omit": 5, "delay": 1, "alter": 1, "burst": 2, "flood": 4, "steer": 2}
 """How often each kind is drawn."""
 SUBJECTS = {"cheat": (8, 1, 1, 0), "flood": (1, 0, 0, 0), "steer": (1, 0, 0, 1), "burst": (3, 1, 1, 2)}
 """How often a game with that tactic is about honest tasks, the coalition's own, both, or an election."""
@@ -192,7 +192,10 @@ def draw_setting(dice: Random, kind: str) -> Setting:
     if subject == "election":
         return setting._replace(election=True, outage=False, roles=ROLES[:2] if dice.random() < 0.2 else ())
     roles = tuple(role for role in ROLES if dice.random() < (0.3 if kind in ("flood", "burst") else 0.7))
-    tasks, own = (tuple(dice.choices(KINDS, (12, 1, 1, 1, 1, 1), k=dice.choice((1, 1, 2)))) for _ in range(2))
+    tasks, own = (
+        tuple(dice.choices(KINDS, (12, 1, 1, 1, 1, 1), k=2 if kind == "cheat" else dice.choice((1, 1, 2))))
+        for _ in range(2)
+    )
     if subject == "own":
         return setting._replace(own_tasks=own, roles=ROLES if dice.random() < 0.8 else roles, undercuts=True)
     return setting._replace(tasks=tasks, own_tasks=own if subject == "both" else (), roles=roles)
@@ -205,7 +208,8 @@ def draw_tactic(dice: Random, kind: str, setting: Setting, words: Vocabulary, ot
     if kind == "steer":
         return Tactic(kind)
     if kind in ("omit", "delay", "alter") and words.duties:
-        duty = dice.choice(words.duties)
+        condition = dice.choice(sorted({one.condition for one in words.duties}))
+        duty = dice.choice([one for one in words.duties if one.condition == condition])
         return Tactic(kind, (duty.call,), duty.condition)
     seen = words.triggers[setting.election]
     shared = [one for one in seen if any(one.event == other.trigger for other in others)]
