@@ -87,7 +87,7 @@ def table_columns(table: Any, wanted: Collection[str] = ()) -> dict[str, Array]:
     import pyarrow as pa
 
     columns: dict[str, Array] = {}
-    modes = PLAIN_MODES
+    modes: tuple[str, ...] = PLAIN_MODES
     pending = [(name, table[name]) for name in _data_names(table.schema, wanted)]
     while pending:
         name, column = pending.pop(0)

@@ -102,7 +102,11 @@ def contest_passes(session: Session, notebook: Notebook, name: bytes, spec: Task
         disputed = next((key for key in keys if session.chain.read(proofs.DISPUTES, key) is not None), None)
         if disputed is None or notebook.read(name, note) is not None:
             continue
-        fields = {"task": name.hex(), "segment": disputed.segment, "verifier": audit.verifier.hex()}
+        fields: dict[str, str | int] = {
+            "task": name.hex(),
+            "segment": disputed.segment,
+            "verifier": audit.verifier.hex(),
+        }
         try:
             session.call("jackpot", jackpot.ContestPass(name, audit.verifier, disputed.segment))
             session.journal.event("pass_contested", **fields)
