@@ -125,7 +125,7 @@ def validators(world: World) -> Iterator[Case]:
         seats = tuple(blobs.Seat(one.account, False) for one in members)
         deadline = FINALIZED + 9
         blobs.PLACEMENTS.put(state, name, blobs.Placement(fat.SUBMITTER, "placing", 2, 0, deadline, seats, 0, 0, 0))
-        blobs.FALLBACKS.put(state, name, Fallback(members, (), tuple(one.account for one in members[:-1])))
+        blobs.FALLBACKS.put(state, name, Fallback(members, tuple(one.account for one in members[:-1])))
         system.CLOCK.put(state, FINALIZED)
 
     world.write(prepare)

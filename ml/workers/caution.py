@@ -24,6 +24,7 @@ from solvent.ml.workers.common.journal import Journal
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
 from solvent.runtime.market_parameters import PARTS, MarketParameters
+from solvent.runtime.pallets.proofs.appointments import MAXIMUM_BOARD
 from solvent.runtime.pallets.tasks import Task, TaskSpec, segment_count
 from solvent.runtime.pallets.tasks.pricing import count_audited
 from solvent.runtime.vm.tolerance import judge_figures
@@ -42,17 +43,23 @@ MAXIMUM_RISK = 0.15
 """The largest expected loss, as a part of the fee."""
 
 
+def chance_of_failing(task: Task, market: MarketParameters, audits: int) -> float:
+    """Return the chance that one of so many audits fails an honest segment."""
+    audited = min(audits * count_audited(task.spec, market), segment_count(task.spec) - 1)
+    return 1 - (1 - FALSE_POSITIVES) ** audited
+
+
 def expected_loss(task: Task, market: MarketParameters) -> float:
     """Return the part of its fee that an honest solver expects to lose with ordinary kernels, in the worst case: its
     stake answers to one audit more than the task has verifiers (`solvent.runtime.pallets.reports.outcome`)."""
-    audited = min((task.spec.verifiers + 1) * count_audited(task.spec, market), segment_count(task.spec) - 1)
     fee = task.estimate.gas * task.price
-    return (1 - (1 - FALSE_POSITIVES) ** audited) * (fee + task.estimate.solver_lock) / fee
+    return chance_of_failing(task, market, task.spec.verifiers + 1) * (fee + task.estimate.solver_lock) / fee
 
 
 def explain_risk(task: Task, market: MarketParameters) -> str:
-    """Return why a tolerant task is too risky for ordinary kernels, or an empty string if it is not."""
-    loss = expected_loss(task, market)
+    """Return why a tolerant task is too risky for ordinary kernels, or an empty string if it is not. Besides the
+    `expected_loss`, the submitter's own verifiers may leave until a failing segment is drawn, which costs the fee."""
+    loss = max(expected_loss(task, market), chance_of_failing(task, market, MAXIMUM_BOARD))
     if loss <= MAXIMUM_RISK:
         return ""
     return f"false positives of its audits would cost {loss:.0%} of the fee on average; the limit is {MAXIMUM_RISK:.0%}"

@@ -164,7 +164,8 @@ def weight(market: Keeping, holder: str) -> int:
     return POOL.offer(market.state, market.number, account(holder)).stake
 
 
-def test_holders_that_do_not_sign_cannot_void_a_proof_and_are_drawn_less() -> None:
+def test_a_committee_that_fails_neither_voids_a_proof_nor_is_drawn_less() -> None:
+    """Else a solver could lower the weight of all honest holders, by serving only the validators."""
     market = Withholding()
     verifier = market.to_drawn()
     segment = market.drawn(verifier)
@@ -178,7 +179,7 @@ def test_holders_that_do_not_sign_cannot_void_a_proof_and_are_drawn_less() -> No
     market.until_event(StateDelivered)
     before = [weight(market, holder) for holder in absent]
     market.skip(market.figures["placement_blocks"] + REPORT_BLOCKS)
-    assert [weight(market, holder) for holder in absent] == [one // 2 for one in before]
+    assert [weight(market, holder) for holder in absent] == before
     assert all(market.holder(holder).bond == BOND for holder in market.holders)
 
 

@@ -190,6 +190,12 @@ def test_a_task_whose_submitter_raises_the_risk_is_trained_exactly(choice: tuple
     assert "the limit is 15%" in explain_risk(tolerant_task(*choice), DEV_MARKET)
 
 
+def test_a_task_in_which_replacement_verifiers_could_find_a_failing_segment_is_trained_exactly() -> None:
+    task = tolerant_task(300, 8, 1)
+    assert expected_loss(task, DEV_MARKET) < 0.15
+    assert "cost 26% of the fee" in explain_risk(task, DEV_MARKET)
+
+
 @pytest.mark.extended
 @pytest.mark.parametrize(("left", "is_slashed"), [(1, True), (2, False)])
 def test_verifiers_that_leave_cannot_draw_audits_until_an_honest_segment_fails(left: int, is_slashed: bool) -> None:

@@ -133,10 +133,10 @@ def open_state(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...],
     the validators if those have no room or do not sign."""
     placement = _open(ctx, name, payer, items)
     if to_holders:
-        FALLBACKS.put(ctx.state, name, Fallback((), (), ()))
+        FALLBACKS.put(ctx.state, name, Fallback((), ()))
         _await_draw(ctx, name, placement, ctx.number)
     else:
-        _ask_validators(ctx, name, placement, ())
+        _ask_validators(ctx, name, placement)
 
 
 def _open(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...]) -> Placement:
@@ -299,7 +299,7 @@ def _draw(ctx: Context, due: Due, placement: Placement) -> None:
         _ask(ctx, name, replace(placement, committees=placement.committees + 1), drawn)
     elif FALLBACKS.contains(ctx.state, name):
         ctx.consume(weigh_validators(ctx.state))
-        _ask_validators(ctx, name, placement, ())
+        _ask_validators(ctx, name, placement)
     else:
         _await_draw(ctx, name, placement, ctx.number + figures.placement_blocks)
 
@@ -314,11 +314,11 @@ def _ask(ctx: Context, name: bytes, placement: Placement, committee: tuple[bytes
     ctx.deposit(CommitteeDrawn(name, committee, deadline))
 
 
-def _ask_validators(ctx: Context, name: bytes, placement: Placement, absent: tuple[bytes, ...]) -> None:
+def _ask_validators(ctx: Context, name: bytes, placement: Placement) -> None:
     """Replace the holders of a state by its last committee."""
     _free_seats(ctx, name, placement.seats, placement.lock)
     validators = list_validators(ctx.state)
-    FALLBACKS.put(ctx.state, name, Fallback(validators, absent, ()))
+    FALLBACKS.put(ctx.state, name, Fallback(validators, ()))
     last = replace(placement, committees=COMMITTEES, seats=(), lock=0)
     _ask(ctx, name, last, tuple(one.account for one in validators))
 
@@ -327,22 +327,19 @@ def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
     """The time for receipts is over: free the seats without one; ask others, or give up, where there are too few."""
     ctx.consume(CALLS["blobs.deadline"])
     unsigned = [seat for seat in placement.seats if not seat.signed]
-    absent, fallback = tuple(seat.holder for seat in unsigned), FALLBACKS.get(ctx.state, name)
     _free_seats(ctx, name, unsigned, placement.lock)
     left = replace(placement, seats=tuple(seat for seat in placement.seats if seat.signed))
     PLACEMENTS.put(ctx.state, name, left)
-    if placement.status == PLACED and fallback is not None and fallback.validators:
-        note_attendance(ctx, (), fallback.absent)
-    elif placement.status == PLACED:
-        note_attendance(ctx, (seat.holder for seat in left.seats), absent)
+    if placement.status == PLACED and not asked_validators(ctx.state, name):
+        note_attendance(ctx, (seat.holder for seat in left.seats), (seat.holder for seat in unsigned))
     elif placement.status == PLACING and placement.committees >= COMMITTEES:
         ctx.deposit(PlacementFailed(name, count_receipts(left)))
         _close(ctx, name, replace(left, pay=0))
         receipts = left.seats if asked_validators(ctx.state, name) else ()  # for `is_withheld`
         PLACEMENTS.put(ctx.state, name, replace(left, status=FAILED, seats=receipts, pot=0))
-    elif placement.status == PLACING and fallback is not None:
+    elif placement.status == PLACING and FALLBACKS.contains(ctx.state, name):
         ctx.consume(weigh_validators(ctx.state))
-        _ask_validators(ctx, name, left, absent)
+        _ask_validators(ctx, name, left)
     elif placement.status == PLACING:
         _await_draw(ctx, name, left, ctx.number)
 

@@ -84,11 +84,10 @@ class Placement(Record):
 
 
 class Fallback(Record):
-    """The ``validators`` that hold a demanded state; none while it is the holders' turn. ``absent`` are the holders
-    that were drawn before them and did not sign; ``reporters`` the validators that report the state as missing."""
+    """The ``validators`` that hold a demanded state; none while it is the holders' turn. ``reporters`` are the
+    validators that report the state as missing."""
 
     validators: tuple[Member, ...]
-    absent: tuple[AccountId, ...]
     reporters: tuple[AccountId, ...]
 
 
