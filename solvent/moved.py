@@ -141,13 +141,13 @@ SINCE_0_2 = {
     "solvent.ml.workers.common.computing": "solvent.ml.adversaries.solvers",
     "solvent.ml.workers.common.session": "solvent.ml.adversaries.silence",
     "solvent.ml.workers.common.strategy": "solvent.ml.adversaries.verifiers solvent.ml.adversaries.whistleblowers",
-    "solvent.ml.capture.building": "solvent.ml.capture.frontends.task_file solvent.ml.capture.validate.model_checks",
+    "solvent.ml.capture.building": "solvent.ml.capture.task_file solvent.ml.capture.validate.model_checks",
     "solvent.ml.capture.initial": "solvent.ml.capture.init.initializers solvent.ml.capture.init.distributions",
     "solvent.ml.capture.file": (
-        "solvent.ml.capture.frontends.task_file solvent.ml.capture.compiler solvent.ml.capture.config "
+        "solvent.ml.capture.task_file solvent.ml.capture.compiler solvent.ml.capture.config "
         "solvent.ml.capture.optim.schedules solvent.ml.samples.sources"
     ),
-    "solvent.ml.capture.schedules": "solvent.ml.capture.optim.schedules solvent.ml.capture.frontends.task_file",
+    "solvent.ml.capture.schedules": "solvent.ml.capture.optim.schedules solvent.ml.capture.task_file",
     "solvent.ml.capture.telling": "solvent.ml.capture.process solvent.ml.progress solvent.ml.capture.released",
     "solvent.ml.submitter.live": "solvent.ml.capture.frontends.objects solvent.ml.capture.released",
 }

@@ -17,8 +17,8 @@ from typing import Any
 from solvent.ml.capture.compiler import compile_task, describe_error
 from solvent.ml.capture.frontends.archives import SUFFIXES, Settings, from_archive
 from solvent.ml.capture.frontends.overrides import choosing_options, read_figures
-from solvent.ml.capture.frontends.task_file import from_settings, from_task_file
 from solvent.ml.capture.process import fail, report_to_parent, warn, warn_parent
+from solvent.ml.capture.task_file import from_settings, from_task_file
 from solvent.ml.capture.trace.wrappers import seeing_through
 from solvent.ml.progress import reporting
 from solvent.ml.samples.sources import TaskFileError

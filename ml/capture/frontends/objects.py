@@ -49,6 +49,7 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     train, test = read_samples(data, validation, target)
     batch_size = choose_batch_size(batch_size, data, len(train))
     steps = count_steps(epochs, len(train), batch_size) if epochs is not None else steps or DEFAULT_STEPS
+    settings |= {name: list(value) for name, value in settings.items() if isinstance(value, Iterator)}
     return TrainingConfig(
         trainer=Supervised(model, loss, optimizer, () if scheduler is None else (scheduler,)),
         train=train,
@@ -57,7 +58,7 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
         batch_size=batch_size,
         interval=choose_interval(schedule_interval, epochs or 0, steps, max(1, len(train) // batch_size)),
         source_file=getattr(sys.modules["__main__"], "__file__", None),  # a notebook has none
-        **{name: list(value) if isinstance(value, Iterator) else value for name, value in settings.items()},
+        **settings,
     )
 
 

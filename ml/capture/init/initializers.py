@@ -1,9 +1,9 @@
 """Which numbers a task starts from: drawn anew by its initialisation program, written in it, or brought.
 
-A tensor whose numbers are one random draw is *drawn* anew from the task's seed. `origins` has noted that while a task
-file built its model. Where nobody saw it, as of a model that was built before, it takes a proof: `replaying` finds the
-very numbers among those that PyTorch has drawn for linear, convolutional and recurrent layers and embeddings. All
-others start as they are, however they look. The program writes constants and a few small tensors; the rest is
+A tensor whose numbers are one random draw is *drawn* anew from the task's seed. `provenance` has noted that while a
+task file built its model. Where nobody saw it, as of a model that was built before, it takes a proof: `rng_replay`
+finds the very numbers among those that PyTorch has drawn for linear, convolutional and recurrent layers and embeddings.
+All others start as they are, however they look. The program writes constants and a few small tensors; the rest is
 *brought*: the submitter uploads it, and the program reads it as a part of the task's start.
 """
 

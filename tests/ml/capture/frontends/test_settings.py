@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 from torch import nn, optim
 
+from solvent.ml.capture import task_file
 from solvent.ml.capture.file import capture_file
-from solvent.ml.capture.frontends import settings
 from solvent.ml.capture.frontends.settings import PREFIX, RESERVED, SHARED, TaskFile
 from solvent.ml.submitter.errors import CaptureFailed
 from solvent.ml.submitter.files import capture
@@ -42,7 +42,7 @@ def test_new_settings_start_with_the_prefix() -> None:
     facts = load_surface("0.2.0")["exact"]
     released = {name.split()[-1] for name in facts if name.startswith("task file setting ")}
     assert {*RESERVED, *SHARED} == released, f"these lists are closed: start a new setting with {PREFIX}"
-    new = find_settings(Path(settings.__file__).parent) - released
+    new = find_settings(Path(task_file.__file__).parent) - released
     assert all(name.startswith(PREFIX) for name in new), f"start with {PREFIX}: {new}"
 
 
