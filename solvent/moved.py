@@ -143,6 +143,17 @@ SINCE_0_2 = {
     "solvent.ml.workers.common.strategy": "solvent.ml.adversaries.verifiers solvent.ml.adversaries.whistleblowers",
     "solvent.ml.capture.building": "solvent.ml.capture.task_file solvent.ml.capture.validate.model_checks",
     "solvent.ml.capture.initial": "solvent.ml.capture.init.initializers solvent.ml.capture.init.distributions",
+    "solvent.cli.task.parallel": "solvent.cli.task.train",
+    "solvent.cli.task.restart": "solvent.cli.task.train",
+    "solvent.cli.task.sweep": "solvent.cli.task.train",
+    "solvent.cli.task.watch": "solvent.ml.submitter.progress",
+    "solvent.ml.submitter.parts": "solvent.ml.submitter.plan solvent.ml.submitter.terms",
+    "solvent.ml.submitter.training": "solvent.ml.submitter.run solvent.ml.submitter.terms",
+    "solvent.ml.workloads.agreed": "solvent.ml.workloads.released",
+    "solvent.ml.workloads.prices": "solvent.ml.submitter.budget",
+    "solvent.ml.workloads.purse": "solvent.ml.submitter.budget",
+    "solvent.ml.workloads.together": "solvent.ml.workloads.released",
+    "solvent.ml.workloads.workload": "solvent.ml.workloads.released",
     "solvent.ml.capture.file": (
         "solvent.ml.capture.task_file solvent.ml.capture.compiler solvent.ml.capture.config "
         "solvent.ml.capture.optim.schedules solvent.ml.samples.sources"

@@ -23,12 +23,18 @@ ARROWS: dict[str, set[str]] = {
 }
 """Package -> the packages it may import."""
 
-ON_DEMAND = {("solvent/__init__.py", "ml.submitter.interactive.train")}
+ON_DEMAND = {
+    ("solvent/__init__.py", f"ml.{name}")
+    for name in (
+        "submitter.interactive.train", "submitter.plan.Parts", "submitter.plan.Rule", "submitter.plan.Single",
+        "submitter.run.Run", "submitter.run.submit", "workloads.shards.Shards", "workloads.sweep.Sweep",
+    )
+}  # fmt: skip
 """Imports for types alone, of what a package loads only when somebody asks for it by name."""
 
 HOMES: dict[str, set[str]] = {
     "nacl": {"runtime/crypto.py"},
-    "msgspec": {"runtime/codec.py", "rpc/encoding.py"},
+    "msgspec": {"ml/submitter/journal.py", "ml/submitter/run.py", "runtime/codec.py", "rpc/encoding.py"},
     "plyvel": {"chain/db.py"},
     "torch": {"ml"},
     "numpy": {"ml"},
@@ -202,7 +208,7 @@ def test_the_runtime_never_walks_a_set() -> None:
 
 
 def test_commands_and_workers_send_by_the_one_way_that_tries_a_call_out_first() -> None:
-    wrong, exempt = [], ("cli/demo/", "ml/workloads/purse.py")  # a purse is itself a line that calls are sent by
+    wrong, exempt = [], ("cli/demo/", "ml/submitter/budget.py")  # a budget is itself a line that calls are sent by
     for path, tree in (*sources("cli"), *sources("ml")):
         for node in ast.walk(tree):
             if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and not path.startswith(exempt):

@@ -7,21 +7,25 @@ proofs that have settled is read from the chain.
 
 from __future__ import annotations
 
+import shutil
+from collections.abc import Callable
 from dataclasses import dataclass, field
 from pathlib import Path
-from types import SimpleNamespace
 from typing import Any, NamedTuple, Protocol, cast
 
 from solvent.bench.market.harness.accounts import account
+from solvent.errors import RpcFailed, WaitTimedOut
 from solvent.ml.adversaries.cheats import Corrupt, FalseStart
-from solvent.ml.adversaries.solvers import SolverStrategy
-from solvent.ml.submitter.parts import Rule
+from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.terms import Request
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.workloads.course import Course, Scheme
-from solvent.ml.workloads.workload import Patience, Round, Workload
+from solvent.ml.workloads.released import Round, describe_round
+from solvent.ml.workloads.shards import MERGED, Shards
+from solvent.outcomes import METHOD_NOT_FOUND
+from solvent.runtime.crypto import from_ss58
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.runtime.dispute.records import Verdict
-from solvent.runtime.pallets import disputes, proofs, tasks
+from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.state import State
 
 MALLORY, HONEST = "Mallory", ("Solver1", "Solver2")
@@ -79,7 +83,7 @@ class Play:
     """A training in four shards of which Mallory has one. Mutable."""
 
     stage: Stage
-    workload: Workload
+    workload: Run
     tale: Tale
     hers: bytes = b""
     """The task that she took."""
@@ -90,15 +94,13 @@ class Play:
 
     def run(self) -> bytes:
         """Play to the end; returns the last merge."""
-        self.workload.rest = self.turn
+        cast(InTurns, self.workload.client).turn = self.turn
         self._invite(0)
-        while True:
-            for one in self.workload.run(Rule()):
-                self.rounds.append(one)
-                self._invite(one.number + 1)
-            merged = self.workload.finish()
-            if self.workload.holds(merged):
-                return merged
+        for event in self.workload.rounds():
+            if MERGED not in event.round.tasks:
+                self.rounds.append(describe_round(self.workload.journal, event.number))
+                self._invite(event.number + 1)
+        return self.workload.result().name
 
     def _invite(self, number: int) -> None:
         """Have Mallory alone on the market before her round, and the honest ones before any other."""
@@ -153,10 +155,49 @@ class Play:
         )
 
 
-def make_workload(client: Any, submitter: bytes, whole: Bundle, folder: Path, tale: Tale) -> Workload:
-    """A training in four shards, of which three are enough; all are awaited where Mallory comes for a later round, so
+class InTurns:
+    """A harness's connection as a `Run` needs it: while the run waits for a block, the others take a ``turn``."""
+
+    url = "in-process"
+
+    def __init__(self, connection: Any, turn: Callable[[], object] = lambda: None) -> None:
+        self.connection, self.turn = connection, turn
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self.connection, name)
+
+    def call(self, method: str, *params: Any) -> Any:
+        """Answer as a node without an index whose mempool is empty."""
+        if method != "system_accountNextIndex":
+            raise RpcFailed(METHOD_NOT_FOUND, f"no method {method}")
+        return self.connection.read(system.NONCES, from_ss58(params[0])) or 0
+
+    def subscribe(self, method: str) -> InTurns:
+        return self
+
+    def next_within(self, seconds: float) -> None:
+        self.turn()
+        raise WaitTimedOut("the turn is over")
+
+    def __enter__(self) -> InTurns:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    def close(self) -> None:
+        """There is no socket to close."""
+
+
+def make_workload(client: Any, submitter: bytes, whole: Bundle, tale: Tale, request: Request = REQUEST) -> Run:
+    """Start a run in four shards, of which three are enough; all are awaited where Mallory comes for a later round, so
     that nothing of the first is left for her."""
-    me = cast(Any, SimpleNamespace(client=client, seed=submitter))
-    return Workload(
-        me, "play", Course(whole, Scheme(4, ROUNDS), folder), REQUEST, Patience(4 if tale.begins else 3, again=0.0)
-    )
+
+    def copy(folder: Path, *_: object) -> Bundle:
+        return Bundle.open(shutil.copytree(whole.folder, folder))
+
+    plan = Shards(4, ROUNDS, "mean", quorum=4 if tale.begins else 3)
+    run = Run.create(submitter, cast(Any, InTurns(client)), copy, plan, request, "play")
+    run.patience = 0.0
+    run.start(3 * run.quote.total)
+    return run

@@ -13,8 +13,8 @@ from pathlib import Path
 
 from solvent.cli.demo.stage import CHEAT, SOLVER, SUBMITTER, Stage, StoryFailed, account, worker_record
 from solvent.cli.dispute_report import DisputeRecord, read_disputes
-from solvent.cli.task.watch import TaskBar
 from solvent.client import Client
+from solvent.ml.submitter.progress import Display
 from solvent.ml.submitter.results import fetch_result
 from solvent.ml.submitter.snapshots import Snapshot, follow, take_snapshot
 from solvent.ml.submitter.submission import submit_bundle
@@ -80,12 +80,12 @@ def submit(client: Client, bundle: Bundle, terms: Terms) -> tuple[bytes, TaskSpe
 
 def watch(stage: Stage, client: Client, name: bytes, label: str, on_change: Callable[[Snapshot], None]) -> Task:
     """Follow a task to its end with a progress bar. Raises `StoryFailed` unless it settles."""
-    snapshot = take_snapshot(client, name)
-    with TaskBar(stage.console, label, snapshot.task.spec.steps) as bar:
-        for snapshot in follow(client, name, timeout=TASK_SECONDS):
-            stage.require_alive()
-            bar.show(snapshot, dispute_note(client, name, snapshot))
-            on_change(snapshot)
+    snapshot, display = take_snapshot(client, name), Display(stage.console.file)
+    for snapshot in follow(client, name, timeout=TASK_SECONDS):
+        stage.require_alive()
+        if not stage.console.quiet:
+            display.show(label, snapshot, dispute_note(client, name, snapshot))
+        on_change(snapshot)
     if snapshot.task.status != "settled":
         child = stage.family.children.get("solver") or stage.family.children.get("cheat")
         raise StoryFailed(f"{label} did not settle: {snapshot.stage}", child)

@@ -12,12 +12,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
-from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn, TimeRemainingColumn
 
 from solvent.cli.options import NODE_URL, combine
-from solvent.cli.output import console, fail, print_json, print_table, say
+from solvent.cli.output import fail, print_json, print_table, say
 from solvent.cli.task.options import JSON, ExistingPath, TaskOrStateType, take
 from solvent.cli.task.stacking import stacking_options
+from solvent.ml.progress import stage
 from solvent.ml.submitter.files import capture, open_task
 from solvent.ml.submitter.room import ADVICE, describe_refusals, load_of
 from solvent.ml.submitter.stacking import Start, choose_course
@@ -26,7 +26,6 @@ from solvent.runtime.pallets.tasks import Submit
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
-    from solvent.ml.training.local import OnStep
     from solvent.ml.training.start_weights import Weights
 
 LOSSES = ("cross-entropy", "mse", "l1", "huber", "binary-cross-entropy")
@@ -136,25 +135,8 @@ def opened(program: Path | str, **said: Any) -> Iterator[Bundle]:
         yield open_task(program, Path(folder), **said)
 
 
-@contextmanager
-def showing_losses(losses: list[float], steps: int, is_quiet: bool) -> Iterator[OnStep]:
-    """A progress bar for a training, which notes the loss of every step that it is told of."""
-    bar = Progress(
-        TextColumn("training"), BarColumn(), MofNCompleteColumn(), TextColumn("loss {task.fields[loss]}"),
-        TimeRemainingColumn(), console=console, disable=is_quiet,
-    )  # fmt: skip
-    with bar:
-        line = bar.add_task("training", total=steps, loss="")
-
-        def on_step(step: int, metrics: Mapping[str, Any]) -> None:
-            losses.append(float(metrics["loss"]))
-            bar.update(line, advance=1, loss=f"{losses[-1]:.4f}")
-
-        yield on_step
-
-
 @dataclass(frozen=True)
-class Run:
+class LocalRun:
     """How a program is run here, and where its end is written to."""
 
     device: str
@@ -189,7 +171,7 @@ def run_program(program: Path, url: str, as_json: bool, **options: Any) -> None:
     from solvent.ml.training.local import run_locally
     from solvent.ml.training.tensor_files import encode_tensors
 
-    run, start = take(Run, options), take(Start, options)
+    run, start = take(LocalRun, options), take(Start, options)
     try:
         open_backend(run.device, run.threads)
     except DeviceMissing as error:
@@ -198,7 +180,12 @@ def run_program(program: Path, url: str, as_json: bool, **options: Any) -> None:
     with opened(program, steps=steps, batch_size=batch_size, archive=options) as given:
         bundle, course = choose_course(url, given, start)
         began, losses = time.perf_counter(), list[float]()
-        with showing_losses(losses, course.last_step - course.first_step, as_json) as on_step:
+        with stage("training", total=course.last_step - course.first_step, unit="steps") as advance:
+
+            def on_step(_: int, metrics: Mapping[str, Any]) -> None:
+                losses.append(float(metrics["loss"]))
+                advance(len(losses))
+
             root, end = run_locally(bundle, run.seed, run.threads, on_step, run.device, course)
         seconds = time.perf_counter() - began
         accuracy = bundle.accuracy(end, run.threads)

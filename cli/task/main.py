@@ -21,15 +21,18 @@ from solvent.cli.task.report import print_payments, profile_document, task_docum
 from solvent.cli.task.result import result
 from solvent.cli.task.stacking import lineage
 from solvent.cli.task.submission import estimate_document, paying_options, show_estimate, take_request, task_options
-from solvent.cli.task.sweep import sweep
 from solvent.cli.task.tolerance import measure_tolerance
-from solvent.cli.task.train import train
-from solvent.cli.task.watch import watch_task
+from solvent.cli.task.train import explaining_resume, resume, sweep, train
 from solvent.client import Client
 from solvent.ml.submitter.chosen import find_chosen, find_lacking
-from solvent.ml.submitter.names import keep_named, publish_name, read_note, require_public_name, suggest_name
-from solvent.ml.submitter.submission import prepare, submit_bundle
-from solvent.ml.submitter.terms import make_offer, require_affordable
+from solvent.ml.submitter.files import tasks_folder
+from solvent.ml.submitter.leavers import KeyWatch
+from solvent.ml.submitter.names import read_note, require_public_name
+from solvent.ml.submitter.progress import Display
+from solvent.ml.submitter.run import SINGLE, Run
+from solvent.ml.submitter.snapshots import follow, take_snapshot
+from solvent.ml.submitter.submitter import limit_of
+from solvent.ml.submitter.terms import make_offer
 from solvent.runtime.crypto import public_key
 
 
@@ -39,18 +42,9 @@ def command() -> None:
 
 
 for part in (
-    compile_file,
-    run_program,
-    measure_tolerance,
-    train,
-    sweep,
-    list_tasks,
-    cancel,
-    disputes,
-    lineage,
-    result,
+    compile_file, run_program, measure_tolerance, train, sweep, resume, list_tasks, cancel, disputes, lineage, result,
     keys_command,
-):
+):  # fmt: skip
     command.add_command(part)
 
 
@@ -93,25 +87,28 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
     file), from which workers then fetch the data.
     """
     seed, request = read_secret(suri), take_request(options, file)
-    max_fee, yes = options.pop("max_fee"), options.pop("yes")
-    with opened(file, reach=request.hosting.reach, **options) as given, Client(url) as client:
+    with Client(url) as client:
         if called is not None:
             require_public_name(client, called)
         chosen = find_chosen(client, request.readers, public_key(seed))
-        offer, locations, state = prepare(client, given, request)
-        escrow = offer.estimate.escrow
-        require_affordable(escrow, max_fee)
+        run = Run.create(seed, client, file, SINGLE, request, called or "", options["steps"], options["batch_size"])
+        offer, (limit, covers_fees) = run.quote.rounds[0][0].offer, limit_of(run, options["max_fee"])
         if not as_json:
             show_estimate(offer, chosen, find_lacking(client, chosen, offer.spec.verifiers))
-            if not yes and not confirm(f"Hold {format_amount(escrow)} and submit?", "--yes submits without a question"):
+            question = f"Hold {format_amount(offer.estimate.escrow)} and submit?"
+            if not options["yes"] and not confirm(question, "--yes submits without a question"):
                 fail("nothing was submitted")
-        name = submit_bundle(client, seed, offer.bundle, offer.spec, locations, state, chosen)
-        kept, label = keep_named(client, given, name, called or suggest_name(file))
-        if called is not None:
-            publish_name(client, seed, name, called)
+        run.start(limit, covers_fees, public=called or "")
+        with explaining_resume(run, suri):
+            (name,), label = run.submit_round(), run.name
     if as_json:
         print_json(
-            {"task": "0x" + name.hex(), "name": label, "bundle": str(kept.folder), **estimate_document(offer, chosen)}
+            {
+                "task": "0x" + name.hex(),
+                "name": label,
+                "bundle": str(tasks_folder() / name.hex()),
+                **estimate_document(offer, chosen),
+            }
         )
     else:
         say(f"Submitted task 0x{name.hex()}")
@@ -129,7 +126,12 @@ def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_jso
     with Client(url) as client:
         note = read_note(name)
         label = note.name if note else f"task {name.hex()[:8]}"
-        snapshot = watch_task(client, name, label, timeout, is_quiet=as_json, seed=read_secret(suri) if suri else b"")
+        snapshot, display = take_snapshot(client, name), Display()
+        for snapshot in follow(
+            client, name, timeout, KeyWatch.of_task(client, name, read_secret(suri) if suri else b"")
+        ):
+            if not as_json:
+                display.show(label, snapshot)
     if as_json:
         told = {"step": snapshot.step, "loss": snapshot.loss, "profile": profile_document(snapshot.finding)}
         print_json({**task_document(name, snapshot.task), **told})

@@ -14,10 +14,11 @@ from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task.options import JSON, TASK_ARGUMENT, in_options
 from solvent.cli.task.report import task_document
 from solvent.client import Client
+from solvent.ml.submitter.journal import Journal, list_runs
 from solvent.ml.submitter.names import list_names
 from solvent.ml.submitter.snapshots import find_tasks, take_snapshot
 from solvent.ml.submitter.submission import cancel_task
-from solvent.ml.submitter.training import paid_for
+from solvent.ml.submitter.terms import paid_for
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task
@@ -26,23 +27,59 @@ from solvent.runtime.pallets.tasks import Task
 @click.command(name="list")
 @click.option("--submitter", type=ACCOUNT, help="Only this account's.")
 @click.option("--status", help="Only those with this status, such as pooled or settled.")
+@click.option("--runs", "only_runs", is_flag=True, help="Only the runs of this machine, also with --json.")
 @NODE_URL
 @JSON
 @in_options()
-def list_tasks(submitter: bytes | None, status: str | None, url: str, as_json: bool) -> None:
-    """List the tasks that the chain knows, the latest first."""
+def list_tasks(submitter: bytes | None, status: str | None, only_runs: bool, url: str, as_json: bool) -> None:
+    """List this machine's runs and the tasks that the chain knows, the latest first."""
     with Client(url) as client:
         found, names = find_tasks(client, submitter, status), list_names(client)
+        chain, known = client.genesis_hash(), dict(found)
+    mine = [
+        run
+        for run in list_runs().values()
+        if run.chain == chain and submitter in (None, run.account)
+        if any(one.task in known for one in run.entries) or (not status and all(one.spec for one in run.entries))
+    ]
+    runs, of_task = [_run_document(run, known) for run in mine], {x.task: run.name for run in mine for x in run.entries}
     if as_json:
-        print_json([{**task_document(name, task), "name": names.get(name)} for name, task in found])
-    elif not found:
-        say("No tasks.")
-    else:
+        listed = [
+            {**task_document(name, task), "name": names.get(name), "run": of_task.get(name)} for name, task in found
+        ]
+        print_json(runs if only_runs else listed)
+        return
+    if runs:
+        rows = [
+            [escape(run["name"]), run["plan"], run["status"], str(len(run["tasks"])),
+             *(format_amount(int(run[amount])) for amount in ("paid", "fees", "budget"))]
+            for run in runs
+        ]  # fmt: skip
+        print_table("", ["run", "plan", "status", ">tasks", ">paid", ">fees", ">budget"], rows)
+    if not (runs if only_runs else found):
+        say("No runs." if only_runs else "No tasks.")
+    elif not only_runs:
         print_table(
             "",
             ["name", "task", "status", ">steps", ">attempts", ">escrow", ">cost"],
             [[escape(names.get(name, "")), "0x" + name.hex(), *_figures(task)] for name, task in found],
         )
+
+
+def _run_document(run: Journal, known: dict[bytes, Task]) -> dict[str, Any]:
+    """A run as JSON. Its status is that of the tasks of its current round, which go on without a process."""
+    current = sorted({known[one.task].status for one in run.get_round(len(run.rounds)).values() if one.task in known})
+    plan, status = run.plan[0].rpartition(":")[2], ", ".join(current) or "not submitted"
+    paid = sum(paid_for(known[one.task]) if one.task in known else one.paid or 0 for one in run.entries)
+    status = "finished" if run.is_finished else status if plan == "Single" else f"round {len(run.rounds) + 1}: {status}"
+    amounts = {"paid": str(paid), "fees": str(run.fees), "budget": str(run.limit)}
+    return {
+        "name": run.name,
+        "plan": plan,
+        "status": status,
+        "tasks": ["0x" + x.task.hex() for x in run.entries],
+        **amounts,
+    }
 
 
 def _figures(task: Task) -> list[str]:

@@ -25,6 +25,7 @@ OPTIONS = {
     "fine_tunes": "--fine-tune",
     "start_urls": "--start-url",
     "readers": "--for",
+    "account": "--suri",
     "accuracy": "--stop-at",
     "loss": "--stop-below",
 }

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 from rich.markup import escape
@@ -22,12 +22,9 @@ from solvent.ml.submitter.chosen import (
     restore_keys,
     stays_at_home,
 )
-from solvent.ml.submitter.terms import Request
-from solvent.runtime.crypto import public_key, to_ss58
+from solvent.ml.submitter.run import Run
+from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.groups import is_name
-
-if TYPE_CHECKING:
-    from solvent.ml.training.bundle import Bundle
 
 
 class ReaderType(click.ParamType[str]):
@@ -49,9 +46,10 @@ for_option = click.option(
 )
 
 
-def tell_readers(client: Client, seed: bytes, request: Request, given: Bundle) -> Chosen | None:
+def tell_readers(run: Run) -> Chosen | None:
     """Say who will be able to read what, and what is missing if that are chosen workers; returns these."""
-    chosen = find_chosen(client, request.readers, public_key(seed))
+    client, request, given = run.client, run.request, run.builder.bundle
+    chosen = find_chosen(client, request.readers, run.journal.account)
     if lacking := find_lacking(client, chosen, request.verifiers):
         say(lacking)
     if stays_at_home(given):

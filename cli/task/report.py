@@ -10,7 +10,7 @@ from rich.console import Console
 from solvent.cli.dispute_report import Names, payment_documents
 from solvent.cli.output import console as terminal
 from solvent.cli.output import format_amount, print_table
-from solvent.ml.submitter.training import paid_for
+from solvent.ml.submitter.terms import paid_for
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets.profiles import Finding

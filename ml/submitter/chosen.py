@@ -17,7 +17,7 @@ from solvent.runtime.crypto import KeyFormatError, from_ss58, public_key, to_ss5
 from solvent.runtime.pallets import groups, system, workers
 from solvent.runtime.pallets.tasks.closed import CLOSED_SINCE
 from solvent.runtime.pallets.workers.consent import takes_private
-from solvent.sending import describe_refusal, send_and_wait
+from solvent.sending import Line, describe_refusal, send_and_wait
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -172,7 +172,7 @@ def find_leavers(client: Client, readers: groups.Readers) -> set[bytes]:
     return leavers if leavers < chosen else set()
 
 
-def change_keys(client: Client, seed: bytes, task: bytes, without: Collection[bytes]) -> int:
+def change_keys(client: Client, seed: bytes, task: bytes, without: Collection[bytes], line: Line | None = None) -> int:
     """Keep what a task's workers store from now on from some of them, and from all who have left its group; returns
     how many can read it still. Raises `SolventError`."""
     known = [one.account for one in _require_readers(client, task).keys]
@@ -180,13 +180,13 @@ def change_keys(client: Client, seed: bytes, task: bytes, without: Collection[by
         if who not in known or who == public_key(seed):
             raise WrongRequest(f"{to_ss58(who)} is none of the workers that task 0x{task.hex()} is for")
     for _ in range(TRIES):
-        if (left := _add_key(client, seed, task, without)) is not None:
+        if (left := _add_key(client, line or client, seed, task, without)) is not None:
             return left
         time.sleep(PAUSE_SECONDS)
     raise ChainRefused(f"other keys for task 0x{task.hex()} are on their way, and have reached no block: try again")
 
 
-def _add_key(client: Client, seed: bytes, task: bytes, without: Collection[bytes]) -> int | None:
+def _add_key(client: Client, line: Line, seed: bytes, task: bytes, without: Collection[bytes]) -> int | None:
     """None where another program of the submitter's is giving the task a key at the same time."""
     from solvent.ml.privacy.keys import make_key, open_keys, public_keys, seal_keys
 
@@ -198,7 +198,7 @@ def _add_key(client: Client, seed: bytes, task: bytes, without: Collection[bytes
         keys = (*keys, make_key())
         _keep_more(task, keys)
         changed = groups.ChangeKeys(task, seal_keys(keys, left), public_keys(keys)[-1])
-        outcome = send_and_wait(client, seed, "groups", changed)
+        outcome = send_and_wait(line, seed, "groups", changed)
         if outcome.error is not None and outcome.error.code == groups.KeysOutdated.__name__:
             return None
         if not outcome.ok:

@@ -1,20 +1,5 @@
 """What can go wrong between a submitter and a trained model. Nothing was paid unless the error says so.
 
-::
-
-    SubmitterError
-    ├── WrongRequest       arguments that do not go together, or are out of range
-    ├── AlreadyCompiled    a compiled task has its steps and batches; its source can have others
-    ├── CaptureFailed      the task file cannot be turned into programs
-    ├── DoesNotFit         what is to go on differs from what was there before
-    ├── StartMissing       no node has the state that is to be continued
-    ├── NotMeasurable      there is no test set to tell whether the model is good enough
-    ├── TooDear            it may cost more than was allowed
-    ├── TooLarge           no block has room for its programs
-    ├── ChainRefused       the chain refused a call
-    ├── NoResult           the task has no model yet, or never will
-    └── PartFailed         a part of a training ended without a model that is worth going on from
-
 A word in backticks, such as ```until```, is an argument. The command line names its option in that place.
 """
 
@@ -62,6 +47,18 @@ class TooLarge(SubmitterError):
 
 class ChainRefused(SubmitterError):
     """The chain refused a call of the submitter's; the message says why."""
+
+
+class MarketBusy(ChainRefused):
+    """The market is full for now."""
+
+
+class RunBusy(SubmitterError):
+    """Another process or loop is advancing the run."""
+
+
+class JournalUnreadable(SubmitterError):
+    """A run's journal is missing or damaged."""
 
 
 class NoResult(SubmitterError):

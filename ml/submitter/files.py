@@ -12,13 +12,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from solvent.ml.capture.process import run_capture
-from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed
+from solvent.ml.progress import stage
+from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed, WrongRequest
 from solvent.ml.submitter.hosted import fetch_bundle
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.places import data_path
 from solvent.reach import PUBLIC_ONLY, Reach
+from solvent.runtime.codec import encode
 
 if TYPE_CHECKING:
+    from solvent.ml.capture.config import TrainingConfig
     from solvent.ml.training.bundle import Bundle
 
     Source = Path | str | Bundle
@@ -83,24 +86,58 @@ def open_task(
     return fetch_bundle(str(source), folder, reach) if is_url(source) else Bundle.open(Path(source))
 
 
-def keep_bundle(bundle: Bundle, task: bytes) -> Bundle:
-    """Copy a bundle to where `kept_bundle` looks for it."""
-    from solvent.ml.training.bundle import Bundle
+def compile_into(
+    source: Source | TrainingConfig, reach: Reach, steps: int | None, batch_size: int | None, folder: Path, shards: int,
+    overrides: Sequence[str],
+) -> Bundle:  # fmt: skip
+    """Put the bundle of any source into a run's folder, for one of so many shards and with overrides such as lr=0.1.
+    Raises `WrongRequest`, or as `open_task`."""
+    from solvent.ml.training.atomic_files import write_atomically
+    from solvent.ml.training.bundle import RECORD_FILE, Bundle
 
-    folder = tasks_folder() / task.hex()
-    folder.parent.mkdir(parents=True, exist_ok=True)
-    shutil.copytree(bundle.folder, folder, copy_function=_share, dirs_exist_ok=True)
+    if not isinstance(source, str | Path | Bundle):
+        from solvent.ml.capture.compiler import compile_task
+
+        if overrides:
+            raise WrongRequest(f"{overrides[0]} overrides a setting of a task file: give a file, not a TrainingConfig")
+        return compile_task(source, folder, shards=shards)
+    if shards > 1 or overrides:
+        if isinstance(source, Bundle) or is_url(source) or Path(source).is_dir():
+            raise AlreadyCompiled("a compiled program has its batches and settings: give the file that it was made of")
+        return capture(Path(source), folder, steps, batch_size, shards=shards, figures=overrides)
+    bundle = open_task(source, folder, steps, batch_size, reach=reach)
+    if bundle.folder != folder:
+        _copy_bundle(bundle, folder, "note.json", "fingerprint.json")
+        write_atomically(folder / RECORD_FILE, encode(bundle.record))
     return Bundle.open(folder)
 
 
-def _share(source: str, target: str) -> None:
-    """Copy a file. Parts of one training have the same files, which nobody writes to: they take the room of one. So do
-    the weights that a compiled task brings, which may be large."""
-    if Path(source).is_relative_to(tasks_folder()) or Path(source).name == "start.safetensors":
-        with contextlib.suppress(OSError):  # the file system has no links, or the file is there already
-            os.link(source, target)
-            return
-    shutil.copy2(source, target)
+def open_compiled(folder: Path, *_: object) -> Bundle:
+    """Open what `compile_into` has left."""
+    from solvent.ml.training.bundle import Bundle
+
+    return Bundle.open(folder)
+
+
+def keep_bundle(bundle: Bundle, task: bytes) -> Bundle:
+    """Copy a bundle to where `kept_bundle` looks for it."""
+    return open_compiled(_copy_bundle(bundle, tasks_folder() / task.hex()))
+
+
+def _copy_bundle(bundle: Bundle, folder: Path, *ignored: str) -> Path:
+    """Link what is in Solvent's own folders, where no file is written in place, and uploaded weights; copy the rest."""
+
+    def share(source: str, target: str) -> None:
+        Path(target).unlink(missing_ok=True)
+        if Path(source).is_relative_to(tasks_folder().parent) or Path(source).name == "start.safetensors":
+            with contextlib.suppress(OSError):  # the file system has no links
+                os.link(source, target)
+                return
+        shutil.copy2(source, target)
+
+    ignore = shutil.ignore_patterns(*ignored)
+    with stage("copying the task"):
+        return shutil.copytree(bundle.folder, folder, ignore=ignore, copy_function=share, dirs_exist_ok=True)
 
 
 def kept_bundle(task: bytes) -> Bundle | None:

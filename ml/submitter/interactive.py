@@ -7,12 +7,10 @@ that it submitted before, also from another process or release, and never pays f
 
 from __future__ import annotations
 
-import os
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import replace
-from decimal import Decimal, InvalidOperation
 from functools import wraps
 from pathlib import Path
 from shlex import quote
@@ -20,22 +18,21 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 
 from solvent.amounts import format_amount
 from solvent.client import Client
-from solvent.errors import NodeUnreachable
-from solvent.ml.submitter.errors import NoResult, WrongRequest
-from solvent.ml.submitter.leavers import KeyWatch
+from solvent.ml.submitter.budget import parse_solv
+from solvent.ml.submitter.errors import NoResult, PartFailed, WrongRequest
+from solvent.ml.submitter.events import TaskProgress
 from solvent.ml.submitter.names import read_note, read_notes, write_note
-from solvent.ml.submitter.progress import ProgressLine
-from solvent.ml.submitter.results import fetch_trained
-from solvent.ml.submitter.snapshots import Snapshot, follow, take_snapshot
+from solvent.ml.submitter.progress import Display
+from solvent.ml.submitter.results import Trained
+from solvent.ml.submitter.run import Run, connect
 from solvent.ml.submitter.stacking import FRESH, Start
 from solvent.ml.submitter.submitter import Submitter
 from solvent.ml.submitter.terms import USUAL, Request
-from solvent.ml.submitter.training import paid_for
+from solvent.ml.submitter.waiting import Waiting
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
-from solvent.runtime.parameters import TOKEN
 
 if TYPE_CHECKING:
     import torch
@@ -43,10 +40,6 @@ if TYPE_CHECKING:
 Module = TypeVar("Module", bound="torch.nn.Module")
 Given = ParamSpec("Given")
 Result = TypeVar("Result")
-URL_VARIABLE, USUAL_URL = "SOLVENT_URL", "http://127.0.0.1:9944"
-DEVELOPMENT_ACCOUNT = "//Submitter"
-TICK = 1.0
-"""Seconds after which the line is drawn again, though nothing has changed but the time."""
 
 
 class Variables(TypedDict, total=False):
@@ -130,7 +123,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     from solvent.ml.submitter.remembered import Call
     from solvent.ml.submitter.wanted import Wanted
 
-    most = None if limit is None else _units(limit)
+    most = None if limit is None else parse_solv(limit, "limit")
     said = _known_settings(variables)
     with _opened(account) as me, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
         before = _find_trainer(me.client, digest_of(model))
@@ -151,17 +144,10 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         payer = public_key(me.seed)
         call = Call(payer, request, given, setup.take_fingerprint(payer, request, given, variables.get("initial")))
         wanted = Wanted(me, call, replace(request, start=start), name or type(model).__name__, name is not None)
-        task, label = wanted.find() or wanted.submit(most)
-        snapshot = _follow(me.client, task, label, KeyWatch.of_task(me.client, task, me.seed))
-        paid = format_amount(paid_for(snapshot.task))
-        if snapshot.task.status != "settled":
-            reason = snapshot.failure and f": {snapshot.failure}"
-            raise NoResult(
-                f"{label!r} ended as {snapshot.task.status}{reason}. That cost {paid}; the same call submits it again"
-            )
-        trained = fetch_trained(me.client, task)
+        run = wanted.open(most)
+        trained, label, paid = _follow(run), run.name, format_amount(run.journal.paid)
         trained.load_into(model)
-        _note_model(task, digest_of(model))
+        _note_model(trained.name, digest_of(model))
     accuracy = trained.accuracy()
     scores = [] if accuracy is None else [f"accuracy {accuracy:.1%}"]
     scores += [f"{one} {value:.4g}" for one, value in setup.measure(metrics or {}).items()]
@@ -178,22 +164,20 @@ def _known_settings(variables: Variables) -> dict[str, Any]:
     return dict(variables)
 
 
-def _follow(client: Client, task: bytes, label: str, keys: KeyWatch) -> Snapshot:
-    """Show how a task goes on until it is over; returns the last snapshot."""
-    snapshot = take_snapshot(client, task)
-    if snapshot.task.status == "settled" and snapshot.task == client.read(tasks.TASKS, task, client.finalized_hash()):
-        return snapshot
+def _follow(run: Run) -> Trained:
+    """Show a run's progress until it has its model."""
+    display = Display()
     try:
-        with ProgressLine(label) as line:
-            while True:
-                for snapshot in follow(client, task, TICK, keys):
-                    line.show(snapshot)
-                if snapshot.over:
-                    return snapshot
+        for event in run:
+            if isinstance(event, TaskProgress | Waiting):
+                display(event)
+        return run.result()
+    except PartFailed as error:
+        raise NoResult(f"{error}; the same call submits it again") from None
     except KeyboardInterrupt:
         raise KeyboardInterrupt(
-            f"{label!r} goes on without you. The same call takes it up again, and `solvent task watch {quote(label)}` "
-            "shows how it does"
+            f"{run.name!r} goes on without you. The same call takes it up again, and "
+            f"`solvent task watch {quote(run.name)}` shows how it does"
         ) from None
 
 
@@ -203,29 +187,9 @@ def _opened(account: Submitter | str | None) -> Iterator[Submitter]:
     if isinstance(account, Submitter):
         yield account
         return
-    url = os.environ.get(URL_VARIABLE, USUAL_URL)
-    with Client(url, patience=1.0) as client:
-        try:
-            is_development = client.call("system_chainType") == "Development"
-        except NodeUnreachable:
-            raise NodeUnreachable(
-                f"no node answers at {url}: `solvent dev` starts a chain for trying things out, and {URL_VARIABLE} "
-                "names a node elsewhere"
-            ) from None
-    if account is None and not is_development:
-        raise WrongRequest(
-            f"`account` is missing, which pays on the chain at {url}; account=getpass.getpass() asks for its secret"
-        )
-    with Submitter(account or DEVELOPMENT_ACCOUNT, url) as me:
+    seed, client = connect(account, None)
+    with client, Submitter(seed, client) as me:
         yield me
-
-
-def _units(limit: float | str) -> int:
-    """Units of an amount in SOLV."""
-    try:
-        return int(Decimal(str(limit)) * TOKEN)
-    except (InvalidOperation, ValueError, OverflowError):
-        raise WrongRequest(f"`limit` is {limit!r}; it is an amount in SOLV, such as 2.5") from None
 
 
 def _find_trainer(client: Client, model: str) -> bytes | None:

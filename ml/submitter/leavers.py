@@ -9,11 +9,13 @@ from __future__ import annotations
 import logging
 from collections.abc import Collection, Iterator, Sequence
 
-from solvent.client import Client, NodeUnreachable
+from solvent.client import Client
 from solvent.ml.submitter.chosen import change_keys, find_leavers
+from solvent.ml.submitter.waiting import is_transient
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import groups, tasks, workers
+from solvent.sending import Line
 
 logger = logging.getLogger("solvent.keys")
 
@@ -38,15 +40,20 @@ class KeyWatch:
     """Looks after one account's tasks for one ``group``; after none where that is empty. Without the account's ``seed``
     it can only tell. Mutable: it goes through the tasks only when the members have changed."""
 
-    def __init__(self, client: Client, group: str, submitter: bytes, seed: bytes = b"") -> None:
+    def __init__(
+        self, client: Client, group: str, submitter: bytes, seed: bytes = b"", line: Line | None = None
+    ) -> None:
         self._client, self._group, self._submitter, self._seed = client, group, submitter, seed
+        self._line = line
         self._members: tuple[bytes, ...] = ()
         self._due: dict[bytes, set[bytes]] = {}
 
     @classmethod
-    def of_readers(cls, client: Client, seed: bytes, named: Sequence[str]) -> KeyWatch:
+    def of_readers(cls, client: Client, seed: bytes, named: Sequence[str], line: Line | None = None) -> KeyWatch:
         """For what is submitted with these ``readers`` in its request."""
-        return cls(client, named[0] if len(named) == 1 and groups.is_name(named[0]) else "", public_key(seed), seed)
+        return cls(
+            client, named[0] if len(named) == 1 and groups.is_name(named[0]) else "", public_key(seed), seed, line
+        )
 
     @classmethod
     def of_task(cls, client: Client, task: bytes, seed: bytes = b"") -> KeyWatch:
@@ -77,10 +84,10 @@ class KeyWatch:
             logger.warning("%s, until its submitter runs `solvent group rekey %s`.", exposed, self._group)
             return
         try:
-            change_keys(self._client, self._seed, task, ())
-        except NodeUnreachable:
-            raise
+            change_keys(self._client, self._seed, task, (), self._line)
         except SolventError as error:  # no reason to stop following a training that is paid for
+            if is_transient(error):
+                raise
             logger.warning("%s: %s", exposed, error)
         else:
             logger.warning("%s: task 0x%s has another key, for those who stay.", gone, task.hex())

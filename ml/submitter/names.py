@@ -6,25 +6,21 @@ from __future__ import annotations
 
 import json
 import re
-import time
 from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from inspect import signature
 from itertools import count
 from pathlib import Path
-from typing import TYPE_CHECKING, TypeVar
+from typing import TypeVar
 
 from solvent.client import Client
 from solvent.errors import ClientError, UnknownTask
 from solvent.ml.submitter.errors import ChainRefused, WrongRequest
-from solvent.ml.submitter.files import keep_bundle, tasks_folder
+from solvent.ml.submitter.files import tasks_folder
+from solvent.ml.submitter.journal import list_runs
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
-from solvent.sending import describe_refusal, send_and_wait
-
-if TYPE_CHECKING:
-    from solvent.ml.submitter.files import Source
-    from solvent.ml.training.bundle import Bundle
+from solvent.sending import Line, describe_refusal, send_and_wait
 
 Stored = TypeVar("Stored")
 NOTE_FILE = "note.json"
@@ -81,25 +77,21 @@ def read_notes() -> Iterator[tuple[bytes, Note]]:
 def free_name(wanted: str, client: Client) -> str:
     """The name, or with a number after it where another task of this chain is called so."""
     plain = re.sub(r"\s+", " ", wanted).strip() or USUAL_NAME
-    notes, names = list(read_notes()), (plain if number == 1 else f"{plain}-{number}" for number in count(1))
+    runs, notes = list_runs().values(), list(read_notes())
+    names = (plain if number == 1 else f"{plain}-{number}" for number in count(1))
 
     def is_taken(name: str) -> bool:
         """Development chains share a genesis, and forget their tasks."""
-        return any(note.name == name and client.read(tasks.TASKS, task) is not None for task, note in notes)
+        named = [task for task, note in notes if note.name == name]
+        named += [entry.task for run in runs if run.name == name for entry in run.entries[-1:] + run.entries[:1]]
+        return any(client.read(tasks.TASKS, task) is not None for task in named)
 
     return next(name for name in names if not is_taken(name))
 
 
-def suggest_name(source: Source) -> str:
+def suggest_name(source: object) -> str:
     """What a task is called that was made of this: as its file or folder."""
     return Path(source).stem if isinstance(source, str | Path) else USUAL_NAME
-
-
-def keep_named(client: Client, bundle: Bundle, task: bytes, name: str) -> tuple[Bundle, str]:
-    """Keep a submitted task's bundle and its name, or that name with a number; returns both."""
-    chain, label, kept = genesis_of(client), free_name(name, client), keep_bundle(bundle, task)
-    write_note(task, Note(label, chain, time.time()))
-    return kept, label
 
 
 def find_task(text: str, client: Client | None = None) -> bytes:
@@ -108,8 +100,12 @@ def find_task(text: str, client: Client | None = None) -> bytes:
     if TASK_ID.fullmatch(text):
         return bytes.fromhex(text.removeprefix("0x"))
     chain = genesis_of(client)
-    known = [(task, note) for task, note in read_notes() if note.name == text]
-    here = next((task for task, note in known if note.chain == chain), None)
+    known = [(task, note.written, note.chain) for task, note in read_notes() if note.name == text]
+    known += [
+        (run.latest, run.created, run.chain.hex()) for run in list_runs().values() if run.name == text and run.latest
+    ]
+    known.sort(key=lambda one: -one[1])
+    here = next((task for task, _, where in known if where == chain), None)
     if here is not None:
         return here
     public = [task for task, name in read_public_names(client).items() if name == text]
@@ -157,9 +153,9 @@ def is_public(client: Client, name: str) -> bool:
     return is_name(name) and client.read(system.RUNTIME_VERSION) >= tasks.NAMES_SINCE
 
 
-def publish_name(client: Client, seed: bytes, task: bytes, name: str) -> None:
+def publish_name(line: Line, seed: bytes, task: bytes, name: str) -> None:
     """Have the chain keep a name. Raises `ChainRefused`."""
-    outcome = send_and_wait(client, seed, "tasks", tasks.Name(task, name))
+    outcome = send_and_wait(line, seed, "tasks", tasks.Name(task, name))
     if not outcome.ok:
         raise ChainRefused(
             f"task 0x{task.hex()} is on chain, but the chain refused its name: {describe_refusal(outcome)}"

@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import json
 from dataclasses import asdict, dataclass, fields, is_dataclass, replace
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from solvent.ml.submitter.equivalence import Verdict, compare_programs, starts_alike
@@ -89,8 +90,8 @@ def read_fingerprint(task: bytes) -> Fingerprint | None:
     return read_record(tasks_folder() / task.hex() / FINGERPRINT_FILE, Fingerprint)
 
 
-def write_fingerprint(task: bytes, fingerprint: Fingerprint) -> None:
-    write_atomically(tasks_folder() / task.hex() / FINGERPRINT_FILE, json.dumps(asdict(fingerprint)).encode())
+def write_fingerprint(folder: Path, fingerprint: Fingerprint) -> None:
+    write_atomically(folder / FINGERPRINT_FILE, json.dumps(asdict(fingerprint)).encode())
 
 
 def spec_in(note: Note) -> TaskSpec:

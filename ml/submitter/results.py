@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from solvent.client import Client
+from solvent.ml.progress import stage
 from solvent.ml.submitter.chosen import readable_blobs
 from solvent.ml.submitter.errors import DoesNotFit, NoResult
 from solvent.ml.submitter.files import kept_bundle
@@ -64,6 +66,14 @@ class Trained:
             for name, tensor in own.items():
                 tensor.copy_(trained[name])
         return module
+
+    def save(self, path: Path | str) -> None:
+        """Write the model to a safetensors file."""
+        from solvent.ml.training.atomic_files import write_atomically
+        from solvent.ml.training.tensor_files import encode_tensors
+
+        model = {name: array for name, array in self.state.items() if name.startswith(MODEL)}
+        write_atomically(Path(path), encode_tensors(self.bundle.export(self.state) if self.bundle else model))
 
     def accuracy(self, threads: int = 1) -> float | None:
         """The part of the test set that the model classifies rightly, if that is known here."""
@@ -125,7 +135,8 @@ def fetch_final_state(client: Client, name: bytes, have: Tensors | None = None) 
     end = find_end(client, name)
     if end is None:
         raise NoResult(f"task {name.hex()} is settled, and the chain does not say where its model is")
-    return fetch_end(client, name, end, have)[0]
+    with stage("downloading the trained state"):
+        return fetch_end(client, name, end, have)[0]
 
 
 class End(NamedTuple):
@@ -134,6 +145,14 @@ class End(NamedTuple):
     manifest: bytes
     root: bytes
     is_settled: bool
+
+
+class Base(NamedTuple):
+    """A task that is merged, the state in which it ended, and the roots of the tensors of that."""
+
+    task: bytes
+    end: Tensors
+    roots: Mapping[str, bytes]
 
 
 def find_end(client: Client, name: bytes) -> End | None:

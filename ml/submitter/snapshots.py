@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import struct
-import time
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from dataclasses import dataclass
 from itertools import chain
 
@@ -13,13 +12,12 @@ from solvent.client import Client
 from solvent.errors import UnknownTask
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.leavers import KeyWatch
+from solvent.ml.submitter.waiting import Waiting, log, repeat
 from solvent.runtime.pallets import profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles import Finding
 from solvent.runtime.pallets.proofs import Board
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.storage import ASSIGNED, EXPIRED, FAILED, LIVE, POOLED, PROFILING, TRAINING
-
-POLL_SECONDS = 0.2
 
 
 @dataclass(frozen=True)
@@ -33,6 +31,13 @@ class Snapshot:
     finding: Finding | None = None
     rules: int = system.FIRST_RULES
     """The version of the rules that its workers must know."""
+    seconds_left: int | None = None
+    """Of the challenge window, at the chain's nominal block time."""
+
+    @property
+    def time_left(self) -> str:
+        """The same, to append to `stage`."""
+        return "" if self.seconds_left is None else ", {}:{:02} left".format(*divmod(self.seconds_left, 60))
 
     @property
     def over(self) -> bool:
@@ -93,38 +98,47 @@ def take_snapshot(client: Client, name: bytes, at: bytes | None = None) -> Snaps
     verifier = client.read(profiles.LATEST, name, at) if task.spec.mode == tasks.TOLERANT else None
     found = client.read(profiles.FINDINGS, profiles.ProfileKey(name, verifier), at) if verifier else None
     rules = client.read(tasks.NEEDS, name, at) or system.FIRST_RULES
+    left = None
+    if board is not None and board.phase == "window" and task.status in LIVE:
+        blocks = max(0, board.window - client.read(system.CLOCK, at=at))
+        left = blocks * client.read(system.PARAMETERS).block.slot_milliseconds // 1000
     if progress is None:
-        return Snapshot(task, 0, None, board, found, rules)
+        return Snapshot(task, 0, None, board, found, rules, left)
     (loss,) = struct.unpack("<f", struct.pack("<I", progress.loss_bits))
-    return Snapshot(task, progress.step, loss, board, found, rules)
+    return Snapshot(task, progress.step, loss, board, found, rules, left)
+
+
+def look(client: Client, name: bytes) -> Snapshot | None:
+    """Return a snapshot that is over only if a finalized block says so; None while just the best block does, which
+    another fork may replace. Raises `UnknownTask`."""
+    snapshot = take_snapshot(client, name)
+    if not snapshot.over:
+        return snapshot
+    task: Task | None = client.read(tasks.TASKS, name, final := client.finalized_hash())
+    return take_snapshot(client, name, final) if task is not None and task.status not in LIVE else None
 
 
 def follow(
     client: Client, name: bytes, timeout: float | None = None, keys: KeyWatch | None = None
 ) -> Iterator[Snapshot]:
-    """Snapshots whenever something changed, until the task is over or the time is up; ``keys`` looks meanwhile.
+    """Yield a snapshot whenever something changed, until the task is over or the time is up; ``keys`` looks
+    meanwhile."""
+    last = None
 
-    A task is over when a finalized block says so; what the best block says may be taken back by another fork.
-    """
-    deadline = None if timeout is None else time.monotonic() + timeout
-    last: Snapshot | None = None
-    while deadline is None or time.monotonic() < deadline:
+    def step() -> Generator[Snapshot, None, bool]:
+        nonlocal last
         if keys is not None:
             keys.look()
-        snapshot = take_snapshot(client, name)
-        if snapshot != last and not snapshot.over:
+        if (snapshot := look(client, name)) is not None and snapshot != last:
             last = snapshot
             yield snapshot
-        if snapshot.over and _is_over(client, name):
-            yield take_snapshot(client, name, client.finalized_hash())
-            return
-        time.sleep(POLL_SECONDS)
+        return snapshot is not None and snapshot.over
 
-
-def _is_over(client: Client, name: bytes) -> bool:
-    """Whether a finalized block ends the task; one that submitted it may not be final yet either."""
-    task: Task | None = client.read(tasks.TASKS, name, client.finalized_hash())
-    return task is not None and task.status not in LIVE
+    for event in repeat(client, step, timeout):
+        if isinstance(event, Waiting):
+            log(event)
+        else:
+            yield event
 
 
 def follow_to_end(client: Client, name: bytes, timeout: float | None = None, keys: KeyWatch | None = None) -> Snapshot:

@@ -1,10 +1,10 @@
-"""`Submitter`: an account that has models trained, for notebooks and scripts."""
+"""`Submitter`, and what ``max_fee`` means: the released interface, as adapters of `Run`."""
 
 from __future__ import annotations
 
 import tempfile
 from collections.abc import Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -12,17 +12,17 @@ from solvent.arguments import require_seed
 from solvent.client import Client
 from solvent.errors import WaitTimedOut
 from solvent.keys import seed_of
-from solvent.ml.submitter.chosen import find_chosen
-from solvent.ml.submitter.errors import NoResult, WrongRequest
-from solvent.ml.submitter.files import is_url, open_task
+from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.files import open_task
 from solvent.ml.submitter.leavers import KeyWatch
-from solvent.ml.submitter.names import find_task, keep_named, publish_name, require_public_name, suggest_name
-from solvent.ml.submitter.parts import Rule, Score, make_plan, price_parts
+from solvent.ml.submitter.names import find_task, require_public_name
+from solvent.ml.submitter.plan import Parts, Rule, Score, Single
 from solvent.ml.submitter.results import Trained, fetch_trained
+from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.snapshots import Snapshot, find_tasks, follow, follow_to_end, take_snapshot
-from solvent.ml.submitter.submission import cancel_task, prepare, submit_bundle
-from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, require_affordable, with_limit
-from solvent.ml.submitter.training import Training
+from solvent.ml.submitter.stacking import is_same_course, resumes
+from solvent.ml.submitter.submission import cancel_task
+from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, paid_for, require_affordable
 from solvent.reach import PUBLIC_ONLY, Reach
 from solvent.runtime.crypto import public_key
 
@@ -123,15 +123,9 @@ class Submitter:
         the chain, too. Raises `SubmitterError`."""
         if name:
             require_public_name(self.client, name)
-        given = self.compile(source, reach=request.hosting.reach)
-        (bundle, spec, estimate, _), locations, state = prepare(self.client, given, _hosted(source, request))
-        require_affordable(estimate.escrow, max_fee)
-        chosen = find_chosen(self.client, request.readers, public_key(self.seed))
-        task = submit_bundle(self.client, self.seed, bundle, spec, locations, state, chosen)
-        keep_named(self.client, given, task, name or suggest_name(source))
-        if name:
-            publish_name(self.client, self.seed, task, name)
-        return SubmittedTask(task, self)
+        run = Run.create(self.seed, self.client, source, SINGLE, request, name)
+        start_with_max_fee(run, max_fee, public=name)
+        return SubmittedTask(run.submit_round()[0], self)
 
     def train(
         self, source: Source, rule: Rule, request: Request = USUAL, part: int | None = None, max_fee: int | None = None
@@ -142,28 +136,13 @@ class Submitter:
         loop pays for no more. `Start.continues` with the latest part goes on after an interruption, and waits for that
         part if it is still in training. Raises `SubmitterError`.
         """
-        if part is not None and part < 1:
-            raise WrongRequest(f"`part` is {part}; it is 1 or more")
-        given, request = self.compile(source, reach=request.hosting.reach), with_limit(self.client, request)
-        plan = make_plan(self.client, given, request.start, part)
-        rule.require_measurable(given)
-        fees = price_parts(self.client, given, plan, request)
-        require_affordable(sum(fees), max_fee)
-        return self._train(Training(self.client, self.seed, given, plan, fees, _hosted(source, request)), rule)
-
-    def _train(self, training: Training, rule: Rule) -> Iterator[TrainedPart]:
-        while True:
-            if training.latest is not None:
-                name = training.latest
-                part = training.settle(name, SubmittedTask(name, self).wait())
-                score = rule.measure(training.given, part.trained.state)
-                yield TrainedPart(SubmittedTask(name, self), part.trained, score, training.paid)
-                part.require_finite()
-                if rule.is_met(score):
-                    return
-            if not training.ahead:
-                return
-            training.submit_next()
+        run = create_in_parts(self.seed, self.client, source, Parts(part, rule), request)
+        start_with_max_fee(run, max_fee)
+        return (
+            TrainedPart(SubmittedTask(one.task, self), run.trained(one), one.score, run.journal.paid)
+            for done in run.rounds()
+            for one in done.round.ranking
+        )
 
     def task(self, name: bytes | str) -> SubmittedTask:
         """A task by its id, in bytes or hex digits, or by its name. Raises `UnknownTask`."""
@@ -175,8 +154,39 @@ class Submitter:
         return [SubmittedTask(name, self) for name, _ in found]
 
 
-def _hosted(source: Source, request: Request) -> Request:
-    """The request with the place that the task was read from, if that is a URL."""
-    if not is_url(source):
-        return request
-    return replace(request, hosting=replace(request.hosting, folder=str(source)))
+def create_in_parts(
+    seed: bytes, client: Client, source: Source, plan: Parts, request: Request, steps: int | None = None,
+    batch_size: int | None = None,
+) -> Run:  # fmt: skip
+    """Create a run in parts. If the request continues a part of the same schedule, which need not have settled, that
+    is the run's first task."""
+    run = Run.create(seed, client, source, plan, request, "", steps, batch_size)
+    base, given = request.start.base, run.builder.bundle
+    if base is not None and request.start.continues is not None and request.start.first_step is None:
+        task = last = take_snapshot(client, base).task
+        if resumes(given, base, last.spec):
+            earlier = {}
+            while task.spec.first_step and (before := task.spec.base):
+                task = take_snapshot(client, before).task
+                if task.submitter != last.submitter or not is_same_course(given, task.spec):
+                    break
+                earlier[before] = paid_for(task)
+            run.adopt(base, last.spec, earlier)
+    return run
+
+
+def limit_of(run: Run, max_fee: int | None) -> tuple[int, bool]:
+    """Return the budget that ``max_fee`` means, and whether it covers fees. Raises `TooDear` if it is too little.
+
+    For one task it bounds the escrow, for parts their cost if they settle, and for other plans everything.
+    """
+    quote, covers_fees = run.quote, not isinstance(run.plan, Single | Parts)
+    uncounted = quote.deposits if isinstance(run.plan, Parts) else 0
+    needed = quote.total if covers_fees else quote.tasks + quote.deposits - uncounted
+    require_affordable(needed, max_fee)
+    return (needed if max_fee is None else max_fee) + uncounted, covers_fees
+
+
+def start_with_max_fee(run: Run, max_fee: int | None, **extras: str) -> None:
+    """Start a run within ``max_fee`` units, or else within its quote. Raises `TooDear`."""
+    run.start(*limit_of(run, max_fee), **extras)

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 
 from solvent.amounts import format_amount
 from solvent.client import Client
+from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.hosted import UPLOADED, Hosting
 from solvent.ml.submitter.needs import Needs, needs_of, reserves_for
@@ -20,7 +21,7 @@ from solvent.ml.submitter.stacking import FRESH, Part, Start, choose_part, choos
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment
-from solvent.runtime.pallets.tasks import Estimate, TaskSpec, validate_submission
+from solvent.runtime.pallets.tasks import Estimate, Task, TaskSpec, validate_submission
 from solvent.runtime.pallets.tasks.needs import BROUGHT
 from solvent.runtime.pallets.tasks.wages import least_limit
 from solvent.runtime.releases.versions import as_of
@@ -158,7 +159,8 @@ def with_limit(client: Client, request: Request) -> Request:
 def spec_of(client: Client, bundle: Bundle, request: Request, part: Part | None = None) -> TaskSpec:
     """The spec of a submission; unless told how long training may take, long enough for a slow solver. ``part`` stands
     for what the request says of the schedule."""
-    spec = bundle.spec(terms_of(client, bundle, request, part or choose_part(client, bundle, request.start)))
+    with stage("hashing the task"):
+        spec = bundle.spec(terms_of(client, bundle, request, part or choose_part(client, bundle, request.start)))
     return spec if request.training_blocks else allow_time(client, bundle, spec)
 
 
@@ -229,3 +231,15 @@ def require_affordable(fee: int, max_fee: int | None) -> None:
     """Raises `TooDear` where a submission may cost more than was allowed."""
     if max_fee is not None and fee > max_fee:
         raise TooDear(f"it may cost {format_amount(fee)}, more than `max_fee` {format_amount(max_fee)}")
+
+
+def paid_for(task: Task) -> int:
+    """What a task has cost its submitter so far: what has left its escrow, less what came back, also out of stakes that
+    others lost."""
+    back = sum(payment.amount for payment in task.payments if payment.role == tasks.PaymentRole.REFUND)
+    return task.estimate.escrow - task.escrow - back
+
+
+def most_of(estimate: Estimate) -> int:
+    """What a task costs at most if it settles: the listing fee then comes back."""
+    return estimate.escrow - estimate.listing_fee

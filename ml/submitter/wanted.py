@@ -2,26 +2,27 @@
 
 from __future__ import annotations
 
-import time
 from dataclasses import dataclass, replace
 from functools import cached_property
 from operator import attrgetter
 from typing import NamedTuple
 
 from solvent.amounts import format_amount
-from solvent.ml.submitter.chosen import Chosen, describe_readers, find_chosen, kept_keys, stays_at_home
+from solvent.ml.submitter.chosen import Chosen, describe_readers, find_chosen, stays_at_home
 from solvent.ml.submitter.equivalence import Verdict
-from solvent.ml.submitter.errors import ChainRefused, TooDear, WrongRequest
-from solvent.ml.submitter.files import keep_bundle
-from solvent.ml.submitter.names import Note, free_name, is_public, publish_name, read_notes, write_note
+from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.files import tasks_folder
+from solvent.ml.submitter.journal import Journal, find_run
+from solvent.ml.submitter.names import Note, is_public, read_notes
+from solvent.ml.submitter.plan import Single
 from solvent.ml.submitter.remembered import Call, read_fingerprint, spec_in, write_fingerprint
-from solvent.ml.submitter.submission import prepare, seal_samples, submit_bundle
-from solvent.ml.submitter.submitter import Submitter
+from solvent.ml.submitter.run import SINGLE, Run, read_plan
+from solvent.ml.submitter.snapshots import take_snapshot
+from solvent.ml.submitter.submitter import Submitter, start_with_max_fee
 from solvent.ml.submitter.terms import Offer, Request
-from solvent.runtime.codec import encode
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.tasks import Task, TaskSpec, task_id
+from solvent.runtime.pallets.tasks import Task, TaskSpec
 from solvent.runtime.parameters import TOKEN
 
 LOST = ("failed", "cancelled", "expired")
@@ -106,40 +107,30 @@ class Wanted:
         fingerprint, before = self.call.fingerprint, read_fingerprint(task)
         if not begins_alike or self.request.start.base == task:  # these weights are not its first
             fingerprint = replace(fingerprint, weights=before.weights if before else "")
-        write_fingerprint(task, fingerprint)
+        write_fingerprint(tasks_folder() / task.hex(), fingerprint)
         return task, note.name
 
-    def submit(self, most: int | None) -> tuple[bytes, str]:
-        """Put it on the market, if the price suits; returns id and name. What an interrupted call has sent, or not, is
-        sent again just as it was: the chain takes it once."""
-        client, known = self.me.client, self.known
-        chosen = find_chosen(client, self.request.readers, public_key(self.me.seed))
-        offer, locations, state = prepare(client, self.call.given, self.request)
-        _agree(offer, most, chosen)
-        spec, label = offer.spec, known.note.name if known else free_name(self.name, client)
-        if known and client.read(tasks.TASKS, known.task) is None and _is_same_work(spec_in(known.note), spec):
-            spec, chosen = spec_in(known.note), chosen and chosen._replace(keys=kept_keys(known.task))
-        elif chosen is not None:
-            spec, chosen = seal_samples(client, self.me.seed, offer.bundle, spec, chosen)
-        task = self._remember(spec, label)
-        try:
-            sent = submit_bundle(client, self.me.seed, offer.bundle, spec, locations, state, chosen)
-            if sent != task:  # somebody had copied it
-                task = self._remember(client.read(tasks.TASKS, sent).spec, label)
-        except ChainRefused:
-            if client.read(tasks.TASKS, task) is None:
-                raise
-        if self.is_named and is_public(client, self.name):
-            publish_name(client, self.me.seed, task, self.name)
-        return task, label
-
-    def _remember(self, spec: TaskSpec, label: str) -> bytes:
-        """Keep what a later call recognises the task by; returns its id."""
-        task, chain, fingerprint = task_id(spec), self.me.client.genesis_hash().hex(), self.call.fingerprint
-        keep_bundle(self.call.given, task)
-        write_fingerprint(task, fingerprint)
-        write_note(task, Note(label, chain, time.time(), fingerprint.compiled, encode(spec).hex()))
-        return task
+    def open(self, most: int | None) -> Run:
+        """Return the run of an earlier call, or start one if the price suits. What an interrupted call may have sent
+        is sent again unchanged, so that the chain takes it once."""
+        (client, seed), known, found = (self.me.client, self.me.seed), self.known, self.find()
+        if found and (folder := find_run(found[0])) and isinstance(read_plan(Journal.read(folder)), Single):
+            return Run.open(folder, seed, client)
+        run = Run.create(seed, client, self.call.given, SINGLE, self.request, self.name)
+        if known or self.is_named:  # a later call looks for this very name
+            run.journal.name = known.note.name if known else self.name
+        write_fingerprint(run.builder.bundle.folder, self.call.fingerprint)  # each task's folder gets a copy
+        if found:  # submitted by a release without runs
+            run.adopt(found[0], take_snapshot(client, found[0]).task.spec)
+            run.start(0, covers_fees=False)
+            return run
+        offer = run.quote.rounds[0][0].offer
+        _agree(offer, most, find_chosen(client, self.request.readers, public_key(seed)))
+        if known and client.read(tasks.TASKS, known.task) is None and _is_same_work(spec_in(known.note), offer.spec):
+            run.adopt(known.task, spec_in(known.note))
+        public = self.name if self.is_named and is_public(client, self.name) else ""
+        start_with_max_fee(run, most, training=self.call.fingerprint.compiled, public=public)
+        return run
 
 
 def _is_same_work(one: TaskSpec, other: TaskSpec) -> bool:

@@ -30,7 +30,7 @@ from solvent.ml.training.start_weights import find_untouched
 from solvent.ml.training.tensor_files import write_tensors
 from solvent.ml.training.tensors import Layout, Tensors
 from solvent.ml.workloads.merging import Mix, merge_program, merge_start, optimized
-from solvent.ml.workloads.shards import Held, cut_samples, deal_samples, link_common, next_steps
+from solvent.ml.workloads.samples import Held, cut_samples, deal_samples, link_common, next_steps
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.vm.check import check_program, decode_program
 from solvent.runtime.vm.program import Input, Named, Program
@@ -74,6 +74,13 @@ class Scheme:
     def count(self, number: int) -> int:
         """Rounds count from 1 for people; the start is number 0."""
         return number + (not self.alone)
+
+    def steps_of(self, number: int, steps: int) -> tuple[int, int]:
+        """First and last step of a round, in a schedule of so many."""
+        if self.is_start(number):
+            return 0, self.alone
+        shared, place = steps - self.alone, number - bool(self.alone)
+        return self.alone + shared * place // self.rounds, self.alone + shared * (place + 1) // self.rounds
 
     def read_by(self, number: int) -> range:
         """The rounds whose ends the merge before a round reads, the latest first."""
@@ -133,11 +140,7 @@ class Course:
 
     def steps_of(self, number: int) -> tuple[int, int]:
         """First and last step of a round, which counts from 0."""
-        alone, rounds = self.scheme.alone, self.scheme.rounds
-        if self.scheme.is_start(number):
-            return 0, alone
-        steps, place = self.whole.record.steps - alone, number - bool(alone)
-        return alone + steps * place // rounds, alone + steps * (place + 1) // rounds
+        return self.scheme.steps_of(number, self.whole.record.steps)
 
     def length_of(self, number: int) -> int:
         """Steps of a round; some have one more than others."""

@@ -7,11 +7,11 @@ from collections.abc import Collection
 from functools import cached_property
 from pathlib import Path
 
+from solvent.ml.submitter.results import Base
 from solvent.ml.training.hashing import hash_tensors, join_roots
 from solvent.ml.training.partial_checkpoints import note_roots
 from solvent.ml.training.tensor_files import parse_tensors, write_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors
-from solvent.ml.workloads.merging import Base
 
 FROZEN_FILE = "frozen"
 

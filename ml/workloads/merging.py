@@ -11,11 +11,11 @@ that it was made of, too.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from typing import NamedTuple
 
 from solvent.ml.capture.builder import Builder, Ref
-from solvent.ml.submitter.results import MODEL
+from solvent.ml.submitter.results import MODEL, Base
 from solvent.ml.training.tensors import Layout, Tensors, layout_of
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.pallets import proofs
@@ -101,14 +101,6 @@ def prefixed(part: int, name: str) -> str:
 def merge_start(layout: Layout, ends: Sequence[Tensors], mix: Mix) -> Tensors:
     """The tensors that the merge reads, from the states in which its tasks ended."""
     return {full: ends[part][name] for full, part, name in read_by_merge(layout, mix)}
-
-
-class Base(NamedTuple):
-    """A task that is merged, the state in which it ended, and the roots of the tensors of that."""
-
-    task: bytes
-    end: Tensors
-    roots: Mapping[str, bytes]
 
 
 def trace_ends(task: bytes, layout: Layout, bases: Sequence[Base], mix: Mix) -> list[proofs.TraceStart]:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.ml.submitter.needs import find_solvers
-from solvent.ml.submitter.parts import most_of
+from solvent.ml.submitter.terms import most_of
 from solvent.ml.training.local import programs, time_step
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import Estimate

@@ -16,7 +16,7 @@ from pathlib import Path
 from typing import Final, Literal
 
 from solvent.ml.submitter.errors import WrongRequest
-from solvent.ml.training.bundle import RECORD_FILE, Bundle
+from solvent.ml.training.bundle import Bundle
 from solvent.ml.workloads.course import Course, Scheme, find_frozen, layout_of_state
 from solvent.ml.workloads.merging import Mix, read_by_merge
 from solvent.runtime.pallets.proofs.lineage import MOST_ORIGINS
@@ -45,24 +45,23 @@ Compile = Callable[[Path, int], Bundle]
 def plan_course(
     compile_for: Compile, folder: Path, shards: int, rounds: int | None = None, merging: Merging | None = None
 ) -> Course:
-    """The course of a training whose files lie in ``folder``, as it was begun if it was. Without ``merging``, what
+    """The course of a training whose files lie in ``folder``. Without ``merging``, what
     suits the training, and without ``rounds`` as many as suit that. Raises `WrongRequest`."""
-    is_begun = (folder / WHOLE / RECORD_FILE).exists()
-    whole = Bundle.open(folder / WHOLE) if is_begun else compile_for(folder / WHOLE, shards)
-    if is_begun:
-        begun: Merging = MOMENTUM if (folder / UNDIVIDED / RECORD_FILE).exists() else MEAN
-        if merging not in (None, begun):
-            raise WrongRequest(f"this training began with merges by {begun}, and cannot go on with {merging}")
-        merging = begun
-    merging = merging or suited_merging(whole, shards)
-    rounds = rounds or min(ROUNDS[merging], max(1, whole.record.steps // LEAST_STEPS))
+    whole = compile_for(folder / WHOLE, shards)
+    scheme = make_scheme(whole.record.steps, shards, rounds, merging or suited_merging(whole, shards))
+    return Course(whole, scheme, folder, compile_for(folder / UNDIVIDED, 1) if scheme.alone else None)
+
+
+def make_scheme(steps: int, shards: int, rounds: int | None, merging: Merging) -> Scheme:
+    """Divide so many steps into rounds. Raises `WrongRequest`."""
+    if merging not in ROUNDS:
+        raise WrongRequest(f"`merging` is {merging!r}; it is {MEAN} or {MOMENTUM}")
+    rounds = rounds or min(ROUNDS[merging], max(1, steps // LEAST_STEPS))
     if merging == MEAN:
-        return Course(whole, Scheme(shards, rounds), folder)
+        return Scheme(shards, rounds)
     if 2 * shards > MOST_ORIGINS:
         raise WrongRequest(f"merges of {shards} shards have no momentum: at most {MOST_ORIGINS // 2} can")
-    undivided = Bundle.open(folder / UNDIVIDED) if is_begun else compile_for(folder / UNDIVIDED, 1)
-    alone = max(1, round(ALONE * whole.record.steps))
-    return Course(whole, Scheme(shards, rounds, alone, _momentum(shards)), folder, undivided)
+    return Scheme(shards, rounds, max(1, round(ALONE * steps)), _momentum(shards))
 
 
 def suited_merging(whole: Bundle, shards: int) -> Merging:

@@ -1,117 +1,194 @@
-"""A compiled task cut into shards: the same programs, each with its part of the samples."""
+"""The plan `Shards`: data-parallel training in rounds, each of which starts from a merge of the one before.
+
+A round starts from the proofs of the last one, before they settle. The chain knows nothing of rounds, only which tasks
+each task was made of.
+"""
 
 from __future__ import annotations
 
-import os
-import shutil
-from dataclasses import dataclass, field
-from functools import lru_cache
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, replace
+from functools import cached_property
 from pathlib import Path
 
-import numpy as np
-
+from solvent.client import Client
+from solvent.ml.submitter.budget import estimate_fees
+from solvent.ml.submitter.builder import Builder, Compile, make_builder
 from solvent.ml.submitter.errors import WrongRequest
-from solvent.ml.training.atomic_files import write_atomically
-from solvent.ml.training.bundle import DATA_FILE, HOME_FILE, RECORD_FILE, SCALARS_FILE, START_FILE, TEST_FILE, Bundle
-from solvent.ml.training.data import data_root_of
-from solvent.ml.training.job import epoch_order
-from solvent.ml.training.tensor_files import map_tensors, write_tensors
+from solvent.ml.submitter.files import kept_bundle
+from solvent.ml.submitter.plan import NEVER, Finished, Job, Plan, Round, Rule, Schedules
+from solvent.ml.submitter.results import Base, End, fetch_end
+from solvent.ml.submitter.stacking import FRESH
+from solvent.ml.submitter.submission import Submission, prepare
+from solvent.ml.submitter.terms import Offer, Request, make_offer
+from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.hashing import note_root
+from solvent.ml.training.partial_checkpoints import note_roots
+from solvent.ml.training.proof import INTERIM
 from solvent.ml.training.tensors import Tensors
-from solvent.runtime.codec import encode, replace
-from solvent.runtime.vm.job import DataSource
-from solvent.runtime.vm.program import Program
+from solvent.ml.workloads.course import Course, Scheme, layout_of_state
+from solvent.ml.workloads.kept import KeptEnds
+from solvent.ml.workloads.merging import merge_program, trace_ends
+from solvent.ml.workloads.plan import MEAN, MOMENTUM, Merging, make_scheme, plan_course
+from solvent.ml.workloads.samples import make_room
+from solvent.runtime import codec
+from solvent.runtime.pallets import proofs, system, tasks
+from solvent.runtime.pallets.tasks.needs import BROUGHT
+from solvent.runtime.weights import CALLS
 
-FIRST = "first"
-"""The folder of a shard before its first round, in the workload's."""
-DEALT = "dealt"
-"""That of the samples which were dealt last."""
+MERGED = "merged"
+"""The key of the last merge. A shard's is its number, from 1."""
 
 
 @dataclass(frozen=True)
-class Held(Bundle):
-    """A bundle whose start is in memory: a round's tasks share most of it, which is written and hashed for none."""
+class Shards(Plan):
+    """Let ``count`` solvers train side by side, each on its own samples, ``until`` the model is good enough. By
+    default the number of ``rounds`` and their ``merging``, ``"mean"`` or ``"momentum"``, suit the optimizer."""
 
-    tensors: Tensors = field(compare=False)
+    count: int = 4
+    rounds: int | None = None
+    merging: Merging | None = None
+    until: Rule = NEVER
+    quorum: int | None = None
+    """How many shards a round needs; by default three quarters."""
 
     @property
-    def start(self) -> Tensors:
-        return dict(self.tensors)
+    def rule(self) -> Rule:
+        return self.until
+
+    def count_required(self, jobs: int) -> int:
+        return min(jobs, self.quorum or self.count - self.count // 4)
+
+    def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
+        steps, number = len(schedules[""]), len(done)
+        scheme = make_scheme(steps, self.count, self.rounds, self.merging or MEAN)
+        if done and MERGED in done[-1].tasks:
+            return []
+        if number not in scheme.numbers or (done and self.until.is_met(done[-1].score)):
+            return [Job(1, MERGED)]
+        until = scheme.steps_of(number, steps)[1]
+        return [Job(until, str(shard + 1), is_interim=True) for shard in scheme.shards_of(number)]
 
 
-def cut_samples(whole: Bundle, folder: Path, parts: int) -> list[Bundle]:
-    """The bundle in ``parts``, each in a folder of its own: part k has every ``parts``-th sample from the k-th on, so
-    that samples which lie in order are spread evenly. Raises `WrongRequest` where there are too few."""
-    record = whole.record
-    least = record.samples // parts
-    if least < record.batch_size:
-        raise WrongRequest(
-            f"{record.samples:,} samples in {parts} parts leave {least:,} for each, and a batch has "
-            f"{record.batch_size:,}: use fewer parts"
-        )
-    return [_cut(whole, folder / f"shard-{part}" / FIRST, slice(part, None, parts)) for part in range(parts)]
+def _shard_of(job: Job) -> int:
+    return 0 if job.key == MERGED else int(job.key) - 1
 
 
-def deal_samples(whole: Bundle, folder: Path, places: range) -> Bundle:
-    """The bundle with the samples at some ``places`` of one order, in which pass follows pass, each shuffled. It lasts
-    until others are dealt in that folder."""
-    record = whole.record
-    passes, within = np.divmod(np.arange(places.start, places.stop, places.step), record.samples)
-    rows = [_shuffle(record.data_root, record.samples, int(one))[within[passes == one]] for one in np.unique(passes)]
-    return _cut(whole, folder / DEALT, np.sort(np.concatenate(rows)))
+@dataclass
+class ShardBuilder(Builder):
+    """Builds tasks that start from a merge, and keeps the merged states on disk: nodes prune them in time."""
+
+    course: Course
+
+    @cached_property
+    def _kept(self) -> KeptEnds:
+        return KeptEnds(self.folder / "ends", self.course.frozen)
+
+    @property
+    def _scheme(self) -> Scheme:
+        return self.course.scheme
+
+    @cached_property
+    def _blank(self) -> Base:
+        """Stands for the end of any task, in prices."""
+        state = note_roots(self.bundle.blank_state())
+        return Base(bytes(32), state, dict.fromkeys(state, bytes(32)))
+
+    @cached_property
+    def _prices(self) -> dict[tuple[object, ...], tuple[Offer, int]]:
+        return {}
+
+    def name(self, job: Job, number: int) -> str:
+        if job.key == MERGED or self._scheme.is_start(number):
+            return f".{MERGED if job.key == MERGED else 'start'}"
+        return f".{self._scheme.count(number)}.{job.key}"
+
+    def title(self, number: int, done: Round) -> str:
+        return "the last merge" if MERGED in done.tasks else self._scheme.title(number)
+
+    def _merged(self, job: Job, done: Sequence[Round], is_blank: bool = False) -> list[dict[int, Base]]:
+        """Return the ends that a job's merge reads, by round and shard."""
+        read = done[-1:] if job.key == MERGED else [done[number] for number in self._scheme.read_by(len(done))]
+        return [
+            {_shard_of(one.job): self._blank if is_blank else self.read_end(one) for one in past.tasks.values()}
+            for past in read
+        ]
+
+    def _build(self, job: Job, number: int, merged: Sequence[Mapping[int, Base]]) -> tuple[Bundle, Request]:
+        ends = [_states_of(one) for one in merged]
+        if job.key == MERGED:  # it has one empty step
+            return self.course.final_bundle(ends[0]), replace(self.request, audits=None, checkpoint_interval=None)
+        return self.course.bundle(number, _shard_of(job), *ends), self.request
+
+    def prepare(self, job: Job, done: Sequence[Round], seed: int) -> tuple[Bundle, Submission, int]:
+        bundle, request = self._build(job, len(done), self._merged(job, done))
+        offer, locations, state = prepare(self.client, bundle, request)
+        if job.is_interim:
+            offer = offer._replace(spec=codec.replace(offer.spec, salt=INTERIM + offer.spec.salt[len(INTERIM) :]))
+        return bundle, Submission(offer, locations, state), self._scheme.seed(seed, len(done), _shard_of(job))
+
+    def complete(self, task: bytes, job: Job, done: Sequence[Round], bundle: Bundle) -> Sequence[codec.Record]:
+        if not done:
+            return ()
+        make_room(bundle, kept_bundle(task) or bundle)
+        if self.client.read(tasks.TASKS, task).status in tasks.OVER:
+            return ()
+        calls = trace_ends(task, layout_of_state(bundle), *self.course.order(self._merged(job, done), _shard_of(job)))
+        return calls[len(self.client.read(proofs.ORIGINS, task) or ()) :]
+
+    def price(self, job: Job, done: Sequence[Round]) -> tuple[Offer, int]:
+        """Return a job's offer and its fees. Jobs of one length that merge as many ends share them."""
+        merged = self._merged(job, done, is_blank=True)
+        kind = (job.key == MERGED or self.course.length_of(len(done)), *map(len, merged))
+        if kind not in self._prices:
+            bundle, request = self._build(job, len(done), merged)
+            init, traces = self.bundle.record.init, list[tuple[int, int]]()
+            if merged:
+                bases, mix = self.course.order(merged, 0)
+                init = codec.encode(merge_program(self.course.layout, mix))
+                for call in trace_ends(bytes(32), self.course.layout, bases, mix):
+                    weight = CALLS["proofs.trace_start"] + CALLS["proofs.trace_start.tensor"] * len(call.tensors)
+                    traces.append((len(codec.encode(call)), weight))
+            shards = 1 if self._scheme.is_start(len(done)) else self._scheme.shards
+            fees = estimate_fees(self.client, request, self.bundle, init, shards, traces)
+            self._prices[kind] = make_offer(self.client, bundle, request), fees
+        return self._prices[kind]
+
+    def _download(self, task: bytes, end: End) -> Base:
+        if (base := self._kept.read(task, end.root.hex())) is None:
+            have, layout = self._kept.common or self.course.brought, None if end.is_settled else self.course.layout
+            state, roots = fetch_end(self.client, task, end, have, layout)
+            base = Base(task, {name: note_root(array, roots[name]) for name, array in state.items()}, roots)
+            self._kept.keep(base, end.root.hex())
+        return base
+
+    def read_end(self, finished: Finished) -> Base:
+        if finished.root not in self._ends and (kept := self._kept.read(finished.task, finished.root.hex())):
+            self._ends[finished.root] = kept
+        return super().read_end(finished)
+
+    def score(self, arrived: Mapping[str, Finished], threads: int) -> Round:
+        ends = {_shard_of(one.job): self.read_end(one).end for one in arrived.values()}
+        state = ends[0] if MERGED in arrived else self.course.merged(ends)
+        return Round(dict(arrived), self.plan.rule.measure(self.bundle, state, threads))
+
+    def release(self, done: Sequence[Round]) -> None:
+        super().release(done)
+        self._kept.leave([one.root.hex() for past in done[-2:] for one in past.tasks.values()])
 
 
-@lru_cache(maxsize=2)
-def _shuffle(root: bytes, samples: int, number: int) -> np.ndarray:
-    return epoch_order(DataSource(root, samples, (), root, 1), number)
+def _states_of(ends: Mapping[int, Base]) -> dict[int, Tensors]:
+    return {shard: base.end for shard, base in ends.items()}
 
 
-def _cut(whole: Bundle, folder: Path, rows: slice | np.ndarray) -> Bundle:
-    layout = {one.name: (one.dtype, (whole.record.samples, *one.shape)) for one in whole.record.fields}
-    fields = {name: array[rows] for name, array in map_tensors(whole.data_file, layout).items()}
-    write_tensors(folder / DATA_FILE, fields)
-    link_common(whole, folder, SCALARS_FILE, START_FILE)
-    count = len(next(iter(fields.values())))
-    record = replace(whole.record, samples=count, data_root=data_root_of(fields, whole.record.fields))
-    write_atomically(folder / RECORD_FILE, encode(record))
-    return Bundle.open(folder)
-
-
-def next_steps(shard: Bundle, folder: Path, first: int, steps: int, merge: Program | None, start: Tensors) -> Bundle:
-    """The bundle of a shard's next round: ``steps`` of the schedule from step ``first`` on, after the state that a
-    ``merge`` program makes of the tensors ``start``; without one, these are the weights that the file brings."""
-    record, width = shard.record, len(shard.record.scalar_names)
-    rows = np.frombuffer(shard.scalars, "<f4").reshape(record.steps, width)[first : first + steps]
-    folder.mkdir(parents=True, exist_ok=True)
-    link_common(shard, folder, DATA_FILE)
-    write_atomically(folder / SCALARS_FILE, rows.tobytes())
-    if merge is None:
-        link(shard.folder / START_FILE, folder / START_FILE)
-    else:
-        record = replace(record, init=encode(merge))
-    record = replace(record, steps=steps)
-    write_atomically(folder / RECORD_FILE, encode(record))
-    return Held(folder, record, start)
-
-
-def link_common(bundle: Bundle, folder: Path, *others: str) -> None:
-    """Have in a folder what scores a task's model and makes it whole, and ``others`` of its files."""
-    at_home = [HOME_FILE] if (bundle.folder / HOME_FILE).exists() else []
-    for name in (TEST_FILE, *at_home, *others):
-        link(bundle.folder / name, folder / name)
-
-
-def make_room(bundle: Bundle, kept: Bundle) -> None:
-    """Drop the samples of a task that is on chain, also where it is ``kept``: the workload has them, and they would lie
-    there for every shard of every round."""
-    for one in (bundle, kept):
-        (one.folder / DATA_FILE).unlink(missing_ok=True)
-    link_common(bundle, kept.folder)
-
-
-def link(source: Path, target: Path) -> None:
-    """The same file in another folder; nobody writes to it."""
-    target.unlink(missing_ok=True)
-    try:
-        os.link(source, target)
-    except OSError:  # another disk, or one without links
-        shutil.copyfile(source, target)
+@make_builder.register
+def _make_builder(plan: Shards, client: Client, folder: Path, request: Request, compile_for: Compile) -> Builder:
+    if request.start != FRESH:
+        raise WrongRequest("shards begin with the file's weights, or go on with a task of theirs (`--continue TASK`)")
+    if (version := client.read(system.RUNTIME_VERSION)) < BROUGHT.since:
+        raise WrongRequest(f"merging shards needs runtime version {BROUGHT.since}, and this network runs {version}")
+    course = plan_course(
+        lambda path, count: compile_for(path, count, ()), folder, plan.count, plan.rounds, plan.merging
+    )
+    plan = replace(plan, rounds=course.scheme.rounds, merging=MOMENTUM if course.scheme.momentum else MEAN)
+    return ShardBuilder(plan, client, folder, request, {"": course.whole}, course)

@@ -17,7 +17,6 @@ from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy import packs
 from solvent.ml.submitter.chosen import change_keys, find_chosen, readable_blobs
 from solvent.ml.submitter.files import capture, keep_bundle
-from solvent.ml.submitter.parts import Rule
 from solvent.ml.submitter.results import fetch_final_state
 from solvent.ml.submitter.stacking import Start
 from solvent.ml.submitter.submission import prepare, submit_bundle
@@ -122,19 +121,18 @@ def test_frozen_weights_go_to_the_node_once_and_to_each_worker_once_in_a_whole_w
     for name in HONEST:
         stage.enter(name, SolverStrategy(), 4)
     chain, moved = stage.market.chain, count_moved(stage.market, monkeypatch)
-    workload = make_workload(chain, seed(SUBMITTER), bundle, market.folder / "rounds", TALES["a cheat in a merge"])
-    workload.request, workload.rest = replace(workload.request, readers=readers), stage.turn
-    list(workload.run(Rule()))
-    merged = workload.finish()
-    assert workload.holds(merged)
-    state = workload.result(merged).state
+    workload = make_workload(
+        chain, seed(SUBMITTER), bundle, TALES["a cheat in a merge"], replace(REQUEST, readers=readers)
+    )
+    workload.client.turn = stage.turn
+    state, merged = workload.result().state, workload.result().name
 
     workers = [path for path in (market.folder / "people").iterdir() if (path / DOWNLOADS).exists()]
     opened = len(workers) if readers else 0  # what comes in the open is checked as a blob
     result = 0 if readers else 1  # the last merge in a whole file, which release 0.1.0 can fetch
     assert moved == {"sent": 1 + result, "fetched": len(workers), "hashed": 1 + opened}
     assert max(path.stat().st_size for path in market.folder.rglob("step-*")) < FROZEN_BYTES / 8
-    assert sum(path.stat().st_size for path in (market.folder / "rounds/ends").iterdir()) < 1.5 * FROZEN_BYTES
+    assert sum(path.stat().st_size for path in (workload.folder / "ends").iterdir()) < 1.5 * FROZEN_BYTES
     assert (
         compute_state_root({name: array.copy() for name, array in state.items()})
         == stage.market.task(merged).final_root

@@ -2,30 +2,27 @@
 
 from __future__ import annotations
 
+import gc
 import re
-import time
 from dataclasses import replace
 from pathlib import Path
-from types import SimpleNamespace
 from typing import cast
 
 import pytest
+from click.testing import CliRunner
 
 from solvent.amounts import format_amount
-from solvent.bench.market.shards import HONEST, REQUEST, SOURCE, VERIFIERS
-from solvent.cli.task.parallel import Wishes, continues_shards, train_in_shards
-from solvent.cli.task.watch import TaskBars
+from solvent.bench.market.shards import HONEST, REQUEST, SOURCE, VERIFIERS, InTurns
+from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter import Submitter
 from solvent.ml.submitter.errors import TooDear, WrongRequest
-from solvent.ml.submitter.parts import Rule
-from solvent.ml.submitter.snapshots import find_tasks, take_snapshot
+from solvent.ml.submitter.journal import list_runs
+from solvent.ml.submitter.snapshots import find_tasks
 from solvent.ml.submitter.stacking import Start
-from solvent.ml.submitter.training import paid_for
-from solvent.ml.workloads import workload
-from solvent.ml.workloads.together import Division, open_workload, train_together
-from solvent.ml.workloads.workload import Round
+from solvent.ml.submitter.terms import paid_for
+from solvent.ml.workloads.released import Division, Round, train_together
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups
 from solvent.runtime.parameters import TOKEN
@@ -43,43 +40,42 @@ def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> DirectStage:
     for name in HONEST:
         stage.enter(name, SolverStrategy(), 4)
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
-    monkeypatch.setattr(workload, "time", SimpleNamespace(sleep=lambda _: stage.turn(), monotonic=time.monotonic))
+    for module in ("train", "market"):
+        monkeypatch.setattr(f"solvent.cli.task.{module}.Client", lambda url: InTurns(stage.market.chain, stage.turn))
     return stage
 
 
-def test_one_trainer_begins_and_the_same_command_goes_on(
-    tmp_path: Path, stage: DirectStage, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_one_trainer_begins_and_the_same_command_goes_on(tmp_path: Path, stage: DirectStage) -> None:
     file = tmp_path / "model.py"
     file.write_text(SOURCE)
-    division, wishes = Division(4, 2, "momentum", 40), Wishes(None, True, tmp_path / "model.safetensors", False)
-    with Submitter(SUBMITTER, cast(Client, stage.market.chain)) as me:
-        train_in_shards(me, file, division, REQUEST, Rule(), wishes, ())
-        said = " ".join(capsys.readouterr().out.split())
+    division, out = Division(4, 2, "momentum", 40), tmp_path / "model.safetensors"
+    typed = ["train", str(file), "--parallel", "4", "--rounds", "2", "--merge", "momentum", "--steps", "40"]
+    typed += ["--price-limit", "100", "--suri", SUBMITTER, "--yes", "--out", str(out)]
+    with Submitter(SUBMITTER, cast(Client, InTurns(stage.market.chain, stage.turn))) as me:
+        said = " ".join(CliRunner().invoke(command, typed, catch_exceptions=False).output.split())
         assert "One trainer does the first 2 steps, with the whole batch" in said
         assert "4 shards train 38 steps each, on batches of 5 of their own samples, and are merged 2 times with" in said
-        assert re.search(r"One trainer has done the first 2 steps .* Round 1 is merged .* Round 2 is merged", said)
-        assert wishes.out.exists()
+        assert re.search(r"Finished the start .* Finished round 1 .* Finished round 2 .* Finished the last merge", said)
+        assert out.exists()
         tasks = find_tasks(me.client)
         assert len(tasks) == 1 + 4 + 4 + 1
         calls = BALANCE - stage.market.wealth(SUBMITTER) - sum(paid_for(task) for _, task in tasks)
         (foretold,) = re.findall(r"costs up to ([\d.]+) SOLV in fees", said)
         assert calls <= float(foretold) * TOKEN < 1.5 * calls
         assert f"and {format_amount(calls)} in fees" in said
-        first, task = tasks[-1]
-        with TaskBars(["shard 1"], 40, is_quiet=True) as bars:
-            bars.show("shard 1", take_snapshot(me.client, first))
-            assert bars.progress.tasks[0].fields["cost"] == format_amount(paid_for(task))
+        first, listed = tasks[-1][0], " ".join(CliRunner().invoke(command, ["list"]).output.split())
+        assert "model Shards finished 10" in listed
         begun, rounds = replace(REQUEST, start=Start(continues=first)), list[Round]()
-        train_in_shards(me, file, division, begun, Rule(), wishes, ())
+        assert CliRunner().invoke(command, [*typed, "--continue", "0x" + first.hex()]).exit_code == 0
         trained = train_together(me, str(file), division, request=begun, tell=rounds.append)
         assert len(find_tasks(me.client)) == len(tasks), "nothing is trained or paid for twice"
-        assert (trained.name, [one.number for one in rounds]) == (tasks[0][0], [2]), "the same from a program"
-        assert trained.accuracy() == rounds[0].score.accuracy
+        assert (trained.name, rounds) == (tasks[0][0], []), "the same from a program"
+        assert f"test accuracy {trained.accuracy():.2%}" in said.split("Finished round 2")[1].split("Submitted")[0]
         with pytest.raises(TooDear, match="more than `max_fee`"):
             train_together(me, file, division, request=REQUEST, max_fee=10)
         assert len(find_tasks(me.client)) == len(tasks)
-        assert len(list((tmp_path / "home/solvent/workloads").iterdir())) == 1, "nothing stays of what was too dear"
+        gc.collect()
+        assert len(list((tmp_path / "home/solvent/runs").iterdir())) == 1, "nothing stays of what was too dear"
 
 
 def test_who_goes_on_without_the_options_keeps_readers_division_and_bound(tmp_path: Path, stage: DirectStage) -> None:
@@ -88,16 +84,14 @@ def test_who_goes_on_without_the_options_keeps_readers_division_and_bound(tmp_pa
 
     file, readers = tmp_path / "model.py", tuple(to_ss58(account(f"//{name}")) for name in (*HONEST, *VERIFIERS))
     file.write_text(SOURCE + "MAPPED = True")
-    with Submitter(SUBMITTER, cast(Client, stage.market.chain)) as me:
+    with Submitter(SUBMITTER, cast(Client, InTurns(stage.market.chain, stage.turn))) as me:
         closed, division = replace(REQUEST, readers=readers), Division(2, 2, "mean", 4, 8)
         with pytest.raises(KeyboardInterrupt):
             train_together(me, file, division, request=closed, max_fee=50 * TOKEN, tell=interrupt)
         bare = replace(REQUEST, start=Start(continues=find_tasks(me.client)[0][0]))
-        assert continues_shards(bare)
-        with open_workload(me, file, Division(), bare) as found:
-            assert found.purse.most == 50 * TOKEN
         with pytest.raises(WrongRequest, match="began with 2 rounds, and cannot go on with 3"):
             train_together(me, file, Division(rounds=3), request=bare)
         trained = train_together(me, file, request=bare)
+        assert [run.limit for run in list_runs().values()] == [50 * TOKEN]
         assert [groups.is_closed(stage.state, name) for name, _ in find_tasks(me.client)] == [True] * 5
         assert trained.model()["0.weight"].shape == (8, 6), "the last merge has what stayed at home"

@@ -7,18 +7,20 @@ import math
 import shlex
 import shutil
 from collections.abc import Callable
-from contextlib import nullcontext
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
 
+from solvent.bench.market.shards import InTurns
 from solvent.cli.task.main import command
-from solvent.cli.task.restart import command_line
+from solvent.cli.task.train import explaining_resume
 from solvent.client import Client
+from solvent.ml.submitter import run, snapshots
 from solvent.ml.submitter.files import capture
-from solvent.ml.submitter.snapshots import Snapshot, take_snapshot
+from solvent.ml.submitter.snapshots import Snapshot
 from solvent.ml.submitter.submission import submit_bundle
 from solvent.ml.training.bundle import RECORD_FILE, Bundle
 from solvent.runtime.codec import encode, replace
@@ -61,7 +63,8 @@ def shared(tmp_path_factory: pytest.TempPathFactory) -> Market:
 @pytest.fixture
 def market(shared: Market, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
     """The commands talk to a chain in this process, whose workers get their turns while a command waits."""
-    monkeypatch.setattr("solvent.cli.task.train.Client", lambda url: nullcontext(shared.chain))
+    monkeypatch.setattr("solvent.cli.task.train.Client", lambda url: InTurns(shared.chain))
+    monkeypatch.setattr(run, "Client", lambda url: InTurns(shared.chain))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     monkeypatch.chdir(tmp_path)
     wait_by(monkeypatch, shared, lambda name: shared.run_until(name, "settled"))
@@ -71,12 +74,12 @@ def market(shared: Market, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> M
 def wait_by(monkeypatch: pytest.MonkeyPatch, market: Market, wait: Callable[[bytes], object]) -> None:
     """What happens while the command follows a task."""
 
-    def watch(client: Client, name: bytes, label: str, is_quiet: bool, seed: bytes) -> Snapshot:
-        if market.task(name).status != "settled":
+    def look(client: Client, name: bytes) -> Snapshot | None:
+        if market.task(name).status not in tasks.OVER:
             wait(name)
-        return take_snapshot(client, name)
+        return snapshots.look(client, name)
 
-    monkeypatch.setattr("solvent.cli.task.train.watch_task", watch)
+    monkeypatch.setattr(run, "look", look)
 
 
 def train(bundle: Bundle, *arguments: object) -> Result:
@@ -145,13 +148,19 @@ def test_an_interrupted_training_goes_on_by_the_command_that_it_names(
     wait_by(monkeypatch, market, interrupt)
     stopped = train(bundle, "--part", 2, "--stop-at", 0.9)
     assert stopped.exit_code == 130
-    again = shlex.split(next(line for line in stopped.stderr.splitlines() if "solvent task train" in line))
-    assert again[-2:] == ["--continue", "0x" + waited[1].hex()]
-    told = document(CliRunner().invoke(command, again[2:]))
+    again = shlex.split(stopped.stderr.splitlines()[-1])
+    assert again[:3] == ["solvent", "task", "resume"]
+    resumed = document(CliRunner().invoke(command, [*again[2:], "--json"]))
+    assert (resumed["reached"], [one["task"] for one in resumed["parts"]]) == (
+        True,
+        ["0x" + x.hex() for x in waited[:2]],
+    )
+    options = ("--part", 2, "--stop-at", 0.9, "--continue", "0x" + waited[1].hex())
+    told = document(train(bundle, *options))
     assert (told["reached"], told["step"], len(told["parts"])) == (True, 4, 1)
     assert int(told["paid"]) == paid_for(market, *waited[:2]), "the part before the interruption counts"
     assert count_tasks(market) == known + 2, "the part in training was waited for, not submitted again"
-    assert document(CliRunner().invoke(command, again[2:]))["task"] == told["task"]
+    assert document(train(bundle, *options))["task"] == told["task"]
     assert count_tasks(market) == known + 2, "nor does a good model cost anything more"
 
 
@@ -159,23 +168,19 @@ def test_an_interrupted_training_goes_on_by_the_command_that_it_names(
 def test_who_interrupts_a_submission_is_told_how_not_to_pay_for_it_twice(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch, is_late: bool
 ) -> None:
+    known = count_tasks(market)
+
     def submit(*arguments: Any) -> bytes:
         if is_late:
             submit_bundle(*arguments)
         raise KeyboardInterrupt
 
     with monkeypatch.context() as patches:
-        patches.setattr("solvent.ml.submitter.training.submit_bundle", submit)
+        patches.setattr(run, "submit_bundle", submit)
         stopped = train(bundle, "--part", 2, "--stop-at", 0)
-    lines = [shlex.split(line) for line in stopped.stderr.splitlines() if "solvent task train" in line]
-    if not is_late:
-        assert "may still reach the chain" in stopped.stderr
-        assert ["--continue" in line for line in lines] == [True, False]
-        return
-    (again,) = lines
-    known = count_tasks(market)
-    assert document(CliRunner().invoke(command, again[2:]))["reached"]
-    assert count_tasks(market) == known
+    again = shlex.split(stopped.stderr.splitlines()[-1])
+    assert document(CliRunner().invoke(command, [*again[2:], "--json"]))["reached"]
+    assert count_tasks(market) == known + 1
 
 
 @pytest.mark.extended
@@ -203,9 +208,9 @@ def test_after_a_part_that_came_to_nothing_the_named_command_does_it_anew(
     assert (broken.exit_code, "cancelled" in broken.stderr) == (1, True)
     assert not balances.held(market.chain.chain.state, account(SUBMITTER), tasks.escrow_reason(waited[1]))
     again = shlex.split(broken.stderr.splitlines()[-1])
-    assert again[-4:] == ["--continue", "0x" + waited[0].hex(), "--first-step", "2"]
-    told = document(CliRunner().invoke(command, again[2:]))
-    assert (told["reached"], told["step"], len(told["parts"])) == (True, 4, 1)
+    assert "resume with a higher --budget" in CliRunner().invoke(command, again[2:]).stderr, "its listing fee is lost"
+    told = document(CliRunner().invoke(command, [*again[2:], "--budget", "1", "--json"]))
+    assert (told["reached"], told["step"], len(told["parts"])) == (True, 4, 2)
     assert told["loss"] < 0.6
 
 
@@ -230,9 +235,9 @@ def test_a_part_that_became_dearer_than_agreed_is_not_submitted(
     market: Market, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     known = count_tasks(market)
-    monkeypatch.setattr("solvent.cli.task.train.price_parts", lambda client, given, plan, options: [1] * len(plan.ends))
+    monkeypatch.setattr("solvent.ml.submitter.builder.most_of", lambda estimate: 1)
     refused = train(bundle, "--part", 2)
-    assert (refused.exit_code, "by now, not 0.000000001 SOLV" in refused.stderr) == (1, True)
+    assert (refused.exit_code, "resume with a higher --budget" in refused.stderr) == (1, True)
     assert count_tasks(market) == known
 
 
@@ -240,7 +245,9 @@ def test_the_held_out_loss_of_a_model_that_knows_nothing_is_the_entropy_of_its_c
     assert bundle.held_out_loss(bundle.blank_state()) == pytest.approx(math.log(2))
 
 
-def test_a_repeated_command_hides_secrets() -> None:
-    typed = ("a b.py", "--continue=0x12", "--suri", "legal winner thank", "--part", "2")
-    assert command_line(typed, None) == "solvent task train 'a b.py' --continue=0x12 --suri SECRET --part 2"
-    assert command_line(typed, ("--continue", "0x34")).endswith("'a b.py' --suri SECRET --part 2 --continue 0x34")
+@pytest.mark.parametrize("secret", ["legal winner thank", "//Alice///password", "0x" + "12" * 32])
+def test_the_command_that_resumes_hides_secrets(secret: str, capsys: pytest.CaptureFixture[str]) -> None:
+    named: Any = SimpleNamespace(name="a b")
+    with pytest.raises(SystemExit, match="130"), explaining_resume(named, secret):
+        raise KeyboardInterrupt
+    assert capsys.readouterr().err.endswith("solvent task resume 'a b' --suri SECRET\n")

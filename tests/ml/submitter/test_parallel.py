@@ -11,14 +11,11 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
+from solvent import Run, Shards, Sweep
 from solvent.cli.families import solvent
 from solvent.ml.submitter import Request, Submitter
 from solvent.ml.submitter.errors import WrongRequest
-from solvent.ml.submitter.files import capture
 from solvent.ml.submitter.snapshots import find_tasks
-from solvent.ml.workloads.course import Course, Scheme
-from solvent.ml.workloads.sweep import combine
-from solvent.ml.workloads.workload import Patience, Workload
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups, proofs
 from tests.ml.submitter.test_submitter import SOURCE
@@ -99,9 +96,8 @@ def test_a_shard_that_was_submitted_by_a_killed_program_is_not_paid_for_again(
 @pytest.mark.extended
 def test_the_price_is_that_of_every_round(me: Submitter, tmp_path: Path) -> None:
     (tmp_path / "shared.py").write_text(SOURCE)
-    whole = capture(tmp_path / "shared.py", tmp_path / "whole", 30, shards=2)
-    course = Course(whole, Scheme(2, 5), tmp_path / "rounds")
-    fees = Workload(me, "shared", course, Request(audits=1), Patience(2)).price()
+    run = Run.create(me.seed, me.client, tmp_path / "shared.py", Shards(2, 5, "mean"), Request(audits=1), steps=30)
+    fees = [one[0].offer.estimate for one in run.quote.rounds]
     assert len(fees) == 6
     assert len({one.escrow for one in fees[1:5]}) == 1, "all but the first begin with a merge"
     assert fees[5].escrow < fees[1].escrow, "the last merge trains nothing"
@@ -126,9 +122,9 @@ def test_of_several_learning_rates_the_best_goes_on(me: Submitter, url: str, tmp
 
 
 def test_choices_are_combined() -> None:
-    assert combine(["lr=1,2", "BATCH_SIZE=8,16"]) == [
+    assert list(Sweep.parse(["lr=1,2", "BATCH_SIZE=8,16"]).variants.values()) == [
         ("lr=1", "BATCH_SIZE=8"), ("lr=1", "BATCH_SIZE=16"), ("lr=2", "BATCH_SIZE=8"), ("lr=2", "BATCH_SIZE=16"),
     ]  # fmt: skip
     for wrong, said in ((["lr"], "'lr' is no NAME=VALUE,VALUE"), (["lr=1"], "1 variants: 2 to 64")):
         with pytest.raises(WrongRequest, match=said):
-            combine(wrong)
+            Sweep.parse(wrong)

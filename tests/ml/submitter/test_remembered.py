@@ -63,8 +63,8 @@ def payer(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Submitter]:
 def submit(payer: Submitter, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Submit:
     """Calls `solvent.train` on a machine that remembers nothing yet; gives the task that the call would wait for."""
 
-    def follow(_: Any, task: bytes, *__: Any) -> NoReturn:
-        raise Followed(task)
+    def follow(run: solvent.Run) -> NoReturn:
+        raise Followed(*run.submit_round())
 
     def call(given: Notebook = Notebook(), **keywords: Any) -> bytes:
         torch.manual_seed(given.seed)

@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 from pathlib import Path
+from typing import Any, cast
 
 import numpy as np
 import pytest
 
 from solvent.ml.exact.executor import Executor
+from solvent.ml.submitter.builder import make_builder
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import capture
+from solvent.ml.submitter.terms import USUAL
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root, hash_tensors
 from solvent.ml.training.job import standalone_job
@@ -19,7 +22,7 @@ from solvent.ml.training.tensors import Tensors, layout_of
 from solvent.ml.workloads.course import Course, Scheme
 from solvent.ml.workloads.merging import Base, Mix, trace_ends
 from solvent.ml.workloads.plan import plan_course, suited_merging
-from solvent.ml.workloads.sweep import combine, require_different
+from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.trees import verify_path
 from solvent.runtime.vm.check import check_program, decode_program
@@ -139,9 +142,8 @@ def test_a_training_goes_on_as_it_was_begun(whole: Bundle, tmp_path: Path) -> No
 
     begun = plan_course(compile_for, tmp_path, 2, 2, "mean")
     assert begun.scheme == Scheme(2, 2)
-    assert plan_course(compile_for, tmp_path, 2, 2).scheme == begun.scheme
-    with pytest.raises(WrongRequest, match="began with merges by mean, and cannot go on with momentum"):
-        plan_course(compile_for, tmp_path, 2, 2, "momentum")
+    with pytest.raises(WrongRequest, match="`merging` is 'median'; it is mean or momentum"):
+        plan_course(compile_for, tmp_path / "other", 2, 2, cast(Any, "median"))
 
 
 @pytest.mark.extended
@@ -199,7 +201,7 @@ def test_frozen_weights_are_read_once_and_keep_their_bits(tmp_path: Path) -> Non
 
 
 def test_a_sweep_knows_the_learning_rate_by_its_name_and_pays_for_no_training_twice(whole: Bundle) -> None:
-    variants = combine(["learning_rate=1e-3,3e-3"])
-    assert variants == [("lr=1e-3",), ("lr=3e-3",)]
+    plan = Sweep.parse(["learning_rate=1e-3,3e-3"])
+    assert list(plan.variants.values()) == [("lr=1e-3",), ("lr=3e-3",)]
     with pytest.raises(WrongRequest, match="lr=1e-3 and lr=3e-3 are the same training"):
-        require_different(dict.fromkeys(variants, whole))
+        make_builder(plan, None, whole.folder, USUAL, lambda *_: whole)

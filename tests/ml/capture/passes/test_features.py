@@ -13,12 +13,13 @@ from torch import nn
 from solvent.client import Client
 from solvent.ml.capture.file import capture_file
 from solvent.ml.samples.sources import TaskFileError
+from solvent.ml.submitter.builder import make_builder
 from solvent.ml.submitter.chosen import stays_at_home
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import capture
-from solvent.ml.submitter.parts import make_plan
+from solvent.ml.submitter.plan import Parts
 from solvent.ml.submitter.results import Trained
-from solvent.ml.submitter.stacking import FRESH
+from solvent.ml.submitter.terms import USUAL
 from solvent.ml.training.bundle import HOME_FILE
 from solvent.ml.training.local import run_locally
 from solvent.ml.training.tensor_files import map_tensors
@@ -81,7 +82,7 @@ def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path:
     with pytest.raises(ArtifactError, match=r"begins with a part that stayed at home, which lies in home\.safetensors"):
         Trained(bytes(32), state, bundle).model()
     with pytest.raises(WrongRequest, match="the folder in which the task was compiled, and not its URL"):
-        make_plan(cast(Client, None), bundle, FRESH)
+        make_builder(Parts(), cast(Client, None), bundle.folder, USUAL, lambda *_: bundle)
     assert accuracy is not None
     assert accuracy > 0.7, "the first layers are random here, and do not learn"
 

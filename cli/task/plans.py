@@ -1,0 +1,166 @@
+"""What each plan shows before it is paid for, and when it has ended."""
+
+from __future__ import annotations
+
+import itertools
+from collections import defaultdict
+from contextlib import suppress
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from rich.markup import escape
+
+from solvent.cli.output import format_amount, print_json, print_table, say
+from solvent.cli.task.curves import draw_curves
+from solvent.cli.task.local import describe_seconds
+from solvent.cli.task.readers import tell_readers
+from solvent.cli.task.submission import describe_price
+from solvent.errors import RpcFailed
+from solvent.ml.submitter.events import RunFinished, TaskProgress
+from solvent.ml.submitter.plan import Parts, Rule, Single
+from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.terms import most_of
+from solvent.ml.workloads.sweep import Sweep
+from solvent.runtime.errors import SolventError
+
+if TYPE_CHECKING:
+    from solvent.ml.workloads.course import Course
+
+
+def _course_of(run: Run) -> Course | None:
+    from solvent.ml.workloads.shards import ShardBuilder
+
+    return run.builder.course if isinstance(run.builder, ShardBuilder) else None
+
+
+def show_quote(run: Run) -> None:
+    """Print what a run's rounds cost, what to expect, and who will be able to read what."""
+    quote, rows, first = run.quote, [], 1
+    for (count, fee), same in itertools.groupby((len(one), most_of(one[0].offer.estimate)) for one in quote.rounds):
+        rounds = len(list(same))
+        rows.append([f"{first} to {first + rounds - 1}" if rounds > 1 else str(first), str(count), format_amount(fee)])
+        first += rounds
+    print_table("", ["round", ">tasks in each", ">fee of a task, at most"], rows)
+    say(describe_price(run.request.price_limit, quote.rounds[0][0].offer.needs.going))
+    chosen = tell_readers(run)
+    if isinstance(run.plan, Parts) and len(quote.rounds) > 1 and not run.journal.entries:
+        with suppress(SolventError):  # they may be too many steps for one task
+            say(f"In one part it would cost at most {format_amount(run.builder.quote(plan=Single()).tasks)}.")
+    if course := _course_of(run):
+        _show_outlook(run, course, chosen.accounts if chosen else None)
+    tasks, fees = format_amount(quote.tasks), format_amount(quote.fees)
+    say(f"The tasks cost at most {tasks}; submitting them costs up to {fees} in fees.")
+
+
+def _show_outlook(run: Run, course: Course, among: tuple[bytes, ...] | None) -> None:
+    from solvent.ml.workloads.outlook import look_ahead
+
+    scheme, record = course.scheme, course.whole.record
+    if scheme.alone:
+        say(f"One trainer does the first {scheme.alone:,} steps, with the whole batch.")
+    say(
+        f"{scheme.shards} shards train {record.steps - scheme.alone:,} steps each, on batches of {record.batch_size} "
+        f"of their own samples, and are merged {scheme.rounds} times "
+        f"{'with momentum' if scheme.momentum else 'by mean'}. --rounds and --merge change that."
+    )
+    solvers, fee, seconds, alone = look_ahead(run.client, course, [one[0].offer for one in run.quote.rounds], among)
+    if fee is None or seconds is None or alone is None:
+        say("No solver asks for such work now: it begins when one does.")
+        return
+    say(
+        f"{solvers} solver{' asks' if solvers == 1 else 's ask'} for such work now"
+        f"{', so that shards take turns' if solvers < scheme.shards else ''}. By what they ask it would cost about "
+        f"{format_amount(fee)}, and take about {describe_seconds(seconds)}. One trainer alone would take about "
+        f"{describe_seconds(alone)}{': this training is done sooner without --parallel' if alone <= seconds else ''}."
+    )
+
+
+class Curves:
+    """Training losses by job key and step. Mutable."""
+
+    def __init__(self) -> None:
+        self._points = defaultdict[str, dict[int, float]](dict)
+
+    def add(self, event: TaskProgress) -> None:
+        if event.snapshot.loss is not None:
+            self._points[event.key][event.snapshot.task.spec.first_step + event.snapshot.step] = event.snapshot.loss
+
+    def draw(self, run: Run) -> str:
+        """Return them as SVG, with the heartbeats that were missed if the node has an index."""
+        first = {name: schedule.start for name, schedule in run.builder.schedules.items()}
+        for key, one in [item for done in run.journal.rounds for item in done.tasks.items()]:
+            with suppress(RpcFailed):
+                points = run.client.call("tasks_progress", "0x" + one.task.hex())
+                self._points[key] |= {first[key] + point["step"]: float(point["loss"]) for point in points}
+            first[key] = one.step
+        return draw_curves({key: sorted(one.items()) for key, one in self._points.items()}, "steps", "training loss")
+
+
+def show_result(run: Run, out: Path, curves: Curves, as_json: bool) -> None:
+    """Print how a finished run ended, for people or as JSON."""
+    journal, best = run.journal, run.journal.rounds[-1].ranking[0]
+    document = {"name": run.name, "task": "0x" + best.task.hex(), "paid": str(journal.paid), "fees": str(journal.fees)}
+    paid = {entry.task: entry.paid or 0 for entry in journal.entries}
+    if isinstance(run.plan, Sweep):
+        more = _end_sweep(run, out.with_suffix(".svg"), curves, paid, as_json)
+    elif course := _course_of(run):
+        more = {"rounds": [_round_document(run, course, number) for number in range(len(journal.rounds) - 1)]}
+    else:
+        more = _end_parts(run, run.plan, paid, as_json) if isinstance(run.plan, Parts) else {}
+    if as_json:
+        print_json({**document, "model": str(out), **more})
+    else:
+        say(f"{RunFinished(best.task, journal.paid, journal.fees)} Wrote the model to {escape(str(out))}.")
+
+
+def _round_document(run: Run, course: Course, number: int) -> dict[str, Any]:
+    done, entries = run.journal.rounds[number], run.journal.get_round(number)
+    tasks = [entries[key].task for key in sorted(entries, key=int)]
+    return {
+        "round": course.scheme.count(number), "tasks": ["0x" + task.hex() for task in tasks],
+        "merged": sorted(map(int, done.tasks)), "seconds": round(done.seconds, 1), **done.score._asdict(),
+    }  # fmt: skip
+
+
+def _end_parts(run: Run, plan: Parts, paid: dict[bytes, int], as_json: bool) -> dict[str, Any]:
+    parts, rule = [done.tasks[""] for done in run.journal.rounds], run.plan.rule
+    last, best, is_met = parts[-1], max(parts, key=lambda one: one.score.merit), rule.is_met(parts[-1].score)
+    not_needed = run.builder.quote(run.journal.rounds, Parts(plan.steps)).tasks
+    firsts = [run.builder.schedules[""].start, *(one.step for one in parts)]
+    if not as_json and is_met:
+        say(
+            "That is good enough."
+            + (f" The rest, up to {format_amount(not_needed)}, was not needed." * bool(not_needed))
+        )
+    elif not as_json:
+        if rule != Rule():
+            say("All steps are done, and the model is not as good as you wanted. To do the schedule once more, train")
+            say(f"with --continue 0x{last.task.hex()} --first-step 0")
+        if best.score.merit > last.score.merit:
+            say(f"It was better before, with {best.score}: solvent task result 0x{best.task.hex()}")
+    listed = [
+        {"task": "0x" + one.task.hex(), "first_step": first, "steps": one.step - first, "paid": str(paid[one.task]),
+         **one.score._asdict()}
+        for first, one in zip(firsts, parts, strict=False)
+    ]  # fmt: skip
+    steps = {"step": last.step, "steps": run.builder.bundle.record.steps}
+    return {"reached": is_met, **last.score._asdict(), **steps, "not_needed": str(not_needed), "parts": listed}
+
+
+def _end_sweep(run: Run, picture: Path, curves: Curves, paid: dict[bytes, int], as_json: bool) -> dict[str, Any]:
+    picture.write_text(curves.draw(run), encoding="utf-8")
+    rounds, variants = run.journal.rounds, run.plan.variants
+    ranked = dict.fromkeys(one.job.key for done in reversed(rounds) for one in done.ranking)
+    trained = {key: [done.tasks[key] for done in rounds if key in done.tasks] for key in ranked}
+    costs = {key: sum(paid[one.task] for one in parts) for key, parts in trained.items()}
+    if not as_json:
+        rows = [
+            [key, str(len(parts)), str(parts[-1].score), format_amount(costs[key])] for key, parts in trained.items()
+        ]
+        print_table("", ["settings", ">rounds", "in the end", ">paid"], rows)
+        say(f"{rows[0][0]} is the best. Wrote a plot of all losses to {escape(str(picture))}.")
+    listed = [
+        {"figures": variants[key], "scores": [one.score._asdict() for one in parts], "paid": str(costs[key])}
+        for key, parts in trained.items()
+    ]
+    return {"best": listed[0]["figures"], "picture": str(picture), "variants": listed}

@@ -1,0 +1,132 @@
+"""A run's budget. Money leaves a submitter as escrow, as transaction fees and as holders' pay; each is counted at its
+most, and journaled, before it is sent."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any
+
+from solvent.amounts import format_amount
+from solvent.client import Client, Outcome
+from solvent.ml.submitter.chosen import find_chosen
+from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.journal import Journal
+from solvent.ml.submitter.room import ENVELOPE_BYTES
+from solvent.ml.submitter.terms import Request
+from solvent.runtime.block import Header
+from solvent.runtime.codec import Record, encode
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.executive import Failure
+from solvent.runtime.pallets import blobs, groups, system, tasks
+from solvent.runtime.pallets.tasks.pricing import scalar_bytes
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
+from solvent.runtime.parameters import TOKEN
+from solvent.runtime.weights import CALLS, compute_extrinsic_weight
+
+if TYPE_CHECKING:
+    from solvent.ml.training.bundle import Bundle
+
+RISE = 8
+"""A fee may rise by one part in so many until its call is in a block: twice what full blocks make of it in an era."""
+SPEC_BYTES, READER_BYTES = 768, 160
+"""What a submission has besides its programs: a spec, and keys for each reader of a private task."""
+
+
+def parse_solv(amount: float | str, argument: str) -> int:
+    """Return the units of an amount such as ``2.5`` or ``"2.5 SOLV"``. Raises `WrongRequest`."""
+    try:
+        return int(Decimal(str(amount).strip().removesuffix("SOLV")) * TOKEN)
+    except (ArithmeticError, ValueError):
+        raise WrongRequest(f"`{argument}` is {amount!r}; it is an amount in SOLV, such as 2.5") from None
+
+
+class Budget:
+    """The `Line` by which a run sends every call. Mutable: it counts in the journal, which ``save`` writes."""
+
+    def __init__(self, client: Client, journal: Journal, save: Callable[[], None]) -> None:
+        self._client, self._journal, self._save = client, journal, save
+
+    def require(self, escrow: int, fees: int, what: str) -> None:
+        """Raise `TooDear` if so much more could exceed the budget."""
+        journal = self._journal
+        held = sum(one.escrow if one.paid is None else one.paid for one in journal.entries if not one.is_adopted)
+        left, units = journal.limit - held - journal.fees * journal.covers_fees, escrow + fees * journal.covers_fees
+        if units > max(left, 0):
+            raise TooDear(
+                f"{what} may cost {format_amount(units)}, and {format_amount(max(left, 0))} are left of the budget of "
+                f"{format_amount(journal.limit)}; resume with a higher `budget`"
+            )
+
+    def recover(self) -> bool:
+        """Resolve calls whose outcome was missed; return False while the mempool still has one. Those that reached no
+        block cost nothing, and the others stay counted at their most."""
+        journal = self._journal
+        if journal.pending:
+            queued, nonce = self._client.call("system_accountNextIndex", to_ss58(journal.account)), self._nonce()
+            if queued > nonce:
+                return False
+            journal.fees -= sum(most for number, most in journal.pending if number >= nonce)
+            journal.pending.clear()
+            self._save()
+        return True
+
+    def foresee(self, seed: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Failure | None:
+        return self._client.foresee(seed, pallet, args, anchor=anchor)
+
+    def submit(self, seed: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Any:
+        """Count a call and hand it in. Raises `TooDear`."""
+        fee = self._client.estimate_fee(seed, pallet, args)
+        most, holders = fee + fee // RISE, self._pay_of_holders(args) if isinstance(args, tasks.PlaceData) else 0
+        self.require(0, most + holders, "the next call to the chain")
+        pending = max([self._nonce(), *(nonce + 1 for nonce, _ in self._journal.pending)]), most + holders
+        self._journal.pending.append(pending)
+        self._journal.fees += most + holders
+        self._save()
+        return self._client.submit(seed, pallet, args, anchor=anchor), pending, most
+
+    def wait(self, submitted: Any, timeout: float = 60.0) -> Outcome:
+        """Wait for a call's block, and count its actual fee."""
+        sent, pending, most = submitted
+        outcome = self._client.wait(sent, timeout)
+        self._journal.pending.remove(pending)
+        self._journal.fees += outcome.fee - (most if outcome.ok else pending[1])
+        self._save()
+        return outcome
+
+    def _nonce(self) -> int:
+        return self._client.read(system.NONCES, self._journal.account) or 0
+
+    def _pay_of_holders(self, call: tasks.PlaceData) -> int:
+        read = self._client.read
+        spec, readers = read(tasks.TASKS, call.task).spec, read(groups.READERS, call.task)
+        start = readers.start if readers is not None else read(tasks.STARTS, call.task) or ()
+        size = call.data_size + scalar_bytes(spec) + sum(item.size for item in start)
+        return blobs.pot_for(read(system.PARAMETERS).blobs, size)
+
+
+def estimate_fees(
+    client: Client, request: Request, bundle: Bundle, init: bytes, shards: int = 1, more: Sequence[tuple[int, int]] = ()
+) -> int:
+    """Return the most that the chain and its holders take for submitting a bundle with an ``init`` program, on the
+    samples of one of so many ``shards``. ``more`` has the bytes and the weight of other calls for the task."""
+    from solvent.ml.privacy.sealing import sealed_size
+    from solvent.ml.training.tensor_files import HEADER_ALLOWANCE
+
+    network, multiplier = client.read(system.PARAMETERS), client.read(MULTIPLIER)
+    chosen = find_chosen(client, request.readers)
+    readers, train = len(chosen.accounts) + 1 if chosen else 0, bundle.record.train
+    start = [kind.bytes for _, _, kind in check_bytes(init or train).start_state]
+    submission = tasks.Submit(bytes(SPEC_BYTES), train, init, (bytes(32),) * len(start))
+    weight = tasks.weigh_submission(submission, sum(check_bytes(one).distinct_nodes for one in (train, init) if one))
+    calls = [*more, (len(encode(submission)) + READER_BYTES * readers, weight + CALLS["groups.key"] * readers)]
+    pot = 0
+    if network.blobs.receipts:
+        weight = CALLS["blobs.holder"] * len(client.read(blobs.ROSTER)) + CALLS["tasks.submit.tensor"] * len(start)
+        calls.append((0, CALLS["tasks.place_data"] + weight))
+        size = bundle.data_file.stat().st_size // shards + len(bundle.scalars) + sum(start)
+        pot = blobs.pot_for(network.blobs, sealed_size(size + HEADER_ALLOWANCE))
+    sent = [(length + ENVELOPE_BYTES, weight) for length, weight in calls]
+    fees = sum(fee_at(network.fees, multiplier, one[0], compute_extrinsic_weight(*one)) for one in sent)
+    return fees + fees // RISE + pot

@@ -1,0 +1,183 @@
+"""Plans: pure functions from the rounds that have finished to the tasks of the next one.
+
+A plan does no I/O and keeps no state. `Run` submits its jobs, waits for them, scores their models and calls it again.
+"""
+
+from __future__ import annotations
+
+import math
+from abc import ABC, abstractmethod
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, ClassVar, NamedTuple
+
+from solvent.ml.submitter.errors import NotMeasurable, WrongRequest
+
+if TYPE_CHECKING:
+    from solvent.ml.training.bundle import Bundle
+    from solvent.ml.training.tensors import Tensors
+
+Schedules = Mapping[str, range]
+"""The steps to train, for each of a plan's variants."""
+
+
+class Score(NamedTuple):
+    """A model's accuracy on the test set or, if that has no classes, its loss there."""
+
+    accuracy: float | None
+    loss: float | None
+
+    @property
+    def merit(self) -> float:
+        """More is better. A model that has diverged is the worst."""
+        merit = self.accuracy if self.accuracy is not None else -(self.loss or 0.0)
+        return merit if math.isfinite(merit) else -math.inf
+
+    @property
+    def is_measured(self) -> bool:
+        """False without a test set, and in the dry run for a quote."""
+        return self.loss is not None or (self.accuracy is not None and self.accuracy >= 0)
+
+    def __str__(self) -> str:
+        known = [f"test accuracy {self.accuracy:.2%}"] if self.accuracy is not None else []
+        known += [f"loss {self.loss:.4f} on the test set"] if self.loss is not None else []
+        return " and ".join(known) or "no test set to score it on"
+
+
+UNSCORED = Score(None, None)
+
+
+@dataclass(frozen=True)
+class Job:
+    """A task that a plan asks for. It continues the task with the same key in the previous round, if there is one."""
+
+    until: int
+    """The step of the schedule at which it stops."""
+    key: str = ""
+    """Its name within the round."""
+    variant: str = ""
+    """Which of the plan's `Plan.variants` it trains."""
+    is_interim: bool = False
+    """Whether the next round may start from its proof before that settles. If the task is lost, it is replaced once."""
+
+
+@dataclass(frozen=True)
+class Finished:
+    """The task of a job, the step and state root at which it ended, and its model's score."""
+
+    job: Job
+    task: bytes
+    step: int
+    root: bytes = b""
+    loss: float | None = None
+    """The last training loss that its solver reported."""
+    score: Score = UNSCORED
+
+
+@dataclass(frozen=True)
+class Round:
+    """The tasks of a round that arrived, by key, and the score of the best model or of their merge."""
+
+    tasks: dict[str, Finished]
+    score: Score = UNSCORED
+    seconds: float = 0.0
+
+    @property
+    def ranking(self) -> list[Finished]:
+        """The tasks, the best first."""
+        return sorted(self.tasks.values(), key=lambda one: one.score.merit, reverse=True)
+
+
+class Rule(NamedTuple):
+    """When a model is good enough: at this accuracy, or below this loss. Without either, never."""
+
+    accuracy: float | None = None
+    loss: float | None = None
+
+    def measure(self, bundle: Bundle, state: Tensors, threads: int = 1) -> Score:
+        """Score the model in a training state."""
+        accuracy = bundle.accuracy(state, threads)
+        needs_loss = accuracy is None or self.loss is not None
+        return Score(accuracy, bundle.held_out_loss(state, threads) if needs_loss else None)
+
+    def is_met(self, score: Score) -> bool:
+        return (self.accuracy is not None and score.accuracy is not None and score.accuracy >= self.accuracy) or (
+            self.loss is not None and score.loss is not None and score.loss < self.loss
+        )
+
+    def require_measurable(self, bundle: Bundle, threads: int = 1) -> None:
+        """Raises `NotMeasurable` where the bundle has nothing to measure this by."""
+        if self == (None, None):
+            return
+        score, record = self.measure(bundle, bundle.blank_state(), threads), bundle.record
+        if self.loss is not None and score.loss is None:
+            raise NotMeasurable(
+                f"`loss` needs a test set of at least one batch; this file has {record.test_samples} samples in "
+                f"it, and batches of {record.batch_size}"
+            )
+        if self.accuracy is not None and score.accuracy is None:
+            instead = "; `loss=LOSS` works here" if score.loss is not None else ""
+            raise NotMeasurable(
+                f"`accuracy` needs a test set whose targets are classes, and this file has none{instead}"
+            )
+
+
+NEVER = Rule()
+
+
+class Plan(ABC):
+    """How a training is divided into tasks. A plan is a frozen dataclass whose fields JSON can hold."""
+
+    is_scored: ClassVar[bool] = True
+    """Whether each model is scored on the test set."""
+
+    @abstractmethod
+    def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
+        """Return the jobs of the round after ``done``, or none to end the run with the best model of the last."""
+
+    @property
+    def variants(self) -> Mapping[str, Sequence[str]]:
+        """The versions of the task file to compile, by name, each with its overrides, such as ``lr=0.01``."""
+        return {"": ()}
+
+    @property
+    def rule(self) -> Rule:
+        """What the test set must be able to measure."""
+        return NEVER
+
+    def count_required(self, jobs: int) -> int:
+        """Return how many of a round's tasks must arrive. The others then get as long again as those took."""
+        return jobs
+
+
+@dataclass(frozen=True)
+class Single(Plan):
+    """Train everything in one task."""
+
+    is_scored = False
+
+    def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
+        return [] if done else [Job(schedules[""].stop)]
+
+
+@dataclass(frozen=True)
+class Parts(Plan):
+    """Train in tasks of so many ``steps``, by default a fifth of all, ``until`` the model is good enough."""
+
+    steps: int | None = None
+    until: Rule = NEVER
+
+    def __post_init__(self) -> None:
+        if self.steps is not None and self.steps < 1:
+            raise WrongRequest(f"`part` is {self.steps}; it is 1 or more")
+
+    @property
+    def rule(self) -> Rule:
+        return self.until
+
+    def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
+        schedule = schedules[""]
+        step = done[-1].tasks[""].step if done else schedule.start
+        if done and (step >= schedule.stop or self.until.is_met(done[-1].score)):
+            return []
+        return [Job(min(step + (self.steps or -(-schedule.stop // 5)), schedule.stop))]

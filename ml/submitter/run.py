@@ -1,0 +1,488 @@
+"""`Run`: a training from its price to its model, whatever its plan.
+
+Each step compares the journal with the chain and does what is missing. So a step can be repeated at any point: after
+an error of the node, or by another process after a crash.
+"""
+
+from __future__ import annotations
+
+import math
+import os
+import pkgutil
+import secrets
+import shutil
+import tempfile
+import time
+import weakref
+from collections import Counter, deque
+from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import asdict, replace
+from functools import cached_property, partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from solvent.amounts import format_amount
+from solvent.arguments import require_seed
+from solvent.client import Client
+from solvent.errors import NodeUnreachable, WaitTimedOut
+from solvent.keys import seed_of
+from solvent.ml.progress import stage
+from solvent.ml.submitter.budget import Budget, parse_solv
+from solvent.ml.submitter.builder import Compile, Quote, make_builder
+from solvent.ml.submitter.chosen import find_chosen, kept_keys
+from solvent.ml.submitter.errors import NoResult, PartFailed, TooDear, WrongRequest
+from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
+from solvent.ml.submitter.files import compile_into, is_url, keep_bundle, kept_bundle, open_compiled
+from solvent.ml.submitter.hosted import Hosting
+from solvent.ml.submitter.journal import JOURNAL_FILE, Entry, Journal, list_runs, locked
+from solvent.ml.submitter.leavers import KeyWatch
+from solvent.ml.submitter.names import Note, free_name, publish_name, suggest_name, write_note
+from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Single
+from solvent.ml.submitter.results import PROVEN, End, Trained, find_end
+from solvent.ml.submitter.snapshots import Snapshot, look, take_snapshot
+from solvent.ml.submitter.stacking import Start
+from solvent.ml.submitter.submission import require_accepted, seal_samples, submit_bundle
+from solvent.ml.submitter.terms import USUAL, Request, paid_for, with_limit
+from solvent.ml.submitter.waiting import Waiting, is_transient, log, patiently, repeat
+from solvent.places import data_path
+from solvent.runtime import codec
+from solvent.runtime.crypto import public_key, to_ss58
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.tasks import TaskSpec, task_id
+from solvent.runtime.trees import hash_tagged
+from solvent.sending import send_all, send_and_wait
+
+if TYPE_CHECKING:
+    from solvent.ml.capture.config import TrainingConfig
+    from solvent.ml.submitter.files import Source
+
+URL_VARIABLE, USUAL_URL = "SOLVENT_URL", "http://127.0.0.1:9944"
+DEVELOPMENT_ACCOUNT = "//Submitter"
+SINGLE = Single()
+REPORT_SECONDS = 2.0
+"""A task that does not change is reported so often."""
+DOWNLOAD_LOOKS = 64
+"""A settled task is lost if its state cannot be fetched in so many looks. The 1st, 2nd, 4th ... look try."""
+Steps = Generator[Event, None, bool]
+
+
+def connect(account: str | bytes | None, node: Client | str | None) -> tuple[bytes, Client]:
+    """Return the payer's seed and a client. Raises `NodeUnreachable`, or `WrongRequest` if an account is needed."""
+    url = node or os.environ.get(URL_VARIABLE, USUAL_URL)
+    client = Client(url) if isinstance(url, str) else url
+    try:
+        if account is None and patiently(client, partial(client.call, "system_chainType")) != "Development":
+            raise WrongRequest(f"`account` is missing: the secret of whoever pays on the chain at {client.url}")
+    except NodeUnreachable:
+        raise NodeUnreachable(
+            f"no node answers at {client.url}: `solvent dev` starts a chain for trying things out, and {URL_VARIABLE} "
+            "names a node elsewhere"
+        ) from None
+    account = account or DEVELOPMENT_ACCOUNT
+    return seed_of(account) if isinstance(account, str) else require_seed(account), client
+
+
+def submit(
+    source: Source | TrainingConfig, *, budget: float | str, plan: Plan = SINGLE, request: Request = USUAL,
+    name: str = "", account: str | bytes | None = None, node: Client | str | None = None,
+) -> Run:  # fmt: skip
+    """Start a run, and return it once its first tasks are on chain. Iterate over it, or call `Run.result`.
+
+    :param source: a `TrainingConfig`, a task file, or a compiled folder or its URL.
+    :param budget: in SOLV, as ``2`` or ``"2 SOLV"``. It covers tasks, transaction fees and holders.
+    :param plan: `Single`, `Parts`, `Shards`, `Sweep`, or one of your own.
+    :param name: by default the file's. If it is taken, a number is added.
+    :param account: the secret of the account that pays; on a development chain ``//Submitter`` by default.
+    :param node: its address; by default ``SOLVENT_URL``, or the node on this machine.
+    :raises SolventError: such as `TooDear`, before anything is paid, if the plan may cost more than the budget.
+    """
+    limit = parse_solv(budget, "budget")
+    run = Run.create(*connect(account, node), source, plan, request, name)
+    if run.client is not node:
+        weakref.finalize(run, run.client.close)
+    if run.quote.total > limit:
+        raise TooDear(f"it may cost {format_amount(run.quote.total)}, more than `budget` {format_amount(limit)}")
+    run.start(limit)
+    run.submit_round()
+    return run
+
+
+class Run:
+    """A training on the network. Iterating advances it and yields its events; between two events nothing is paid.
+    Tasks on chain go on without a process, and `Run.open` resumes from there. Mutable."""
+
+    def __init__(self, seed: bytes, client: Client, folder: Path, journal: Journal, compile_for: Compile) -> None:
+        self.client, self.folder, self.journal, self._seed = client, folder, journal, seed
+        self.request = _read_request(journal.request)
+        self.builder = make_builder(read_plan(journal), client, folder, self.request, compile_for)
+        self.plan = self.builder.plan
+        journal.plan = describe_plan(self.plan)
+        if journal.steps is not None:
+            self.builder.schedules = {"": range(*journal.steps)}
+        self.threads, self.patience = 1, 1.0
+        """Threads that score models; how long stragglers get, as a multiple of what the required tasks took."""
+        self._seen: dict[bytes, tuple[Snapshot, float]] = {}
+        self._misses, self._replaced = Counter[tuple[bytes, bytes]](), set[tuple[int, str]]()
+        self._began, self._deadline = time.monotonic(), math.inf
+
+    @classmethod
+    def create(  # noqa: PLR0913 - who pays, what for, and how
+        cls, seed: bytes, client: Client, source: Source | TrainingConfig | Compile, plan: Plan = SINGLE,
+        request: Request = USUAL, name: str = "", steps: int | None = None, batch_size: int | None = None,
+    ) -> Run:  # fmt: skip
+        """Compile a run, to read its `quote` and `start` it. If it is never started, nothing of it stays."""
+        if isinstance(source, str) and is_url(source):
+            request = replace(request, hosting=replace(request.hosting, folder=source))
+        request = patiently(client, partial(with_limit, client, request))
+        name = patiently(client, partial(free_name, name or suggest_name(source), client))
+        journal = Journal(
+            name, client.genesis_hash(), public_key(seed), client.url, describe_plan(plan),
+            describe_request(request), secrets.randbits(62) if request.seed is None else request.seed,
+        )  # fmt: skip
+        compile_for = (
+            source if callable(source) else partial(compile_into, source, request.hosting.reach, steps, batch_size)
+        )
+        data_path("runs").mkdir(parents=True, exist_ok=True)
+        folder = Path(tempfile.mkdtemp(prefix="", dir=data_path("runs")))
+        try:
+            run = cls(seed, client, folder, journal, compile_for)
+            plan.rule.require_measurable(run.builder.bundle)
+        except BaseException:
+            shutil.rmtree(folder)
+            raise
+        weakref.finalize(run, lambda: (folder / JOURNAL_FILE).exists() or shutil.rmtree(folder, ignore_errors=True))
+        return run
+
+    @classmethod
+    def open(cls, name: str | Path, account: str | bytes | None = None, node: Client | str | None = None) -> Run:
+        """Open a run of this machine by its name or folder, by default at the node where it began.
+
+        :raises WrongRequest: if there is none, or it is of another account or chain.
+        """
+        folder = name if isinstance(name, Path) else next((k for k, v in list_runs().items() if v.name == name), None)
+        if folder is None:
+            raise WrongRequest(f"no run on this machine is called {name!r}; `solvent task list` shows them")
+        journal = Journal.read(folder)
+        seed, client = connect(account, node or os.environ.get(URL_VARIABLE, journal.url))
+        if public_key(seed) != journal.account:
+            raise WrongRequest(
+                f"run {journal.name!r} is paid by {to_ss58(journal.account)}: give that account's secret"
+            )
+        if client.genesis_hash() != journal.chain:
+            raise WrongRequest(f"run {journal.name!r} is on another chain than {client.url}; it began at {journal.url}")
+        run = cls(seed, client, folder, journal, open_compiled)
+        if client is not node:
+            weakref.finalize(run, client.close)
+        return run
+
+    @property
+    def name(self) -> str:
+        return self.journal.name
+
+    @cached_property
+    def quote(self) -> Quote:
+        """What the run may cost, without tasks that it has adopted."""
+        begun = [one for one in self.journal.get_round(0).values() if one.is_adopted]
+        specs = [take_snapshot(self.client, one.task).task.spec for one in begun]
+        done = [Round({"": Finished(Job(0), b"", spec.first_step + spec.steps)}) for spec in specs]
+        with stage("pricing"):
+            return patiently(self.client, partial(self.builder.quote, done))
+
+    def adopt(self, task: bytes, spec: TaskSpec, earlier: Mapping[bytes, int] | None = None) -> None:
+        """Before `start`: make a task that was sent before, or may have been, the first one. ``earlier`` has what the
+        tasks that it continues have cost."""
+        entries, is_known = self.journal.entries, self.client.read(tasks.TASKS, task) is not None
+        entries += [Entry(-1, "", "", one, 0, paid=paid, is_adopted=True) for one, paid in (earlier or {}).items()]
+        entries.append(Entry(0, "", self.name, task, 0, b"" if is_known else codec.encode(spec), is_adopted=is_known))
+        self.journal.steps = spec.first_step, min(self.request.start.until or spec.scalar_rows, spec.scalar_rows)
+        self.builder.schedules = {"": range(*self.journal.steps)}
+        base, until = spec.base or None, self.request.start.until
+        start = Start(None, base, None, until) if spec.init_program else Start(base, None, spec.first_step, until)
+        self.journal.request = describe_request(replace(self.request, start=start))  # in case it must be done again
+
+    def start(self, limit: int, covers_fees: bool = True, **extras: str) -> None:
+        """Write the journal, with a budget of ``limit`` units."""
+        journal = self.journal
+        journal.limit, journal.covers_fees, journal.extras = limit, covers_fees, extras
+        self._save()
+
+    @contextmanager
+    def editing(self) -> Iterator[Journal]:
+        """Lock the journal, and write what the block changes in it. Raises `RunBusy`."""
+        with locked(self.folder, self.name):
+            self.journal = Journal.read(self.folder)
+            yield self.journal
+            self._save()
+
+    def set_budget(self, budget: float | str) -> None:
+        """Change the budget to an amount in SOLV, which includes what has been paid."""
+        with self.editing() as journal:
+            journal.limit = parse_solv(budget, "budget")
+
+    def retry(self) -> None:
+        """Give up the current tasks that have failed, expired or were cancelled, so that they are submitted again."""
+        with self.editing() as journal:
+            for entry in journal.get_round(len(journal.rounds)).values():
+                task = self.client.read(tasks.TASKS, entry.task)
+                entry.is_dropped = task is not None and task.status in tasks.OVER and task.status not in PROVEN
+
+    def __iter__(self) -> Iterator[Event]:
+        return self.follow()
+
+    def follow(self, timeout: float | None = None) -> Generator[Event, None, None]:
+        """Advance the run and yield its events, until it is finished or the seconds are up. Raises `SolventError`."""
+        return self._repeat(self._advance, timeout)
+
+    def submit_round(self) -> list[bytes]:
+        """Submit the current round without waiting for it, and return its tasks."""
+        for event in self._repeat(self._submit_round, None):
+            if isinstance(event, Waiting):
+                log(event)
+        return [entry.task for entry in self.journal.get_round(len(self.journal.rounds)).values()]
+
+    def rounds(self, timeout: float | None = None) -> Iterator[RoundFinished]:
+        """Advance the run as `follow` does, but yield only finished rounds, and log what is in the way."""
+        for event in self.follow(timeout):
+            if isinstance(event, RoundFinished):
+                yield event
+            elif isinstance(event, Waiting | TaskReplaced):
+                log(event)
+
+    def result(self, timeout: float | None = None) -> Trained:
+        """Advance the run to its end, and return the model. Raises `WaitTimedOut`, `PartFailed` or `TooDear`."""
+        deque(self.rounds(timeout), maxlen=0)
+        if not self.journal.is_finished:
+            raise WaitTimedOut(f"run {self.name!r} is not finished after {timeout:g} seconds")
+        return self.trained(self.journal.rounds[-1].ranking[0])
+
+    def trained(self, finished: Finished) -> Trained:
+        """Return the model of a finished task."""
+        bundle = kept_bundle(finished.task) or keep_bundle(self.builder.bundles[finished.job.variant], finished.task)
+        return Trained(finished.task, patiently(self.client, partial(self.builder.read_end, finished)).end, bundle)
+
+    def _save(self) -> None:
+        self.journal.write(self.folder)
+
+    def _repeat(self, step: Callable[[], Steps], timeout: float | None) -> Generator[Event, None, None]:
+        with locked(self.folder, self.name):
+            self.journal = Journal.read(self.folder)  # another process may have advanced it
+            self._budget = Budget(self.client, self.journal, self._save)
+            self._keys = KeyWatch.of_readers(self.client, self._seed, self.request.readers, self._budget)
+            yield from repeat(self.client, step, timeout)
+
+    def _jobs(self) -> Sequence[Job]:
+        return self.plan.next(self.builder.schedules, self.journal.rounds)
+
+    def _advance(self) -> Steps:
+        """Do all that can be done now, and return whether the run is finished."""
+        journal = self.journal
+        while not journal.is_finished:
+            if not self._budget.recover():
+                return False
+            unsettled = yield from self._check_proofs()
+            self._require_finite()
+            if not (jobs := self._jobs()):
+                journal.is_finished = not unsettled
+                if unsettled:
+                    yield from self._report(unsettled[-1], take_snapshot(self.client, unsettled[-1].task))
+                    self._keys.look()
+                    return False
+                self._save()
+            elif not ((yield from self._submit_round()) and (yield from self._collect(jobs))):
+                return False
+        yield RunFinished(journal.rounds[-1].ranking[0].task, journal.paid, journal.fees)
+        return True
+
+    def _submit_round(self) -> Steps:
+        if not self._budget.recover():
+            return False
+        for job in self._jobs():
+            entry = self.journal.get_round(len(self.journal.rounds)).get(job.key)
+            if entry is None or entry.spec:
+                entry = self._submit_once(job, entry)
+                yield TaskSubmitted(entry.name, entry.task)
+        return True
+
+    def _submit_once(self, job: Job, entry: Entry | None) -> Entry:
+        """Put a job's task on chain, or complete that if it has an ``entry`` already."""
+        client, journal, done = self.client, self.journal, self.journal.rounds
+        fees = self.builder.price(job, done)[1] if entry is None and journal.covers_fees else 0
+        bundle, (offer, locations, state), seed = self.builder.prepare(job, done, journal.seed)
+        chosen = find_chosen(client, self.request.readers, journal.account)
+        if entry is None:
+            self._budget.require(offer.estimate.escrow, fees, "the next task")
+            spec = offer.spec if offer.spec.first_step else _seeded(offer.spec, seed)
+            if chosen is not None:
+                spec, chosen = seal_samples(client, self._seed, offer.bundle, spec, chosen)
+            entry = Entry(len(done), job.key, self.name + self.builder.name(job, len(done)), b"", 0)
+            journal.entries.append(entry)
+        else:
+            spec = codec.decode(entry.spec, TaskSpec)
+            chosen = chosen and chosen._replace(keys=kept_keys(entry.task))
+
+        def record(spec: TaskSpec) -> None:
+            entry.task, entry.spec, entry.escrow = task_id(spec), codec.encode(spec), offer.estimate.escrow
+            self._save()
+            keep_bundle(bundle, entry.task)
+            training = journal.extras.get("training", "")
+            write_note(
+                entry.task, Note(entry.name, journal.chain.hex(), time.time(), training, training and entry.spec.hex())
+            )
+
+        record(spec)
+        submit_bundle(client, self._seed, offer.bundle, spec, locations, state, chosen, self._budget, record)
+        calls = self.builder.complete(entry.task, job, done, bundle)
+        for outcome in send_all(self._budget, self._seed, "proofs", calls):
+            require_accepted(outcome, f"the lineage of task {entry.name}")
+        if (public := journal.extras.get("public")) and client.read(tasks.NAMES, entry.task) is None:
+            publish_name(self._budget, self._seed, entry.task, public)
+        entry.spec = b""
+        self._save()
+        return entry
+
+    def _report(self, entry: Entry, snapshot: Snapshot) -> Iterator[Event]:
+        last, when = self._seen.get(entry.task, (None, 0.0))
+        if last != snapshot or time.monotonic() - when >= REPORT_SECONDS:
+            self._seen[entry.task] = snapshot, time.monotonic()
+            yield TaskProgress(entry.name, entry.key, snapshot)
+
+    def _collect(self, jobs: Sequence[Job]) -> Steps:
+        """Look at the tasks of the current round, and return whether that has finished it."""
+        number, required = len(self.journal.rounds), self.plan.count_required(len(jobs))
+        entries, arrived, lost = self.journal.get_round(number), dict[str, Finished](), dict[Job, str]()
+        self._keys.look()
+        for job in jobs:
+            entry = entries[job.key]
+            if (snapshot := look(self.client, entry.task)) is None:
+                continue
+            yield from self._report(entry, snapshot)
+            spec, status = snapshot.task.spec, snapshot.task.status
+            end = find_end(self.client, entry.task) if status in PROVEN and (job.is_interim or snapshot.over) else None
+            if end is not None and (yield from self._download(entry, end)):
+                arrived[job.key] = Finished(job, entry.task, spec.first_step + spec.steps, end.root, snapshot.loss)
+            elif snapshot.over and (end is None or self._misses[entry.task, end.root] >= DOWNLOAD_LOOKS):
+                failure = snapshot.failure and f": {snapshot.failure}"
+                lost[job] = "has a state that cannot be fetched" if end else f"ended as {status}{failure}"
+        for job in [one for one in lost if len(arrived) < required and one.is_interim]:
+            if (number, job.key) not in self._replaced:
+                self._replaced.add((number, job.key))
+                entries[job.key].is_dropped = True
+                self._save()
+                yield TaskReplaced(entries[job.key].name, lost.pop(job))
+        if len(jobs) - len(lost) < required:
+            job, reason = lost.popitem()
+            entry, task = entries[job.key], self._seen[entries[job.key].task][0].task
+            cost = format_amount(paid_for(task))
+            raise PartFailed(f"{entry.name}, task 0x{entry.task.hex()}, {reason}; that cost {cost}", task.spec)
+        now = time.monotonic()
+        if len(arrived) >= required:
+            self._deadline = min(self._deadline, now + self.patience * (now - self._began))
+        if len(arrived) < required or (len(arrived) + len(lost) < len(jobs) and now < self._deadline):
+            return False
+        with stage("scoring"):
+            finished = replace(self.builder.score(arrived, self.threads), seconds=now - self._began)
+        self.journal.rounds.append(finished)
+        self._note_costs()
+        self._save()
+        self.builder.release(self.journal.rounds)
+        self._began, self._deadline = time.monotonic(), math.inf
+        yield RoundFinished(number, self.builder.title(number, finished), finished, len(jobs) - len(arrived))
+        return True
+
+    def _download(self, entry: Entry, end: End) -> Steps:
+        """Return whether a task's final state is here. A proof is not enough: its solver may withhold the state."""
+        key = entry.task, end.root
+        try:
+            if (self._misses[key] + 1).bit_count() == 1:
+                self.builder.fetch(entry.task, end)
+                return True
+        except SolventError as error:
+            if is_transient(error) or isinstance(error, NoResult):  # such as a key that is missing here
+                raise
+            if not self._misses[key]:
+                yield Waiting(f"The state of {entry.name} cannot be fetched ({error}); trying again.")
+        self._misses[key] += 1
+        return False
+
+    def _note_costs(self) -> None:
+        """Journal what the tasks have cost that are over, which frees the rest of their escrow in the budget."""
+        for entry in [one for one in self.journal.entries if one.paid is None and (one.is_dropped or not one.spec)]:
+            task = self.client.read(tasks.TASKS, entry.task)
+            if task is not None and task.status in tasks.OVER and look(self.client, entry.task):
+                entry.paid = paid_for(task)
+                self._save()
+
+    def _check_proofs(self) -> Generator[Event, None, list[Entry]]:
+        """Return the tasks of finished rounds that have not settled. If the proof of one no longer stands, go back to
+        its round, and cancel the later tasks that nobody has begun."""
+        self._note_costs()
+        journal, unsettled = self.journal, []
+        entries = {entry.task: entry for entry in journal.entries}
+        for number, one in [(number, one) for number, done in enumerate(journal.rounds) for one in done.tasks.values()]:
+            entry = entries[one.task]
+            if entry.is_settled or not one.job.is_interim:
+                continue
+            end = find_end(self.client, one.task)
+            if end is not None and end.root == one.root:
+                entry.is_settled = entry.paid is not None
+                unsettled += [] if entry.is_settled else [entry]
+                continue
+            take_snapshot(self.client, one.task)  # a node that does not know the task refutes nothing
+            for later in [other for other in journal.entries if other.round > number and not other.is_dropped]:
+                task = self.client.read(tasks.TASKS, later.task)
+                later.paid = 0 if task is None and later.spec else later.paid
+                if task is not None and task.status == tasks.TaskStatus.POOLED:
+                    with suppress(TooDear):  # then it is trained, for the escrow that is counted already
+                        send_and_wait(self._budget, self._seed, "tasks", tasks.Cancel(later.task))
+            for later in journal.entries:
+                later.is_dropped |= later.round > number
+            del journal.rounds[number:]
+            self._began, self._deadline = time.monotonic(), math.inf
+            self._save()
+            yield TaskReplaced(entry.name, "has a refuted proof")
+            return (yield from self._check_proofs())
+        return unsettled
+
+    def _require_finite(self) -> None:
+        """Raise `PartFailed` if every model of the last round has diverged, so that more steps would be wasted."""
+        last = [one for done in self.journal.rounds[-1:] for one in done.tasks.values() if not one.job.is_interim]
+        if last and self.plan.is_scored and not any(math.isfinite(one.loss or 0) for one in last):
+            spec = take_snapshot(self.client, last[0].task).task.spec
+            raise PartFailed("the loss is not finite, and more steps will not mend that: lower the learning rate", spec)
+
+
+def _seeded(spec: TaskSpec, seed: int) -> TaskSpec:
+    """Return a spec whose weights, dropout and sample order follow from a seed, however often it is prepared."""
+    order = hash_tagged(b"solvent:order", seed.to_bytes(8) + spec.start)
+    return codec.replace(spec, seed=seed, data=codec.replace(spec.data, order_seed=order))
+
+
+def describe_plan(plan: Plan) -> tuple[str, dict[str, Any]]:
+    """Return a plan as a journal holds it."""
+    return f"{type(plan).__module__}:{type(plan).__qualname__}", msgspec.to_builtins(plan)
+
+
+def read_plan(journal: Journal) -> Plan:
+    """Return a journal's plan. Raises `WrongRequest` if its class cannot be imported."""
+    try:
+        plan: Plan = msgspec.convert(journal.plan[1], pkgutil.resolve_name(journal.plan[0]))
+    except (ImportError, AttributeError) as error:
+        raise WrongRequest(f"run {journal.name!r} needs its plan {journal.plan[0]} to be importable: {error}") from None
+    return plan
+
+
+def describe_request(request: Request) -> dict[str, Any]:
+    """Return a request as a journal holds it."""
+    start, base = request.start, request.start.base
+    named = {"continues" if start.continues else "fine_tunes": base.hex()} if base else {}
+    return asdict(request) | {"start": asdict(start) | named}
+
+
+def _read_request(stored: Mapping[str, Any]) -> Request:
+    start = {name: bytes.fromhex(one) if isinstance(one, str) else one for name, one in stored["start"].items()}
+    hosting, readers = msgspec.convert(stored["hosting"], Hosting), tuple(stored["readers"])
+    return Request(**{**stored, "start": Start(**start), "hosting": hosting, "readers": readers})

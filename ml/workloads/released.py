@@ -1,0 +1,145 @@
+"""`train_together` and the journals of release 0.2.0 (``workload.json``), as adapters of `Run` and `Shards`."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import NamedTuple
+
+from solvent.client import Client
+from solvent.ml.submitter import plan
+from solvent.ml.submitter.errors import JournalUnreadable, WrongRequest
+from solvent.ml.submitter.journal import Entry, Journal, find_run
+from solvent.ml.submitter.names import free_name, read_note
+from solvent.ml.submitter.plan import Rule, Score
+from solvent.ml.submitter.results import Trained
+from solvent.ml.submitter.run import Run, describe_plan, describe_request, read_plan
+from solvent.ml.submitter.stacking import FRESH
+from solvent.ml.submitter.submitter import Submitter, start_with_max_fee
+from solvent.ml.submitter.terms import USUAL, Request
+from solvent.ml.workloads.plan import MEAN, MOMENTUM, UNDIVIDED, Merging
+from solvent.ml.workloads.shards import MERGED, Shards
+from solvent.places import data_path
+from solvent.runtime.crypto import public_key
+from solvent.runtime.pallets import tasks
+
+
+class Division(NamedTuple):
+    """How a training is divided. By default there are four ``shards``, ``rounds`` and ``merging`` suit the training,
+    and ``steps`` and ``batch_size`` are the file's."""
+
+    shards: int | None = None
+    rounds: int | None = None
+    merging: Merging | None = None
+    steps: int | None = None
+    batch_size: int | None = None
+
+
+@dataclass(frozen=True)
+class Round:
+    """A round that is over: its tasks by shard, which of them arrived, and how good their mean is."""
+
+    number: int
+    tasks: Mapping[int, bytes]
+    arrived: tuple[int, ...]
+    score: Score
+    seconds: float
+
+
+SUITED, ALL_STEPS = Division(), Rule()
+
+
+def train_together(
+    me: Submitter, source: Path | str, division: Division = SUITED, rule: Rule = ALL_STEPS, request: Request = USUAL,
+    max_fee: int | None = None, tell: Callable[[Round], None] = lambda _: None,
+) -> Trained:  # fmt: skip
+    """Train with `Shards` for ``max_fee`` units at most, fees included. ``tell`` hears of each merged round. To resume,
+    name any of its tasks in `Start.continues`. Raises `SubmitterError`."""
+    run = resume_shards(me.seed, me.client, division, rule, request, max_fee)
+    if run is None:
+        run = create_shards(me.seed, me.client, source, division, rule, request)
+        start_with_max_fee(run, max_fee)
+    for event in run.rounds():
+        if MERGED not in event.round.tasks:
+            tell(describe_round(run.journal, event.number))
+    return run.result()
+
+
+def describe_round(journal: Journal, number: int) -> Round:
+    """Return a finished round of shards, which count from 0 here."""
+    done, known = journal.rounds[number], {int(key) - 1: one.task for key, one in journal.get_round(number).items()}
+    return Round(number, known, tuple(sorted(int(key) - 1 for key in done.tasks)), done.score, done.seconds)
+
+
+def create_shards(
+    seed: bytes, client: Client, source: Path | str, asked: Division, rule: Rule, request: Request
+) -> Run:
+    """Create a run in shards."""
+    shards = Shards(asked.shards or Shards.count, asked.rounds, asked.merging, rule)
+    return Run.create(seed, client, source, shards, request, "", asked.steps, asked.batch_size)
+
+
+def resume_shards(
+    seed: bytes, client: Client, asked: Division, rule: Rule, request: Request, max_fee: int | None
+) -> Run | None:
+    """Open the run in shards whose task a request continues, if there is one. What is not given stays as it began."""
+    task = request.start.continues
+    folder = find_run(task) or _migrate(seed, client, task, request) if isinstance(task, bytes) else None
+    if folder is None or not isinstance(shards := read_plan(Journal.read(folder)), Shards):
+        return None
+    run = Run.open(folder, seed, client)
+    began = Division(shards.count, shards.rounds, shards.merging, run.builder.bundle.record.steps)
+    for name, value, wanted in zip(Division._fields[:4], began, asked, strict=False):
+        if wanted not in (None, value):
+            raise WrongRequest(f"this training began with {value} {name}, and cannot go on with {wanted}")
+    given = {name: value for name in ("readers", "price_limit") if (value := getattr(request, name))}
+    with run.editing() as journal:
+        journal.request |= given
+        journal.limit = journal.limit if max_fee is None else max_fee
+        journal.plan = describe_plan(shards if rule == ALL_STEPS else replace(shards, until=rule))
+    run.retry()
+    return Run.open(folder, seed, client)
+
+
+def _migrate(seed: bytes, client: Client, task: bytes, request: Request) -> Path | None:
+    """Turn the workload of release 0.2.0 that a task belongs to into a run, and return its folder."""
+    for path in data_path("workloads").glob("*/workload.json"):
+        if task.hex() in path.read_text(encoding="utf-8"):
+            try:
+                _read_workload(path, client, public_key(seed), request, task).write(path.parent)
+            except (OSError, ValueError, KeyError) as error:
+                raise JournalUnreadable(f"{path.parent} cannot be read ({error!r}): restore it") from None
+            data_path("runs").mkdir(exist_ok=True)
+            return path.parent.rename(data_path("runs") / path.parent.name)
+    return None
+
+
+def _read_workload(path: Path, client: Client, account: bytes, request: Request, task: bytes) -> Journal:
+    notes, agreed = json.loads(path.read_bytes()), json.loads(path.with_name("agreed.json").read_bytes())
+    if (found := client.read(tasks.TASKS, task)) is not None and found.submitter != account:
+        raise WrongRequest(f"task 0x{task.hex()} was paid by another account: give its secret")
+    shards = Shards(agreed["shards"], agreed["rounds"], MOMENTUM if path.with_name(UNDIVIDED).exists() else MEAN)
+    request = replace(request, start=FRESH, readers=tuple(agreed["readers"]), price_limit=agreed["price_limit"])
+    name = note.name.partition(".")[0] if (note := read_note(task)) else "shards"
+    journal = Journal(
+        free_name(name, client), client.genesis_hash(), account, client.url, describe_plan(shards),
+        describe_request(request), int(notes["seed"]["first"]), None, agreed["most"],
+        fees=int(notes.get("fees", {}).get("0", 0)),
+    )  # fmt: skip
+    count = sum(part.isdecimal() and bool(notes[part]) for part in notes)
+    listed = [(n, str(int(shard) + 1), one) for n in range(count) for shard, one in notes[str(n)].items()]
+    listed += [(count, MERGED, one) for one in notes.get(MERGED, {}).values()]
+    costs = notes.get("ended", {}) | notes.get("settled", {})
+    for number, key, one in [*listed, *((-1, "", one) for one in notes.get("aside", {}))]:
+        found, spec = client.read(tasks.TASKS, bytes.fromhex(one)), bytes.fromhex(notes.get("sent", {}).get(one, ""))
+        label = note.name if (note := read_note(bytes.fromhex(one))) else f"{name}.{number + 1}.{key}"
+        escrow, paid = found.estimate.escrow if found else 0, int(costs[one]) if one in costs else None
+        settled = one in notes.get("settled", {})
+        journal.entries.append(Entry(number, key, label, bytes.fromhex(one), escrow, spec, paid, settled, number < 0))
+    for number in range(max(number for number, _, _ in listed)):  # the latest round is merged again
+        ends = {str(int(shard) + 1): bytes.fromhex(root) for shard, root in notes[f"ends-{number}"].items()}
+        jobs, entries = [plan.Job(0, key, is_interim=True) for key in ends], journal.get_round(number)
+        journal.rounds.append(plan.Round({j.key: plan.Finished(j, entries[j.key].task, 0, ends[j.key]) for j in jobs}))
+    return journal

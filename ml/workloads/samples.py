@@ -1,0 +1,117 @@
+"""A compiled task cut into shards: the same programs, each with its part of the samples."""
+
+from __future__ import annotations
+
+import os
+import shutil
+from dataclasses import dataclass, field
+from functools import lru_cache
+from pathlib import Path
+
+import numpy as np
+
+from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.training.atomic_files import write_atomically
+from solvent.ml.training.bundle import DATA_FILE, HOME_FILE, RECORD_FILE, SCALARS_FILE, START_FILE, TEST_FILE, Bundle
+from solvent.ml.training.data import data_root_of
+from solvent.ml.training.job import epoch_order
+from solvent.ml.training.tensor_files import map_tensors, write_tensors
+from solvent.ml.training.tensors import Tensors
+from solvent.runtime.codec import encode, replace
+from solvent.runtime.vm.job import DataSource
+from solvent.runtime.vm.program import Program
+
+FIRST = "first"
+"""The folder of a shard before its first round, in the workload's."""
+DEALT = "dealt"
+"""That of the samples which were dealt last."""
+
+
+@dataclass(frozen=True)
+class Held(Bundle):
+    """A bundle whose start is in memory: a round's tasks share most of it, which is written and hashed for none."""
+
+    tensors: Tensors = field(compare=False)
+
+    @property
+    def start(self) -> Tensors:
+        return dict(self.tensors)
+
+
+def cut_samples(whole: Bundle, folder: Path, parts: int) -> list[Bundle]:
+    """The bundle in ``parts``, each in a folder of its own: part k has every ``parts``-th sample from the k-th on, so
+    that samples which lie in order are spread evenly. Raises `WrongRequest` where there are too few."""
+    record = whole.record
+    least = record.samples // parts
+    if least < record.batch_size:
+        raise WrongRequest(
+            f"{record.samples:,} samples in {parts} parts leave {least:,} for each, and a batch has "
+            f"{record.batch_size:,}: use fewer parts"
+        )
+    return [_cut(whole, folder / f"shard-{part}" / FIRST, slice(part, None, parts)) for part in range(parts)]
+
+
+def deal_samples(whole: Bundle, folder: Path, places: range) -> Bundle:
+    """The bundle with the samples at some ``places`` of one order, in which pass follows pass, each shuffled. It lasts
+    until others are dealt in that folder."""
+    record = whole.record
+    passes, within = np.divmod(np.arange(places.start, places.stop, places.step), record.samples)
+    rows = [_shuffle(record.data_root, record.samples, int(one))[within[passes == one]] for one in np.unique(passes)]
+    return _cut(whole, folder / DEALT, np.sort(np.concatenate(rows)))
+
+
+@lru_cache(maxsize=2)
+def _shuffle(root: bytes, samples: int, number: int) -> np.ndarray:
+    return epoch_order(DataSource(root, samples, (), root, 1), number)
+
+
+def _cut(whole: Bundle, folder: Path, rows: slice | np.ndarray) -> Bundle:
+    layout = {one.name: (one.dtype, (whole.record.samples, *one.shape)) for one in whole.record.fields}
+    fields = {name: array[rows] for name, array in map_tensors(whole.data_file, layout).items()}
+    write_tensors(folder / DATA_FILE, fields)
+    link_common(whole, folder, SCALARS_FILE, START_FILE)
+    count = len(next(iter(fields.values())))
+    record = replace(whole.record, samples=count, data_root=data_root_of(fields, whole.record.fields))
+    write_atomically(folder / RECORD_FILE, encode(record))
+    return Bundle.open(folder)
+
+
+def next_steps(shard: Bundle, folder: Path, first: int, steps: int, merge: Program | None, start: Tensors) -> Bundle:
+    """The bundle of a shard's next round: ``steps`` of the schedule from step ``first`` on, after the state that a
+    ``merge`` program makes of the tensors ``start``; without one, these are the weights that the file brings."""
+    record, width = shard.record, len(shard.record.scalar_names)
+    rows = np.frombuffer(shard.scalars, "<f4").reshape(record.steps, width)[first : first + steps]
+    folder.mkdir(parents=True, exist_ok=True)
+    link_common(shard, folder, DATA_FILE)
+    write_atomically(folder / SCALARS_FILE, rows.tobytes())
+    if merge is None:
+        link(shard.folder / START_FILE, folder / START_FILE)
+    else:
+        record = replace(record, init=encode(merge))
+    record = replace(record, steps=steps)
+    write_atomically(folder / RECORD_FILE, encode(record))
+    return Held(folder, record, start)
+
+
+def link_common(bundle: Bundle, folder: Path, *others: str) -> None:
+    """Have in a folder what scores a task's model and makes it whole, and ``others`` of its files."""
+    at_home = [HOME_FILE] if (bundle.folder / HOME_FILE).exists() else []
+    for name in (TEST_FILE, *at_home, *others):
+        link(bundle.folder / name, folder / name)
+
+
+def make_room(bundle: Bundle, kept: Bundle) -> None:
+    """Drop the samples of a task that is on chain, also where it is ``kept``: the workload has them, and they would lie
+    there for every shard of every round."""
+    for one in (bundle, kept):
+        (one.folder / DATA_FILE).unlink(missing_ok=True)
+    link_common(bundle, kept.folder)
+
+
+def link(source: Path, target: Path) -> None:
+    """The same file in another folder; nobody writes to it."""
+    target.unlink(missing_ok=True)
+    try:
+        os.link(source, target)
+    except OSError:  # another disk, or one without links
+        shutil.copyfile(source, target)

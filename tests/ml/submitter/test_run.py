@@ -1,0 +1,284 @@
+"""`Run` with every plan, on a market in this process: it survives kills and outages, and keeps to its budget."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import sys
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from pathlib import Path
+from types import ModuleType
+from typing import Any
+
+import pytest
+
+import solvent
+from solvent import Parts, Rule, Run, Shards, Single, Sweep
+from solvent.bench.market.shards import REQUEST, SOURCE, InTurns
+from solvent.client import Outcome
+from solvent.errors import BlobFailed, NodeUnreachable, RpcFailed
+from solvent.ml.submitter import run as runs
+from solvent.ml.submitter import waiting
+from solvent.ml.submitter.builder import Compile
+from solvent.ml.submitter.errors import PartFailed, RunBusy, TooDear, WrongRequest
+from solvent.ml.submitter.events import RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
+from solvent.ml.submitter.files import capture
+from solvent.ml.submitter.journal import Journal
+from solvent.ml.submitter.names import find_task
+from solvent.ml.submitter.plan import Plan
+from solvent.ml.submitter.waiting import Waiting
+from solvent.ml.training.bundle import Bundle
+from solvent.ml.workers.common.computing import SolverStrategy
+from solvent.ml.workloads import shards
+from solvent.places import data_path
+from solvent.runtime.codec import encode
+from solvent.runtime.executive import Failure
+from solvent.runtime.pallets import balances, proofs, system, tasks
+from tests.scenarios.market import BALANCE, HOLDERS, SUBMITTER, DirectChain, Market
+from tests.scenarios.test_withholding import BLOBS
+from tests.scenarios.test_workloads import DirectStage
+from tests.support.chain import account, seed
+
+pytestmark = pytest.mark.extended
+SEEDED = replace(REQUEST, seed=5, audits=1, checkpoint_interval=8)
+PLANS = {
+    "single": Single(),
+    "parts": Parts(8),
+    "shards": Shards(2, 2, "momentum"),
+    "sweep": Sweep({"lr": [0.05, 0.0001]}),
+}
+
+
+@pytest.fixture(scope="module")
+def compiled(tmp_path_factory: pytest.TempPathFactory) -> Compile:
+    """Compiles each version of the task once."""
+    cache = tmp_path_factory.mktemp("compiled")
+    (cache / "model.py").write_text(SOURCE)
+
+    def compile_for(folder: Path, count: int, overrides: Sequence[str]) -> Bundle:
+        if not (kept := cache / f"{count}{overrides}").exists():
+            capture(cache / "model.py", kept, shards=count, figures=overrides)
+        return Bundle.open(shutil.copytree(kept, folder))
+
+    return compile_for
+
+
+@pytest.fixture(autouse=True)
+def _own_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
+    monkeypatch.setattr(waiting, "FIRST_PAUSE", 0.0)
+
+
+def open_market(folder: Path, has_holders: bool = False) -> Any:
+    """Return the submitter's client of a market with honest workers."""
+    market = Market(folder, DirectChain({"blobs": BLOBS | {"placement_blocks": 200}} if has_holders else None))
+    for suri in HOLDERS if has_holders else ():
+        market.holder(suri)
+    stage = DirectStage(folder, market)
+    stage.enter("Solver1", SolverStrategy(), 4)
+    return InTurns(market.chain, stage.turn)
+
+
+def start(client: Any, compiled: Compile, plan: Plan) -> Run:
+    """Start a run whose budget is just its quote."""
+    run = Run.create(seed(SUBMITTER), client, compiled, plan, SEEDED, "digits")
+    run.start(run.quote.total)
+    return run
+
+
+def count_gone(client: Any) -> int:
+    """Units that have left the submitter, held ones included."""
+    return int(BALANCE - balances.account(client.state, account(SUBMITTER)).free)
+
+
+def describe_outcome(client: Any, run: Run) -> tuple[Any, ...]:
+    """The bits of the final state, the number of calls paid for, and the tasks with the size of their lineage."""
+    state = {name: array.tobytes() for name, array in run.result().state.items()}
+    found = [(task.status, len(client.read(proofs.ORIGINS, name) or ())) for name, task in client.items(tasks.TASKS)]
+    return state, client.read(system.NONCES, account(SUBMITTER)), sorted(found)
+
+
+class Killed(BaseException):
+    """Ends the submitter's program where it stands; nothing but its files is left."""
+
+
+@pytest.mark.parametrize(("name", "has_holders"), [*((name, False) for name in PLANS), ("single", True)])
+def test_a_run_that_is_killed_after_every_write_and_call_pays_once_for_the_same_model(
+    name: str, has_holders: bool, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    calm = open_market(tmp_path / "calm", has_holders)
+    expected = describe_outcome(calm, start(calm, compiled, PLANS[name]))
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "other home"))
+    client, deaths = open_market(tmp_path / "killed", has_holders), set[tuple[str, bytes]]()
+
+    def dying(kind: str, act: Callable[..., Any], describe: Callable[..., bytes]) -> Callable[..., Any]:
+        def act_and_die(*arguments: Any, **options: Any) -> Any:
+            result, point = act(*arguments, **options), (kind, describe(*arguments))
+            if point not in deaths:
+                deaths.add(point)
+                raise Killed
+            return result
+
+        return act_and_die
+
+    monkeypatch.setattr(Journal, "write", dying("write", Journal.write, lambda _, at: (at / "run.json").read_bytes()))
+    client.submit = dying("call", client.submit, lambda _, __, call: encode(call))
+    client.put_blob = dying("upload", client.put_blob, lambda data, *_: repr(data).encode())
+    with pytest.raises(Killed):
+        start(client, compiled, PLANS[name])
+    while not (run := Run.open("digits", SUBMITTER, client)).journal.is_finished:
+        assert len(deaths) < 500, "it does not get on"
+        with suppress(Killed):
+            run.result()
+    assert describe_outcome(client, run) == expected
+    assert sum(kind == "call" for kind, _ in deaths) == expected[1]
+    assert sum(kind == "write" for kind, _ in deaths) > 2 * expected[1]
+    assert count_gone(client) <= run.journal.paid + run.journal.fees <= run.journal.limit
+
+
+def test_a_call_that_is_still_in_the_mempool_is_not_sent_again(compiled: Compile, tmp_path: Path) -> None:
+    client, queued = open_market(tmp_path), list[Any]()
+
+    def queue(*call: Any, anchor: None) -> None:
+        queued.append(call)
+        raise Killed
+
+    client.submit = queue
+    with pytest.raises(Killed):
+        start(client, compiled, Single()).result()
+    del client.submit
+    client.call = lambda *_: 1
+    assert not list(Run.open("digits", SUBMITTER, client).follow(timeout=0))
+    client.submit(*queued[0])
+    Run.open("digits", SUBMITTER, client).result()
+    assert (client.read(system.NONCES, account(SUBMITTER)), len(client.items(tasks.TASKS))) == (1, 1)
+
+
+@pytest.mark.parametrize(
+    ("method", "trouble", "line"),
+    [
+        ("read", RpcFailed(waiting.RATE_LIMITED, "Rate limit exceeded"), "rate limit is reached"),
+        ("put_blob", BlobFailed(429, "too many"), "rate limit is reached"),
+        ("wait", NodeUnreachable("it restarts"), "does not answer"),
+        ("foresee", Failure("tasks", tasks.MarketFull.__name__, "behind"), "market is full"),
+        ("get_blob", BlobFailed(404, "nobody has it"), "cannot be fetched"),
+    ],
+)
+def test_a_run_waits_out_what_is_in_the_way_and_says_so(
+    method: str, trouble: Any, line: str, compiled: Compile, tmp_path: Path
+) -> None:
+    client = open_market(tmp_path)
+    run, usual, troubles = start(client, compiled, Parts(8)), getattr(client, method), [trouble] * 2
+
+    def troubled(*arguments: Any, **options: Any) -> Any:
+        if troubles and isinstance(trouble, Failure):
+            return troubles.pop()
+        if troubles:
+            raise troubles.pop()
+        return usual(*arguments, **options)
+
+    setattr(client, method, troubled)
+    events = list(run)
+    assert any(line in str(event) for event in events if isinstance(event, Waiting))
+    assert (troubles, type(events[-1]), client.read(system.NONCES, account(SUBMITTER))) == ([], RunFinished, 2)
+
+
+def test_a_shard_that_cannot_be_fetched_is_replaced(
+    compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client, fetch = open_market(tmp_path), shards.fetch_end
+    run = start(client, compiled, Shards(2, 1, "mean"))
+    run.set_budget(100)
+    withheld = run.submit_round()[0]
+
+    def fetch_others(client: Any, task: bytes, *where: Any) -> Any:
+        if task == withheld:
+            raise BlobFailed(404, "nobody has it")
+        return fetch(client, task, *where)
+
+    monkeypatch.setattr(shards, "fetch_end", fetch_others)
+    monkeypatch.setattr(runs, "DOWNLOAD_LOOKS", 4)
+    (replaced,) = [str(event) for event in run if isinstance(event, TaskReplaced)]
+    assert replaced == "digits.1.1 has a state that cannot be fetched; replacing it."
+    origins = client.read(proofs.ORIGINS, run.result().name)
+    assert (len(origins), withheld in [one.base for one in origins]) == (2, False)
+
+
+@pytest.mark.parametrize(("name", "has_holders"), [("shards", False), ("shards", True), ("sweep", False)])
+def test_no_more_leaves_the_submitter_than_the_budget(
+    name: str, has_holders: bool, compiled: Compile, tmp_path: Path
+) -> None:
+    client = open_market(tmp_path, has_holders)
+    run = Run.create(seed(SUBMITTER), client, compiled, PLANS[name], SEEDED)
+    run.start(escrows := sum(one.offer.estimate.escrow for one in run.quote.rounds[0]))
+    with pytest.raises(TooDear, match="the next task may cost"):
+        run.result()
+    assert len(run.journal.entries) < len(run.quote.rounds[0]), "the escrows alone would have fitted"
+    assert count_gone(client) <= escrows
+    with run.editing() as journal:
+        journal.limit = run.quote.total
+    run.result()
+    counted = run.journal.paid + run.journal.fees
+    assert count_gone(client) <= counted <= run.quote.total
+    assert has_holders or counted == count_gone(client), "what holders have not earned comes back"
+
+
+def test_submit_returns_a_run_that_opens_by_its_name(compiled: Compile, tmp_path: Path) -> None:
+    client, bundle = open_market(tmp_path), compiled(tmp_path / "digits", 1, ())
+    where: dict[str, Any] = {"account": SUBMITTER, "node": client}
+    with pytest.raises(TooDear, match=r"more than `budget` 0\.001 SOLV"):
+        solvent.submit(bundle.folder, budget="0.001 SOLV", **where)
+    plan = Parts(4, until=Rule(accuracy=0))
+    first = solvent.submit(bundle.folder, budget="50 SOLV", plan=plan, request=SEEDED, **where)
+    assert (first.name, len(client.items(tasks.TASKS))) == ("digits", 1)
+    with pytest.raises(WrongRequest, match="is paid by"):
+        Run.open("digits", "//Alice", client)
+    with pytest.raises(WrongRequest, match="no run on this machine is called 'letters'"):
+        Run.open("letters", **where)
+    events = iter(Run.open("digits", **where))
+    assert isinstance(next(events), TaskProgress)
+    with pytest.raises(RunBusy):
+        first.result()
+    events = list(events)
+    assert [type(one) for one in events if not isinstance(one, TaskProgress)] == [RoundFinished, RunFinished]
+    assert any(re.search(r"challenge window .*, \d+:\d\d left", str(one)) for one in events)
+    first.result().save(tmp_path / "model.safetensors")
+    assert (find_task("digits", client), len(client.items(tasks.TASKS))) == (first.result().name, 1)
+    assert solvent.submit(bundle.folder, budget=50, **where).name == "digits-2"
+
+
+def test_a_run_that_is_not_started_leaves_nothing(compiled: Compile, tmp_path: Path) -> None:
+    assert Run.create(seed(SUBMITTER), open_market(tmp_path), compiled).quote.total > 0
+    assert not list(data_path("runs").iterdir())
+
+
+def test_a_cancelled_task_is_submitted_again_only_on_request(compiled: Compile, tmp_path: Path) -> None:
+    client = open_market(tmp_path)
+    run = start(client, compiled, Single())
+    outcome: Outcome = client.submit(seed(SUBMITTER), "tasks", tasks.Cancel(run.submit_round()[0]))
+    assert outcome.ok
+    for _ in range(2):
+        with pytest.raises(PartFailed, match="ended as cancelled"):
+            run.result()
+    run.retry()
+    run.set_budget(50)
+    assert sum(isinstance(event, TaskSubmitted) for event in run) == 1
+
+
+def test_the_plan_in_contributing_runs_and_resumes(
+    compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    guide = (Path(__file__).parents[3] / "CONTRIBUTING.md").read_text("utf-8")
+    source = guide.split("## Adding a plan")[1].split("```python\n")[1].split("```")[0]
+    assert len(source.splitlines()) < 100
+    monkeypatch.setitem(sys.modules, "plateau", module := ModuleType("plateau"))
+    exec(source, vars(module))
+    client = open_market(tmp_path)
+    run = start(client, compiled, module.Plateau(steps=4, gain=2.0))
+    assert len(run.quote.rounds) == 4, "the quote is that of the whole schedule"
+    next(run.rounds())
+    again = Run.open("digits", SUBMITTER, client)
+    assert [event.round.ranking[0].step for event in again.rounds()] == [8], "no model gains that much"
+    assert again.result().model()["1.num_batches_tracked"] == 8
