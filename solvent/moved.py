@@ -127,6 +127,20 @@ ROWS_SINCE_0_2 = (
 """As `ROWS`, for modules of 0.2.0 that moved as a whole, or into another one."""
 
 SINCE_0_2 = {
+    "solvent.cli.task.result": "solvent.cli.task.market",
+    "solvent.cli.task.stacking": "solvent.cli.task.continuing",
+    "solvent.cli.task.tolerance": "solvent.cli.task.local",
+    "solvent.ml.submitter.chosen": "solvent.ml.submitter.private",
+    "solvent.ml.submitter.hosted": "solvent.ml.submitter.files",
+    "solvent.ml.submitter.leavers": "solvent.ml.submitter.private",
+    "solvent.ml.submitter.needs": "solvent.ml.submitter.market",
+    "solvent.ml.submitter.prices": "solvent.ml.submitter.market",
+    "solvent.ml.submitter.remembered": "solvent.ml.submitter.reuse",
+    "solvent.ml.submitter.room": "solvent.ml.submitter.market",
+    "solvent.ml.submitter.stacking": "solvent.ml.submitter.continuing",
+    "solvent.ml.submitter.wanted": "solvent.ml.submitter.reuse",
+    "solvent.ml.workloads.kept": "solvent.ml.workloads.storage",
+    "solvent.ml.workloads.plan": "solvent.ml.workloads.course",
     **{
         f"{old}.{name.partition(':')[0]}": f"{new}.{name.rpartition(':')[2]}"
         for old, new, names in ROWS_SINCE_0_2
@@ -152,6 +166,7 @@ SINCE_0_2 = {
     "solvent.ml.workloads.agreed": "solvent.ml.workloads.released",
     "solvent.ml.workloads.prices": "solvent.ml.submitter.budget",
     "solvent.ml.workloads.purse": "solvent.ml.submitter.budget",
+    "solvent.ml.workloads.shards": "solvent.ml.workloads.storage",
     "solvent.ml.workloads.together": "solvent.ml.workloads.released",
     "solvent.ml.workloads.workload": "solvent.ml.workloads.released",
     "solvent.ml.capture.file": (

@@ -80,8 +80,7 @@ def rekey(group: str, suri: str, url: str) -> None:
 
 def _rekey(group: str, seed: bytes, url: str, is_quiet: bool = False, spares_audits: bool = False) -> int:
     """Returns how many tasks a leaver could read."""
-    from solvent.ml.submitter.chosen import change_keys
-    from solvent.ml.submitter.leavers import find_exposed, is_audited_by
+    from solvent.ml.submitter.private import change_keys, find_exposed, is_audited_by
 
     with Client(url, patience=2.0) as client:
         found = list(find_exposed(client, group, public_key(seed)))

@@ -13,21 +13,18 @@ from solvent.cli.asking import confirm
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import fail, format_amount, print_json, say
 from solvent.cli.suri import SURI_HELP, read_secret
-from solvent.cli.task.local import compile_file, opened, run_program
-from solvent.cli.task.market import cancel, disputes, list_tasks
+from solvent.cli.task.continuing import lineage
+from solvent.cli.task.local import compile_file, measure_tolerance, opened, run_program
+from solvent.cli.task.market import cancel, disputes, list_tasks, result
 from solvent.cli.task.options import JSON, TASK_ARGUMENT, in_options
 from solvent.cli.task.readers import keys_command
 from solvent.cli.task.report import print_payments, profile_document, task_document
-from solvent.cli.task.result import result
-from solvent.cli.task.stacking import lineage
 from solvent.cli.task.submission import estimate_document, paying_options, show_estimate, take_request, task_options
-from solvent.cli.task.tolerance import measure_tolerance
 from solvent.cli.task.train import explaining_resume, resume, sweep, train
 from solvent.client import Client
-from solvent.ml.submitter.chosen import find_chosen, find_lacking
 from solvent.ml.submitter.files import tasks_folder
-from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.names import read_note, require_public_name
+from solvent.ml.submitter.private import KeyWatch, find_chosen, find_lacking
 from solvent.ml.submitter.progress import Display
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.snapshots import follow, take_snapshot

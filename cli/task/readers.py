@@ -12,7 +12,7 @@ from solvent.cli.output import ACCOUNT, say
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task.options import TASK_ARGUMENT, in_options
 from solvent.client import Client
-from solvent.ml.submitter.chosen import (
+from solvent.ml.submitter.private import (
     Chosen,
     change_keys,
     describe_readers,

@@ -11,15 +11,15 @@ from click.core import ParameterSource
 from solvent.cli.options import NODE_URL, combine
 from solvent.cli.output import AMOUNT, format_amount, print_table, say
 from solvent.cli.suri import SURI_HELP
+from solvent.cli.task.continuing import describe_part, stacking_options
 from solvent.cli.task.local import say_compared, say_weights
 from solvent.cli.task.options import JSON, SourceType, TaskType, take
 from solvent.cli.task.readers import for_option
-from solvent.cli.task.stacking import describe_part, stacking_options
 from solvent.cli.url_options import take_reach, url_options
-from solvent.ml.submitter.chosen import Chosen, describe_readers, stays_at_home
-from solvent.ml.submitter.hosted import Hosting
-from solvent.ml.submitter.prices import USUAL_LIMIT
-from solvent.ml.submitter.stacking import Start
+from solvent.ml.submitter.continuing import Start
+from solvent.ml.submitter.files import Hosting
+from solvent.ml.submitter.market import USUAL_LIMIT
+from solvent.ml.submitter.private import Chosen, describe_readers, stays_at_home
 from solvent.ml.submitter.terms import Offer, Request
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import system, tasks

@@ -4,12 +4,12 @@ What goes wrong is a `SubmitterError` or a `ClientError`. Warnings go to the log
 ``solvent.run``.
 """
 
+from solvent.ml.submitter.continuing import Start
 from solvent.ml.submitter.errors import SubmitterError
-from solvent.ml.submitter.hosted import Hosting
+from solvent.ml.submitter.files import Hosting
 from solvent.ml.submitter.plan import Rule, Score
 from solvent.ml.submitter.results import Trained
 from solvent.ml.submitter.snapshots import Snapshot
-from solvent.ml.submitter.stacking import Start
 from solvent.ml.submitter.submitter import SubmittedTask, Submitter, TrainedPart
 from solvent.ml.submitter.terms import Offer, Request
 

@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Any
 
 from solvent.amounts import format_amount
 from solvent.client import Client, Outcome
-from solvent.ml.submitter.chosen import find_chosen
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.journal import Journal
-from solvent.ml.submitter.room import ENVELOPE_BYTES
+from solvent.ml.submitter.market import ENVELOPE_BYTES
+from solvent.ml.submitter.private import find_chosen
 from solvent.ml.submitter.terms import Request
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record, encode

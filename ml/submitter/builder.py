@@ -12,11 +12,11 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.client import Client
 from solvent.ml.progress import stage
 from solvent.ml.submitter.budget import estimate_fees
+from solvent.ml.submitter.continuing import Part, Start, choose_part, with_init
 from solvent.ml.submitter.errors import NoResult, WrongRequest
-from solvent.ml.submitter.needs import needs_of
+from solvent.ml.submitter.market import needs_of
 from solvent.ml.submitter.plan import UNSCORED, Finished, Job, Plan, Round, Schedules, Score, Single
 from solvent.ml.submitter.results import Base, End, fetch_end, find_end
-from solvent.ml.submitter.stacking import Part, Start, choose_part, with_init
 from solvent.ml.submitter.submission import Submission, prepare
 from solvent.ml.submitter.terms import Offer, Request, make_offer, most_of, price_fairly, spec_of
 from solvent.runtime.codec import Record

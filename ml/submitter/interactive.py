@@ -2,7 +2,7 @@
 
 What tells a training from another one is its model, loss, optimizer, schedule and data. So the same call finds the task
 that it submitted before, also from another process or release, and never pays for it a second time
-(`solvent.ml.submitter.remembered`).
+(`solvent.ml.submitter.reuse`).
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 from solvent.amounts import format_amount
 from solvent.client import Client
 from solvent.ml.submitter.budget import parse_solv
+from solvent.ml.submitter.continuing import FRESH, Start
 from solvent.ml.submitter.errors import NoResult, PartFailed, WrongRequest
 from solvent.ml.submitter.events import TaskProgress
 from solvent.ml.submitter.names import read_note, read_notes, write_note
 from solvent.ml.submitter.progress import Display
 from solvent.ml.submitter.results import Trained
 from solvent.ml.submitter.run import Run, connect
-from solvent.ml.submitter.stacking import FRESH, Start
 from solvent.ml.submitter.submitter import Submitter
 from solvent.ml.submitter.terms import USUAL, Request
 from solvent.ml.submitter.waiting import Waiting
@@ -120,8 +120,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     """
     warn_if_torch_is_untested()
     from solvent.ml.submitter.live import Setup, digest_of, stand_ins
-    from solvent.ml.submitter.remembered import Call
-    from solvent.ml.submitter.wanted import Wanted
+    from solvent.ml.submitter.reuse import Call, Wanted
 
     most = None if limit is None else parse_solv(limit, "limit")
     said = _known_settings(variables)

@@ -27,7 +27,7 @@ from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import ROOT
 from solvent.ml.submitter.operations import bytes_of, digest_operations
-from solvent.ml.submitter.remembered import Fingerprint, describe_terms, digest_compiled
+from solvent.ml.submitter.reuse import Fingerprint, describe_terms, digest_compiled
 from solvent.ml.submitter.terms import Request
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.data import Dataset

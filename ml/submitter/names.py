@@ -39,7 +39,7 @@ class Note:
     written: float
     """Seconds since 1970."""
     training: str = ""
-    """The digest of the compiled training, where `solvent.train` submitted it (`solvent.ml.submitter.remembered`)."""
+    """The digest of the compiled training, where `solvent.train` submitted it (`solvent.ml.submitter.reuse`)."""
     spec: str = ""
     """What was submitted, in hex digits, so that the very same can be sent again."""
     model: str = ""

@@ -10,9 +10,9 @@ from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from solvent.client import Client
 from solvent.ml.progress import stage
-from solvent.ml.submitter.chosen import readable_blobs
 from solvent.ml.submitter.errors import DoesNotFit, NoResult
 from solvent.ml.submitter.files import kept_bundle
+from solvent.ml.submitter.private import readable_blobs
 from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.tasks import Task

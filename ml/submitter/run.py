@@ -32,18 +32,16 @@ from solvent.keys import seed_of
 from solvent.ml.progress import stage
 from solvent.ml.submitter.budget import Budget, parse_solv
 from solvent.ml.submitter.builder import Compile, Quote, make_builder
-from solvent.ml.submitter.chosen import find_chosen, kept_keys
+from solvent.ml.submitter.continuing import Start
 from solvent.ml.submitter.errors import NoResult, PartFailed, TooDear, WrongRequest
 from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
-from solvent.ml.submitter.files import compile_into, is_url, keep_bundle, kept_bundle, open_compiled
-from solvent.ml.submitter.hosted import Hosting
+from solvent.ml.submitter.files import Hosting, compile_into, is_url, keep_bundle, kept_bundle, open_compiled
 from solvent.ml.submitter.journal import JOURNAL_FILE, Entry, Journal, list_runs, locked
-from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.names import Note, free_name, publish_name, suggest_name, write_note
 from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Single
+from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
 from solvent.ml.submitter.results import PROVEN, End, Trained, find_end
 from solvent.ml.submitter.snapshots import Snapshot, look, take_snapshot
-from solvent.ml.submitter.stacking import Start
 from solvent.ml.submitter.submission import require_accepted, seal_samples, submit_bundle
 from solvent.ml.submitter.terms import USUAL, Request, paid_for, with_limit
 from solvent.ml.submitter.waiting import Waiting, is_transient, log, patiently, repeat

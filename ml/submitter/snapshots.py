@@ -11,7 +11,7 @@ from itertools import chain
 from solvent.client import Client
 from solvent.errors import UnknownTask
 from solvent.ml.submitter.errors import WrongRequest
-from solvent.ml.submitter.leavers import KeyWatch
+from solvent.ml.submitter.private import KeyWatch
 from solvent.ml.submitter.waiting import Waiting, log, repeat
 from solvent.runtime.pallets import profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles import Finding

@@ -9,12 +9,11 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.client import Client, Outcome
 from solvent.means import require_means
 from solvent.ml.progress import stage
-from solvent.ml.submitter.chosen import Chosen, keep_keys, who_stayed
+from solvent.ml.submitter.continuing import fetch_start
 from solvent.ml.submitter.errors import ChainRefused, MarketBusy, WrongRequest
-from solvent.ml.submitter.hosted import locate
-from solvent.ml.submitter.leavers import KeyWatch
+from solvent.ml.submitter.files import locate
+from solvent.ml.submitter.private import Chosen, KeyWatch, keep_keys, who_stayed
 from solvent.ml.submitter.snapshots import take_snapshot
-from solvent.ml.submitter.stacking import fetch_start
 from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, market_of, price
 from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.commitments import tensor_root

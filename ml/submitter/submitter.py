@@ -12,15 +12,15 @@ from solvent.arguments import require_seed
 from solvent.client import Client
 from solvent.errors import WaitTimedOut
 from solvent.keys import seed_of
+from solvent.ml.submitter.continuing import is_same_course, resumes
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.files import open_task
-from solvent.ml.submitter.leavers import KeyWatch
 from solvent.ml.submitter.names import find_task, require_public_name
 from solvent.ml.submitter.plan import Parts, Rule, Score, Single
+from solvent.ml.submitter.private import KeyWatch
 from solvent.ml.submitter.results import Trained, fetch_trained
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.snapshots import Snapshot, find_tasks, follow, follow_to_end, take_snapshot
-from solvent.ml.submitter.stacking import is_same_course, resumes
 from solvent.ml.submitter.submission import cancel_task
 from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, paid_for, require_affordable
 from solvent.reach import PUBLIC_ONLY, Reach

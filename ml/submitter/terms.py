@@ -11,13 +11,11 @@ from typing import TYPE_CHECKING, NamedTuple, cast
 from solvent.amounts import format_amount
 from solvent.client import Client
 from solvent.ml.progress import stage
+from solvent.ml.submitter.continuing import FRESH, Part, Start, choose_part, choose_start
 from solvent.ml.submitter.errors import TooDear, WrongRequest
-from solvent.ml.submitter.hosted import UPLOADED, Hosting
-from solvent.ml.submitter.needs import Needs, needs_of, reserves_for
-from solvent.ml.submitter.prices import usual_limit
+from solvent.ml.submitter.files import UPLOADED, Hosting
+from solvent.ml.submitter.market import Needs, needs_of, require_room, reserves_for, usual_limit
 from solvent.ml.submitter.results import MODEL
-from solvent.ml.submitter.room import require_room
-from solvent.ml.submitter.stacking import FRESH, Part, Start, choose_part, choose_start
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from typing import TYPE_CHECKING, NamedTuple
 
-from solvent.ml.submitter.needs import find_solvers
+from solvent.ml.submitter.market import find_solvers
 from solvent.ml.submitter.terms import most_of
 from solvent.ml.training.local import programs, time_step
 from solvent.runtime.pallets import system

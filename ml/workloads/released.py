@@ -10,16 +10,16 @@ from typing import NamedTuple
 
 from solvent.client import Client
 from solvent.ml.submitter import plan
+from solvent.ml.submitter.continuing import FRESH
 from solvent.ml.submitter.errors import JournalUnreadable, WrongRequest
 from solvent.ml.submitter.journal import Entry, Journal, find_run
 from solvent.ml.submitter.names import free_name, read_note
 from solvent.ml.submitter.plan import Rule, Score
 from solvent.ml.submitter.results import Trained
 from solvent.ml.submitter.run import Run, describe_plan, describe_request, read_plan
-from solvent.ml.submitter.stacking import FRESH
 from solvent.ml.submitter.submitter import Submitter, start_with_max_fee
 from solvent.ml.submitter.terms import USUAL, Request
-from solvent.ml.workloads.plan import MEAN, MOMENTUM, UNDIVIDED, Merging
+from solvent.ml.workloads.course import MEAN, MOMENTUM, UNDIVIDED, Merging
 from solvent.ml.workloads.shards import MERGED, Shards
 from solvent.places import data_path
 from solvent.runtime.crypto import public_key

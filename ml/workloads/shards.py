@@ -14,11 +14,11 @@ from pathlib import Path
 from solvent.client import Client
 from solvent.ml.submitter.budget import estimate_fees
 from solvent.ml.submitter.builder import Builder, Compile, make_builder
+from solvent.ml.submitter.continuing import FRESH
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import kept_bundle
 from solvent.ml.submitter.plan import NEVER, Finished, Job, Plan, Round, Rule, Schedules
 from solvent.ml.submitter.results import Base, End, fetch_end
-from solvent.ml.submitter.stacking import FRESH
 from solvent.ml.submitter.submission import Submission, prepare
 from solvent.ml.submitter.terms import Offer, Request, make_offer
 from solvent.ml.training.bundle import Bundle
@@ -26,16 +26,25 @@ from solvent.ml.training.hashing import note_root
 from solvent.ml.training.partial_checkpoints import note_roots
 from solvent.ml.training.proof import INTERIM
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.workloads.course import Course, Scheme, layout_of_state
-from solvent.ml.workloads.kept import KeptEnds
+from solvent.ml.workloads.course import (
+    MEAN,
+    MOMENTUM,
+    Course,
+    Merging,
+    Scheme,
+    layout_of_state,
+    make_scheme,
+    plan_course,
+)
 from solvent.ml.workloads.merging import merge_program, trace_ends
-from solvent.ml.workloads.plan import MEAN, MOMENTUM, Merging, make_scheme, plan_course
-from solvent.ml.workloads.samples import make_room
+from solvent.ml.workloads.storage import KeptEnds, make_room
+from solvent.moved import forward
 from solvent.runtime import codec
 from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.tasks.needs import BROUGHT
 from solvent.runtime.weights import CALLS
 
+__getattr__ = forward(__name__)
 MERGED = "merged"
 """The key of the last merge. A shard's is its number, from 1."""
 

@@ -15,9 +15,8 @@ from solvent.client import Client
 from solvent.errors import TooPoor
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.privacy.keys import open_keys, public_keys, seed_behind
-from solvent.ml.submitter.chosen import Chosen, change_keys, kept_keys, keys_folder, restore_keys
 from solvent.ml.submitter.errors import NoResult, WrongRequest
-from solvent.ml.submitter.leavers import KeyWatch
+from solvent.ml.submitter.private import Chosen, KeyWatch, change_keys, kept_keys, keys_folder, restore_keys
 from solvent.ml.submitter.results import fetch_final_state
 from solvent.ml.submitter.snapshots import follow
 from solvent.ml.submitter.submission import seal_samples, submit_bundle

@@ -13,10 +13,9 @@ from click.testing import CliRunner
 
 from solvent.cli.task.main import command
 from solvent.client import Client
+from solvent.ml.submitter.continuing import Start, choose_start
 from solvent.ml.submitter.errors import DoesNotFit, WrongRequest
-from solvent.ml.submitter.files import capture
-from solvent.ml.submitter.hosted import fetch_bundle
-from solvent.ml.submitter.stacking import Start, choose_start
+from solvent.ml.submitter.files import capture, fetch_bundle
 from solvent.ml.submitter.terms import make_offer
 from solvent.ml.training.bundle import START_FILE, Bundle
 from solvent.reach import Reach

@@ -14,11 +14,11 @@ from torch import Tensor, nn, optim
 import solvent
 from solvent.ml.capture import compiler
 from solvent.ml.submitter import Hosting, Request, Start, Submitter, equivalence, interactive, live
+from solvent.ml.submitter.continuing import resumes
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import kept_bundle, tasks_folder
 from solvent.ml.submitter.names import NOTE_FILE, read_note
-from solvent.ml.submitter.remembered import FINGERPRINT_FILE, describe_terms, read_fingerprint, spec_in
-from solvent.ml.submitter.stacking import resumes
+from solvent.ml.submitter.reuse import FINGERPRINT_FILE, describe_terms, read_fingerprint, spec_in
 from tests.support.node import running_node
 from tests.support.releases import LaterRequest, change_compiler
 

@@ -14,10 +14,10 @@ from solvent.client import Client
 from solvent.ml.capture.file import capture_file
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.submitter.builder import make_builder
-from solvent.ml.submitter.chosen import stays_at_home
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import capture
 from solvent.ml.submitter.plan import Parts
+from solvent.ml.submitter.private import stays_at_home
 from solvent.ml.submitter.results import Trained
 from solvent.ml.submitter.terms import USUAL
 from solvent.ml.training.bundle import HOME_FILE

@@ -12,8 +12,8 @@ from solvent.cli.output import print_json, print_table, say
 from solvent.cli.task.options import JSON, TASK_ARGUMENT, TaskType, in_options
 from solvent.cli.task.report import task_document
 from solvent.client import Client
+from solvent.ml.submitter.continuing import drawn_anew, trace_lineage
 from solvent.ml.submitter.names import list_names
-from solvent.ml.submitter.stacking import drawn_anew, trace_lineage
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import proofs
 from solvent.runtime.pallets.tasks import TaskSpec

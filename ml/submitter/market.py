@@ -1,11 +1,17 @@
-"""What a task needs of its workers: what they know, what they ask and what they have to lose; and who has it."""
+"""Whether the market would take a task: the going price, workers who meet its requirements, and room in a block.
+
+A draw takes the cheapest `ELIGIBLE` solvers and pays the next one's ask, so one more has to be under the price limit,
+or the limit is paid. Verifiers are always paid the limit.
+"""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.amounts import format_amount
-from solvent.ml.submitter.prices import going_price
+from solvent.client import Client
+from solvent.ml.submitter.errors import TooLarge
+from solvent.runtime.codec import encode
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks import Estimate, TaskSpec
@@ -13,11 +19,33 @@ from solvent.runtime.pallets.tasks.needs import list_programs
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import NO_RESERVES, Reserves, compute_reservation, compute_reserves
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
-from solvent.runtime.pallets.workers.draws import Ask
+from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
+from solvent.runtime.parameters import PARTS, PRESETS, BlockParameters
+from solvent.runtime.weights import compute_extrinsic_weight
 
 if TYPE_CHECKING:
     from solvent.client import Client
     from solvent.ml.training.bundle import Bundle
+
+USUAL_LIMIT = 100
+"""Most units for a unit of gas where neither the submitter nor the workers say otherwise."""
+
+
+def going_price(client: Client) -> int | None:
+    """The least price at which a draw has a choice of solvers and of verifiers; None where a role has nobody."""
+    least, prices = client.read(system.PARAMETERS).market.minimum_bond, list[int]()
+    there = [one for _, one in client.items(workers.WORKERS) if one.bond >= least and one.capacity]
+    for role in workers.ROLES:
+        asks = sorted(one.price for one in there if one.role == role)[: ELIGIBLE + 1]
+        if not asks:
+            return None
+        prices.append(asks[-1])
+    return max(prices)
+
+
+def usual_limit(client: Client) -> int:
+    """The limit of a submitter who names none: the going price, and never more than `USUAL_LIMIT`."""
+    return min(going_price(client) or USUAL_LIMIT, USUAL_LIMIT)
 
 
 class Needs(NamedTuple):
@@ -124,3 +152,50 @@ def find_knowing(client: Client, role: str, rules: int) -> frozenset[bytes]:
         return members
     known = client.items(workers.KNOWLEDGE)
     return members.intersection(who for (who, where), said in known if where == role and said.rules >= rules)
+
+
+ENVELOPE_BYTES = 256
+"""What an extrinsic has around a submission, at most."""
+ADVICE = "use fewer layers, or shorter sequences where a recurrent layer goes through them"
+
+
+class Load(NamedTuple):
+    """What a submission takes of a block: nanoseconds of work, and bytes."""
+
+    weight: int
+    length: int
+
+    def excess(self, block: BlockParameters) -> str:
+        """What is too much for such blocks, with both figures; empty where it fits."""
+        weight, length = (limit * block.normal_share // PARTS for limit in (block.weight_limit, block.length_limit))
+        if self.weight > weight:
+            return f"checking its programs takes {self.weight / 1e6:,.0f} ms, and a block has {weight // 10**6:,}"
+        if self.length > length:
+            return f"it has {self.length:,} bytes, and a block takes {length:,}"
+        return ""
+
+
+def load_of(submission: tasks.Submit, distinct: int) -> Load:
+    """What a submission takes whose programs have so many distinct nodes."""
+    length = len(encode(submission)) + ENVELOPE_BYTES
+    return Load(compute_extrinsic_weight(length, tasks.weigh_submission(submission, distinct)), length)
+
+
+def describe_refusals(load: Load) -> str:
+    """Which networks have no room for it, by preset, and why; empty where all have."""
+    reasons: dict[str, list[str]] = {}
+    for name, preset in PRESETS.items():
+        reasons.setdefault(load.excess(preset.block), []).append(name)
+    reasons.pop("", None)
+    return "; ".join(f"{', '.join(names)}: {reason}" for reason, names in reasons.items())
+
+
+def require_room(client: Client, submission: tasks.Submit) -> None:
+    """Raises `TooLarge` where no block of the client's network has room for it. One under the first rules, which count
+    otherwise, says so itself."""
+    if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
+        return
+    parameters = client.read(system.PARAMETERS)
+    excess = load_of(submission, tasks.count_distinct(submission, parameters.market)).excess(parameters.block)
+    if excess:
+        raise TooLarge(f"this network cannot take the task: {excess}; {ADVICE}")

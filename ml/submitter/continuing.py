@@ -14,8 +14,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import BlobFailed, Client
 from solvent.ml.submitter.errors import DoesNotFit, StartMissing, WrongRequest
-from solvent.ml.submitter.files import kept_bundle
-from solvent.ml.submitter.hosted import UPLOADED, Hosting
+from solvent.ml.submitter.files import UPLOADED, Hosting, kept_bundle
 from solvent.ml.submitter.results import MODEL, fetch_final_state
 from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.runtime import codec
