@@ -50,6 +50,7 @@ def show_quote(run: Run) -> None:
         _show_outlook(run, course, chosen.accounts if chosen else None)
     tasks, fees = format_amount(quote.tasks), format_amount(quote.fees)
     say(f"The tasks cost at most {tasks}; submitting them costs up to {fees} in fees.")
+    say(f"Listing fees of up to {format_amount(quote.deposits)} are held meanwhile, and come back as tasks settle.")
 
 
 def _show_outlook(run: Run, course: Course, among: tuple[bytes, ...] | None) -> None:

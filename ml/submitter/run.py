@@ -152,7 +152,7 @@ class Run:
         except BaseException:
             shutil.rmtree(folder)
             raise
-        weakref.finalize(run, lambda: (folder / JOURNAL_FILE).exists() or shutil.rmtree(folder, ignore_errors=True))
+        weakref.finalize(run, _discard_unless_started, folder)
         return run
 
     @classmethod
@@ -383,8 +383,8 @@ class Run:
             return False
         with stage("scoring"):
             finished = replace(self.builder.score(arrived, self.threads), seconds=now - self._began)
-        self.journal.rounds.append(finished)
         self._note_costs()
+        self.journal.rounds.append(finished)
         self._save()
         self.builder.release(self.journal.rounds)
         self._began, self._deadline = time.monotonic(), math.inf
@@ -453,6 +453,11 @@ class Run:
             raise PartFailed("the loss is not finite, and more steps will not mend that: lower the learning rate", spec)
 
 
+def _discard_unless_started(folder: Path) -> None:
+    if not (folder / JOURNAL_FILE).exists():
+        shutil.rmtree(folder, ignore_errors=True)
+
+
 def _seeded(spec: TaskSpec, seed: int) -> TaskSpec:
     """Return a spec whose weights, dropout and sample order follow from a seed, however often it is prepared."""
     order = hash_tagged(b"solvent:order", seed.to_bytes(8) + spec.start)
@@ -481,6 +486,6 @@ def describe_request(request: Request) -> dict[str, Any]:
 
 
 def _read_request(stored: Mapping[str, Any]) -> Request:
-    start = {name: bytes.fromhex(one) if isinstance(one, str) else one for name, one in stored["start"].items()}
+    start: Any = {name: bytes.fromhex(one) if isinstance(one, str) else one for name, one in stored["start"].items()}
     hosting, readers = msgspec.convert(stored["hosting"], Hosting), tuple(stored["readers"])
     return Request(**{**stored, "start": Start(**start), "hosting": hosting, "readers": readers})

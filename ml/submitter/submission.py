@@ -43,7 +43,7 @@ def prepare(
     """Return what a request makes of a bundle, with the first ``state`` and the ``offer`` if these are known. Raises
     `SolventError` if it does not fit what it is to continue, or a URL does not give what it should."""
     offer = offer or make_offer(client, given, request)
-    with stage("fetching what the task starts from"):
+    with stage("preparing the task"):
         locations = locate(request.hosting, offer.bundle, offer.spec)
         return Submission(offer, locations, state or fetch_start(client, offer.bundle, offer.spec, request.hosting))
 

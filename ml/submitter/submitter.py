@@ -189,4 +189,5 @@ def limit_of(run: Run, max_fee: int | None) -> tuple[int, bool]:
 
 def start_with_max_fee(run: Run, max_fee: int | None, **extras: str) -> None:
     """Start a run within ``max_fee`` units, or else within its quote. Raises `TooDear`."""
-    run.start(*limit_of(run, max_fee), **extras)
+    limit, covers_fees = limit_of(run, max_fee)
+    run.start(limit, covers_fees, **extras)

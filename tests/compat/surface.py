@@ -55,7 +55,10 @@ FOR_SUBMITTERS = {
     "solvent.examples.mnist": ("build",),
 }
 """Modules that the guides use, and which of their names; all that they offer where none is listed."""
-ENCODING = ("runtime.registry", "runtime.vm.program", "chain.messages", "chain.store", "chain.warp", "ml.bundle")
+ENCODING = (
+    "runtime.registry", "runtime.vm.program", "chain.messages", "chain.store", "chain.warp", "ml.bundle",
+    "ml.artifacts",
+)  # fmt: skip
 """Modules that bring all records with them."""
 OF_THE_MACHINE = "solvent simulate --jobs"
 """The one option whose default is the number of cores."""

@@ -13,6 +13,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
+from solvent.bench.market.shards import InTurns
 from solvent.cli.task.continuing import describe_part
 from solvent.cli.task.main import command
 from solvent.cli.task.options import in_options
@@ -141,7 +142,7 @@ def test_a_state_that_nodes_have_lost_is_submitted_by_its_url(
     base = task_id(settle(market, bundle, Start(until=2)).spec)
     state = encode_tensors(market.final_state(base))
     monkeypatch.setattr(market.chain, "blobs", {})
-    monkeypatch.setattr("solvent.cli.task.main.Client", lambda url: nullcontext(market.chain))
+    monkeypatch.setattr("solvent.cli.task.main.Client", lambda url: InTurns(market.chain))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     submission = ["submit", str(bundle.folder), "--suri", SUBMITTER, "--yes", "--json"]
     stacked = [*submission, "--continue", base.hex()]

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-from contextlib import nullcontext
 from pathlib import Path
 from typing import cast
 
@@ -11,6 +10,7 @@ import numpy as np
 import pytest
 from click.testing import CliRunner
 
+from solvent.bench.market.shards import InTurns
 from solvent.cli.task.main import command
 from solvent.client import Client
 from solvent.ml.submitter.continuing import Start, choose_start
@@ -99,7 +99,7 @@ def ask(*arguments: object) -> str:
 def test_a_submitter_is_told_what_it_brings(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("solvent.cli.task.main.Client", lambda url: nullcontext(market.chain))
+    monkeypatch.setattr("solvent.cli.task.main.Client", lambda url: InTurns(market.chain))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     said = "Starts with 2 tensors as `build` leaves them, 0.0 MB to be uploaded; drawn anew: 2.bias, 2.weight."
     assert said in ask("compile", bundle.folder.parent / "model.py")
@@ -125,7 +125,7 @@ def test_a_network_under_the_first_rules_takes_no_weights_yet(
 def test_weights_may_be_hosted_with_the_compiled_task(
     market: Market, bundle: Bundle, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("solvent.cli.task.main.Client", lambda url: nullcontext(market.chain))
+    monkeypatch.setattr("solvent.cli.task.main.Client", lambda url: InTurns(market.chain))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
     files = {f"/mine/{path.name}": path.read_bytes() for path in bundle.folder.iterdir()}
     before = dict(market.chain.blobs)

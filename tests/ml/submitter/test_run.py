@@ -13,12 +13,14 @@ from types import ModuleType
 from typing import Any
 
 import pytest
+import torch
 
 import solvent
 from solvent import Parts, Rule, Run, Shards, Single, Sweep
 from solvent.bench.market.shards import REQUEST, SOURCE, InTurns
 from solvent.client import Outcome
 from solvent.errors import BlobFailed, NodeUnreachable, RpcFailed
+from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.submitter import run as runs
 from solvent.ml.submitter import waiting
 from solvent.ml.submitter.builder import Compile
@@ -247,6 +249,17 @@ def test_submit_returns_a_run_that_opens_by_its_name(compiled: Compile, tmp_path
     first.result().save(tmp_path / "model.safetensors")
     assert (find_task("digits", client), len(client.items(tasks.TASKS))) == (first.result().name, 1)
     assert solvent.submit(bundle.folder, budget=50, **where).name == "digits-2"
+
+
+def test_live_objects_are_trained_in_shards(tmp_path: Path) -> None:
+    x, model = torch.arange(96.0).reshape(32, 3) / 96, torch.nn.Linear(3, 2)
+    parts = model, torch.nn.CrossEntropyLoss(), torch.optim.SGD(model.parameters(), lr=0.1)
+    config = from_objects(*parts, (x, (x[:, 0] > 0.5).long()), steps=4, batch_size=8)
+    where: dict[str, Any] = {"budget": 50, "request": SEEDED, "account": SUBMITTER, "node": open_market(tmp_path)}
+    with pytest.raises(WrongRequest, match="give a file, not a TrainingConfig"):
+        solvent.submit(config, plan=PLANS["sweep"], **where)
+    before = model.weight.detach().clone()
+    assert not torch.equal(solvent.submit(config, plan=Shards(2), **where).result().load_into(model).weight, before)
 
 
 def test_a_run_that_is_not_started_leaves_nothing(compiled: Compile, tmp_path: Path) -> None:
