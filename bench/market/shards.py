@@ -16,6 +16,7 @@ from typing import Any, NamedTuple, Protocol, cast
 from solvent.bench.market.harness.accounts import account
 from solvent.errors import RpcFailed, WaitTimedOut
 from solvent.ml.adversaries.cheats import Corrupt, FalseStart
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.terms import Request
 from solvent.ml.training.bundle import Bundle
@@ -23,7 +24,6 @@ from solvent.ml.workloads.released import Round, describe_round
 from solvent.ml.workloads.shards import MERGED, Shards
 from solvent.outcomes import METHOD_NOT_FOUND
 from solvent.runtime.crypto import from_ss58
-from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.runtime.dispute.records import Verdict
 from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.state import State

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import shlex
+import shutil
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
@@ -196,4 +197,7 @@ def explaining_resume(run: Run, suri: str | None) -> Iterator[None]:
         click.echo(f"\nStopped. Tasks on chain are trained and paid all the same. {advice}", err=True)
         sys.exit(130)
     except (SolventError, OSError) as error:
+        if not run.journal.entries:  # nothing was sent, so there is nothing to resume
+            shutil.rmtree(run.folder)
+            raise
         fail(f"{name_options(error)}\n{advice}")

@@ -237,7 +237,7 @@ def test_a_part_that_became_dearer_than_agreed_is_not_submitted(
     known = count_tasks(market)
     monkeypatch.setattr("solvent.ml.submitter.builder.most_of", lambda estimate: 1)
     refused = train(bundle, "--part", 2)
-    assert (refused.exit_code, "resume with a higher --budget" in refused.stderr) == (1, True)
+    assert (refused.exit_code, "the next task may cost" in refused.stderr) == (1, True)
     assert count_tasks(market) == known
 
 

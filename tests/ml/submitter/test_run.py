@@ -20,6 +20,7 @@ from solvent import Parts, Rule, Run, Shards, Single, Sweep
 from solvent.bench.market.shards import REQUEST, SOURCE, InTurns
 from solvent.client import Outcome
 from solvent.errors import BlobFailed, NodeUnreachable, RpcFailed
+from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.submitter import run as runs
 from solvent.ml.submitter import waiting
@@ -32,7 +33,6 @@ from solvent.ml.submitter.names import find_task
 from solvent.ml.submitter.plan import Plan
 from solvent.ml.submitter.waiting import Waiting
 from solvent.ml.training.bundle import Bundle
-from solvent.ml.workers.common.computing import SolverStrategy
 from solvent.ml.workloads import shards
 from solvent.places import data_path
 from solvent.runtime.codec import encode
