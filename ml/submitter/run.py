@@ -17,7 +17,7 @@ import weakref
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
-from dataclasses import asdict, replace
+from dataclasses import asdict, fields, replace
 from functools import cached_property, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -488,4 +488,5 @@ def describe_request(request: Request) -> dict[str, Any]:
 def _read_request(stored: Mapping[str, Any]) -> Request:
     start: Any = {name: bytes.fromhex(one) if isinstance(one, str) else one for name, one in stored["start"].items()}
     hosting, readers = msgspec.convert(stored["hosting"], Hosting), tuple(stored["readers"])
-    return Request(**{**stored, "start": Start(**start), "hosting": hosting, "readers": readers})
+    known = {one.name: stored[one.name] for one in fields(Request) if one.name in stored}  # as of any release
+    return Request(**{**known, "start": Start(**start), "hosting": hosting, "readers": readers})

@@ -90,6 +90,10 @@ class ShardBuilder(Builder):
     course: Course
 
     @cached_property
+    def schedules(self) -> Schedules:
+        return {"": range(self.bundle.record.steps)}
+
+    @cached_property
     def _kept(self) -> KeptEnds:
         return KeptEnds(self.folder / "ends", self.course.frozen)
 

@@ -3,6 +3,7 @@ model rests on true proofs alone, and who cheated pays."""
 
 from __future__ import annotations
 
+import math
 from pathlib import Path
 from typing import Any, cast
 
@@ -21,7 +22,7 @@ from solvent.bench.market.shards import (
     Play,
     make_workload,
 )
-from solvent.client import Client
+from solvent.client import BlobFailed, Client
 from solvent.ml.adversaries.solvers import SolverStrategy
 from solvent.ml.submitter.files import capture
 from solvent.ml.submitter.terms import most_of, paid_for
@@ -195,3 +196,26 @@ def test_a_round_ends_without_the_shard_of_a_solver_that_vanished(tmp_path: Path
     assert len(first.arrived) == 3
     assert late in second.tasks, "its samples are somebody else's in the next round"
     assert tasks.require_task(play.stage.state, play.hers).solver == account(f"//{MALLORY}")
+
+
+@pytest.mark.extended
+def test_a_shard_whose_end_cannot_be_fetched_has_not_arrived(
+    tmp_path: Path, whole: Bundle, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    stage = DirectStage(tmp_path / "people")
+    for name in HONEST:
+        stage.enter(name, SolverStrategy(), 4)
+    workload, fetch = (
+        make_workload(stage.market.chain, seed(SUBMITTER), whole, TALES["a solver vanishes"]),
+        shards.fetch_end,
+    )
+    workload.client.turn, workload.patience = stage.turn, math.inf
+    withheld = workload.submit_round()[2]
+
+    def withhold(client: Client, task: bytes, *others: Any) -> Any:
+        if task == withheld:
+            raise BlobFailed(404, "the solver serves nothing")
+        return fetch(client, task, *others)
+
+    monkeypatch.setattr(shards, "fetch_end", withhold)
+    assert list(next(workload.rounds()).round.tasks) == ["1", "2", "4"]
