@@ -13,7 +13,7 @@ from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import VALIDATORS, Rules
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.runtime.executive import upgrade
-from solvent.runtime.pallets import blobs, disputes, proofs, system
+from solvent.runtime.pallets import blobs, disputes, jackpot, proofs, system
 from solvent.runtime.parameters import TOKEN
 
 pytestmark = pytest.mark.extended
@@ -171,6 +171,19 @@ def test_a_whistleblower_demands_in_time_and_refutes_a_proof_that_a_lazy_verifie
         market.run(lambda: phase(market, task) in ("void", "done"))
         assert market.slashes(task)[account(SOLVER)] == market.task(task).estimate.solver_lock
         assert gain(market, STRANGER) > 0
+
+
+def test_a_verifier_defends_its_witness_after_the_solver_has_stopped_serving_the_state() -> None:
+    with playing("testnet", market={"forced_rarity": 2**31}) as market:
+        task, who, false = to_window(market), account(VERIFIER), bytes(32)
+        market.set_offline(SOLVER)
+        hidden = jackpot.commitment_of(task, who, false, false, account(STRANGER))
+        market.step([(STRANGER, jackpot.Commit(task, who, hidden))])
+        market.run(lambda: any(one.exposed for _, one in jackpot.ROUNDS.items(market.state)))
+        assert market.step([(STRANGER, jackpot.Reveal(task, who, false, false, 0))])[0].code == ""
+        require_paid(market, task)
+        assert gain(market, STRANGER) < -FEES
+        assert market.payments(task)[who, "verifier"] > 0
 
 
 def upgraded(market: PalletMarket) -> None:

@@ -8,6 +8,7 @@ from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit.withheld import fetch_start
+from solvent.ml.workers.common.limits import NoRoom
 from solvent.ml.workers.common.materials import Materials, fetch_materials
 from solvent.ml.workers.common.notebook import Notebook
 from solvent.ml.workers.common.session import Session
@@ -60,10 +61,27 @@ class Replayer:
             if segment and not same and spec.mode == tasks.EXACT:
                 # A solver that sees itself challenged may stop sharing the state that the dispute starts from.
                 self.materials_of(name, spec).store.save(job.first_step, start)
+            else:
+                self.keep_state(name, spec, proof, segment, start)
             self.session.journal.event(
                 "segment_replayed", task=name.hex(), segment=segment, steps=job.steps, same=same, root=end.hex()
             )
         return [noted[place : place + 32] for place in range(0, len(noted), 32)]
+
+    def keep_state(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int, state: Tensors) -> None:
+        """Keep the state before a segment until the task is over, if the disk limit allows. Defending a pass, a witness
+        or a report needs it, and by then the solver may have stopped serving it."""
+        if not segment:
+            return
+        store = self.materials_of(name, spec).store
+        step, root = checkpoint_steps(spec)[segment - 1], proof.checkpoints[segment - 1]
+        if store.path(step, root).exists():
+            return
+        try:
+            self.session.room.extend(name, sum(tensor.nbytes for tensor in state.values()))
+            store.save(step, state, root)
+        except (NoRoom, OSError) as error:
+            self.session.journal.warn("state_not_kept", task=name.hex(), segment=segment, reason=str(error))
 
     def note_roots(self, name: bytes, proof: Proof, segment: int, roots: Sequence[bytes]) -> bytes:
         """Note the state roots of an exact replay, at the inner steps and at the end."""

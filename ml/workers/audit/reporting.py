@@ -98,6 +98,8 @@ class Reporter:
             start, claimed = (
                 self.replayer.state_before(name, spec, proof, number) for number in (segment, segment + 1)
             )
+            for number, state in ((segment, start), (segment + 1, claimed)):
+                self.replayer.keep_state(name, spec, proof, number, state)
             noises = reports.noises(audit.beacon, audit.verifier, segment, len(meter.states) - 3)
             self.surveyor.check(name, spec, proof, segment, start, claimed)
             found = meter.measure(job, start, claimed, noises, proofs.inner_steps(job.steps))

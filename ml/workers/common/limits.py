@@ -117,6 +117,13 @@ class Room:
             self._needs[task] = need
             self.held.add(task)
 
+    def extend(self, task: bytes, disk: int) -> None:
+        """Reserve more disk for a task that was admitted. Raises `NoRoom`."""
+        with self._lock:
+            self._make_room(Need(0, disk, ()))
+            if (need := self._needs.get(task)) is not None:
+                self._needs[task] = Need(need.memory, need.disk + disk, need.blobs)
+
     def reserved_memory(self) -> int:
         """Bytes of memory that the tasks at hand may take."""
         with self._lock:
