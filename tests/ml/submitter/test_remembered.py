@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -200,6 +201,7 @@ def test_without_a_fingerprint_the_programs_decide(submit: Submit, monkeypatch: 
 def test_what_cannot_be_told_is_not_paid_until_the_user_decides(
     submit: Submit, payer: Submitter, monkeypatch: pytest.MonkeyPatch, is_long: bool
 ) -> None:
+    submit = partial(submit, request=Request(seed=1))  # with some seeds both GELUs end in the same bits
     first, count = submit(), len(payer.tasks())
     forget_fingerprint(first)
     if is_long:
