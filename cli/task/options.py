@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from inspect import signature
@@ -15,6 +16,7 @@ from solvent.cli.examples import EXAMPLES
 from solvent.cli.output import fail
 from solvent.client import Client
 from solvent.errors import ClientError
+from solvent.ml.progress import reporting
 from solvent.ml.submitter.errors import AlreadyCompiled, DoesNotFit, NotMeasurable, StartMissing, TooDear, WrongRequest
 from solvent.ml.submitter.names import TASK_ID, find_task
 
@@ -88,8 +90,15 @@ class SourceType(ExistingPath):
         return value if "://" in str(value) else super().convert(value, param, ctx)
 
 
+def _hide_progress(context: click.Context, _: click.Parameter, as_json: bool) -> bool:
+    """Keep progress lines out of what a program reads; a terminal still shows them."""
+    if as_json and not sys.stderr.isatty():
+        context.with_resource(reporting(lambda _: None))
+    return as_json
+
+
 TASK_ARGUMENT = click.argument("name", metavar="TASK", type=TaskType())
-JSON = click.option("--json", "as_json", is_flag=True, help="Print one JSON document.")
+JSON = click.option("--json", "as_json", is_flag=True, callback=_hide_progress, help="Print one JSON document.")
 
 
 def take(kind: type[Value], options: dict[str, Any], **others: Any) -> Value:

@@ -123,6 +123,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     from solvent.ml.submitter.reuse import Call, Wanted
 
     most = None if limit is None else parse_solv(limit, "limit")
+    if steps is not None and epochs is not None:
+        raise WrongRequest("`steps` and `epochs` both say how long it trains: give one")
     said = _known_settings(variables)
     with _opened(account) as me, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
         before = _find_trainer(me.client, digest_of(model))
