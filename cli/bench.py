@@ -205,7 +205,9 @@ def privacy(quick: bool, as_json: bool, pictures: Path | None, only: str | None)
 
 @command.command()
 @bench_options
-@click.option("--seed", type=click.IntRange(0), default=1, show_default=True, help="Of what is tried.")
+@click.option(
+    "--seed", type=click.IntRange(0), default=1, show_default=True, help="The same seed plays the same games."
+)
 @click.option("--minutes", type=click.FloatRange(0), default=5, show_default=True, help="For how long.")
 @click.option(
     "--rules",

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from traceback import format_exc
 from typing import Any
 
 from solvent.bench.market.harness.chain import Act, Sent
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.profit_coalition import NOISE, Coalition, name_of
-from solvent.bench.market.profit_judge import DEFECT, ENDLESS, Fault, Judge, Outcome
+from solvent.bench.market.profit_judge import CRASH, DEFECT, ENDLESS, Fault, Judge, Outcome
 from solvent.bench.market.profit_strategies import Strategy, Trigger
 from solvent.bench.market.profit_world import LEADER, SUBMITTER, World
 from solvent.bench.report import Progress, silent
@@ -50,26 +51,33 @@ class Game:
         self._is_open = True
 
     def play(self) -> Outcome:
-        """Play the game to its end."""
+        """Play the game to its end. An error that no player handles is a fault, and does not end the search."""
         with self.market:
-            self._observe(self.world.setup)
-            for _ in range(STAGGER):
-                self._block(wait=False)
-            for name in self.world.offline:
-                self.market.set_conduct(name, away=True)
-            for who, kinds in ((SUBMITTER, self.setting.tasks), (LEADER, self.setting.own_tasks)):
-                for kind in kinds:
-                    task = self._submit(who, kind)
-                    self._continued |= {(CONTINUED[kind], task): who} if kind in CONTINUED else {}
-                    for _ in range(STAGGER):
-                        self._block(wait=False)
-            self._run(self._is_over, LONGEST)
-            if self.setting.election and self.world.voters:
-                figures = self.rules.governance.figures(self.market.state)
-                vote = figures.launch_blocks + figures.voting_blocks + figures.enactment_blocks
-                self._run(lambda: False, max(vote, 2 * figures.term_blocks) + figures.spend_blocks)
-            self._wind_up()
-            return self.judge.conclude()
+            try:
+                return self._play()
+            except Exception as error:
+                self.log(format_exc())
+                return Outcome((Fault(CRASH, type(error).__name__, detail=str(error)),), 0, "", 0, 0, 0, ())
+
+    def _play(self) -> Outcome:
+        self._observe(self.world.setup)
+        for _ in range(STAGGER):
+            self._block(wait=False)
+        for name in self.world.offline:
+            self.market.set_conduct(name, away=True)
+        for who, kinds in ((SUBMITTER, self.setting.tasks), (LEADER, self.setting.own_tasks)):
+            for kind in kinds:
+                task = self._submit(who, kind)
+                self._continued |= {(CONTINUED[kind], task): who} if kind in CONTINUED else {}
+                for _ in range(STAGGER):
+                    self._block(wait=False)
+        self._run(self._is_over, LONGEST)
+        if self.setting.election and self.world.voters:
+            figures = self.rules.governance.figures(self.market.state)
+            vote = figures.launch_blocks + figures.voting_blocks + figures.enactment_blocks
+            self._run(lambda: False, max(vote, 2 * figures.term_blocks) + figures.spend_blocks)
+        self._wind_up()
+        return self.judge.conclude()
 
     def _submit(self, who: str, kind: str, base: bytes = b"") -> bytes:
         task = self.market.submit(who, self.world.plan(kind, len(self._tasks), who == LEADER, base))

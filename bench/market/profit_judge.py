@@ -20,6 +20,7 @@ POORER, UNPAID = "an honest worker is poorer", "honest work is not paid"
 OVERPAYS, RICHER = "a submitter pays more than the price", "a coalition earns by it"
 DRAWN, SEATED = "a coalition is drawn too often", "a coalition wins too many seats"
 DEMAND_FEES = "a whistleblower pays for its demands"
+CRASH = "a player crashes"
 ENDLESS, DEFECT = "never ends", "the runtime has a defect"
 WAGES = ("solver", "verifier", "audit_repaid")
 """Payments for work."""

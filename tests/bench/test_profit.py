@@ -6,7 +6,7 @@ import json
 import shlex
 from collections.abc import Callable
 from itertools import product
-from math import prod
+from math import inf, prod
 from random import Random
 
 import pytest
@@ -14,16 +14,17 @@ from click.testing import CliRunner
 
 from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.rules import VERSIONS, Rules
-from solvent.bench.market.profit import replay_command, run
+from solvent.bench.market.profit import replay_command, run, search
 from solvent.bench.market.profit_calls import Generator, Sender
 from solvent.bench.market.profit_coalition import CONDUCTS, calls_of
 from solvent.bench.market.profit_draws import Draw, evidence, warranted_chance
 from solvent.bench.market.profit_evidence import confirm, suspect
 from solvent.bench.market.profit_game import Game
-from solvent.bench.market.profit_judge import DRAWN, POORER, RICHER, SEATED, Fault, Outcome
+from solvent.bench.market.profit_judge import CRASH, DRAWN, POORER, RICHER, SEATED, Fault, Outcome
 from solvent.bench.market.profit_strategies import CHEATS, KINDS, ROLES, Setting, Strategy, Tactic, parse_strategy
 from solvent.bench.report import silent
 from solvent.cli.bench import command
+from solvent.ml.workers.verifier import Verifier
 from solvent.runtime.codec import decode, encode
 from solvent.runtime.pallets.system import RULES_VERSION
 from solvent.runtime.parameters import TOKEN
@@ -86,6 +87,25 @@ def test_honest_work_on_every_kind_of_task_is_no_gain_and_no_loss(version: int) 
     assert len(game.judge.honest_tasks) == (6 if version > 1 else 5), "version 1 takes no shards"
     assert not outcome.faults
     assert -TOKEN < outcome.gain <= 0
+
+
+@pytest.mark.extended
+def test_a_short_search_finds_a_fault_of_version_2() -> None:
+    found = search(2, seed=1, games=4, seconds=inf)
+    assert POORER in {one.fault.kind for one in found.findings.values()}
+
+
+@pytest.mark.extended
+def test_a_short_search_finds_nothing_on_the_draft() -> None:
+    found = search(RULES_VERSION, seed=1, games=12, seconds=inf)
+    assert found.games >= 12
+    assert not [(one.fault, replay_command(RULES_VERSION, one.strategy)) for one in found.findings.values()]
+
+
+def test_a_worker_that_crashes_is_a_fault(monkeypatch: pytest.MonkeyPatch) -> None:
+    game = Game(Rules.of(RULES_VERSION), Strategy(1, ONE_TASK))
+    monkeypatch.setattr(Verifier, "turn", lambda _: 1 // 0)
+    assert [(one.kind, one.who) for one in game.play().faults] == [(CRASH, "ZeroDivisionError")]
 
 
 @pytest.mark.extended
