@@ -179,12 +179,12 @@ class Coalition:
         if tactic.kind == "flood":
             return self._flood(tactic)
         known, members = calls_of(self.world.rules), self.world.members
-        senders = self.dice.sample(members, min(tactic.count, len(members)))
+        senders = self.dice.sample(members, min(tactic.size, len(members)))
         return self._make(senders, [known[name] for name in tactic.calls if name in known], event)
 
     def _flood(self, tactic: Tactic) -> list[Act]:
         calls: list[Act] = []
-        for _ in range(tactic.count):
+        for _ in range(tactic.size):
             order = self.market.order(LEADER, TaskPlan(price_limit=1, salt=1_000 + len(self.idle_tasks)))
             self.idle_tasks.append(order.task)
             if tactic.how == "served":

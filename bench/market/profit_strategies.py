@@ -73,8 +73,8 @@ class Tactic(NamedTuple):
     - ``cheat``: the members of a role do ``how`` off the chain (`CHEATS`).
     - ``omit``, ``delay``, ``alter``: members drop the ``calls`` of their workers, send them at the last moment, or
       change an argument, under the condition ``how``.
-    - ``burst``: ``count`` members each send the ``calls``, with generated arguments.
-    - ``flood``: ``count`` tasks that nobody will train, whose data are ``served`` or ``withheld``.
+    - ``burst``: ``size`` members each send the ``calls``, with generated arguments.
+    - ``flood``: ``size`` tasks that nobody will train, whose data are ``served`` or ``withheld``.
     - ``steer``: before a draw or an election, members send whatever gives them the best result in a copy of the state.
 
     Bursts and floods follow the event ``trigger``, or come in the last block before it if they are ``early``. An empty
@@ -86,15 +86,15 @@ class Tactic(NamedTuple):
     how: str = ""
     trigger: str = ""
     early: bool = False
-    count: int = 1
+    size: int = 1
 
     def describe(self) -> str:
         """Return the tactic in words."""
         calls, when = ", ".join(self.calls), f"{'before' if self.early else 'after'} {self.trigger or 'any event'}"
         words = {
             "cheat": self.how,
-            "burst": f"{self.count} x {calls} {when}",
-            "flood": f"{self.count} idle tasks with {self.how} data {when}",
+            "burst": f"{self.size} x {calls} {when}",
+            "flood": f"{self.size} idle tasks with {self.how} data {when}",
             "steer": "look ahead before draws and elections",
         }
         return words.get(self.kind, f"{self.kind} {calls} {self.how}")

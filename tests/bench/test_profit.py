@@ -41,8 +41,8 @@ FAULTS_OF_VERSION_2 = {
             1,
             ONE_TASK._replace(holder_bond=100),
             (
-                Tactic("flood", how="served", trigger="WindowOpened", count=16),
-                Tactic("burst", ("disputes.demand_state",), trigger="WindowOpened", count=2),
+                Tactic("flood", how="served", trigger="WindowOpened", size=16),
+                Tactic("burst", ("disputes.demand_state",), trigger="WindowOpened", size=2),
             ),
         ),
     ),
