@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
+from typing import Protocol
 
 PATIENCE = 1.0
 """Seconds that a stage lasts before it is shown."""
@@ -32,11 +33,18 @@ class Progress:
     total: int | None = None
     unit: str = ""
     is_over: bool = False
+    note: str = ""
+    """What the work has found so far, such as its latest loss."""
 
     def __str__(self) -> str:
-        return (
-            self.stage if self.total is None else f"{self.stage}: {self.done:,} of {self.total:,} {self.unit}".strip()
-        )
+        count = "" if self.total is None else f": {self.done:,} of {self.total:,} {self.unit}".rstrip()
+        return f"{self.stage}{count}{self.note and ', ' + self.note}"
+
+
+class Advance(Protocol):
+    """Takes how much of a stage is done, and a `Progress.note`."""
+
+    def __call__(self, done: int, note: str = "", /) -> None: ...
 
 
 Listener = Callable[[Progress], object]
@@ -54,7 +62,7 @@ def reporting(listener: Listener) -> Iterator[None]:
 
 
 @contextmanager
-def stage(name: str, total: int | None = None, unit: str = "") -> Iterator[Callable[[int], None]]:
+def stage(name: str, total: int | None = None, unit: str = "") -> Iterator[Advance]:
     """Report this block as a stage; yields a function that takes how many of ``total`` are done.
 
     Stages nest: when an inner one ends, the outer one is reported again.
@@ -66,9 +74,9 @@ def stage(name: str, total: int | None = None, unit: str = "") -> Iterator[Calla
         return
     current, reported, outer = Progress(name, 0, total, unit), time.monotonic(), _OPEN.get()
 
-    def advance(done: int) -> None:
+    def advance(done: int, note: str = "") -> None:
         nonlocal current, reported
-        current = replace(current, done=done)
+        current = replace(current, done=done, note=note)
         if time.monotonic() - reported >= INTERVAL:
             reported = time.monotonic()
             listener(current)

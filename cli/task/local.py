@@ -189,7 +189,7 @@ def run_program(program: Path, url: str, as_json: bool, **options: Any) -> None:
 
             def on_step(_: int, metrics: Mapping[str, Any]) -> None:
                 losses.append(float(metrics["loss"]))
-                advance(len(losses))
+                advance(len(losses), f"loss {losses[-1]:.4f}")
 
             root, end = run_locally(bundle, run.seed, run.threads, on_step, run.device, course)
         seconds = time.perf_counter() - began

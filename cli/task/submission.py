@@ -87,7 +87,7 @@ task_options = combine(
         type=click.IntRange(1),
         help="Blocks until the proof is due; default: 5000, or thrice the least that the work needs.",
     ),
-    click.option("--seed", type=click.IntRange(0, 2**64 - 1), help="Of the initial weights; default: random."),
+    click.option("--seed", type=click.IntRange(0, 2**64 - 1), help="Of weights and order; default: random."),
     NODE_URL,
     JSON,
     for_option,

@@ -103,7 +103,6 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
     "--out", type=click.Path(dir_okay=False, path_type=Path), default=Path("model.safetensors"), show_default=True,
     help="The best model. A picture of all losses lies beside it, as .svg.",
 )  # fmt: skip
-@in_options()
 def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out: Path, **options: Any) -> None:
     """Train FILE with several figures side by side, and go on with the best.
 
@@ -112,10 +111,14 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
     it has done.
     """
     _require_writable(out)
-    seed, request, plan = read_secret(options["suri"]), take_request(options, file), Sweep.parse(choices)
-    with Client(url) as client:
-        run = Run.create(seed, client, file, plan, request, "", options["steps"], options["batch_size"])
-        _follow(_start(run, out, as_json, options), out, as_json, options["suri"])
+    seed, request = read_secret(options["suri"]), take_request(options, file)
+    try:
+        with Client(url) as client:
+            plan = Sweep.parse(choices)
+            run = Run.create(seed, client, file, plan, request, "", options["steps"], options["batch_size"])
+            _follow(_start(run, out, as_json, options), out, as_json, options["suri"])
+    except SolventError as error:  # exit code 1, as released, also for a wrong request
+        fail(name_options(error))
 
 
 @click.command()

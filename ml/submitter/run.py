@@ -38,11 +38,11 @@ from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskP
 from solvent.ml.submitter.files import Hosting, compile_into, is_url, keep_bundle, kept_bundle, open_compiled
 from solvent.ml.submitter.journal import JOURNAL_FILE, Entry, Journal, list_runs, locked
 from solvent.ml.submitter.names import Note, free_name, publish_name, suggest_name, write_note
-from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Single
+from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Rule, Single
 from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
 from solvent.ml.submitter.results import PROVEN, End, Trained, find_end
 from solvent.ml.submitter.snapshots import Snapshot, look, take_snapshot
-from solvent.ml.submitter.submission import require_accepted, seal_samples, submit_bundle
+from solvent.ml.submitter.submission import require_accepted, require_kept_private, seal_samples, submit_bundle
 from solvent.ml.submitter.terms import USUAL, Request, paid_for, with_limit
 from solvent.ml.submitter.waiting import Waiting, is_transient, log, patiently, repeat
 from solvent.places import data_path
@@ -133,6 +133,8 @@ class Run:
         request: Request = USUAL, name: str = "", steps: int | None = None, batch_size: int | None = None,
     ) -> Run:  # fmt: skip
         """Compile a run, to read its `quote` and `start` it. If it is never started, nothing of it stays."""
+        if not isinstance(plan, Plan) or not isinstance(plan.rule, Rule):
+            raise WrongRequest(f"`plan` is {plan!r}; it is a plan, such as Parts(200, until=Rule(accuracy=0.9))")
         if isinstance(source, str) and is_url(source):
             request = replace(request, hosting=replace(request.hosting, folder=source))
         request = patiently(client, partial(with_limit, client, request))
@@ -312,6 +314,7 @@ class Run:
         bundle, (offer, locations, state), seed = self.builder.prepare(job, done, journal.seed)
         chosen = find_chosen(client, self.request.readers, journal.account)
         if entry is None:
+            require_kept_private(client, offer.spec, chosen)
             self._budget.require(offer.estimate.escrow, fees, "the next task")
             spec = offer.spec if offer.spec.first_step else _seeded(offer.spec, seed)
             if chosen is not None:

@@ -61,11 +61,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     """
     from solvent.ml.privacy.sealing import sealed_size
 
-    if chosen is None and spec.base and client.read(groups.READERS, spec.base) is not None:
-        raise WrongRequest(
-            f"task 0x{spec.base.hex()} was for chosen workers, and everybody could read what it has trained if "
-            "this one went on from there: give `readers`, too"
-        )
+    require_kept_private(client, spec, chosen)
     line, is_placed = line or client, client.read(system.PARAMETERS).blobs.receipts > 0
     if chosen is not None and not chosen.keys:
         spec, chosen = seal_samples(client, seed, bundle, spec, chosen)
@@ -92,6 +88,15 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     if chosen is not None:
         KeyWatch(client, chosen.group, public_key(seed), seed, line).look()
     return name
+
+
+def require_kept_private(client: Client, spec: TaskSpec, chosen: Chosen | None) -> None:
+    """Raise `WrongRequest` if a public task would start from the state of a private one."""
+    if chosen is None and spec.base and client.read(groups.READERS, spec.base) is not None:
+        raise WrongRequest(
+            f"task 0x{spec.base.hex()} was for chosen workers, and everybody could read what it has trained if "
+            "this one went on from there: give `readers`, too"
+        )
 
 
 def require_accepted(outcome: Outcome, what: str, advice: str = "") -> None:

@@ -67,7 +67,7 @@ class Request:
     training_blocks: int | None = None
     """Blocks until the proof is due."""
     seed: int | None = None
-    """Of the initial weights."""
+    """Of the initial weights, dropout and the order of the samples."""
     readers: tuple[str, ...] = ()
     """Addresses of the workers that may read the task, or the name of one group; nobody else can. Empty: everybody."""
 
@@ -80,6 +80,8 @@ class Request:
             raise WrongRequest(f"`precision` is {self.precision!r}; it is one of {', '.join(PRECISIONS)}")
         if self.readers and (self.hosting.folder or self.hosting.data_urls or self.hosting.start_urls):
             raise WrongRequest("`readers` and URLs do not go together: what lies there is not encrypted")
+        if self.seed is not None and not 0 <= self.seed < 2**64:
+            raise WrongRequest(f"`seed` is {self.seed}; it is 0 to 2**64 - 1")
         for name in ("checkpoint_interval", "audits", "verifiers", "price_limit", "training_blocks"):
             value = getattr(self, name)
             if value is not None and value < 1:

@@ -61,6 +61,10 @@ class Shards(Plan):
     quorum: int | None = None
     """How many shards a round needs; by default three quarters."""
 
+    def __post_init__(self) -> None:
+        if self.count < 2:
+            raise WrongRequest(f"{self.count} shards: use at least 2")
+
     @property
     def rule(self) -> Rule:
         return self.until

@@ -18,11 +18,17 @@ SHORT_NAMES = {"learning_rate": "lr"}
 @dataclass(frozen=True)
 class Sweep(Plan):
     """Train every combination of some values, as in ``Sweep({"lr": [0.01, 0.1]})``; after each round only the better
-    half goes on. A name is an option of the optimizer or a constant of the task file."""
+    half goes on. A name is an option of the optimizer or a constant of the task file. Values are kept as text."""
 
     values: Mapping[str, Sequence[int | float | str]]
 
     def __post_init__(self) -> None:
+        texts: dict[str, list[str]] = {}
+        for name, values in self.values.items():
+            if isinstance(values, str) or not hasattr(values, "__iter__"):
+                raise WrongRequest(f"the values of {name} are {values!r}; give a list, such as [0.01, 0.1]")
+            texts.setdefault(SHORT_NAMES.get(name, name), []).extend(map(str, values))
+        object.__setattr__(self, "values", texts)
         if not 2 <= (count := math.prod(map(len, self.values.values()))) <= MOST_VARIANTS:
             raise WrongRequest(f"{count} variants: 2 to {MOST_VARIANTS} can be compared")
 
@@ -39,7 +45,7 @@ class Sweep(Plan):
 
     @property
     def variants(self) -> Mapping[str, Sequence[str]]:
-        lists = [[f"{SHORT_NAMES.get(name, name)}={one}" for one in values] for name, values in self.values.items()]
+        lists = [[f"{name}={one}" for one in values] for name, values in self.values.items()]
         return {", ".join(overrides): overrides for overrides in itertools.product(*lists)}
 
     def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:

@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.cli.task.main import command
+from solvent.ml.progress import Progress, reporting
 from solvent.ml.submitter.terms import thrifty_interval
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime import codec
@@ -69,7 +70,12 @@ def test_running_twice_ends_in_one_state_root_and_another_seed_in_another(
         roots.append(document["root"])
     assert roots[0] == roots[1] != roots[2]
     assert (tmp_path / "model.safetensors").stat().st_size > 100
-    spoken = CliRunner().invoke(command, ["run", str(compiled[0]), "--device", "cpu"])
+    seen: list[Progress] = []
+    with reporting(seen.append):
+        spoken = CliRunner().invoke(command, ["run", str(compiled[0]), "--device", "cpu"])
+    shown = [str(one) for one in seen if one.stage == "training"][-1]
+    assert shown.startswith("training: 6 of 6 steps, loss ")
+    assert f"to {shown.split()[-1]}." in spoken.output
     assert f"State root {roots[0]}" in spoken.output
     assert "6 steps" in spoken.output
 

@@ -20,6 +20,7 @@ from solvent.cli.task.train import explaining_resume
 from solvent.client import Client
 from solvent.ml.submitter import run, snapshots
 from solvent.ml.submitter.files import capture
+from solvent.ml.submitter.journal import list_runs
 from solvent.ml.submitter.snapshots import Snapshot
 from solvent.ml.submitter.submission import submit_bundle
 from solvent.ml.training.bundle import RECORD_FILE, Bundle
@@ -131,6 +132,10 @@ def test_parts_are_for_chosen_workers_alone_and_who_reads_them_is_said_first(mar
     assert all(market.chain.read(groups.READERS, name) for name in parts)
     refused = CliRunner().invoke(command, [*common, "--for", "others"])
     assert "--for is 'others', and the chain has no group of that name" in " ".join(refused.output.split())
+    runs = list_runs().keys()
+    public = CliRunner().invoke(command, [*common, "--fine-tune", min(parts).hex()])
+    assert (public.exit_code, list_runs().keys()) == (2, runs), "a run that can never go on was kept"
+    assert "give --for, too" in " ".join(public.output.split())
 
 
 @pytest.mark.extended

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from typing import Any
 
+import msgspec
+import numpy as np
 import pytest
 
 from solvent import Parts, Rule, Shards, Single, Sweep
+from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Score
 
 
@@ -38,3 +42,19 @@ def test_a_sweep_keeps_the_better_half_and_drops_what_diverged() -> None:
     assert play(Sweep({"lr": [1, 2, 3]}), lambda job: losses[job.key]) == [
         {"lr=1": 34, "lr=2": 34, "lr=3": 34}, {"lr=2": 68, "lr=1": 68}, {"lr=2": 100},
     ]  # fmt: skip
+
+
+def test_a_sweep_takes_arrays_and_any_literal_and_comes_back_from_a_journal() -> None:
+    values: Any = {"lr": np.array([0.5]), "learning_rate": range(1, 2), "nesterov": [True], "betas": [(0.5, 0.9)]}
+    sweep = Sweep(values)
+    assert list(sweep.variants.values()) == [(lr, "nesterov=True", "betas=(0.5, 0.9)") for lr in ("lr=0.5", "lr=1")]
+    assert msgspec.convert(msgspec.to_builtins(sweep), Sweep) == sweep
+
+
+@pytest.mark.parametrize(
+    ("kind", "argument", "message"),
+    [(Sweep, {"lr": 0.1}, "give a list"), (Sweep, {"lr": "0.1"}, "give a list"), (Shards, 0, "at least 2")],
+)
+def test_a_wrong_plan_is_refused_when_it_is_made(kind: Any, argument: object, message: str) -> None:
+    with pytest.raises(WrongRequest, match=message):
+        kind(argument)

@@ -10,7 +10,7 @@ from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
-from typing import Any
+from typing import Any, cast
 
 import pytest
 import torch
@@ -260,6 +260,15 @@ def test_live_objects_are_trained_in_shards(tmp_path: Path) -> None:
         solvent.submit(config, plan=PLANS["sweep"], **where)
     before = model.weight.detach().clone()
     assert not torch.equal(solvent.submit(config, plan=Shards(2), **where).result().load_into(model).weight, before)
+
+
+def test_wrong_arguments_are_named_before_anything_is_compiled(tmp_path: Path) -> None:
+    client, accuracy = open_market(tmp_path), cast(Any, 0.9)
+    for plan in (cast(Any, Single), Parts(8, until=accuracy)):
+        with pytest.raises(WrongRequest, match="`plan` is"):
+            solvent.submit("missing.py", budget=1, plan=plan, account=SUBMITTER, node=client)
+    with pytest.raises(WrongRequest, match="`seed` is -1"):
+        replace(REQUEST, seed=-1)
 
 
 def test_a_run_that_is_not_started_leaves_nothing(compiled: Compile, tmp_path: Path) -> None:
