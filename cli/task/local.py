@@ -16,7 +16,17 @@ import click
 from solvent.cli.options import NODE_URL, combine
 from solvent.cli.output import fail, print_json, print_table, say
 from solvent.cli.task.continuing import stacking_options
-from solvent.cli.task.options import JSON, ExistingPath, TaskOrStateType, in_options, take
+from solvent.cli.task.options import (
+    BATCH_SIZE,
+    JSON,
+    OUTPUT_FILE,
+    STEPS,
+    ExistingPath,
+    TaskOrStateType,
+    in_options,
+    take,
+    threads_option,
+)
 from solvent.ml.progress import stage
 from solvent.ml.submitter.continuing import Start, choose_course
 from solvent.ml.submitter.files import capture, open_task
@@ -39,8 +49,8 @@ MOST_NAMED = 4
 
 
 capture_options = combine(
-    click.option("--steps", type=click.IntRange(1), help="Training steps, in place of the file's STEPS."),
-    click.option("--batch-size", type=click.IntRange(1), help="Samples a step, else the file's BATCH_SIZE."),
+    STEPS,
+    BATCH_SIZE,
     click.option("--loss", type=click.Choice(LOSSES), help="An archive's loss."),
     click.option("--optimizer", type=click.Choice(("sgd", "adam", "adamw")), help="An archive's optimizer."),
     click.option("--learning-rate", type=click.FloatRange(0, min_open=True), help="An archive's learning rate."),
@@ -49,6 +59,9 @@ capture_options = combine(
     click.option("--data", help='An archive\'s samples: "mnist", or a path to a table, an .npz file or a folder.'),
 )
 """What may be said instead of a task file's variables, and beside a model archive."""
+device_options = combine(
+    click.option("--device", type=click.Choice(["cpu", "cuda"]), default="cpu", show_default=True), threads_option()
+)
 
 
 @click.command("compile")
@@ -75,13 +88,14 @@ def compile_file(
         print_json({**asdict(found), "too_large": too_large})
         return
     print_table("", ["operator", ">nodes"], [[name, f"{count:,}"] for name, count in found.operators.items()])
+    how = "by steps timed here" if found.timed else "guessed from its gas"
     rows = [
         ["nodes", f"{found.nodes:,}"],
         ["program", f"{found.program_bytes:,} bytes, and {found.init_bytes:,} of initialisation"],
         ["memory of a step", f"{found.memory / 1e6:,.1f} MB, of which the state is {found.state / 1e6:,.1f}"],
         ["gas of a step", f"{found.gas_of_step:,}"],
         ["gas of the task", f"{found.gas:,} for {found.steps:,} steps of {found.batch_size:,} samples"],
-        ["time on one core", describe_time(found.seconds, found.timed)],
+        ["time on one core", f"about {describe_seconds(found.seconds)}, {how}"],
         ["runs on", describe_networks(found.rules, found.newest)],
     ]
     print_table("", ["", ""], rows)
@@ -120,11 +134,6 @@ def say_weights(weights: Weights) -> None:
     say(f"Starts with {them}, {weights.bytes / 1e6:,.1f} MB to be uploaded; drawn anew: {drawn}.")
 
 
-def describe_time(seconds: float, timed: bool) -> str:
-    """How long a task takes, and how that is known."""
-    return f"about {describe_seconds(seconds)}, " + ("by steps timed here" if timed else "guessed from its gas")
-
-
 def describe_seconds(seconds: float) -> str:
     """A duration for people."""
     for unit, size in (("hours", 3600), ("minutes", 60)):
@@ -154,13 +163,12 @@ class LocalRun:
 @click.command("run")
 @click.argument("program", type=ExistingPath())
 @capture_options
-@click.option("--device", type=click.Choice(["cpu", "cuda"]), default="cpu", show_default=True)
-@click.option("--threads", default=2, show_default=True, type=click.IntRange(1, 256))
+@device_options
 @click.option("--seed", default=0, show_default=True, type=click.IntRange(0, 2**63 - 1), help="Of weights and order.")
-@click.option("--model", "out", type=click.Path(dir_okay=False, path_type=Path), help="Write the model as safetensors.")
+@click.option("--model", "out", type=OUTPUT_FILE, help="Write the model as safetensors.")
 @click.option(
     "--state",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=OUTPUT_FILE,
     help="Write the whole training state, optimizer and all, from which --continue goes on.",
 )
 @stacking_options(TaskOrStateType())
@@ -227,9 +235,8 @@ def run_program(program: Path, url: str, as_json: bool, **options: Any) -> None:
     type=click.IntRange(0),
     help="Steps that are trained exactly before the segment. The chain measures the first one only; noise may grow.",
 )
-@click.option("--batch-size", type=click.IntRange(1), help="Samples a step, else the file's BATCH_SIZE.")
-@click.option("--device", type=click.Choice(["cpu", "cuda"]), default="cpu", show_default=True)
-@click.option("--threads", default=2, show_default=True, type=click.IntRange(1, 256))
+@BATCH_SIZE
+@device_options
 @JSON
 @in_options()
 def measure_tolerance(

@@ -12,10 +12,10 @@ from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_le
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import ACCOUNT, console, format_amount, print_json, print_table, say
 from solvent.cli.suri import SURI_HELP, read_secret
-from solvent.cli.task.options import JSON, TASK_ARGUMENT, in_options
+from solvent.cli.task.options import JSON, OUTPUT_FILE, TASK_ARGUMENT, in_options, model_option, threads_option
 from solvent.cli.task.report import task_document
 from solvent.client import Client
-from solvent.ml.submitter.files import kept_bundle
+from solvent.ml.submitter.files import kept_bundle, open_compiled
 from solvent.ml.submitter.journal import Journal, list_runs
 from solvent.ml.submitter.names import list_names
 from solvent.ml.submitter.results import fetch_result, is_audited
@@ -152,13 +152,11 @@ def _show(record: DisputeRecord) -> None:
 
 @click.command()
 @TASK_ARGUMENT
-@click.option(
-    "--out", type=click.Path(dir_okay=False, path_type=Path), default=Path("model.safetensors"), show_default=True
-)
+@model_option()
 @click.option(
     "--state",
     "whole",
-    type=click.Path(dir_okay=False, path_type=Path),
+    type=OUTPUT_FILE,
     help="Write the whole training state here, too, optimizer and all: `task run --continue` starts from it.",
 )
 @click.option(
@@ -167,16 +165,14 @@ def _show(record: DisputeRecord) -> None:
     type=click.Path(path_type=Path),
     help="Compiled folder whose test set scores the model. Default: the one kept at submission.",
 )
-@click.option("--threads", default=2, show_default=True, type=click.IntRange(1, 256), help="For scoring the model.")
+@threads_option(help="For scoring the model.")
 @NODE_URL
 @JSON
 def result(
     name: bytes, out: Path, whole: Path | None, folder: Path | None, threads: int, url: str, as_json: bool
 ) -> None:
     """Write the trained model of TASK as safetensors, checked against the chain, and say how good it is."""
-    from solvent.ml.training.bundle import Bundle
-
-    bundle = Bundle.open(folder) if folder else kept_bundle(name)
+    bundle = open_compiled(folder) if folder else kept_bundle(name)
     with Client(url) as client:
         found = fetch_result(client, name, bundle, out, threads, whole)
         audited = is_audited(client, name)

@@ -6,6 +6,7 @@ import re
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
+from functools import partial
 from inspect import signature
 from pathlib import Path
 from typing import Any, TypeVar
@@ -99,6 +100,11 @@ def _hide_progress(context: click.Context, _: click.Parameter, as_json: bool) ->
 
 TASK_ARGUMENT = click.argument("name", metavar="TASK", type=TaskType())
 JSON = click.option("--json", "as_json", is_flag=True, callback=_hide_progress, help="Print one JSON document.")
+STEPS = click.option("--steps", type=click.IntRange(1), help="Training steps, in place of the file's STEPS.")
+BATCH_SIZE = click.option("--batch-size", type=click.IntRange(1), help="Samples a step, else the file's BATCH_SIZE.")
+OUTPUT_FILE = click.Path(dir_okay=False, path_type=Path)
+model_option = partial(click.option, "--out", type=OUTPUT_FILE, default=Path("model.safetensors"), show_default=True)
+threads_option = partial(click.option, "--threads", default=2, show_default=True, type=click.IntRange(1, 256))
 
 
 def take(kind: type[Value], options: dict[str, Any], **others: Any) -> Value:

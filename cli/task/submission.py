@@ -13,7 +13,7 @@ from solvent.cli.output import AMOUNT, format_amount, print_table, say
 from solvent.cli.suri import SURI_HELP
 from solvent.cli.task.continuing import describe_part, stacking_options
 from solvent.cli.task.local import say_compared, say_weights
-from solvent.cli.task.options import JSON, SourceType, TaskType, take
+from solvent.cli.task.options import BATCH_SIZE, JSON, STEPS, SourceType, TaskType, take
 from solvent.cli.task.readers import for_option
 from solvent.cli.url_options import take_reach, url_options
 from solvent.ml.submitter.continuing import Start
@@ -40,8 +40,8 @@ task_options = combine(
     stacking_options(TaskType()),
     url_options,
     click.argument("file", type=SourceType()),
-    click.option("--steps", type=click.IntRange(1), help="Training steps, in place of the file's STEPS."),
-    click.option("--batch-size", type=click.IntRange(1), help="Samples a step, else the file's BATCH_SIZE."),
+    STEPS,
+    BATCH_SIZE,
     click.option(
         "--checkpoint-interval",
         type=click.IntRange(1),

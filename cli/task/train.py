@@ -18,7 +18,7 @@ from solvent.cli.asking import confirm
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import AMOUNT, fail, format_amount
 from solvent.cli.suri import SURI_HELP, read_secret
-from solvent.cli.task.options import JSON, in_options, name_options, take
+from solvent.cli.task.options import JSON, OUTPUT_FILE, in_options, model_option, name_options, take, threads_option
 from solvent.cli.task.plans import Curves, show_quote, show_result
 from solvent.cli.task.readers import tell_readers
 from solvent.cli.task.submission import paying_options, take_request, task_options
@@ -59,11 +59,8 @@ from solvent.runtime.errors import SolventError
 )
 @task_options
 @paying_options
-@click.option(
-    "--out", type=click.Path(dir_okay=False, path_type=Path), default=Path("model.safetensors"), show_default=True,
-    help="The model, written anew after every part.",
-)  # fmt: skip
-@click.option("--threads", default=2, show_default=True, type=click.IntRange(1, 256), help="For scoring the model.")
+@model_option(help="The model, written anew after every part.")
+@threads_option(help="For scoring the model.")
 def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **options: Any) -> None:
     """Have FILE trained in parts until the model is good enough, and pay for no more than that took.
 
@@ -99,10 +96,7 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
 )  # fmt: skip
 @task_options
 @paying_options
-@click.option(
-    "--out", type=click.Path(dir_okay=False, path_type=Path), default=Path("model.safetensors"), show_default=True,
-    help="The best model. A picture of all losses lies beside it, as .svg.",
-)  # fmt: skip
+@model_option(help="The best model. A picture of all losses lies beside it, as .svg.")
 def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out: Path, **options: Any) -> None:
     """Train FILE with several figures side by side, and go on with the best.
 
@@ -125,7 +119,7 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
 @click.argument("name")
 @click.option("--suri", help=f"Secret of the account that pays, {SURI_HELP}. On a development chain: //Submitter.")
 @click.option("--budget", type=AMOUNT, help="Change the run's budget, which includes what has been paid.")
-@click.option("--out", type=click.Path(dir_okay=False, path_type=Path), help="The model. Default: as the run began.")
+@click.option("--out", type=OUTPUT_FILE, help="The model. Default: as the run began.")
 @NODE_URL
 @JSON
 @in_options()

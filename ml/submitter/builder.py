@@ -190,7 +190,7 @@ def make_builder(plan: Plan, client: Client, folder: Path, request: Request, com
     for (ours, one), (theirs, other) in itertools.combinations(bundles.items(), 2):
         if one.record == other.record and (one.scalars, one.start_root) == (other.scalars, other.start_root):
             raise WrongRequest(
-                f"{ours} and {theirs} are the same training: the file makes no use of that setting. LEARNING_RATES, "
-                "for one, takes the place of lr: compute it from a constant, and set that"
+                f"{ours} and {theirs} are the same training: the file makes no use of that setting, or an option "
+                "overrides it. LEARNING_RATES, for one, takes the place of lr: compute it from a constant, and set that"
             )
     return Builder(plan, client, folder, request, bundles)

@@ -22,7 +22,7 @@ from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec
-from solvent.runtime.vm.check import check_program, decode_program
+from solvent.runtime.pallets.tasks.programs import check_bytes
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -121,7 +121,7 @@ def _start_from(bundle: Bundle, start: Start, theirs: Layout, whose: str) -> Bun
     from solvent.ml.capture.init.warm_start import find_common, inherit
     from solvent.ml.training.start_weights import find_taken
 
-    init = check_program(decode_program(bundle.record.init))
+    init = check_bytes(bundle.record.init)
     taken = find_common(init, theirs, [tensor.state for tensor in bundle.record.model_tensors])
     if not taken:
         raise DoesNotFit(f"no weight of this file has name and shape of one in {whose}")
@@ -190,7 +190,7 @@ def choose_course(url: str, bundle: Bundle, start: Start) -> tuple[Bundle, Cours
 def is_same_course(bundle: Bundle, before: TaskSpec) -> bool:
     """Whether a bundle says the same of every step as the task before did."""
     record = bundle.record
-    ours = (check_program(decode_program(record.train)).root, record.data_root, record.batch_size)
+    ours = (check_bytes(record.train).root, record.data_root, record.batch_size)
     theirs = (before.program, before.data.root, before.data.batch_size)
     return ours == theirs and tensor_root(bundle.scalars) == before.scalars_root
 
@@ -233,17 +233,17 @@ def _layout_of(client: Client, base: bytes, bundle: Bundle) -> Layout:
     from solvent.ml.training.tensors import layout_of
 
     program = _settled(client, base).spec.program
-    data, own = client.read(tasks.PROGRAMS, program), check_program(decode_program(bundle.record.train))
+    data, own = client.read(tasks.PROGRAMS, program), check_bytes(bundle.record.train)
     if data is None and own.root != program:
         return layout_of(_fetch_end(client, base, "continue that with `task run`"))
-    return state_layout(own if data is None else check_program(decode_program(data)))
+    return state_layout(own if data is None else check_bytes(data))
 
 
 def require_fit(bundle: Bundle, theirs: Layout, whose: str) -> None:
     """Raises `DoesNotFit` where a bundle trains other tensors than those that were left before."""
     from solvent.ml.training.proof import state_layout
 
-    ours = state_layout(check_program(decode_program(bundle.record.train)))
+    ours = state_layout(check_bytes(bundle.record.train))
     for name in sorted({*ours, *theirs}):
         if ours.get(name) != theirs.get(name):
             raise DoesNotFit(
@@ -303,6 +303,6 @@ def trace_lineage(client: Client, name: bytes) -> list[tuple[bytes, Task]]:
 
 def drawn_anew(bundle: Bundle) -> list[str]:
     """The weights that an init program takes over from nowhere, by their names in PyTorch."""
-    init = decode_program(bundle.record.init)
+    init = check_bytes(bundle.record.init).program
     drawn = {entry.name for entry in init.state if entry.value >= len(init.inputs)}
     return [tensor.name for tensor in bundle.record.model_tensors if tensor.state in drawn]

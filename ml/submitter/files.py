@@ -127,9 +127,7 @@ def capture(
     command += ["--archive", json.dumps(said)] if said else []
     if (reason := run_capture(file, command)) is not None:
         raise CaptureFailed(reason)
-    from solvent.ml.training.bundle import Bundle
-
-    return Bundle.open(folder)
+    return open_compiled(folder)
 
 
 def is_url(source: Source) -> bool:
@@ -143,8 +141,6 @@ def open_task(
 ) -> Bundle:  # fmt: skip
     """The bundle in a folder or below a URL, or that of a Python file or archive, which is captured first. What has to
     be made or fetched for it goes into ``folder``. Raises `AlreadyCompiled`, `CaptureFailed` or `ClientError`."""
-    from solvent.ml.training.bundle import Bundle
-
     if isinstance(source, str | Path) and not is_url(source) and not Path(source).is_dir():
         return capture(Path(source), folder, steps, batch_size, archive)
     if steps or batch_size or any(value is not None for value in (archive or {}).values()):
@@ -153,7 +149,7 @@ def open_task(
         )
     if not isinstance(source, str | Path):
         return source
-    return fetch_bundle(str(source), folder, reach) if is_url(source) else Bundle.open(Path(source))
+    return fetch_bundle(str(source), folder, reach) if is_url(source) else open_compiled(Path(source))
 
 
 def compile_into(
@@ -183,7 +179,7 @@ def compile_into(
 
 
 def open_compiled(folder: Path, *_: object) -> Bundle:
-    """Open what `compile_into` has left."""
+    """Open a compiled task. Other arguments are ignored, so that it can stand in for `compile_into`."""
     from solvent.ml.training.bundle import Bundle
 
     return Bundle.open(folder)
@@ -212,10 +208,9 @@ def _copy_bundle(bundle: Bundle, folder: Path, *ignored: str) -> Path:
 
 def kept_bundle(task: bytes) -> Bundle | None:
     """The bundle of a task that was submitted from this machine."""
-    from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.tensors import ArtifactError
 
     try:
-        return Bundle.open(tasks_folder() / task.hex())
+        return open_compiled(tasks_folder() / task.hex())
     except ArtifactError:
         return None

@@ -125,7 +125,9 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     most = None if limit is None else parse_solv(limit, "limit")
     if steps is not None and epochs is not None:
         raise WrongRequest("`steps` and `epochs` both say how long it trains: give one")
-    said = _known_settings(variables)
+    said: dict[str, Any] = dict(variables)
+    if strange := [key for key in said if key not in Variables.__annotations__]:
+        raise WrongRequest(f"solvent.train takes no `{strange[0]}`; help(solvent.train) lists what it does")
     with _opened(account) as me, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
         before = _find_trainer(me.client, digest_of(model))
         start = Start(fine_tunes=before) if request.start == FRESH else request.start
@@ -155,14 +157,6 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     scored = f"; on {len(held_out):,} held-out samples: {', '.join(scores)}" if scores else ""
     print(f"{label!r} is trained and loaded. It cost {paid}{scored}.")
     return model
-
-
-def _known_settings(variables: Variables) -> dict[str, Any]:
-    """Raises `WrongRequest` for a keyword that `train` does not take."""
-    strange = next((key for key in variables if key not in Variables.__annotations__), None)
-    if strange is not None:
-        raise WrongRequest(f"solvent.train takes no `{strange}`; help(solvent.train) lists what it does")
-    return dict(variables)
 
 
 def _follow(run: Run) -> Trained:

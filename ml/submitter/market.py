@@ -24,7 +24,6 @@ from solvent.runtime.parameters import PARTS, PRESETS, BlockParameters
 from solvent.runtime.weights import compute_extrinsic_weight
 
 if TYPE_CHECKING:
-    from solvent.client import Client
     from solvent.ml.training.bundle import Bundle
 
 USUAL_LIMIT = 100

@@ -15,12 +15,11 @@ from typing import TypeVar
 
 from solvent.client import Client
 from solvent.errors import ClientError, UnknownTask
-from solvent.ml.submitter.errors import ChainRefused, WrongRequest
+from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.journal import list_runs
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
-from solvent.sending import Line, describe_refusal, send_and_wait
 
 Stored = TypeVar("Stored")
 NOTE_FILE = "note.json"
@@ -151,12 +150,3 @@ def require_public_name(client: Client, name: str) -> None:
 def is_public(client: Client, name: str) -> bool:
     """Whether the chain would keep a name."""
     return is_name(name) and client.read(system.RUNTIME_VERSION) >= tasks.NAMES_SINCE
-
-
-def publish_name(line: Line, seed: bytes, task: bytes, name: str) -> None:
-    """Have the chain keep a name. Raises `ChainRefused`."""
-    outcome = send_and_wait(line, seed, "tasks", tasks.Name(task, name))
-    if not outcome.ok:
-        raise ChainRefused(
-            f"task 0x{task.hex()} is on chain, but the chain refused its name: {describe_refusal(outcome)}"
-        )

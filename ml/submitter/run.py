@@ -37,7 +37,7 @@ from solvent.ml.submitter.errors import NoResult, PartFailed, TooDear, WrongRequ
 from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
 from solvent.ml.submitter.files import Hosting, compile_into, is_url, keep_bundle, kept_bundle, open_compiled
 from solvent.ml.submitter.journal import JOURNAL_FILE, Entry, Journal, list_runs, locked
-from solvent.ml.submitter.names import Note, free_name, publish_name, suggest_name, write_note
+from solvent.ml.submitter.names import Note, free_name, suggest_name, write_note
 from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Rule, Single
 from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
 from solvent.ml.submitter.results import PROVEN, End, Trained, find_end
@@ -340,7 +340,8 @@ class Run:
         for outcome in send_all(self._budget, self._seed, "proofs", calls):
             require_accepted(outcome, f"the lineage of task {entry.name}")
         if (public := journal.extras.get("public")) and client.read(tasks.NAMES, entry.task) is None:
-            publish_name(self._budget, self._seed, entry.task, public)
+            outcome = send_and_wait(self._budget, self._seed, "tasks", tasks.Name(entry.task, public))
+            require_accepted(outcome, f"the name of task 0x{entry.task.hex()}, which is on chain")
         entry.spec = b""
         self._save()
         return entry

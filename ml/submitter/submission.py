@@ -164,6 +164,5 @@ def cancel_task(client: Client, seed: bytes, name: bytes) -> int:
     is paid, or `ChainRefused`."""
     take_snapshot(client, name)
     outcome = send_and_wait(client, seed, "tasks", tasks.Cancel(name))
-    if not outcome.ok:
-        raise ChainRefused(f"the chain refused: {describe_refusal(outcome)}")
+    require_accepted(outcome, "to cancel the task")
     return next(event.refund for _, _, event in outcome.events if isinstance(event, tasks.Cancelled))

@@ -21,9 +21,9 @@ from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment
 from solvent.runtime.pallets.tasks import Estimate, Task, TaskSpec, validate_submission
 from solvent.runtime.pallets.tasks.needs import BROUGHT
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.wages import least_limit
 from solvent.runtime.releases.versions import as_of
-from solvent.runtime.vm.check import check_program, decode_program
 from solvent.runtime.vm.tolerance import PRECISIONS
 
 if TYPE_CHECKING:
@@ -106,7 +106,7 @@ def thrifty_interval(bundle: Bundle, steps: int) -> int:
     """Steps between checkpoints with which replaying drawn segments and keeping states cost least together: long tasks
     are cut into up to a hundred segments, short ones into ten. No segment has a single step: a verifier could pass it
     without a replay, since it has no inner states to show."""
-    program = check_program(decode_program(bundle.record.train))
+    program = check_bytes(bundle.record.train)
     state = sum(kind.bytes for _, _, kind in program.state)
     segments = math.isqrt(USUAL_AUDITS * program.gas * steps // (KEPT_BYTE_OPERATIONS * state))
     interval = max(-(-steps // min(max(segments, 10), 100)), LEAST_STEPS)
@@ -167,9 +167,8 @@ def spec_of(client: Client, bundle: Bundle, request: Request, part: Part | None 
 def allow_time(client: Client, bundle: Bundle, spec: TaskSpec) -> TaskSpec:
     """The spec with thrice the shortest training deadline that the chain accepts, where that is more than it has."""
     market = market_of(client)
-    train = check_program(decode_program(bundle.record.train))
-    init = check_program(decode_program(bundle.record.init)) if bundle.record.init else None
-    least = tasks.minimum_training_blocks(spec, train, init, market)
+    init = check_bytes(bundle.record.init) if bundle.record.init else None
+    least = tasks.minimum_training_blocks(spec, check_bytes(bundle.record.train), init, market)
     blocks = max(spec.training_blocks, 3 * least)
     return replace(spec, training_blocks=min(blocks, market.maximum_training_blocks))
 
@@ -187,7 +186,7 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec) -> Estimate:
             "changed, or say in INITIAL how to draw them"
         )
     programs = bundle.record.train, bundle.record.init
-    tasks.require_keepable(spec, check_program(decode_program(bundle.record.train)), network.blobs)
+    tasks.require_keepable(spec, check_bytes(bundle.record.train), network.blobs)
     return as_of(rules, validate_submission)(encode(spec), *programs, network.market, rules, carried=carried)[1]
 
 

@@ -33,7 +33,8 @@ from solvent.ml.workloads.merging import Mix, merge_program, merge_start, optimi
 from solvent.ml.workloads.storage import Held, cut_samples, deal_samples, link_common, next_steps
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets.proofs.lineage import MOST_ORIGINS
-from solvent.runtime.vm.check import MAX_INPUTS, check_program, decode_program
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.vm.check import MAX_INPUTS, check_program
 from solvent.runtime.vm.program import Input, Named, Program
 
 Ends = Mapping[int, Tensors]
@@ -202,12 +203,12 @@ class Course:
 
 def layout_of_state(bundle: Bundle) -> Layout:
     """The tensors of a task's training state."""
-    return state_layout(check_program(decode_program(bundle.record.train)))
+    return state_layout(check_bytes(bundle.record.train))
 
 
 def find_frozen(bundle: Bundle) -> frozenset[str]:
     """The tensors of that state which no step changes."""
-    return find_untouched(check_program(decode_program(bundle.record.train)))
+    return find_untouched(check_bytes(bundle.record.train))
 
 
 def _standing_still(layout: Layout) -> Program:

@@ -14,7 +14,7 @@ from solvent.ml.submitter.continuing import FRESH
 from solvent.ml.submitter.errors import JournalUnreadable, WrongRequest
 from solvent.ml.submitter.journal import Entry, Journal, find_run
 from solvent.ml.submitter.names import free_name, read_note
-from solvent.ml.submitter.plan import Rule, Score
+from solvent.ml.submitter.plan import NEVER, Rule, Score
 from solvent.ml.submitter.results import Trained
 from solvent.ml.submitter.run import Run, describe_plan, describe_request, read_plan
 from solvent.ml.submitter.submitter import Submitter, start_with_max_fee
@@ -48,11 +48,11 @@ class Round:
     seconds: float
 
 
-SUITED, ALL_STEPS = Division(), Rule()
+SUITED = Division()
 
 
 def train_together(
-    me: Submitter, source: Path | str, division: Division = SUITED, rule: Rule = ALL_STEPS, request: Request = USUAL,
+    me: Submitter, source: Path | str, division: Division = SUITED, rule: Rule = NEVER, request: Request = USUAL,
     max_fee: int | None = None, tell: Callable[[Round], None] = lambda _: None,
 ) -> Trained:  # fmt: skip
     """Train with `Shards` for ``max_fee`` units at most, fees included. ``tell`` hears of each merged round. To resume,
@@ -98,7 +98,7 @@ def resume_shards(
     with run.editing() as journal:
         journal.request |= given
         journal.limit = journal.limit if max_fee is None else max_fee
-        journal.plan = describe_plan(shards if rule == ALL_STEPS else replace(shards, until=rule))
+        journal.plan = describe_plan(shards if rule == NEVER else replace(shards, until=rule))
     run.retry()
     return Run.open(folder, seed, client)
 
