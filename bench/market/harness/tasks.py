@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, lru_cache
 from typing import NamedTuple
 
 import numpy as np
@@ -65,7 +65,7 @@ RESUME = Program(
 TOLERANCE = 300_000_000
 """The usual one for bf16."""
 
-_checked = cache(check_program)
+_checked = lru_cache(maxsize=16)(check_program)
 
 
 @dataclass(frozen=True)

@@ -14,6 +14,7 @@ from solvent.ml.workers.common import waking
 from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.session import Session, run
 from solvent.ml.workers.common.waking import News, watched_prefixes
+from solvent.rpc.methods.subscriptions import MAX_KEYS
 from solvent.runtime.pallets import system, tasks
 from tests.scenarios.market import AtOnce, DirectChain
 from tests.support.chain import seed
@@ -116,6 +117,7 @@ def test_a_worker_hears_when_its_node_is_asked_for_what_it_keeps(tmp_path: Path)
 
 def test_what_changes_all_the_time_wakes_nobody() -> None:
     watched = watched_prefixes()
+    assert len(watched) <= MAX_KEYS, "nodes would refuse the subscription, and workers would poll"
     assert "0x" + tasks.TASKS.prefix.hex() in watched
     assert "0x" + tasks.PROGRESS.prefix.hex() not in watched
     assert "0x" + tasks.TURNS.cursor.key.hex() not in watched
