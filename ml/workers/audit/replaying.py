@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from solvent.ml.training.hashing import hash_tensors
+from solvent.ml.training.partial_checkpoints import pack_listing
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
@@ -70,16 +72,19 @@ class Replayer:
 
     def keep_state(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int, state: Tensors) -> None:
         """Keep the state before a segment until the task is over, if the disk limit allows. Defending a pass, a witness
-        or a report needs it, and by then the solver may have stopped serving it."""
+        or a report needs it, and by then the solver may have stopped serving it. Frozen weights are not copied."""
         if not segment:
             return
-        store = self.materials_of(name, spec).store
+        materials = self.materials_of(name, spec)
         step, root = checkpoint_steps(spec)[segment - 1], proof.checkpoints[segment - 1]
-        if store.path(step, root).exists():
+        if materials.store.path(step, root).exists():
             return
+        roots = hash_tensors({one.name: state[one.name] for one in materials.left_out})
+        frozen = {one.name: one for one in materials.left_out if roots[one.name] == one.root}
+        kept = {key: tensor for key, tensor in state.items() if key not in frozen}
         try:
-            self.session.room.extend(name, sum(tensor.nbytes for tensor in state.values()))
-            store.save(step, state, root)
+            self.session.room.extend(name, sum(tensor.nbytes for tensor in kept.values()))
+            materials.store.save(step, kept | pack_listing(list(frozen.values())), root)
         except (NoRoom, OSError) as error:
             self.session.journal.warn("state_not_kept", task=name.hex(), segment=segment, reason=str(error))
 

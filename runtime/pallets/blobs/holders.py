@@ -41,13 +41,9 @@ class LeaveHolder(Record):
 
 def _weigh_place(state: State, args: RegisterHolder) -> int:
     """Where all places are taken, finding who has to make room takes a look at everybody."""
-    is_full = len(ROSTER.get(state)) >= parameters(state).maximum_holders
-    return CALLS["blobs.leave_holder"] + CALLS["sortition.update"] + weigh_holders(state) if is_full else 0
-
-
-def weigh_holders(state: State) -> int:
-    """Nanoseconds of going through all holders."""
-    return CALLS["blobs.holder"] * len(ROSTER.get(state))
+    count = len(ROSTER.get(state))
+    eviction = CALLS["blobs.leave_holder"] + CALLS["sortition.update"] + CALLS["blobs.holder"] * count
+    return eviction if count >= parameters(state).maximum_holders else 0
 
 
 @PALLET.call(weight=CALLS["blobs.register_holder"] + CALLS["sortition.update"], load=_weigh_place)

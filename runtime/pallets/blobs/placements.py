@@ -9,7 +9,6 @@ from solvent.runtime.codec import AccountId, Hash, Record, encode, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, system, treasury
 from solvent.runtime.pallets.blobs.holders import can_sit, leave_seat, note_attendance, take_seat
-from solvent.runtime.pallets.blobs.holders import weigh_holders as weigh_holders
 from solvent.runtime.pallets.blobs.storage import (
     CHALLENGED,
     COMMITTEES,
@@ -155,6 +154,11 @@ def charge_defaulter(ctx: Context, lost: bytes, name: bytes) -> bytes | None:
         balances.move_hold(ctx, defaulter, default_reason(lost), pot_reason(name), kept)
         DEFAULTERS.delete(ctx.state, lost)
     return defaulter
+
+
+def weigh_holders(state: State) -> int:
+    """Nanoseconds of going through all holders, which placing data costs before runtime version 4."""
+    return CALLS["blobs.holder"] * len(ROSTER.get(state))
 
 
 def require_size(state: State, items: Sequence[Item]) -> None:

@@ -93,7 +93,11 @@ def test_a_forgotten_dispute_is_told_from_the_blocks_move_by_move(
 
     def shown() -> list[Any]:
         asked = [("disputes_get", 0), ("disputes_list",), ("disputes_list", None, task), ("tasks_get", task)]
-        return [ask(view, method, *params)["result"] for method, *params in asked]
+        while view.indexes.advance():  # a node does this in the background
+            pass
+        answers = [ask(view, method, *params) for method, *params in asked]
+        assert [one for one in answers if "error" in one] == []
+        return [one["result"] for one in answers]
 
     told, *lists, about = shown()
     wait(market, LONG)
