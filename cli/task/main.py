@@ -83,7 +83,7 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
     FILE is a Python file, a folder that `compile --out` wrote, or the URL of such a folder (https, http, s3, ipfs or
     file), from which workers then fetch the data.
     """
-    import solvent.ml.bundle  # noqa: F401 - a missing library is reported before a missing node
+    import solvent.ml.training.bundle  # noqa: F401 - a missing library is reported before a missing node
 
     seed, request = read_secret(suri), take_request(options, file)
     with Client(url) as client:
