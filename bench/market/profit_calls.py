@@ -57,7 +57,7 @@ class Generator:
         return kind(*(self._value(name, hint, sender) for name, hint in fields_of(kind).items()))
 
     def alter(self, call: Record, sender: Sender) -> Record:
-        """Return the call with one argument generated anew."""
+        """Return the call with one argument regenerated."""
         if not call.__struct_fields__:
             return call
         name, hint = self.dice.choice(list(fields_of(type(call)).items()))

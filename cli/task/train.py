@@ -59,7 +59,7 @@ from solvent.runtime.errors import SolventError
 )
 @task_options
 @paying_options
-@model_option(help="The model, written anew after every part.")
+@model_option(help="The model, rewritten after every part.")
 @threads_option(help="For scoring the model.")
 def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **options: Any) -> None:
     """Have FILE trained in parts until the model is good enough, and pay for no more than that took.
@@ -98,7 +98,7 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
 @paying_options
 @model_option(help="The best model. A picture of all losses lies beside it, as .svg.")
 def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out: Path, **options: Any) -> None:
-    """Train FILE with several figures side by side, and go on with the best.
+    """Train FILE with several hyperparameter settings, and continue with the best.
 
     All variants do the first stretch of the schedule, the better half of them the next one, and so on; the last one
     left has done all of it. Every stretch is a task that continues the one before. What is given up costs no more than

@@ -230,7 +230,7 @@ class Player(AtOnce):
         return self.build if strategy is None else partial(self.build, strategy=strategy)
 
     def change(self, **fields: Any) -> bool:
-        """Change its conduct; return whether the worker must be started anew for that."""
+        """Change its conduct; return whether the worker must be restarted for that."""
         before, self.conduct = self.conduct, replace(self.conduct, **fields)
         self.line.conduct, self.is_busy = self.conduct, True
         return any(getattr(before, name) != fields[name] for name in fields.keys() - {"away", "filter", "shares"})
