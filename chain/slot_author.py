@@ -48,6 +48,7 @@ class SlotAuthor:
         self._last_slot = self._authored
         self._held_since = -1
         """The first slot in which this node held back because it could not keep up; -1 when it did not."""
+        self._filled_slot = -1
         self._job: tuple[BlockBuilder, SlotSigner, int] | None = None
 
     @property
@@ -101,7 +102,9 @@ class SlotAuthor:
         assert self._job is not None
         builder, signer, slot = self._job
         deadline = self._clock.start_of(slot) + self._clock.slot_milliseconds / 1000 / BUILDING_SHARE
-        while now < deadline and builder.step():
+        # An overloaded node starts after the deadline. It still gets one time slice, or all its blocks would be empty.
+        may_fill, self._filled_slot = now < deadline or self._filled_slot != slot, slot
+        while may_fill and builder.step():
             if out_of_time():
                 return None, []
         self._job = None

@@ -43,9 +43,10 @@ def test_a_swamped_node_leaves_extrinsics_to_later_and_takes_them_then() -> None
         moments += swamped.chain.importer.is_swamped(simulation.now)
     assert moments > 20
     simulation.run_until(START + 300)
-    included = sum(
+    included = [
         len(block.body) - 2
         for number in range(1, swamped.ledger.finalized_number + 1)
         if (block := swamped.ledger.block(swamped.ledger.hash_at(number) or b"")) is not None
-    )
-    assert included >= 10
+    ]
+    assert sum(included) >= simulation.extrinsics // 2
+    assert included.count(0) < len(included) // 2, "authors that start late must not make empty blocks"
