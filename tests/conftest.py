@@ -13,6 +13,7 @@ from hypothesis import HealthCheck, settings
 from solvent.ml import progress
 from solvent.ml.capture import process
 from solvent.runtime.releases import DRAFT_VARIABLE
+from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
 from tests.support import sealed, warm
 
 settings.register_profile("solvent", deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -20,6 +21,7 @@ settings.load_profile("solvent")  # how fast a machine is decides about no test
 
 
 os.environ[DRAFT_VARIABLE] = "1"  # tests are about the code in runtime/, unless they ask for `sealed_only`
+os.environ.setdefault(DRAFT_NAME_VARIABLE, "tests")  # or an edit of a comment in runtime/ would change every draw
 
 
 @pytest.fixture

@@ -31,6 +31,9 @@ DRAFT_PACKAGE = "solvent.runtime"
 REHEARSED = 2
 """The runtime that executes blocks of version `system.REHEARSAL`."""
 
+DRAFT_NAME_VARIABLE = "SOLVENT_DRAFT_NAME"
+"""Numbers the draft by a name instead of its sources. The number is in the state, so it seeds all draws."""
+
 
 class UnknownRules(SolventError):
     """The chain needs a runtime that this process does not run. Neither its blocks nor their senders are at fault."""
@@ -78,10 +81,12 @@ def is_draft_requested() -> bool:
 
 @cache
 def draft_version() -> int:
-    """Return the version number of this build's draft. Any edit of a module of the runtime changes it."""
+    """Return the version number of this build's draft. Any edit of a module of the runtime changes it,
+    unless `DRAFT_NAME_VARIABLE` is set."""
     root = FOLDER.parent
     paths = (path for path in root.rglob("*.py") if FOLDER not in path.parents)
-    digest = digest_of({path.relative_to(root).as_posix(): path.read_text("utf-8") for path in paths})
+    sources = {path.relative_to(root).as_posix(): path.read_text("utf-8") for path in paths}
+    digest = digest_of({"": name} if (name := os.environ.get(DRAFT_NAME_VARIABLE)) else sources)
     return system.FIRST_DRAFT + int(digest, 16) % system.FIRST_DRAFT
 
 

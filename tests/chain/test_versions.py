@@ -181,6 +181,8 @@ def edit_draft(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Any]
         monkeypatch.setattr(versions, "FOLDER", copy / "releases")
         draft_version.cache_clear()
 
+    monkeypatch.delenv(versions.DRAFT_NAME_VARIABLE)
+    draft_version.cache_clear()
     yield edit
     draft_version.cache_clear()
 
