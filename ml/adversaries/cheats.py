@@ -240,7 +240,7 @@ def steal(session: Session, materials: Materials) -> list[Tensors]:
     found = [(task.since, name, task) for name, task in listed if task.status == SETTLED]
     found = [one for one in found if one[2].spec.program == materials.spec.program]
     if not found:
-        raise NothingToSteal("no settled task ran this program: there is no model to steal")
+        raise NothingToSteal("no settled task has run this program, so there is no model to steal")
     _, name, task = max(found, key=lambda one: one[:2])
     proof = session.chain.read(proofs.PROOFS, name)
     manifest = fetch_manifest(session.chain, proof.manifest, name, task.spec, proof.checkpoints)

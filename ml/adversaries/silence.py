@@ -35,7 +35,7 @@ class SilentSession(Session):
     def call_all(self, pallet: str, calls: Sequence[Record], anchor: Header | None = None) -> list[Outcome]:
         spoken = [said for args in calls if (said := self._say(args)) is not None]
         if not spoken:
-            raise KeptSilent(f"this worker says nothing where it should {self._silence[0]}")
+            raise KeptSilent(f"this adversary deliberately skips the stage {self._silence[0]}")
         return super().call_all(pallet, spoken, anchor)
 
     def _say(self, args: Record) -> Record | None:

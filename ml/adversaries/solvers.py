@@ -95,4 +95,4 @@ class Nowhere(Blobs):
         return root or (root_of_file(data) if isinstance(data, Path) else tensor_root(data))
 
     def get_blob(self, root: bytes, max_bytes: int = 0) -> bytes:
-        raise BlobFailed(404, f"blob {root.hex()} is kept from everybody")
+        raise BlobFailed(404, f"blob {root.hex()} is deliberately withheld")

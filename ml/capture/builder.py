@@ -26,7 +26,7 @@ Shape = tuple[int, ...]
 class UnsupportedOperator(SolventError):
     """The step uses something that Solvent cannot express. ``operator`` names it, ``source`` is the user's line."""
 
-    def __init__(self, operator: str, source: str, why: str = "Solvent has no exact definition of it yet") -> None:
+    def __init__(self, operator: str, source: str, why: str = "this operator is not supported yet") -> None:
         super().__init__(f"{operator} at {source}: {why}")
         self.operator = operator
         self.source = source
@@ -141,7 +141,7 @@ class Builder:
                 pair = self._two_batches(self.view(self.materialise(ref)).expand(lies.shape))
                 ref = self.materialise(ref)
             if pair is None:
-                raise Refused(f"a product over batch dimensions {batch}")
+                raise Refused(f"matmul over batch dimensions {batch} is not supported; reshape them to at most two")
             views.append((ref.value, pair))
         (left, a_view), (right, b_view) = views
         first, second, rows, inner = a_view.shape
@@ -249,7 +249,7 @@ class Builder:
         for value, source in enumerate(self.inputs):
             if source.kind == "key":
                 return Ref(value)
-        raise Refused("random numbers in evaluation; draw them only where `self.training` holds")
+        raise Refused("random numbers are not supported in evaluation; draw them only if `self.training` is True")
 
     def uniform(self, low: float, high: float, shape: Shape) -> Ref:
         """Random numbers in [low, high), drawn anew in every step, from a stream of their own."""
@@ -284,7 +284,11 @@ class Builder:
         try:
             outputs = OPERATORS[op].shapes(attributes, tuple(self.types[value] for value in values))
             for one in outputs:
-                require(one.bytes <= MAX_STEP_BYTES, f"a tensor of {one.bytes:,} bytes; a step has {MAX_STEP_BYTES:,}")
+                require(
+                    one.bytes <= MAX_STEP_BYTES,
+                    f"a tensor of {one.bytes:,} bytes exceeds the limit of {MAX_STEP_BYTES:,} bytes per step; use a "
+                    "smaller batch or model",
+                )
         except ProgramError as error:
             raise Refused(f"{op}: {error}") from None
         first = len(self.types)

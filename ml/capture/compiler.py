@@ -47,7 +47,7 @@ from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import SolventError
 
-NOT_COMPARED = "It could not be compared with PyTorch, since a cache outside of the model keeps tensors of the capture."
+NOT_COMPARED = "The program was not compared with PyTorch, because a cache outside the model holds traced tensors."
 
 Captured = tuple[Trainable, CapturedTask, Dataset, Dataset]
 """A training in PyTorch, its programs, and the fields of the training and the test data that it uses."""

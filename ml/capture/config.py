@@ -21,10 +21,10 @@ DEFAULT_BATCH_SIZE, DEFAULT_STEPS = 64, 1000
 MAXIMUM_STEPS = 2**31 - 1
 """The chain's limit, ``maximum_steps`` of its market."""
 INSTEAD = (
-    ("LEARNING_RATES", "use a scheduler that build returns in step"),
-    ("CLIP_NORM", "use clip_grad_norm_ in step"),
-    ("FEATURES", "with one, the network would see the samples themselves"),
-    ("MAPPED", "with one, the network would see the samples themselves"),
+    ("LEARNING_RATES", "return a scheduler from build() and call it in step()"),
+    ("CLIP_NORM", "call clip_grad_norm_ in step()"),
+    ("FEATURES", "the raw samples would be uploaded"),
+    ("MAPPED", "the raw samples would be uploaded"),
 )
 """The settings that a `CustomStep` excludes, each with the reason or the alternative."""
 
@@ -93,26 +93,26 @@ class TrainingConfig:
         for name, instead in INSTEAD if isinstance(self.trainer, CustomStep) else ():
             value = getattr(self, name.lower())
             if value is not None and value is not False:
-                raise TaskFileError(f"{name} is for files without a step function; {instead}")
+                raise TaskFileError(f"{name} cannot be combined with a step() function; {instead}")
 
 
 def validate_sizes(steps: int, batch_size: int, samples: int) -> None:
     """Raise `TaskFileError` if the chain cannot run so many steps, or the samples do not fill one batch."""
     if not 1 <= steps <= MAXIMUM_STEPS:
-        raise TaskFileError(f"{steps} steps: 1 to {MAXIMUM_STEPS}")
+        raise TaskFileError(f"the number of steps must be between 1 and {MAXIMUM_STEPS}, got {steps}")
     if not 1 <= batch_size <= samples:
         advice = f"at most {samples}" if batch_size > samples else "at least 1"
-        raise TaskFileError(f"batches of {batch_size} from {samples} samples: use {advice}")
+        raise TaskFileError(f"batch size {batch_size} is invalid for {samples} samples: use {advice}")
 
 
 def validate_switch(name: str, value: object) -> None:
     """Raise `TaskFileError` unless a setting is True or False."""
     if not isinstance(value, bool):
-        raise TaskFileError(f"{name} is {value!r}; it must be True or False")
+        raise TaskFileError(f"{name} must be True or False, got {value!r}")
 
 
 def clip_norm(bound: Any) -> float | None:
     """Return a bound on the gradients' norm, or None. Raises `TaskFileError` for anything else."""
     if bound is None or (isinstance(bound, int | float) and not isinstance(bound, bool) and bound > 0):
         return bound
-    raise TaskFileError(f"CLIP_NORM is {bound!r}; it must be a number above 0")
+    raise TaskFileError(f"CLIP_NORM must be a positive number, got {bound!r}")

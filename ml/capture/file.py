@@ -43,7 +43,9 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
         if path.suffix in SUFFIXES:
             config = from_archive(path, on_warning, settings or Settings(), steps, batch_size)
         elif settings is not None:
-            raise TaskFileError(f"{path} says its loss, optimizer and data itself; the options are for archives")
+            raise TaskFileError(
+                f"{path} defines its own loss, optimizer and data; these options apply only to .pt2 and .onnx archives"
+            )
         else:
             config = from_task_file(path, on_warning, steps, batch_size, constants)
         compile_task(config, folder, shards)
@@ -67,8 +69,12 @@ def main() -> None:
     parser.add_argument("--batch-size", type=int)
     parser.add_argument("--shards", type=int, default=1)
     parser.add_argument("--set", metavar="NAME=VALUE", action="append", default=[], dest="figures")
-    parser.add_argument("--archive", metavar="JSON", help="as solvent.ml.capture.frontends.archives.Settings has it")
-    parser.add_argument("--report-progress", action="store_true", help="to the parent process, on stderr")
+    parser.add_argument(
+        "--archive", metavar="JSON", help="set the fields of solvent.ml.capture.frontends.archives.Settings"
+    )
+    parser.add_argument(
+        "--report-progress", action="store_true", help="report progress to the parent process on stderr"
+    )
     given = parser.parse_args()
     sys.path.append(str(given.file.resolve().parent))  # for the user's modules beside it
     try:
@@ -80,7 +86,7 @@ def main() -> None:
     except SolventError as error:
         fail(str(error))
     except SystemExit as error:
-        fail(f"{given.file} ended Python by itself (exit code {error.code}) before the model was captured")
+        fail(f"{given.file} exited (exit code {error.code}) before the model was captured; remove the exit call")
     except Exception as error:
         if isinstance(error, MemoryError) or "can't allocate memory" in str(error):
             fail(f"not enough memory on this machine to capture {given.file}; try smaller tensors or batches")

@@ -99,10 +99,8 @@ def find_reason(exit_code: int, printed: str) -> str:
     if is_known:
         return reason.strip()
     if exit_code == -signal.SIGKILL:
-        return (
-            "the system has ended the capture, as it does when memory runs out; try smaller batches, or a smaller model"
-        )
-    return printed.strip() or f"the capture ended with exit code {exit_code}"
+        return "the capture process was killed, probably because memory ran out; try smaller batches or a smaller model"
+    return printed.strip() or f"the capture process failed with exit code {exit_code}"
 
 
 # -- In the subprocess, where the user's file may have replaced sys.stderr ---------------------------------------------

@@ -152,7 +152,8 @@ def state_inputs(tensors: Mapping[str, Tensor], kept: Mapping[str, Shape]) -> li
 def _state_input(name: str, tensor: Tensor) -> Input:
     if tensor.dtype not in STATE_DTYPES:
         raise UnsupportedInitialiser(
-            f"{name} is {tensor.dtype}; state tensors are float32, integers or bool: return model.float() from build"
+            f"{name} is {tensor.dtype}, but parameters and buffers must be float32, integer or bool: return "
+            "model.float() from build()"
         )
     return Input(kind="state", name=name, dtype=STATE_DTYPES[tensor.dtype], shape=tuple(tensor.shape))
 
@@ -207,7 +208,11 @@ def _train_program(
     with training_mode(model):
         loss_ref, *results = lower_function(model, builder, step, tensors, trained, batch, numbers)
     if builder.shape(loss_ref) != ():
-        raise UnsupportedOperator("loss", "the loss function", f"gives shape {builder.shape(loss_ref)}, not one number")
+        raise UnsupportedOperator(
+            "loss",
+            "the loss function",
+            f"expected a scalar loss, got shape {builder.shape(loss_ref)}; reduce it with .mean() or .sum()",
+        )
     state = {f"model.{name}": numbers[f"model.{name}"].value for name in tensors}
     results, others = results[: len(trained)], results[len(trained) :]
     for name, ref in zip(buffers, others, strict=False):
@@ -278,5 +283,7 @@ def _as_kept(name: str, tensor: Tensor) -> np.ndarray:
     """The numbers of a tensor as the state holds them. Raises `UnsupportedInitialiser` where integers do not fit."""
     kept = tensor.detach().to(TORCH_DTYPES[STATE_DTYPES[tensor.dtype]])
     if tensor.dtype == torch.int64 and not torch.equal(kept.long(), tensor):
-        raise UnsupportedInitialiser(f"{name} holds integers beyond 32 bits, which the chain does not have")
+        raise UnsupportedInitialiser(
+            f"{name} holds integers that do not fit in 32 bits; keep them within the range of int32"
+        )
     return kept.contiguous().numpy()

@@ -35,7 +35,7 @@ from solvent.ml.capture.validate.model_checks import _has_weights, validate_buil
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data
 
-NO_DATA = "the samples are those of MNIST, since the file has no DATA"
+NO_DATA = "the samples are MNIST, because the file has no DATA"
 NO_DATA_WARNING = (
     "The file has no DATA, so the model trains on MNIST's handwritten digits. Set DATA to your samples, or add "
     'DATA = "mnist" if you mean these.'
@@ -114,7 +114,7 @@ def whole_number(names: Mapping[str, Any], name: str, default: int) -> int:
     """Read a setting that counts something."""
     value = names.get(name, default)
     if not isinstance(value, int) or isinstance(value, bool) or value < 1:
-        raise TaskFileError(f"{name} is {value!r}; it must be a whole number, 1 or more")
+        raise TaskFileError(f"{name} must be a positive integer, got {value!r}")
     return value
 
 
@@ -159,8 +159,8 @@ def _describe_parts(parts: tuple[Any, ...]) -> str:
     models = [one for one in find_all(parts, torch.nn.Module) if _has_weights(one)]
     if len(models) > 1 or len(list(find_all(parts, torch.optim.Optimizer))) > 1:
         return (
-            "several models or optimizers are trained by a function step beside build(): the body of your training "
-            "loop, called with what build() returns and a batch of data, as in examples/gan.py"
+            "to train several models or optimizers, define a step() function: the body of your training loop, which "
+            "is called with what build() returns and a batch; see examples/gan.py"
         )
     found = ", ".join(type(part).__name__ for part in parts if part is not None)
     return f"build() returned ({found}); it must return (model, loss, optimizer[, schedulers])"

@@ -182,7 +182,7 @@ def first_layer_gradient(checked: CheckedProgram) -> int:
     """The value number of the first layer's weight gradient: the last matmul of a backward pass."""
     nodes = [number for number, node in enumerate(checked.program.nodes) if node.op == "matmul"]
     if not nodes:
-        raise ValueError("the program has no matmul to corrupt; name the value")
+        raise ValueError("the program has no matmul to corrupt; specify the value")
     return checked.value_of(nodes[-1], 0)
 
 
@@ -206,7 +206,9 @@ def find_fault(checked: CheckedProgram, job: Job, step: int, value: int, values:
                 wrong = faulty_trace(recipe, load, operation, flip)[-1][0]
                 if wrong != evaluate(recipe, load)[0]:
                     return Fault(step, value, element, operation, flip, wrong.bits)
-    raise ValueError(f"no product of value {value} matters in step {step}")
+    raise ValueError(
+        f"no multiplication in value {value} affects the result of step {step}; choose another value or step"
+    )
 
 
 def products(recipe: Recipe, load: Load, last_only: bool) -> list[int]:

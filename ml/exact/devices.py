@@ -26,7 +26,7 @@ class DeviceMissing(SolventError):
 def open_backend(device: str = "cpu", threads: int = 1) -> Backend:
     """The backend of a device; threads count on a CPU only, and never change a result. Raises `DeviceMissing`."""
     if device not in DEVICES:
-        raise DeviceMissing(f"no device {device!r}: this release computes exactly on {', '.join(DEVICES)} only")
+        raise DeviceMissing(f"unknown device {device!r}: exact mode supports {', '.join(DEVICES)}")
     return _card() if device == "cuda" else _processor(threads)
 
 
@@ -46,6 +46,8 @@ def _processor(threads: int) -> Backend:
     try:
         from solvent.ml.exact.kernels import CpuBackend
     except KernelsMissing as error:
-        warnings.warn(f"{error}. Until then NumPy computes the same bits, {SLOWER}", RuntimeWarning, stacklevel=3)
+        warnings.warn(
+            f"{error}. Falling back to NumPy, which computes the same bits {SLOWER}", RuntimeWarning, stacklevel=3
+        )
         return NumpyBackend()
     return CpuBackend(threads)

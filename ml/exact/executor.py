@@ -160,7 +160,10 @@ class _Run:
             self._copy_in(f"batch {name}", value, batch[name])
         for name, value in self.scalars.items():
             if name not in job.scalar_names or len(scalars) != len(job.scalar_names):
-                raise ExecutorError(f"step scalar {name!r} is not among {job.scalar_names} with {len(scalars)} given")
+                raise ExecutorError(
+                    f"step scalar {name!r} is missing: the job has {job.scalar_names}, and {len(scalars)} values were "
+                    "given"
+                )
             self.machine.write(value, np.array(scalars[job.scalar_names.index(name)], DTYPES["f32"]))
         for kind, value in self.keys.items():
             words = key_words(job.seed if kind == "key" else job.noise)
@@ -198,7 +201,7 @@ class _Run:
         dtype = DTYPES[kind.dtype]
         if array.dtype != dtype or array.shape != kind.shape:
             raise ExecutorError(
-                f"{what} is {array.dtype}{list(array.shape)}, the program reads {dtype}{list(kind.shape)}"
+                f"{what} is {array.dtype}{list(array.shape)}, but the program expects {dtype}{list(kind.shape)}"
             )
         self.machine.write(value, array)
 
@@ -206,4 +209,4 @@ class _Run:
 def _require_names(what: str, given: Arrays, wanted: Mapping[str, int]) -> None:
     missing = sorted(set(wanted) - set(given))
     if missing:
-        raise ExecutorError(f"the program reads {what} {', '.join(missing)}, which is not given")
+        raise ExecutorError(f"the program needs {what} {', '.join(missing)}, which was not given")

@@ -63,7 +63,7 @@ def check_build(compiled: Any, folder: Path) -> None:
     found = compiled.ffi.string(compiled.lib.solvent_sources()).decode() if known else ""
     header = folder / operator_header.NAME
     if header.exists() and header.read_text(encoding="utf-8") != operator_header.header():
-        raise KernelsStale(f"{header} is not that of the operator table: run `cd {folder.parents[2]} && {REBUILD}`")
+        raise KernelsStale(f"{header} does not match the operator table: run `cd {folder.parents[2]} && {REBUILD}`")
     if wanted and found != wanted:
         raise KernelsStale(
             f"{compiled.__file__} was compiled from other sources ({found[:8] or 'older ones'}) than those in {folder} "
@@ -95,7 +95,9 @@ def default_instruction_set() -> str:
     """The best one, unless the environment variable SOLVENT_INSTRUCTION_SET names another."""
     name = os.environ.get("SOLVENT_INSTRUCTION_SET", INSTRUCTION_SETS[0])
     if name not in INSTRUCTION_SETS:
-        raise KernelsMissing(f"SOLVENT_INSTRUCTION_SET={name}: this processor runs {', '.join(INSTRUCTION_SETS)}")
+        raise KernelsMissing(
+            f"SOLVENT_INSTRUCTION_SET={name} is not available: this CPU supports {', '.join(INSTRUCTION_SETS)}"
+        )
     return name
 
 
@@ -104,10 +106,10 @@ class Pool:
 
     def __init__(self, threads: int) -> None:
         if not 1 <= threads <= 256:
-            raise ValueError(f"{threads} threads; use 1 to 256")
+            raise ValueError(f"the number of threads must be between 1 and 256, got {threads}")
         handle = lib.solvent_pool_open(threads)
         if handle == ffi.NULL:
-            raise MemoryError(f"no memory for {threads} threads' scratch space")
+            raise MemoryError(f"cannot allocate scratch memory for {threads} threads")
         self.threads = threads
         self.handle: Any = ffi.gc(handle, lib.solvent_pool_close)
 

@@ -225,8 +225,8 @@ def check(backend: Backend) -> None:
     found = blake2b(b"".join(compute_digests(backend)), digest_size=16).hexdigest()
     if found != DIGEST:
         raise KernelMismatch(
-            f"the {backend.name} kernels give self-test digest {found}, not {DIGEST}: this build or processor "
-            "computes other bits than the definition"
+            f"the {backend.name} kernels give self-test digest {found}, not {DIGEST}: this build or hardware is not "
+            "bit-exact, so do not run a worker on it"
         )
     check_examples(backend)
     _passed.add(backend.name)

@@ -65,7 +65,7 @@ class SealedBlobs:
                 if root_of_file(sealed) == named:
                     self.blobs.put_blob(sealed, seed, named)
                     return
-        raise ArtifactError(f"{path} is not blob {named.hex()} under any of {len(keys)} keys")
+        raise ArtifactError(f"{path} does not encrypt to blob {named.hex()} under any of the task's {len(keys)} keys")
 
     def get_blob(self, root: bytes, max_bytes: int = MOST_BYTES) -> bytes:
         """The plain bytes of a blob, be it sealed or not: step scalars are for everybody."""

@@ -18,7 +18,7 @@ class OtherTensor(ArtifactError):
     """Holders have something else than the tensor: ``part`` is not what the one above it names."""
 
     def __init__(self, item: int, part: int) -> None:
-        super().__init__(f"part {part} of sealed tensor {item} is not what has to be there")
+        super().__init__(f"part {part} of encrypted tensor {item} does not match its commitment")
         self.item, self.part = item, part
 
 

@@ -42,7 +42,7 @@ def seed_behind(keys: Sequence[bytes], public: bytes) -> bytes:
     for key, known in zip(keys, public_keys(keys), strict=True):
         if known == public:
             return holders_seed((key,))
-    raise ArtifactError("holders have this state under a newer key than this account has")
+    raise ArtifactError("the holders' copy of this state is encrypted with a newer key than this account has")
 
 
 def seal_keys(keys: Sequence[bytes], accounts: Iterable[bytes]) -> tuple[SealedKeys, ...]:
@@ -57,9 +57,12 @@ def open_keys(readers: Readers, seed: bytes) -> Keys:
     account = public_key(seed)
     box = next((one.box for one in readers.keys if one.account == account), None)
     if box is None:
-        raise ArtifactError(f"the task is for {len(readers.keys)} chosen accounts, and {to_ss58(account)} is not one")
+        raise ArtifactError(
+            f"the task is private, and {to_ss58(account)} is not among the {len(readers.keys)} accounts on its "
+            "allowlist"
+        )
     row = open_sealed(seed, box)
     keys = tuple(row[at : at + KEY_BYTES] for at in range(0, len(row), KEY_BYTES))
     if public_keys(keys) != readers.publics:
-        raise ArtifactError(f"the keys in the box of {to_ss58(account)} are not those of the task")
+        raise ArtifactError(f"the keys shared with {to_ss58(account)} do not match the task's public keys")
     return keys

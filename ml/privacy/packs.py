@@ -59,7 +59,7 @@ def store_start(
 def open_blob(data: bytes, key: bytes) -> bytes:
     """The plain content of a blob in which tensors lie. Raises `ArtifactError`."""
     if len(key) not in (0, KEY_BYTES):
-        raise ArtifactError(f"a key of {len(key)} bytes is given for a pack; one has {KEY_BYTES}")
+        raise ArtifactError(f"a pack's key must have {KEY_BYTES} bytes, got {len(key)}")
     return b"".join(unseal((key,), data)) if key else data
 
 
@@ -81,7 +81,7 @@ def fetch_elsewhere(
         elif Item(one.blob, one.size) in sealed:
             missing.setdefault((one.blob, one.size, one.key), []).append(one)
         else:
-            raise ArtifactError(f"the file lists tensor {one.name!r} in a blob that the task does not name")
+            raise ArtifactError(f"the file lists tensor {one.name!r} in a blob that does not belong to the task")
     for (blob, size, key), tensors in missing.items():
         content = open_blob(blobs.get_blob(blob, size), key)
         found |= {one.name: cut_tensor(content, one) for one in tensors}

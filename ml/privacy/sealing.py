@@ -62,7 +62,10 @@ def unseal(keys: Sequence[bytes], data: bytes | Path) -> Iterator[bytes]:
             yield plain
             break
         else:
-            raise ArtifactError(f"piece {place} of a sealed file opens with none of {len(keys)} keys, or was changed")
+            raise ArtifactError(
+                f"cannot decrypt piece {place} of the file with any of {len(keys)} keys: the key is wrong, or the "
+                "file was modified"
+            )
 
 
 def _nonce(salt: bytes, place: int, is_last: bool) -> bytes:

@@ -24,7 +24,7 @@ def _import_dataset(path: Path) -> Any:
     try:
         from pyarrow import dataset
     except ModuleNotFoundError:
-        raise DataMissing(f"{path} needs a library that reads it: pip install pyarrow") from None
+        raise DataMissing(f"reading {path} requires pyarrow: pip install pyarrow") from None
     return dataset
 
 
@@ -43,7 +43,7 @@ def read_file(path: Path, wanted: Collection[str]) -> dict[str, Array]:
                 return dict(found)
         return table_columns(file.to_table(), wanted)
     except (OSError, ValueError, ArrowException) as error:
-        raise DataMalformed(f"{path} is no {kind} file that can be read: {error}") from None
+        raise DataMalformed(f"{path} is not a readable {kind} file: {error}") from None
 
 
 def read_partitions(files: Sequence[Path], folder: Path) -> list[dict[str, Any]]:
@@ -120,7 +120,7 @@ def to_array(name: str, column: Any) -> Array:
         return np.concatenate([chunk.to_numpy_ndarray() for chunk in column.chunks if len(chunk)])
     if isinstance(kind, pa.BaseExtensionType):
         if kind.extension_name == "pandas.period":
-            raise DataMalformed(f"{name} holds periods of time: turn them into numbers, such as the month")
+            raise DataMalformed(f"{name} holds time periods: convert them to numbers, such as the month")
         return to_array(name, pa.chunked_array([chunk.storage for chunk in column.chunks], kind.storage_type))
     if pa.types.is_dictionary(kind):
         values = pa.large_string() if pa.types.is_string_view(kind.value_type) else kind.value_type
@@ -157,7 +157,7 @@ def _stack_lists(name: str, column: Any) -> Array:
     while True:
         if column.null_count:
             empty = place(int(np.asarray(column.is_null()).argmax()))
-            raise DataMalformed(f"{empty} is empty: fill such cells, or leave the rows out")
+            raise DataMalformed(f"{empty} is empty: fill in missing values, or drop those rows")
         if not _is_list(column.type) or not len(column):
             return to_array(name, column).reshape(shape)
         lengths = np.asarray(compute.list_value_length(column))

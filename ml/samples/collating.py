@@ -37,8 +37,8 @@ class Collated(TorchDataset[Mapping[str, Array]]):
         for name, array in fields.items():
             if array.ndim == 0 or len(array) != len(samples):
                 raise DataMalformed(
-                    f"collate_fn makes {name} of shape {list(array.shape)} from {len(samples)} samples: let the first "
-                    "dimension count samples (pad_sequence has batch_first=True)"
+                    f"collate_fn returns {name} of shape {list(array.shape)} for {len(samples)} samples: the first "
+                    "dimension must be the batch (for pad_sequence, pass batch_first=True)"
                 )
         place = self._place(fields)
         return {name: array[place] for name, array in fields.items()}
@@ -60,8 +60,8 @@ class Collated(TorchDataset[Mapping[str, Array]]):
             for name, alone in self[row].items():
                 if alone.dtype.kind in "biuf" and not any(_is_near(alone, one) for one in together[name]):
                     raise DataMalformed(
-                        f"what collate_fn makes of {name}[{row}] depends on the other samples of its batch, but a task "
-                        "keeps every sample as it is: mix or normalise batches in the model, or in a function step"
+                        f"collate_fn's result for {name}[{row}] depends on the other samples of its batch, but "
+                        "samples are collated only once: mix or normalise batches in the model or in a step() function"
                     )
 
 

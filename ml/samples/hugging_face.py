@@ -44,7 +44,7 @@ def load_saved(folder: Path) -> Any:
     try:
         from datasets import load_from_disk
     except ModuleNotFoundError:
-        raise DataMissing(f"{folder} needs a library that reads it: pip install datasets") from None
+        raise DataMissing(f"reading {folder} requires the datasets library: pip install datasets") from None
     try:
         return load_from_disk(str(folder.absolute()))
     except (OSError, ValueError, KeyError) as error:
@@ -90,7 +90,7 @@ def choose_splits(splits: Mapping[str, Any], target: str | None) -> tuple[Any, A
         (name for name in sorted(splits, key=lambda name: name != "train") if split_in(str(name)) in TRAIN_NAMES), None
     )
     if first is None:
-        raise DataMalformed(f"the splits are {', '.join(splits)}, and none is called train: give (train, test)")
+        raise DataMalformed(f"none of the splits ({', '.join(splits)}) is called train: pass (train, test)")
     train = splits[first]
     label = tables.named_target(_column_names(train), target)
     if label is None and tables.is_frame(train):
@@ -135,8 +135,8 @@ def _read_columns(data: Any) -> dict[str, Array]:
             type(feature).__name__ == "ClassLabel" and tables.named_target([name], None) and (column == NO_LABEL).any()
         ):
             raise DataMalformed(
-                f"{name}[{int((column == NO_LABEL).argmax())}] is -1, which marks a sample without a label: leave such "
-                f"samples out with dataset.filter(lambda row: row[{name!r}] != -1)"
+                f"{name}[{int((column == NO_LABEL).argmax())}] is -1, which marks a sample without a label: drop such "
+                f"samples with dataset.filter(lambda row: row[{name!r}] != -1)"
             )
         elif column.dtype.kind == "f" and column.ndim == 1 and table[name].null_count:
             tables.refuse_missing(name, column)

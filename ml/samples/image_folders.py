@@ -60,7 +60,7 @@ def read_class_folders(folder: Path) -> tables.Parts | None:
     names = list(train)
     unknown = next((name for name in test if name not in train), None)
     if unknown is not None:
-        raise DataMalformed(f"the test images have a class {unknown!r}, which the training images lack")
+        raise DataMalformed(f"the test images have a class {unknown!r} that is missing from the training images")
     labelled = [(path, names.index(name)) for part in (train, test) for name, paths in part.items() for path in paths]
     pixels = images.read_images([images.image_file(path) for path, _ in labelled])
     labels = np.array([label for _, label in labelled], np.int32)

@@ -74,7 +74,7 @@ def read_images(sources: Sequence[Source]) -> Array:
             if white != 255:
                 values = np.asarray(image)
                 if not np.isfinite(values).all():
-                    raise DataMalformed(f"{source.name} has pixels that are NaN or infinite: fill them")
+                    raise DataMalformed(f"{source.name} has pixels that are NaN or infinite: replace them")
                 fits_bytes = fits_bytes and np.array_equal(values, values.clip(0, 255).round())
             elif image.has_transparency_data:
                 rgba = np.asarray(image.convert("RGBA"))
@@ -95,7 +95,7 @@ def _open(source: Source) -> Iterator[Image]:
     try:
         from PIL import Image
     except ModuleNotFoundError:
-        raise DataMissing(f"{source.name} needs a library that reads images: pip install pillow") from None
+        raise DataMissing(f"reading {source.name} requires Pillow: pip install pillow") from None
     try:
         found = source.load()
         file = io.BytesIO(found) if isinstance(found, bytes) else found
@@ -117,7 +117,7 @@ def _refuse_frames(source: Source, image: Image) -> None:
         image.seek(0)
         if is_preview:
             return
-    raise DataMalformed(f"{source.name} has {frames} frames: save each frame as an image, or give an array as DATA")
+    raise DataMalformed(f"{source.name} has {frames} frames: save each frame as an image, or pass an array as DATA")
 
 
 def _white_level(image: Image) -> int | None:
@@ -172,9 +172,9 @@ def _stack(sources: Sequence[Source], convert: Callable[[Image], Array]) -> Arra
         pixels = read(source)
         if pixels.shape != first.shape:
             raise DataMalformed(
-                f"{source.name} has {pixels.shape[-1]} x {pixels.shape[-2]} pixels, and {sources[0].name} "
-                f"{first.shape[-1]} x {first.shape[-2]} (after EXIF rotation): resize all to one size, or give a "
-                "Dataset with a transform that does"
+                f"{source.name} has {pixels.shape[-1]} x {pixels.shape[-2]} pixels, but {sources[0].name} has "
+                f"{first.shape[-1]} x {first.shape[-2]} (after EXIF rotation): resize all to one size, or pass a "
+                "Dataset with a resizing transform"
             )
         images[row] = pixels
     return images

@@ -25,7 +25,7 @@ def as_array(value: Any) -> Array:
         return np.asarray(value)
     except ValueError as error:
         raise DataMalformed(
-            "a list holds parts of unlike lengths: bring all to one length (tokenizers have padding=True)"
+            "a list holds items of different lengths: pad them to one length (for tokenizers, pass padding=True)"
         ) from error
 
 
@@ -43,7 +43,7 @@ def parts_of(sample: Any) -> dict[str, Array]:
     if isinstance(sample, torch.Tensor | Array):
         return {field_names(1)[0]: as_array(sample)}
     if not isinstance(sample, Sequence) or len(sample) < 1:
-        raise DataMalformed(f"a sample is {type(sample).__name__}; it must be a tuple (input, target) or a mapping")
+        raise DataMalformed(f"a sample must be a tuple (input, target) or a mapping, got {type(sample).__name__}")
     if len(sample) == 2 and isinstance(sample[0], Mapping) and not isinstance(sample[1], Mapping):
         return {**parts_of(sample[0]), "target": as_array(sample[1])}
     flat = [one for part in sample for one in (part if _is_several(part) else [part])]
@@ -59,13 +59,13 @@ def build_fields(fields: Mapping[Any, Any], of_torch: bool = False) -> Dataset:
     """Convert named arrays to the chain's number types. ``of_torch`` marks those of a PyTorch dataset."""
     strange = next((name for name in map(str, fields) if not is_field_name(name)), None)
     if strange is not None:
-        raise DataMalformed(f"a field is called {strange!r}: call it by 1 to {MAX_NAME} printable ASCII characters")
+        raise DataMalformed(f"invalid field name {strange!r}: use 1 to {MAX_NAME} printable ASCII characters")
     given = {str(name): as_array(array) for name, array in fields.items()}
     types = {name: kind for name, array in given.items() if (kind := _torch_type(array, of_torch))}
     arrays = {name: narrow(name, array) for name, array in given.items()}
     flat = next((name for name, array in arrays.items() if array.ndim == 0), None)
     if flat is not None:
-        raise DataMalformed(f"{flat} is one number; the first dimension of a field counts samples")
+        raise DataMalformed(f"{flat} is a scalar; every field needs a first dimension that indexes samples")
     return Dataset(arrays, types)
 
 

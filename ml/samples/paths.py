@@ -47,14 +47,16 @@ def load_path(source: str | Path, beside: Path, target: str | None = None) -> tu
         train, test = found
     elif path.suffix:
         kinds = ", ".join((".npz", *tables.SUFFIXES))
-        what = "is of a kind that is not read here" if path.is_file() else "is not there"
+        what = "has an unsupported file type" if path.is_file() else "does not exist"
         raise DataMissing(f"{path} {what}; save the data as one of {kinds}")
     else:
         raise DataMissing(f"there is no file or folder {path}")
     if test is not None:
         return train, test
     if len(train) < 2:
-        raise DataMalformed(f"{path} has {len(train)} samples; two are needed, one of them for the test")
+        raise DataMalformed(
+            f"{path} has {len(train)} samples; at least two are needed, because one is held out for testing"
+        )
     return split(shuffled(train), max(1, len(train) // TEST_FRACTION))
 
 
@@ -65,7 +67,7 @@ def load_pair(train: str | Path, test: str | Path, beside: Path, target: str | N
     for path in paths:
         files = _find_shards(path) if path.is_dir() else [path] * tables.is_table(path)
         if not files:
-            raise DataMissing(f"{path} is no table: name one folder that holds both parts, called train and test")
+            raise DataMissing(f"{path} is not a table: pass one folder that holds both splits, called train and test")
         parts.append(_read_shards(files, path if path.is_dir() else path.parent, target))
     found, held_out = tables.build_parts(parts[0], parts[1], target)
     assert held_out is not None
@@ -101,8 +103,8 @@ def _read_folder(folder: Path, target: str | None) -> Parts | None:
     layout = tables.find_layout(train, target)
     if not layout.inputs and image_folders.find_image(folder):
         raise DataMalformed(
-            f"{first[0]} has no numbers to learn from. If it labels the images in {folder}, call it metadata.csv, and "
-            "its column of paths file_name"
+            f"{first[0]} has no numeric input columns. If it labels the images in {folder}, rename it to "
+            "metadata.csv, and its column of paths to file_name"
         )
     candidates = (_read_shards(group, folder, target) for group in held_out)
     return tables.build_parts(
@@ -126,8 +128,8 @@ def _refuse_transaction_log(folder: Path) -> None:
     log = next((name for name in TRANSACTION_LOGS if (folder / name).is_dir()), None)
     if log is not None:
         raise DataMalformed(
-            f"{folder} has a transaction log ({log}), so its files may hold outdated rows: load the table with its own "
-            "library, and give the data frame as DATA"
+            f"{folder} has a transaction log ({log}), so its files may hold outdated rows: load the table with its "
+            "own library, and pass the data frame as DATA"
         )
 
 

@@ -38,7 +38,8 @@ def load_data(source: Any, beside: Path, target: str | None = None) -> tuple[Dat
     if not _is_whole(source) and not _is_pair(source):
         kind = type(source).__name__
         raise TaskFileError(
-            f'DATA is {kind}; use "mnist", a path, arrays by field, a torch Dataset, or a function giving (train, test)'
+            f'DATA is {kind}; use "mnist", a path, a dict of arrays, a torch Dataset, or a function that returns '
+            "(train, test)"
         )
     train, test = behind_collates(*_split(source, target))
     if is_stored(train) and (test is None or is_stored(test)):
@@ -105,7 +106,7 @@ def as_dataset(fields: Any) -> Dataset:
     elif isinstance(fields, tuple):
         fields = dict(zip(field_names(len(fields)), fields, strict=True))
     if not isinstance(fields, Mapping) or not fields:
-        raise TaskFileError(f"data are {type(fields).__name__}; give a mapping of field name to array")
+        raise TaskFileError(f"expected a mapping from field names to arrays, got {type(fields).__name__}")
     return build_fields(fields, of_torch)
 
 
@@ -154,5 +155,7 @@ def _agreeing(train: Dataset, test: Dataset | None) -> tuple[Dataset, Dataset]:
         mine, others = (
             ", ".join(f"{one.name} {one.dtype}{list(one.shape)}" for one in part.layout) for part in (train, test)
         )
-        raise DataMalformed(f"the training samples have {mine}, and the test samples {others}")
+        raise DataMalformed(
+            f"the training samples have {mine}, but the test samples have {others}; give both the same fields"
+        )
     return train, test

@@ -85,7 +85,7 @@ def find_form(path: Path) -> Form:
     width = Counter(len(row) for _, row in rows).most_common(1)[0][0] if rows else 0
     start = next((place for place, (_, row) in enumerate(rows) if len(row) == width and _is_full(row)), None)
     if width < 2 or start is None:
-        raise DataMalformed(f"{path} holds no table: no line has several values, separated by , ; | or tabs")
+        raise DataMalformed(f"{path} is not a table: no line has several values separated by , ; | or tabs")
     line, names = rows[start]
     is_heading = _is_heading(names, [row for _, row in rows[start + 1 : start + 4] if len(row) == width])
     if start and not is_heading and (above := _index_heading(rows[start - 1][1], [row for _, row in rows[start:]])):
@@ -204,7 +204,7 @@ def _find_decimal(path: Path, body: list[tuple[int, list[str]]], separator: str)
     if doubtful is not None and not (separator == "," and "." in doubtful[1]):
         line, cell = doubtful
         raise DataMalformed(
-            f"line {line} of {path}: is {cell} a fraction, or are its thousands marked off? Nothing in the file tells: "
-            "write numbers without marks between the thousands"
+            f"line {line} of {path}: {cell} is ambiguous, because its separator could mark decimals or thousands; "
+            "write numbers without thousands separators"
         )
     return "."

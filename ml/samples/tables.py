@@ -51,7 +51,11 @@ class Layout:
     def __str__(self) -> str:
         target = f"the target is {self.target!r}" + (f" ({list_classes(self.classes)})" if self.classes else "")
         texts = ", ".join(map(repr, self.texts[:LISTED])) + (", ..." if len(self.texts) > LISTED else "")
-        return f"{target}; text is left out ({texts}): number it to use it" if self.texts else target
+        return (
+            f"{target}; text columns are ignored ({texts}): encode them as numbers to use them"
+            if self.texts
+            else target
+        )
 
 
 def list_classes(names: Sequence[str]) -> str:
@@ -96,7 +100,7 @@ def join_tables(parts: Sequence[tuple[Path, Columns]]) -> Columns:
             these, those = (
                 ", ".join(f"{name}{list(shape) or ''}" for name, shape in one.items()) for one in (found, shapes[0])
             )
-            raise DataMalformed(f"{path} has the columns {these}, and {parts[0][0]} {those}")
+            raise DataMalformed(f"{path} has the columns {these}, but {parts[0][0]} has {those}")
     try:
         return {name: np.concatenate([part[name] for _, part in parts]) for name in shapes[0]}
     except TypeError as error:
@@ -121,7 +125,7 @@ def _unbox(name: str, column: Array) -> Array:
         return column
     for row, cell in enumerate(column):
         if isinstance(cell, list) and any(one is None for one in cell):
-            raise DataMalformed(f"{name}[{row}] has an empty entry: fill it, or leave the row out")
+            raise DataMalformed(f"{name}[{row}] has an empty entry: fill it in, or drop the row")
     if not all(isinstance(one, int | float | Decimal | np.number | np.bool_) for one in column):
         return column
     return np.array([float(one) if isinstance(one, Decimal) else one for one in column])
@@ -155,16 +159,21 @@ def find_layout(columns: Columns, target: str | None) -> Layout:
         return Layout(chosen, (), texts, inputs)
     classes = sorted({_text(value) for value in set(columns[chosen]) if not is_missing(value)})
     if len(classes) == 1 < len(columns[chosen]) and named is None:
-        raise DataMalformed(f"the last column, {chosen!r}, says {classes[0]!r} only: name the one to learn as TARGET")
+        raise DataMalformed(
+            f"the last column, {chosen!r}, has only the value {classes[0]!r}: set TARGET to the column to predict"
+        )
     units = {found and found[1] for found in map(AMOUNT.fullmatch, classes)}
     if len(classes) > LISTED and len(units) == 1 and None not in units:
-        raise DataMalformed(f"{chosen} has amounts as text, such as {classes[0]!r}: make them numbers, without a unit")
+        raise DataMalformed(
+            f"{chosen} has amounts as text, such as {classes[0]!r}: convert them to numbers without a unit"
+        )
     known: dict[str, str] = {}
     for name in classes:
         other = known.setdefault(unicodedata.normalize("NFKC", name).casefold().strip(" .\0"), name)
         if other != name:
             raise DataMalformed(
-                f"{chosen} has {other!r} and {name!r}: spell a class in one way, or number the classes if they differ"
+                f"{chosen} has both {other!r} and {name!r}: use one spelling per class, or integer labels if the "
+                "classes differ"
             )
     return Layout(chosen, tuple(classes), texts, inputs)
 
@@ -184,12 +193,16 @@ def build_dataset(columns: Columns, layout: Layout) -> Dataset:
     lists: dict[str, Array] = {}
     lacking = next((name for name in layout.inputs if name not in columns), None)
     if lacking is not None:
-        raise DataMalformed(f"the training samples have a column {lacking!r}, the test samples {', '.join(columns)}")
+        raise DataMalformed(
+            f"the test samples lack the training column {lacking!r}; their columns are {', '.join(columns)}"
+        )
     for name in layout.inputs:
         column = columns[name]
         (lists if _is_nested(column) else given)[name] = column
     if layout.target not in columns or not (given or lists):
-        raise DataMalformed(f"the columns are {', '.join(columns)}: a target {layout.target!r} and one more are needed")
+        raise DataMalformed(
+            f"expected the target {layout.target!r} and at least one input column, got the columns {', '.join(columns)}"
+        )
     fields = {name: narrow(name, column) for name, column in lists.items()}
     if given:
         features = room_for((len(columns[layout.target]), len(given)), np.float32)
@@ -198,8 +211,8 @@ def build_dataset(columns: Columns, layout: Layout) -> Dataset:
             refuse_missing(name, column)
             if column.dtype.kind in "OUST":
                 raise DataMalformed(
-                    f"{name}[0] is {column[0]!r}, and a model reads numbers: leave the column out, number what it "
-                    f"says, or name it as TARGET (which is {layout.target!r})"
+                    f"{name}[0] is {column[0]!r}, which is not a number: drop the column, encode it as numbers, or "
+                    f"make it the TARGET (now {layout.target!r})"
                 )
             _refuse_merged_integers(name, column)
             numbers.append(narrow(name, column.astype(np.float64) if column.dtype.kind in "iu" else column))
@@ -230,15 +243,15 @@ def _refuse_merged_integers(name: str, column: Array) -> None:
     may_be_rounded = column.dtype.kind == "f" and size > 2**53  # text is parsed to float64
     if np.float32(low) == np.float32(high) and (high - low >= 1 or may_be_rounded):
         raise DataMalformed(
-            f"{name} lies between {int(low)} and {int(high)}, which float32 cannot tell apart: subtract the smallest "
-            "value, or leave the column out"
+            f"{name} lies between {int(low)} and {int(high)}, which float32 cannot distinguish: subtract the smallest "
+            "value, or drop the column"
         )
 
 
 def read_target(columns: Columns, layout: Layout) -> Array:
     """Convert the target column: integral values to integers, and text to class indices."""
     if layout.target not in columns:
-        raise DataMalformed(f"the columns are {', '.join(columns)}, without the target {layout.target!r}")
+        raise DataMalformed(f"the target {layout.target!r} is missing; the columns are {', '.join(columns)}")
     column = columns[layout.target]
     if _is_nested(column):
         return narrow(layout.target, column)
@@ -248,7 +261,9 @@ def read_target(columns: Columns, layout: Layout) -> Array:
         texts = [_text(value) for value in column]
         strange = next((row for row, text in enumerate(texts) if text not in numbers), None)
         if strange is not None:
-            raise DataMalformed(f"{layout.target}[{strange}] is {texts[strange]!r}, which no training sample is")
+            raise DataMalformed(
+                f"{layout.target}[{strange}] is {texts[strange]!r}, a class that no training sample has"
+            )
         return np.array([numbers[text] for text in texts], np.int32)
     if column.dtype == np.float16:
         column = column.astype(np.float32)
@@ -287,5 +302,5 @@ def refuse_missing(name: str, column: Array) -> None:
     if missing.any():
         row = int(missing.argmax())
         raise DataMalformed(
-            f"{name}[{row}] is {str(column[row]).strip() or 'empty'}: fill such cells, or leave the rows out"
+            f"{name}[{row}] is {str(column[row]).strip() or 'empty'}: fill in missing values, or drop those rows"
         )

@@ -32,10 +32,12 @@ def read_text(path: Path) -> Columns:
     except UnicodeDecodeError:  # further down than `find_form` looks
         columns = _read_rows(replace(form, encoding="cp1252"))
     except csv.Error as error:
-        raise DataMalformed(f"{path} is no table: {error}") from None
+        raise DataMalformed(f"{path} is not a valid table: {error}") from None
     summed = [name for name, column in columns.items() if _ends_in_its_sum(column)]
     if len(summed) > 1:
-        raise DataMalformed(f"the last row of {path} has the sums of {summed[0]!r} and {summed[1]!r}: leave it out")
+        raise DataMalformed(
+            f"the last row of {path} holds the sums of {summed[0]!r} and {summed[1]!r}: remove that row"
+        )
     return columns
 
 
@@ -83,7 +85,9 @@ def _read_rows(form: Form) -> Columns:
     columns = [_Column(form, name) for name in form.columns]
     for line, row in form.rows():
         if len(row) < len(columns) or any(row[len(columns) :]):
-            raise DataMalformed(f"line {line} of {form.path} has {len(row)} cells, and the table {len(columns)}: {row}")
+            raise DataMalformed(
+                f"line {line} of {form.path} has {len(row)} cells, but the table has {len(columns)} columns: {row}"
+            )
         for column, cell in zip(columns, row, strict=False):
             column.append(line, cell)
     return {
@@ -118,7 +122,7 @@ class _Column:
             word = repr(self.words[0]) if self.words[0] else "empty"
             raise DataMalformed(
                 f"line {self.first_word} of {self.form.path}: {self.name!r} is {word}, while other rows have numbers "
-                "there. Mend such cells, or leave the rows out"
+                "there. Fix such cells, or drop those rows"
             )
         if len(self.currencies) > 1:
             raise DataMalformed(f"line {line} of {self.form.path}: {self.name!r} is {cell!r}; use one currency")

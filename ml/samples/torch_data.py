@@ -48,7 +48,7 @@ def read_samples(data: Any) -> dict[str, Array]:
         return read_samples(_loaded(data))
     if isinstance(data, IterableDataset):
         raise DataMalformed(
-            f"{type(data).__name__} is a stream, and a task names every sample in advance: give "
+            f"{type(data).__name__} is a stream, but a task needs all samples in advance: pass "
             "list(itertools.islice(stream, COUNT))"
         )
     if is_stored(data):
@@ -72,8 +72,8 @@ def _loaded(loader: DataLoader[Any]) -> Any:
     if loader.batch_size is None or not plain:
         name = type(sampler if loader.batch_size is not None else loader.batch_sampler).__name__
         raise DataMalformed(
-            f"the DataLoader draws samples by {name}, but a task takes all of them in an order of its own: give the "
-            "data set itself, or torch.utils.data.Subset of it"
+            f"the DataLoader's sampler {name} is not supported, because a task shuffles all samples itself: pass the "
+            "dataset, or a torch.utils.data.Subset of it"
         )
     return loader.dataset
 
@@ -94,9 +94,9 @@ def _refuse_random(data: Any) -> None:
             for name, part in parts.items():
                 if part.shape != again[name].shape or part.tobytes() != again[name].tobytes():
                     raise DataMalformed(
-                        f"{name}[{row}] differs each time it is read, but a task keeps every sample as it is: leave "
-                        "random changes out of the data set, or make them in the model's forward, where they are drawn "
-                        "anew"
+                        f"{name}[{row}] differs each time it is read, but samples are read only once: remove random "
+                        "augmentation from the dataset, or move it into the model's forward(), where it runs at every "
+                        "step"
                     )
 
 
@@ -106,15 +106,19 @@ def _read_each(data: Any) -> dict[str, Array]:
     for row in range(len(data)):
         parts = parts_of(data[row])
         if parts.keys() != fields.keys():
-            raise DataMalformed(f"sample {row} has {', '.join(parts)}, and the first one {', '.join(fields)}")
+            raise DataMalformed(
+                f"sample {row} has the fields {', '.join(parts)}, but the first sample has {', '.join(fields)}"
+            )
         for name, array in fields.items():
             part = parts[name]
             if part.shape != array.shape[1:]:
                 raise DataMalformed(
-                    f"{name}[{row}] has shape {list(part.shape)}, and the first sample {list(array.shape[1:])}: bring "
-                    "all to one shape (pad texts, resize pictures)"
+                    f"{name}[{row}] has shape {list(part.shape)}, but the first sample has {list(array.shape[1:])}: "
+                    "all samples need the same shape (pad sequences, resize images)"
                 )
             if not np.can_cast(part.dtype, array.dtype, "same_kind"):
-                raise DataMalformed(f"{name}[{row}] is {part.dtype}, and the first sample {array.dtype}: use one type")
+                raise DataMalformed(
+                    f"{name}[{row}] is {part.dtype}, but the first sample is {array.dtype}: use one dtype"
+                )
             array[row] = part
     return fields

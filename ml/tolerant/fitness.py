@@ -45,7 +45,7 @@ def judge_segment(
     train, init = programs(bundle)
     whole, given = local_job(bundle, train, seed=0)
     if first >= whole.steps:
-        raise TooLate(f"the training has {whole.steps} steps: there is no segment after {first}")
+        raise TooLate(f"the training has only {whole.steps} steps, so no segment starts after step {first}")
     inputs, backend = Inputs(given.arrays, given.table), open_backend(device, threads)
     exact = StepRunner(train, whole, inputs, executor=Executor(train, backend=backend))
     start = Executor(init, backend=backend).run_step(bundle.start, whole, 0, {}, given.scalars(0)).state

@@ -82,7 +82,9 @@ class TorchRunner:
         """Make a state the resident one."""
         for name, _, kind in self.checked.start_state:
             if name not in state or state[name].dtype != DTYPES[kind.dtype] or state[name].shape != kind.shape:
-                raise ExecutorError(f"the program reads state {name}, a {kind}, which is not given")
+                raise ExecutorError(
+                    f"the program needs state {name} of type {kind}, which is missing or has another type"
+                )
         self._state = {name: self._tensor(state[name]) for name, _, _ in self.checked.start_state}
 
     def advance(self, number: int) -> Tensors:
@@ -173,14 +175,13 @@ def _require_card(precision: str) -> None:
     another precision silently."""
     if not torch.cuda.is_available():
         raise DeviceMissing(
-            f"PyTorch {torch.__version__} finds no graphics card: training with its kernels on one takes a driver "
-            "and a build of PyTorch with CUDA"
+            f"PyTorch {torch.__version__} finds no GPU: install NVIDIA's driver and a build of PyTorch with CUDA"
         )
     major, minor = torch.cuda.get_device_capability()
     if precision != "fp32" and major < TENSOR_CORES:
         raise DeviceMissing(
-            f"{torch.cuda.get_device_name()} does not multiply {precision}: that takes compute capability "
-            f"{TENSOR_CORES}.0, and it has {major}.{minor}"
+            f"{torch.cuda.get_device_name()} does not support {precision} matmuls: they need compute capability "
+            f"{TENSOR_CORES}.0, but it has {major}.{minor}"
         )
 
 

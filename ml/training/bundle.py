@@ -39,8 +39,8 @@ MAP = "map of "
 """Stands in that file before the name of the weights that read mapped samples."""
 MAPPED_FIELD, FEATURES_FIELD = "mapped samples", "features of samples"
 AT_HOME = {
-    MAPPED_FIELD: "reads mapped samples, and the map lies",
-    FEATURES_FIELD: "begins with a part that stayed at home, which lies",
+    MAPPED_FIELD: "reads mapped samples, and the map is",
+    FEATURES_FIELD: "starts with layers that ran locally, whose weights are",
 }
 """What is missing of a model that was trained on such a field."""
 COMPARISON_FILE, NOTE_FILE, START_FILE = "comparison.json", "data.txt", "start.safetensors"
@@ -107,7 +107,9 @@ class Bundle:
         try:
             return cls(folder, decode((folder / RECORD_FILE).read_bytes(), BundleRecord))
         except (OSError, CodecError) as error:
-            raise ArtifactError(f"{folder} holds no task that `solvent task compile --out` wrote: {error}") from None
+            raise ArtifactError(
+                f"{folder} is not a compiled task; create one with `solvent task compile --out`: {error}"
+            ) from None
 
     def read(self, name: str) -> bytes:
         return (self.folder / name).read_bytes()
@@ -309,8 +311,8 @@ def require_nothing_at_home(fields: Iterable[Field]) -> None:
     """Raises `ArtifactError` where a model is not whole without what stayed at home."""
     if missing := stays_at_home(fields):
         raise ArtifactError(
-            f"this model {missing} in {HOME_FILE} of the folder in which its task was compiled, on the submitter's "
-            "machine: name that folder with --bundle there"
+            f"this model {missing} in {HOME_FILE} in the compiled task's folder on the submitter's machine: run the "
+            "command there, and pass that folder with --bundle"
         )
 
 

@@ -56,7 +56,7 @@ class Dataset:
     def __post_init__(self) -> None:
         lengths = {name: len(array) for name, array in self.fields.items()}
         if len(set(lengths.values())) != 1:
-            raise DataMalformed(f"fields of different length: {lengths}")
+            raise DataMalformed(f"all fields must have the same number of samples, got {lengths}")
         for name, array in self.fields.items():
             if array.dtype.name not in _DTYPE_NAMES:
                 raise DataMalformed(f"field {name!r} is {array.dtype}; use one of {', '.join(_DTYPE_NAMES)}")
@@ -161,7 +161,7 @@ def load_arrays(path: Path) -> tuple[Dataset, Dataset]:
     try:
         given = read_npz(path)
     except (OSError, ValueError, EOFError, BadZipFile) as error:
-        raise DataMalformed(f"{path} is no .npz file of arrays: {error}") from None
+        raise DataMalformed(f"{path} is not an .npz file of arrays: {error}") from None
     held_out = {name for name in given if name.startswith("test_") or name.endswith("_test")}
     fields = {name: PART.sub("", name) if held_out else name for name in given}
     types = {fields[name]: kind for name, array in given.items() if (kind := type_in_torch(array.dtype))}
@@ -184,7 +184,7 @@ def _load_idx_folder(folder: Path) -> tuple[Dataset, Dataset]:
     train = _read_idx_pair(folder, "train")
     if train is None:
         raise DataMissing(
-            f"{folder} holds no data: put tables there, or a subfolder of pictures for each class, or the files "
+            f"{folder} holds no data: expected tables, one subfolder of images per class, or the files "
             "train-images-idx3-ubyte and train-labels-idx1-ubyte"
         )
     test = _read_idx_pair(folder, "t10k")

@@ -36,7 +36,7 @@ def narrow(name: str, given: Any) -> Array:
     already. Raises `DataMalformed` with the place and the value of a number that does not survive."""
     if isinstance(given, np.ma.MaskedArray) and given.mask.any():
         raise DataMalformed(
-            f"{name}{list(_first(np.ma.getmaskarray(given)))} is masked: fill what is missing, or leave such rows out"
+            f"{name}{list(_first(np.ma.getmaskarray(given)))} is masked: fill in missing values, or drop those rows"
         )
     array = np.asarray(given)
     if array.dtype == object:
@@ -66,10 +66,10 @@ def _first(flags: Array) -> tuple[int, ...]:
 
 def _advice(array: Array) -> str:
     if array.dtype.kind in "mM":
-        return "Turn times into numbers that tell what matters, such as the hour, or the days since the first"
+        return "Convert times to numeric features, such as the hour or the days since the first date"
     if array.dtype.kind == "c":
-        return "Give real and imaginary parts as two columns"
-    return "Number the categories (pandas.factorize) or tokenize the text first"
+        return "Split real and imaginary parts into two columns"
+    return "Encode the categories as integers (pandas.factorize), or tokenize the text first"
 
 
 def _unpacked(name: str, array: Array) -> Array:
@@ -86,18 +86,18 @@ def _unpacked(name: str, array: Array) -> Array:
         return numbers
     for place in np.ndindex(array.shape):
         if array[place] is None or str(array[place]) in ("<NA>", "NaT"):
-            raise DataMalformed(f"{describe(name, array, place)}: fill what is missing, or leave such rows out")
+            raise DataMalformed(f"{describe(name, array, place)}: fill in missing values, or drop those rows")
         if not isinstance(array[place], int | float | np.number):
-            raise DataMalformed(f"{describe(name, array, place)}, no number. {_advice(numbers)}")
-    raise DataMalformed(f"{name} holds numbers of a type that is not known here: {numbers.dtype}")
+            raise DataMalformed(f"{describe(name, array, place)}, which is not a number. {_advice(numbers)}")
+    raise DataMalformed(f"{name} has the unsupported dtype {numbers.dtype}")
 
 
 def _narrow_integers(name: str, array: Array) -> Array:
     if array.size and (array.min() < SMALLEST or array.max() > LARGEST):
         outside = (array < SMALLEST) | (array > LARGEST)
         raise DataMalformed(
-            f"{describe(name, array, _first(outside))}: integers go from {SMALLEST} to {LARGEST}. Number the values "
-            "from 0 (numpy.unique with return_inverse), or make them floats if they are amounts"
+            f"{describe(name, array, _first(outside))}: integers must be between {SMALLEST} and {LARGEST}. Renumber "
+            "ids from 0 (numpy.unique with return_inverse), or convert quantities to floats"
         )
     narrowed = room_for(array.shape, np.int32)
     for first in range(0, len(array) if array.ndim else 0, ROWS_AT_ONCE):

@@ -52,10 +52,13 @@ class JobInputs:
         self.arrays = {field.name: arrays[field.name] for field in job.data.fields}
         for name, array in self.arrays.items():
             if len(array) != job.data.sample_count:
-                raise ExecutorError(f"field {name!r} has {len(array)} samples, the job {job.data.sample_count}")
+                raise ExecutorError(
+                    f"field {name!r} has {len(array)} samples, but the job expects {job.data.sample_count}"
+                )
         if self.table.shape != (job.scalar_rows, len(job.scalar_names)):
             raise ExecutorError(
-                f"scalar table {list(self.table.shape)}, the job says {job.scalar_rows} rows of {job.scalar_names}"
+                f"the scalar table has shape {list(self.table.shape)}, but the job expects {job.scalar_rows} rows of "
+                f"{job.scalar_names}"
             )
         self._orders: dict[int, Array] = {}
 
@@ -100,7 +103,9 @@ def run_segment(
     """Execute all steps of ``inputs.job`` (or the first ``steps``) from ``start`` and return the state they end in."""
     job = inputs.job
     if executor.checked.root != job.program:
-        raise ExecutorError(f"the job runs program {job.program.hex()}, the executor {executor.checked.root.hex()}")
+        raise ExecutorError(
+            f"the job runs program {job.program.hex()}, but the executor has {executor.checked.root.hex()}"
+        )
     executor.load(start)
     for step in range(job.first_step, job.first_step + (job.steps if steps is None else steps)):
         metrics = executor.advance(job, step, inputs.batch(step), inputs.scalars(step))

@@ -56,7 +56,9 @@ Find = Callable[[Sequence[Elsewhere]], Tensors]
 
 def find_nothing(wanted: Sequence[Elsewhere]) -> Tensors:
     """For who expects whole files. Raises `ArtifactError`."""
-    raise ArtifactError(f"the file leaves out {len(wanted)} tensors, such as {wanted[0].name!r}, which nobody has here")
+    raise ArtifactError(
+        f"the file omits {len(wanted)} tensors, such as {wanted[0].name!r}, which are not available locally"
+    )
 
 
 def pack_listing(left_out: Sequence[Elsewhere]) -> Tensors:
@@ -76,7 +78,7 @@ def split_listing(stored: Tensors) -> tuple[Tensors, tuple[Elsewhere, ...]]:
     try:
         listing: Listing = decode(stored[LISTING].tobytes(), Listing, MAX_LISTING_BYTES)
     except CodecError as error:
-        raise ArtifactError(f"the file does not say which tensors it leaves out: {error}") from None
+        raise ArtifactError(f"the file's list of omitted tensors is invalid: {error}") from None
     names = set(stored)
     for one in listing.tensors:
         if one.name in names:
@@ -84,7 +86,7 @@ def split_listing(stored: Tensors) -> tuple[Tensors, tuple[Elsewhere, ...]]:
         names.add(one.name)
         is_possible = one.dtype in DTYPES and len(one.shape) <= MAX_RANK
         if not is_possible or element_count([size or 1 for size in one.shape]) > MAX_STEP_BYTES:
-            raise ArtifactError(f"the file lists tensor {one.name!r} with a dtype or a shape that no program has")
+            raise ArtifactError(f"the file lists tensor {one.name!r} with an invalid dtype or shape")
     return {name: array for name, array in stored.items() if name != LISTING}, listing.tensors
 
 
@@ -112,7 +114,7 @@ def cut_tensor(content: bytes, one: Elsewhere, is_checked: bool = False) -> np.n
     size = tensor_bytes(one.dtype, one.shape)
     part = memoryview(content)[one.offset : one.offset + size]
     if len(part) != size or not (is_checked or tensor_root(part) == one.root):
-        raise ArtifactError(f"blob {one.blob.hex()} does not hold tensor {one.name!r}, of root {one.root.hex()}")
+        raise ArtifactError(f"blob {one.blob.hex()} does not hold tensor {one.name!r} with root {one.root.hex()}")
     flat = np.frombuffer(part, DTYPES[one.dtype], element_count(one.shape))
     return note_root(np.require(flat, requirements="A").reshape(one.shape), one.root)
 

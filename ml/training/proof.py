@@ -73,7 +73,9 @@ def upload_proof(
     states = []
     for step in steps:
         if step not in roots:
-            raise ArtifactError(f"no checkpoint of step {step} in {store.folder}: train again from the one before")
+            raise ArtifactError(
+                f"no checkpoint of step {step} in {store.folder}: resume training from the previous one"
+            )
         path = store.path(step, roots[step])
         blob = known.get(step)
         if not last_alone or step == steps[-1]:
@@ -106,7 +108,7 @@ def fetch_manifest(blobs: Blobs, root: bytes, task: bytes, spec: TaskSpec, check
     listed = [(state.step, state.root) for state in manifest.states]
     registered = list(zip(checkpoint_steps(spec), checkpoints, strict=True))
     if manifest.task != task or listed != registered:
-        raise ArtifactError(f"manifest {root.hex()} lists other checkpoints than the proof of task {task.hex()}")
+        raise ArtifactError(f"manifest {root.hex()} does not match the checkpoints in the proof of task {task.hex()}")
     return manifest
 
 
@@ -135,6 +137,6 @@ def _fetch_last(
 ) -> tuple[Tensors, dict[str, bytes]]:
     last = manifest.states[-1] if manifest.states else None
     if manifest.task != task or last is None or last.root != final:
-        raise ArtifactError(f"the manifest does not end in {final.hex()}, which task {task.hex()} settled with")
+        raise ArtifactError(f"the manifest does not end in {final.hex()}, the final state of task {task.hex()}")
     most = last.size if layout is None else file_limit(layout)
     return read_hashed(blobs.get_blob(last.blob, max_bytes=most), final, find, layout)

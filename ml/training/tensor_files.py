@@ -66,14 +66,14 @@ def map_tensors(path: Path, layout: Layout) -> Tensors:
     ``layout``. Raises `ArtifactError`."""
     size = path.stat().st_size
     if size > file_limit(layout):
-        raise ArtifactError(f"{size} bytes where the expected tensors take at most {file_limit(layout)}")
+        raise ArtifactError(f"the file has {size} bytes, but the expected tensors take at most {file_limit(layout)}")
     try:
         with safetensors.safe_open(path, framework="np") as file:  # checks all that the header says of places
             names = set(file.keys())
     except (safetensors.SafetensorError, OSError, ValueError) as error:
         raise ArtifactError(f"not a safetensors file: {error}") from None
     if names != set(layout):
-        raise ArtifactError(f"tensors {sorted(names ^ set(layout))} are missing or not expected")
+        raise ArtifactError(f"tensors {sorted(names ^ set(layout))} are missing or unexpected")
     with path.open("rb") as opened:
         (length,) = struct.unpack("<Q", opened.read(8))
         header = json.loads(opened.read(length))
@@ -103,7 +103,7 @@ def decode_tensors(data: bytes, layout: Layout) -> Tensors:
     """Read safetensors bytes that must hold exactly the tensors of ``layout``; sizes are checked before parsing."""
     limit = file_limit(layout)
     if len(data) > limit:
-        raise ArtifactError(f"{len(data)} bytes where the expected tensors take at most {limit}")
+        raise ArtifactError(f"the file has {len(data)} bytes, but the expected tensors take at most {limit}")
     return require_layout(parse_tensors(data), layout)
 
 

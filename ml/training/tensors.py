@@ -30,7 +30,7 @@ def dtype_name(array: np.ndarray) -> str:
     for name, dtype in DTYPES.items():
         if array.dtype == dtype:
             return name
-    raise ArtifactError(f"no tensor dtype for {array.dtype}; use one of {', '.join(DTYPES)}")
+    raise ArtifactError(f"dtype {array.dtype} is not supported; use one of {', '.join(DTYPES)}")
 
 
 def layout_of(tensors: Mapping[str, np.ndarray]) -> dict[str, tuple[str, tuple[int, ...]]]:
@@ -47,7 +47,7 @@ def require_layout(found: Tensors, layout: Layout) -> Tensors:
 def require_kinds(found: Layout, layout: Layout) -> None:
     """Raises `ArtifactError` unless these are the same names, dtypes and shapes."""
     if set(found) != set(layout):
-        raise ArtifactError(f"tensors {sorted(set(found) ^ set(layout))} are missing or not expected")
+        raise ArtifactError(f"tensors {sorted(set(found) ^ set(layout))} are missing or unexpected")
     for name, (dtype, shape) in layout.items():
         if found[name] != (dtype, tuple(shape)):
             raise ArtifactError(

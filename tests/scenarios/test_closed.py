@@ -104,7 +104,7 @@ def test_chosen_workers_train_and_audit_and_nobody_else_reads_a_sample_or_a_weig
     assert stranger.finds_weights(state) == []
     readers = market.chain.read(groups.READERS, name)
     for who in STRANGERS:
-        with pytest.raises(ArtifactError, match="is not one"):
+        with pytest.raises(ArtifactError, match="allowlist"):
             open_keys(readers, seed(who))
         for one in readers.keys:
             with pytest.raises(NotForThisKey):
@@ -166,7 +166,7 @@ def test_who_has_left_reads_nothing_that_is_stored_from_then_on(market: Market) 
     assert fetch_final_state(client, name)
     file = keys_folder() / name.hex()
     file.write_text(mallory[0].hex(), encoding="ascii")
-    with pytest.raises(ArtifactError, match="opens with none of 1 keys"):
+    with pytest.raises(ArtifactError, match="any of 1 keys"):
         fetch_final_state(client, name)
 
 
@@ -313,7 +313,7 @@ def test_a_state_that_comes_only_when_it_is_demanded_is_audited_and_neither_hold
     (public,) = {sealed.public for _, sealed in market.chain.items(disputes.SEALED)}
     assert public == public_keys(kept_keys(name))[key]
     if leaver != "//Solver1":
-        with pytest.raises(ArtifactError, match="under a newer key"):
+        with pytest.raises(ArtifactError, match="a newer key"):
             seed_behind(old, public)
     state = solver.materials(name, task).store
     stranger = Stranger(market)

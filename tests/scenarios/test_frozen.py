@@ -317,7 +317,7 @@ def test_a_submitter_looks_for_frozen_weights_in_the_packs_of_its_task_only(bund
     materials = solver.materials(name, market.run_until(name, "assigned", "training"))
     vars(materials)["left_out"] = [codec.replace(one, blob=other, size=2**40) for one in materials.left_out]
     market.run_until(name, "settled")
-    with pytest.raises(ArtifactError, match="does not name"):
+    with pytest.raises(ArtifactError, match="does not belong to the task"):
         fetch_final_state(client, name)
     assert other not in market.chain.missed
 

@@ -64,7 +64,7 @@ def test_such_a_task_survives_a_dispute_and_gives_a_plain_model(
     assert market.run_until(name, "settled", "failed", "expired").status == "settled"
     assert market.dispute().status == CHALLENGER_WON
     assert market.slashes(name)[account("//Mallory")] > 0
-    with pytest.raises(ArtifactError, match=r"in home\.safetensors of the folder"):
+    with pytest.raises(ArtifactError, match=r"in home\.safetensors in the compiled"):
         fetch_result(client, name, None, tmp_path / "model.safetensors")
     fetch_result(client, name, bundle, tmp_path / "model.safetensors")
     model = build()

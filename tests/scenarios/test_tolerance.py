@@ -71,7 +71,7 @@ def test_a_solver_without_kernels_of_the_precision_says_so_trains_exactly_and_is
     market: Market, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def missing(materials: Materials) -> Runner:
-        raise DeviceMissing("Tesla T4 does not multiply tf32")
+        raise DeviceMissing("Tesla T4 does not support tf32")
 
     monkeypatch.setattr(Materials, "learner", property(missing))
     market.verifier("//Verifier1")
@@ -79,7 +79,7 @@ def test_a_solver_without_kernels_of_the_precision_says_so_trains_exactly_and_is
     name = market.submit(tolerant_task("tf32", TENTH))
     assert not market.run_until(name, "settled").slashes
     said = [fields for event, fields in solver.session.journal.recent if event == "training_exactly"]
-    assert [one["reason"] for one in said] == ["Tesla T4 does not multiply tf32"]
+    assert [one["reason"] for one in said] == ["Tesla T4 does not support tf32"]
     report = market.chain.read(reports.REPORTS, reports.ReportKey(name, 1, VERIFIER1, 1))
     assert report.replayed == market.chain.read(proofs.PROOFS, name).checkpoints[1]
 

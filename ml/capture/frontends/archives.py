@@ -76,8 +76,8 @@ def from_archive(
     model, fixed, sizes = archive.model, archive.shape[0], [size for size in archive.shape[1:] if size is not None]
     if fixed is not None and batch_size not in (None, fixed):
         raise ArchiveError(
-            f"{path} was exported for batches of {fixed}, not {batch_size}; leave the batch size out, or "
-            "export the model with a dynamic first dimension"
+            f"{path} was exported with batch size {fixed}, not {batch_size}; omit the batch size, or export the model "
+            "with a dynamic first dimension"
         )
 
     def prepare(batch: Tensor) -> Tensor:
@@ -108,14 +108,16 @@ def open_archive(path: Path) -> Archive:
     try:
         program = torch.export.load(path)
     except Exception as error:  # whatever a damaged archive raises in torch
-        raise ArchiveError(f"{path} is no torch.export archive: {first_line(error)}") from None
+        raise ArchiveError(f"{path} is not a torch.export archive: {first_line(error)}") from None
     nodes = {node.name: node for node in program.graph.nodes}
     inputs = [nodes[name].meta["val"] for name in program.graph_signature.user_inputs if name in nodes]
     if len(inputs) != 1 or not isinstance(inputs[0], Tensor):
-        raise ArchiveError(f"{path} reads {len(inputs)} inputs; a model that is trained here reads one tensor")
+        raise ArchiveError(f"{path} has {len(inputs)} inputs; export a model that takes exactly one tensor")
     sizes = [int(size) if isinstance(size, int) else None for size in inputs[0].shape]
     if None in sizes[1:]:
-        raise ArchiveError(f"{path} has dynamic shapes {tuple(inputs[0].shape)}; only the batch may be dynamic")
+        raise ArchiveError(
+            f"{path} has dynamic shapes {tuple(inputs[0].shape)}; only the batch dimension may be dynamic"
+        )
     model = program.module()
     for name, mode in (("train", True), ("eval", False)):
         setattr(model, name, MethodType(lambda module, flag=mode: switch_mode(module, flag), model))

@@ -42,10 +42,10 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     """Load the data, and describe the training of these objects. The arguments are those of `solvent.train`;
     ``settings`` are further fields of `TrainingConfig`. Raises `TaskFileError`, or the errors of data readers."""
     if steps is not None and epochs is not None:
-        raise WrongLength("`steps` and `epochs` both say how long it trains: give one")
+        raise WrongLength("`steps` and `epochs` are mutually exclusive; pass only one")
     if not isinstance(model, nn.Module) or not (loss is None or callable(loss)):
         given = ", ".join(type(one).__name__ for one in (model, loss, optimizer))
-        raise TaskFileError(f"the first arguments are ({given}); they must be (model, loss or None, optimizer)")
+        raise TaskFileError(f"expected (model, loss or None, optimizer) as the first arguments, got ({given})")
     train, test = read_samples(data, validation, target)
     batch_size = choose_batch_size(batch_size, data, len(train))
     steps = count_steps(epochs, len(train), batch_size) if epochs is not None else steps or DEFAULT_STEPS
@@ -71,7 +71,7 @@ def read_samples(data: Any, validation: Any, target: str | None) -> tuple[Datase
 def count_steps(epochs: float, samples: int, batch_size: int) -> int:
     """Count the steps that so many epochs take. Raises `WrongLength`."""
     if epochs <= 0:
-        raise WrongLength(f"`epochs` is {epochs}; it is above 0")
+        raise WrongLength(f"`epochs` must be positive, got {epochs}")
     return math.ceil(epochs * samples / batch_size)
 
 

@@ -32,7 +32,7 @@ def read_onnx(path: Path) -> tuple[nn.Module, tuple[int | None, ...]]:
         model = onnx.load(str(path))
         onnx.checker.check_model(model)
     except Exception as error:  # whatever onnx and protobuf raise
-        raise ArchiveError(f"{path} is no ONNX model: {first_line(error)}") from None
+        raise ArchiveError(f"{path} is not an ONNX model: {first_line(error)}") from None
     opset = next((one.version for one in model.opset_import if one.domain in ("", "ai.onnx")), 0)
     if opset < OLDEST_OPSET:
         raise ArchiveError(f"{path} has opset {opset}; export it with {OLDEST_OPSET} or later")
@@ -43,10 +43,10 @@ def read_onnx(path: Path) -> tuple[nn.Module, tuple[int | None, ...]]:
         raise ArchiveError(f"{path} has {len(inputs)} inputs and {len(graph.output)} outputs; it must have one of each")
     missing = sorted({node.op_type for node in graph.node if node.op_type not in CONVERTERS})
     if missing:
-        raise ArchiveError(f"{path} uses {', '.join(missing)}, which cannot be imported")
+        raise ArchiveError(f"{path} uses unsupported ONNX operators: {', '.join(missing)}")
     sizes = [one.dim_value if one.HasField("dim_value") else None for one in inputs[0].type.tensor_type.shape.dim]
     if not sizes or None in sizes[1:]:
-        raise ArchiveError(f"{path} has dynamic shapes {sizes}; only the batch may be dynamic")
+        raise ArchiveError(f"{path} has dynamic shapes {sizes}; only the batch dimension may be dynamic")
     return OnnxModel(graph, inputs[0].name), tuple(sizes)
 
 
@@ -106,7 +106,7 @@ def _tensor(value: Any) -> Any:
 def _numbers(value: Any) -> list[int]:
     """Sizes or axes, which must be known beforehand."""
     if not isinstance(value, np.ndarray):
-        raise ValueError("a shape that depends on data")
+        raise ValueError("data-dependent shapes are not supported")
     return [int(one) for one in value.reshape(-1)]
 
 
@@ -146,10 +146,10 @@ def _gemm(layer: nn.Module, attributes: Attributes, a: Tensor, b: Tensor, c: Ten
 
 def _sides(attributes: Attributes, rank: int) -> list[int]:
     if attributes.get("auto_pad", b"NOTSET") not in (b"NOTSET", b"VALID"):
-        raise ValueError(f"auto_pad {attributes['auto_pad'].decode()}; export with explicit paddings")
+        raise ValueError(f"auto_pad {attributes['auto_pad'].decode()} is not supported; export with explicit padding")
     pads = list(attributes.get("pads", [0] * 2 * rank))
     if pads[:rank] != pads[rank:]:
-        raise ValueError(f"paddings {pads} that differ between the two sides")
+        raise ValueError(f"asymmetric padding {pads} is not supported")
     return pads[:rank]
 
 
@@ -214,7 +214,7 @@ def _slice(
     along = list(range(len(first))) if axes is None else _numbers(axes)
     by = [1] * len(first) if steps is None else _numbers(steps)
     if min(by) < 1:
-        raise ValueError(f"slices with steps {by}")
+        raise ValueError(f"slices with steps {by} are not supported")
     index = [slice(None)] * x.ndim
     for axis, start, end, step in zip(along, first, last, by, strict=True):
         index[axis] = slice(start, min(end, x.shape[axis]), step)

@@ -31,7 +31,7 @@ def read_figures(given: Sequence[str]) -> dict[str, Any]:
     for one in given:
         name, is_there, value = one.partition("=")
         if not is_there or not name.isidentifier():
-            raise TaskFileError(f"{one!r} is no NAME=VALUE, such as lr=0.001 or BATCH_SIZE=32")
+            raise TaskFileError(f"expected NAME=VALUE, such as lr=0.001 or BATCH_SIZE=32, got {one!r}")
         try:
             found[name] = ast.literal_eval(value)
         except (ValueError, SyntaxError):
@@ -47,7 +47,7 @@ def run_with(path: Path, figures: Mapping[str, Any]) -> dict[str, Any]:
         if name in assigned:
             assigned[name](ast.parse(repr(value), mode="eval").body)
         elif name not in VARIABLES:
-            raise TaskFileError(f"{path} assigns nothing to {name}; its constants are {', '.join(assigned) or 'none'}")
+            raise TaskFileError(f"{path} does not define {name}; its constants are {', '.join(assigned) or 'none'}")
     module = ModuleType(MODULE)
     module.__file__ = str(path)
     sys.modules[MODULE] = module
@@ -80,9 +80,14 @@ def choosing_options(options: Mapping[str, Any]) -> Iterator[None]:
         groups = list(params)
         for name in options:
             if name not in defaults:
-                raise TaskFileError(f"{type(self).__name__} has no option {name!r}, but {', '.join(defaults)}")
+                raise TaskFileError(
+                    f"{type(self).__name__} has no option {name!r}; its options are {', '.join(defaults)}"
+                )
             if any(isinstance(group, dict) and name in group for group in groups):
-                raise TaskFileError(f"every group of parameters has its own {name!r}: make it a constant of the file")
+                raise TaskFileError(
+                    f"cannot override {name!r}, because every parameter group sets its own; make it a constant in the "
+                    "task file"
+                )
         begin(self, groups, {**defaults, **options})
 
     with mock.patch.object(Optimizer, "__init__", begin_with):

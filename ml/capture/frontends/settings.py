@@ -45,7 +45,7 @@ EFFECTS = {
     "SCHEDULE_INTERVAL": Effect("schedulers step once an epoch", "schedulers step after every step"),
     "COMPARE": Effect("the program is not compared with PyTorch", "the program is compared with PyTorch"),
     "QUICK_GELU": Effect("GELU is approximated", "GELU is not approximated"),
-    "MAPPED": Effect("samples are mixed by a secret matrix", "the samples are uploaded as they are"),
+    "MAPPED": Effect("samples are mixed by a secret matrix", "the samples are uploaded unchanged"),
     "FEATURES": Effect(
         "that first part of the model is frozen and runs locally", "all layers train, and the samples are uploaded"
     ),
@@ -131,7 +131,7 @@ class TaskFile:
 
     def _ignore(self, name: str) -> None:
         self._warn(
-            f"{self._show(name)} cannot be the Solvent setting of that name, and is read as your own: "
+            f"{self._show(name)} is not valid as a Solvent setting, so it is treated as your own name: "
             f"{self._effects[name].ignored}. If you mean the setting, call it {_prefixed(name)}; if not, add "
             f"{_prefixed(name)} = None to the file."
         )

@@ -50,7 +50,7 @@ def attention(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     """(output, its second result, which only the backward pass reads: here the probabilities)."""
     query = node.args[0]
     key, value = (_for_each_query(builder, query, shared) for shared in node.args[1:3])
-    require(node.argument(3, "dropout_p", 0.0) == 0, "dropout inside attention")
+    require(node.argument(3, "dropout_p", 0.0) == 0, "dropout inside attention is not supported; set dropout_p=0")
     causal, mask = node.argument(4, "is_causal", False), node.kwargs.get("attn_mask")
     probabilities, _ = _scores(builder, query, key, mask, causal, node.kwargs.get("scale"))
     return builder.batch_matmul(probabilities, value, heads_inside=True), probabilities
@@ -61,7 +61,7 @@ def attention_backward(builder: Builder, node: Application) -> tuple[Ref, Ref, R
     """The scores' products are shared with the forward pass, so nothing is computed twice."""
     gradient, query = node.args[:2]
     key, value = (_for_each_query(builder, query, shared) for shared in node.args[2:4])
-    require(node.args[6] == 0, "dropout inside attention")
+    require(node.args[6] == 0, "dropout inside attention is not supported; set dropout_p=0")
     mask, scale = node.kwargs.get("attn_mask"), node.kwargs.get("scale")
     probabilities, bits = _scores(builder, query, key, mask, node.args[7], scale)
     rank = len(builder.shape(query))

@@ -68,7 +68,9 @@ def _largest(builder: Builder, table: Ref, index: Ref, bags: Ref, count: int) ->
     """(largest element of each column in every bag, its row in the table); 0 and nowhere for an empty bag."""
     places, width = builder.shape(index)[0], builder.shape(table)[1]
     compared = count * places * width
-    require(compared <= MOST_COMPARED, f"the largest of {places:,} rows in {count:,} bags; take mode='mean'")
+    require(
+        compared <= MOST_COMPARED, f"mode='max' over {places:,} rows in {count:,} bags is too large; use mode='mean'"
+    )
     numbers = builder.reshape(builder.emit("iota", (), (0, 1, count)), (count, 1, 1))
     is_own = builder.emit("equal", [builder.reshape(bags, (1, 1, places)), numbers])
     is_there = builder.emit("less", [integer(builder, NOWHERE), index])

@@ -70,7 +70,7 @@ def tensor(builder: Builder, argument: Any, dtype: str = "f32") -> Ref:
 
 def integer(builder: Builder, number: int) -> Ref:
     """An i32 of shape ()."""
-    require(-(1 << 31) <= number < 1 << 31, f"integer {number} does not fit 32 bits")
+    require(-(1 << 31) <= number < 1 << 31, f"integer {number} does not fit in 32 bits")
     return builder.reshape(builder.emit("iota", (), (number, 0, 1)), ())
 
 

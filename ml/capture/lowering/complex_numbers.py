@@ -53,7 +53,7 @@ def lower_complex(builder: Builder, node: Application) -> Any:
     if node.name in COMPLEX:
         found = COMPLEX[node.name](builder, node)
     else:
-        require(node.name in PARTWISE, "it has no definition for complex numbers")
+        require(node.name in PARTWISE, "complex tensors are not supported by this operator")
         parts = [RULES[node.name](builder, _part(builder, node, name)) for name in ("real", "imaginary")]
         found = _joined(parts[0], parts[1])
     if isinstance(found, Complex):
@@ -133,7 +133,10 @@ def polar(builder: Builder, node: Application) -> Complex:
 @_of_complex("aten._to_copy.default")
 def convert(builder: Builder, node: Application) -> Complex:
     number = _number(builder, node.args[0])
-    require(node.dtype == torch.complex64, f"complex numbers as {node.dtype}; take .real, or .abs()")
+    require(
+        node.dtype == torch.complex64,
+        f"converting complex numbers to {node.dtype} is not supported; use .real or .abs()",
+    )
     return number
 
 
@@ -163,7 +166,7 @@ def multiply(builder: Builder, node: Application) -> Complex:
 @_of_complex("aten.div.Tensor", "aten.div.Scalar")
 def divide(builder: Builder, node: Application) -> Complex:
     number, divisor = node.args[:2]
-    require(isinstance(number, Complex) and not is_complex(divisor), "division by complex numbers")
+    require(isinstance(number, Complex) and not is_complex(divisor), "division by complex numbers is not supported")
     divisor = tensor(builder, divisor)
     return Complex(*(builder.emit("div", [part, divisor]) for part in (number.real, number.imaginary)))
 
@@ -190,7 +193,7 @@ NONE, BY_ROOT = 0, 1
 
 def _waves(builder: Builder, count: int) -> tuple[Ref, Ref]:
     """Matrices cos(2 pi j k / n) and sin(2 pi j k / n); j k is taken modulo n, between -n/2 and n/2."""
-    require(count < 1 << 15, f"a Fourier transform of {count:,} elements; up to 32,767 can be had")
+    require(count < 1 << 15, f"a Fourier transform of {count:,} elements exceeds the limit of 32,767")
     numbers = builder.emit("iota", (), (0, 1, count))
     turns = builder.emit("mul", [builder.reshape(numbers, (count, 1)), numbers])
     rest = divide_integers(builder, turns, integer(builder, count))[1]

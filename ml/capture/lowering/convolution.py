@@ -114,7 +114,7 @@ def unfold(builder: Builder, node: Application) -> Ref:
     """[N, C, H, W] as [N, C kernel elements, windows]: a view of the padded picture."""
     kernel, apart, padding, stride = (pair(one) for one in node.args[1:5])
     shape = builder.shape(node.args[0])
-    require(len(shape) == 4, "unfold without a batch dimension")
+    require(len(shape) == 4, "unfold needs a batch dimension; add one with unsqueeze(0)")
     sides = [(edge, edge, 0) for edge in padding]
     wide = builder.materialise(pad(builder, node.args[0], [(0, 0, 0), (0, 0, 0), *sides]))
     windows = _windows(shape, kernel, apart, padding, stride)

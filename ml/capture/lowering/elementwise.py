@@ -19,7 +19,10 @@ def operands(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     wanted = "f32" if mixed else "i32"
     pair = [tensor(builder, argument, wanted) for argument in node.args[:2]]
     for ref in pair:
-        require(builder.dtype(ref) in ("f32", "i32"), f"an operand is {builder.dtype(ref)}; cast it to float")
+        require(
+            builder.dtype(ref) in ("f32", "i32"),
+            f"operands of dtype {builder.dtype(ref)} are not supported; cast to float",
+        )
     left, right = (ref if builder.dtype(ref) == wanted else builder.emit("cast", [ref], [0]) for ref in pair)
     return left, right
 
@@ -117,9 +120,9 @@ def negation(builder: Builder, condition: Ref) -> Ref:
 def _truths(builder: Builder, node: Application) -> list[Ref]:
     """The operands as bools: numbers count by whether they are 0. Bitwise operations give bool for nothing else."""
     bitwise = node.name.startswith("aten.bitwise")
-    require(not bitwise or node.dtype == torch.bool, "bitwise operations on numbers")
+    require(not bitwise or node.dtype == torch.bool, "bitwise operations are supported only for bool tensors")
     refs = [ref for ref in node.args if isinstance(ref, Ref)]
-    require(len(refs) == len(node.args), "an operand that is no tensor")
+    require(len(refs) == len(node.args), "all operands must be tensors")
     return [ref if bitwise or builder.is_bool(ref) else truth(builder, ref) for ref in refs]
 
 

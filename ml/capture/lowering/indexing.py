@@ -121,7 +121,10 @@ def take_rows(builder: Builder, table: Ref, index: Ref) -> Ref:
     """Rows of a matrix. Integers are read as two halves, which f32 holds exactly; bools as they are."""
     if builder.dtype(table) == "f32":
         return builder.emit("take_rows", [table, index])
-    require(builder.dtype(table) == "i32", f"reading {builder.dtype(table)} by index; cast it to float")
+    require(
+        builder.dtype(table) == "i32",
+        f"indexing a tensor of dtype {builder.dtype(table)} is not supported; cast it to float",
+    )
     if builder.is_bool(table):
         return builder.note_bool(_take_integers(builder, table, index))
     high, low = (_take_integers(builder, part, index) for part in halves(builder, table))
@@ -193,7 +196,9 @@ def _put_where(builder: Builder, node: Application) -> Ref:
     """x[mask] = number."""
     source, (mask, *others), values = node.args[:3]
     plain = not others and not node.argument(3, "accumulate", False) and builder.shape(values) in ((), (1,))
-    require(plain, "values for a boolean index, whose number has no fixed shape; use torch.where")
+    require(
+        plain, "only a scalar can be assigned through a boolean index, whose size depends on the data; use torch.where"
+    )
     mask = builder.reshape(mask, (*builder.shape(mask), *(1,) * (len(node.shape) - len(builder.shape(mask)))))
     return builder.emit("select", [mask, builder.reshape(values, ()), source])
 
@@ -207,7 +212,7 @@ def put_rows(builder: Builder, table: Ref, index: Ref, rows: Ref) -> Ref:
     places, (height, width) = element_count(builder.shape(index)), builder.shape(table)
     require(
         places * height <= MOST_COMPARED,
-        f"assignment of {places:,} rows by index to a table of {height:,}; use torch.where, or index_add",
+        f"index assignment of {places:,} rows into {height:,} rows is too large; use torch.where or index_add",
     )
     wanted = builder.reshape(builder.emit("iota", (), (0, 1, height)), (height, 1))
     meant = builder.emit("equal", [wanted, builder.reshape(index, (places,))])
@@ -274,7 +279,7 @@ def _index(builder: Builder, source: Ref, given: Sequence[Ref | None]) -> tuple[
         one = given[axis]
         assert one is not None
         is_number = builder.dtype(one) == "i32" and not builder.is_bool(one)
-        require(is_number, "a boolean index, whose result has no fixed shape; use torch.where, or multiply by the mask")
+        require(is_number, "boolean indexing gives a data-dependent shape; use torch.where, or multiply by the mask")
         below = builder.emit("less", [one, integer(builder, 0)])
         size = integer(builder, shape[axis])
         place = builder.emit("select", [below, builder.emit("add", [one, size]), one])
@@ -294,7 +299,7 @@ def gather(builder: Builder, node: Application) -> Ref:
 def scatter_add(builder: Builder, node: Application) -> Ref:
     source, axis, index, given = node.args
     shape = builder.shape(index)
-    require(builder.shape(given) == shape, "a scatter whose values and places differ in shape")
+    require(builder.shape(given) == shape, "scatter_add needs src and index of the same shape")
     rows = builder.reshape(given, (*shape, 1))
     count = element_count(node.shape)
     summed = builder.emit("scatter_rows", [rows, places_of(builder, source, axis, index)], (count,))
@@ -305,7 +310,7 @@ def scatter_add(builder: Builder, node: Application) -> Ref:
 def index_add(builder: Builder, node: Application) -> Ref:
     """Slices added at places along a dimension, as the gradient of `index_select` asks for too."""
     source, axis, index, given = node.args[:4]
-    require(node.argument(4, "alpha", 1) == 1, "alpha other than 1")
+    require(node.argument(4, "alpha", 1) == 1, "alpha must be 1")
     rank = len(node.shape)
     axis %= rank
     order = [axis, *(other for other in range(rank) if other != axis)]

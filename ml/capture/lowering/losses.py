@@ -44,7 +44,7 @@ def softmax_backward(builder: Builder, node: Application) -> Ref:
 @lowers("aten._safe_softmax.default")
 def safe_softmax(builder: Builder, node: Application) -> Ref:
     source, shape = first(node), builder.shape(first(node))
-    require(node.args[1] % len(shape) == len(shape) - 1, "a masked softmax along another than the last dimension")
+    require(node.args[1] % len(shape) == len(shape) - 1, "masked softmax is supported only along the last dimension")
     return masked_softmax(builder, source)
 
 
@@ -129,7 +129,7 @@ def nll_loss_2d_backward(builder: Builder, node: Application) -> Ref:
 def _flattened(builder: Builder, node: Application, source: Ref, target: Ref, at: int) -> Application:
     """The same loss over pixels as rows."""
     shape = builder.shape(source)
-    require(node.args[3 + at] != 0, "a loss per pixel")
+    require(node.args[3 + at] != 0, "reduction='none' is not supported for a per-pixel loss; use 'mean' or 'sum'")
     count = element_count(builder.shape(target))
     rows = builder.reshape(builder.permute(source, (0, 2, 3, 1)), (count, shape[1]))
     args = (*node.args[:at], rows, builder.reshape(target, (count,)), *node.args[at + 2 :])
@@ -199,8 +199,8 @@ def huber_loss_backward(builder: Builder, node: Application) -> Ref:
 def binary_cross_entropy(builder: Builder, node: Application) -> Ref:
     """(1 - y) x + log(1 + exp(-x)), where the last is max(-x, 0) + log(1 + exp(-|x|))."""
     source, target = node.args[:2]
-    require(node.argument(2, "weight") is None, "weights of samples")
-    require(node.argument(3, "pos_weight") is None, "weights of classes")
+    require(node.argument(2, "weight") is None, "the weight argument is not supported")
+    require(node.argument(3, "pos_weight") is None, "the pos_weight argument is not supported")
     missing = builder.emit("mul", [builder.emit("sub", [builder.constant(1.0), target]), source])
     losses = builder.emit("add", [missing, log_one_plus_exp(builder, builder.emit("neg", [source]))])
     return _reduced(builder, losses, node.argument(4, "reduction", MEAN))

@@ -26,7 +26,7 @@ class Square:
     def of(cls, builder: Builder, matrix: Ref) -> tuple[Square, Ref]:
         """The loops for a matrix with any leading dimensions, and the matrix."""
         shape = builder.shape(matrix)
-        require(shape[-1] <= LARGEST, f"equations with {shape[-1]} unknowns; up to {LARGEST} can be had")
+        require(shape[-1] <= LARGEST, f"a matrix of size {shape[-1]} exceeds the limit of {LARGEST} for linear algebra")
         return cls(builder, shape[-1]), _stacked(builder, matrix)
 
     def rows(self) -> Ref:

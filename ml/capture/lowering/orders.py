@@ -23,7 +23,7 @@ def sort(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     descending = node.args[at + 1] if len(node.args) > at + 1 else node.kwargs.get("descending", False)
     size = shape[axis]
     pairs = element_count(shape) * size
-    require(pairs <= MOST_PAIRS, f"a sort that compares {pairs:,} pairs, of which {MOST_PAIRS:,} can be had; use topk")
+    require(pairs <= MOST_PAIRS, f"this sort compares {pairs:,} pairs, and the limit is {MOST_PAIRS:,}; use topk")
     last = [other for other in range(len(shape)) if other != axis] + [axis]
     rows = builder.materialise(builder.permute(source, last))
     lying, standing = (builder.reshape(rows, (*builder.shape(rows)[:-1], *pair)) for pair in ((1, size), (size, 1)))
@@ -64,7 +64,7 @@ def largest_few(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     shape = builder.shape(source)
     axis = node.argument(2, "dim", -1) % len(shape)
     descending = node.argument(3, "largest", True)
-    require(count <= MOST_SELECTED, f"the {count} largest elements; up to {MOST_SELECTED} can be had")
+    require(count <= MOST_SELECTED, f"topk with k={count} exceeds the limit of {MOST_SELECTED}")
     last = [other for other in range(len(shape)) if other != axis] + [axis]
     rows = builder.permute(source if descending else builder.emit("neg", [source]), last)
     column, lowest, free = along(builder, (shape[axis],), 0), builder.constant(float("-inf")), None

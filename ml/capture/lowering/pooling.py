@@ -16,13 +16,13 @@ def _pool_attributes(node: Application, at: int, out: Shape) -> tuple[int, ...]:
     kernel = pair(node.args[at])
     stride = pair(node.argument(at + 1, "stride") or kernel)
     padding, apart = pair(node.argument(at + 2, "padding", 0)), pair(node.argument(at + 3, "dilation", 1))
-    require(padding == (0, 0) or apart == (1, 1), "padding with dilation")
+    require(padding == (0, 0) or apart == (1, 1), "pooling with both padding and dilation is not supported")
     return (*out, *kernel, *stride, *padding, *apart)
 
 
 @lowers("aten.max_pool2d_with_indices.default")
 def max_pool(builder: Builder, node: Application) -> tuple[Ref, Ref]:
-    require(len(builder.shape(first(node))) == 4, "pooling without a batch dimension")
+    require(len(builder.shape(first(node))) == 4, "pooling needs a batch dimension; add one with unsqueeze(0)")
     out = node.shapes[0][2:]
     values, places = builder.emit_all("max_pool", [first(node)], _pool_attributes(node, 1, out))
     return values, places
@@ -51,7 +51,7 @@ class _Average:
 
 def _average(builder: Builder, node: Application, at: int, shape: Shape, out: Shape) -> _Average:
     """The pool from one shape to another, whose kernel is argument ``at``."""
-    require(len(shape) == 4, "pooling without a batch dimension")
+    require(len(shape) == 4, "pooling needs a batch dimension; add one with unsqueeze(0)")
     kernel = pair(node.args[at])
     stride, padding = pair(node.argument(at + 1, "stride") or kernel), pair(node.argument(at + 2, "padding", 0))
     counts_padding, divisor = (
@@ -173,12 +173,17 @@ def _covering(shape: Shape, out: Shape) -> tuple[int, ...]:
 def adaptive_max(builder: Builder, node: Application) -> tuple[Ref, Ref]:
     shape, out = builder.shape(first(node)), node.shapes[0]
     require(
-        all(size >= wanted for size, wanted in zip(shape[-2:], out[-2:], strict=True)), f"a pool from {shape} to {out}"
+        all(size >= wanted for size, wanted in zip(shape[-2:], out[-2:], strict=True)),
+        f"adaptive max pooling cannot enlarge its input, from {shape} to {out}",
     )
     if all(size % wanted == 0 for size, wanted in zip(shape[-2:], out[-2:], strict=True)):
         values, places = builder.emit_all("max_pool", [first(node)], _covering(shape, out))
         return values, places
-    require(out[-2] * out[-1] <= LARGEST_UNEVEN, f"a pool to more than {LARGEST_UNEVEN} windows of unlike sizes")
+    require(
+        out[-2] * out[-1] <= LARGEST_UNEVEN,
+        f"adaptive max pooling supports at most {LARGEST_UNEVEN} windows of unequal size; choose an output size that "
+        "divides the input size",
+    )
     cells = [
         _window_max(builder, first(node), rows, columns)
         for rows in _windows(shape[-2], out[-2])

@@ -41,7 +41,7 @@ def _whole_power(builder: Builder, base: Ref, exponent: int) -> Ref:
 def power_of_number(builder: Builder, node: Application) -> Ref:
     """b^x as exp(x log b), log b being rounded to f32."""
     base, exponent = node.args
-    require(base > 0, f"powers of {base}; the base must be above 0")
+    require(base > 0, f"the base of a power must be positive, got {base}")
     return builder.emit("exp", [builder.emit("mul", [exponent, builder.constant(math.log(base))])])
 
 
@@ -49,7 +49,7 @@ def power_of_number(builder: Builder, node: Application) -> Ref:
 def power_of_tensors(builder: Builder, node: Application) -> Ref:
     """exp(y log |x|), with the sign of x where y is odd, and NaN below 0 where y is not whole."""
     base, exponent = operands(builder, node)
-    require(builder.dtype(base) == "f32", "powers of integers by integers; cast one to float")
+    require(builder.dtype(base) == "f32", "integer tensors cannot be raised to integer tensors; cast one to float")
     zero = builder.constant(0.0)
     size = builder.emit("exp", [builder.emit("mul", [exponent, builder.emit("log", [builder.emit("abs", [base])])])])
     half = builder.emit("mul", [exponent, builder.constant(0.5)])

@@ -25,7 +25,8 @@ def draw_class(builder: Builder, node: Application) -> Ref:
     """The first class up to which the probabilities sum up to more than a random number, times their sum."""
     weights, count = node.args[:2]
     require(
-        count == 1 or node.argument(2, "replacement", False), "several draws without replacement; use topk of noise"
+        count == 1 or node.argument(2, "replacement", False),
+        "drawing several samples without replacement is not supported; use topk of random noise",
     )
     shape = builder.shape(weights)
     rows = builder.reshape(weights, (element_count(shape[:-1]), shape[-1]))
@@ -78,7 +79,9 @@ def random_integers(builder: Builder, node: Application) -> Ref:
     """Uniform numbers in [0, high - low), without their fractions, plus low."""
     *lowest, high = (number for number in node.args if isinstance(number, int))
     low = lowest[0] if lowest else 0
-    require(high - low <= MOST_NUMBERS, f"random integers out of {high - low:,}; up to {MOST_NUMBERS:,} can be had")
+    require(
+        high - low <= MOST_NUMBERS, f"a range of {high - low:,} random integers exceeds the limit of {MOST_NUMBERS:,}"
+    )
     drawn = builder.emit("cast", [builder.uniform(0.0, float(high - low), node.shape)], [1])
     drawn = builder.emit("add", [drawn, integer(builder, low)])
     return builder.emit("cast", [drawn], [0]) if node.dtype == torch.float32 else drawn

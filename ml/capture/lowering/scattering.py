@@ -55,11 +55,12 @@ def _compare(builder: Builder, source: Ref, axis: int, index: Ref, given: Ref, h
     """Every place along the dimension looks at all that is given along it."""
     shape, wide = builder.shape(source), builder.shape(index)
     fits = all(size == other for at, (size, other) in enumerate(zip(shape, wide, strict=True)) if at != axis)
-    require(fits and builder.dtype(source) == "f32", f"{how} by index of integers, or of other sizes beside the index")
-    pairs = element_count(wide) * shape[axis]
     require(
-        pairs <= MOST_COMPARED, f"{how} by index that compares {pairs:,} pairs, of which {MOST_COMPARED:,} can be had"
+        fits and builder.dtype(source) == "f32",
+        f"{how} by index needs float values, and an index that matches the input in all other dimensions",
     )
+    pairs = element_count(wide) * shape[axis]
+    require(pairs <= MOST_COMPARED, f"{how} by index compares {pairs:,} pairs, and the limit is {MOST_COMPARED:,}")
     last = [other for other in range(len(shape)) if other != axis] + [axis]
     index, given = (_before_last(builder, builder.permute(one, last)) for one in (index, given))
     numbers = builder.reshape(builder.emit("iota", (), (0, 1, shape[axis])), (shape[axis], 1))

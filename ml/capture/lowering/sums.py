@@ -150,7 +150,10 @@ def vector_norm(builder: Builder, node: Application) -> Ref:
     """(sum |x|^p)^(1/p)."""
     source, order, axes = first(node), node.argument(1, "ord", 2), node.argument(2, "dim")
     order = 2 if order is None else order
-    require(math.isfinite(order) and order > 0, f"a norm of order {order}; for the largest size use x.abs().amax()")
+    require(
+        math.isfinite(order) and order > 0,
+        f"a norm of order {order} is not supported; for the infinity norm use x.abs().amax()",
+    )
     size = builder.emit("abs", [source])
     if order == 1:
         return builder.reshape(sum_over(builder, size, axes), node.shape)
@@ -207,7 +210,7 @@ def _differences(builder: Builder, node: Application, at: int) -> Ref:
 @lowers("aten._cdist_forward.default")
 def distances(builder: Builder, node: Application) -> Ref:
     order = node.args[2]
-    require(order in (1, 2), f"distances of order {order}; orders are 1 and 2")
+    require(order in (1, 2), f"distances of order {order} are not supported; use p=1 or p=2")
     apart = _differences(builder, node, 0)
     if order == 1:
         return sum_over(builder, builder.emit("abs", [apart]), -1)
@@ -234,7 +237,7 @@ def distances_backward(builder: Builder, node: Application) -> Ref:
 def place_in_order(builder: Builder, node: Application) -> Ref:
     """How many of the sorted bounds are below a number, or not above it (``right``)."""
     bounds, numbers = node.args[:2] if node.name.startswith("aten.search") else node.args[1::-1]
-    require(builder.dtype(bounds) == builder.dtype(numbers), "numbers and bounds of unlike types")
+    require(builder.dtype(bounds) == builder.dtype(numbers), "values and boundaries must have the same dtype")
     numbers = builder.reshape(numbers, (*builder.shape(numbers), 1))
     *batch, count = builder.shape(bounds)
     if batch:

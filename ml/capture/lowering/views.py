@@ -128,7 +128,7 @@ def windows_backward(builder: Builder, node: Application) -> Ref:
     gradient, shape, axis, size, step = node.args
     axis, last = axis % len(shape), len(shape)
     count = builder.shape(gradient)[axis]
-    require(size <= MOST_TAPS, f"the gradient of windows of {size} elements; up to {MOST_TAPS} can be had")
+    require(size <= MOST_TAPS, f"the gradient of unfold with size {size} exceeds the limit of {MOST_TAPS}")
     summed: Ref | None = None
     for place in range(size):
         part = builder.seen(gradient, builder.view(gradient).slice(last, place, 1).drop(last))
@@ -170,7 +170,7 @@ def _strided(builder: Builder, node: Application, at: int) -> View:
     inside = last < element_count(builder.shape(first(node)))
     require(
         node.in_order and node.from_start and inside,
-        "a view of memory that lies otherwise than the tensor; use permute and slices",
+        "as_strided needs a contiguous input, and must stay inside it; use permute and slices",
     )
     return View(offset, size, strides)
 
@@ -185,7 +185,10 @@ def as_strided(builder: Builder, node: Application) -> Ref:
 @lowers("aten.as_strided_scatter.default")
 def as_strided_scatter(builder: Builder, node: Application) -> Ref:
     """The gradient of `as_strided`, where that saw all elements in their order."""
-    require(covers(_strided(builder, node, 2), element_count(node.shape)), "a change of a part of strided memory")
+    require(
+        covers(_strided(builder, node, 2), element_count(node.shape)),
+        "writing to part of a tensor through as_strided is not supported",
+    )
     return builder.reshape(node.args[1], node.shape)
 
 
@@ -311,12 +314,12 @@ def convert(builder: Builder, node: Application) -> Ref:
 def _as_result(builder: Builder, node: Application, source: Ref) -> Ref:
     """In the type of what the node gives, as whole numbers that are joined with fractions."""
     target = node.dtype
-    require(target in OF_DTYPE, f"no tensors of {target}")
+    require(target in OF_DTYPE, f"tensors of dtype {target} are not supported")
     assert target is not None
     wanted = OF_DTYPE[target]
     if wanted == builder.dtype(source):
         return source
-    require(wanted in _CODES, f"no conversion to {target}")
+    require(wanted in _CODES, f"conversion to {target} is not supported")
     return builder.emit("cast", [source], [_CODES[wanted]])
 
 
@@ -345,7 +348,7 @@ def full(builder: Builder, node: Application) -> Ref:
 
 def constant(builder: Builder, node: Application, number: float) -> Ref:
     """A constant tensor: one number, repeated."""
-    require(node.dtype in OF_DTYPE and node.dtype != torch.uint8, f"no constants of {node.dtype}")
+    require(node.dtype in OF_DTYPE and node.dtype != torch.uint8, f"constants of dtype {node.dtype} are not supported")
     assert node.dtype is not None
     ref = tensor(builder, number, OF_DTYPE[node.dtype])
     return builder.note_bool(ref) if node.dtype == torch.bool else ref
@@ -367,7 +370,7 @@ def arange(builder: Builder, node: Application) -> Ref:
         start, step = int(start), int(step)
         ref = builder.emit("iota", (), (start, step, count))
         return builder.emit("cast", [ref], [0]) if node.dtype == torch.float32 else ref
-    require(node.dtype == torch.float32, "a count of integers in steps that are not whole")
+    require(node.dtype == torch.float32, "arange with an integer dtype needs an integer start and step")
     counted = builder.emit("cast", [builder.emit("iota", (), (0, 1, count))], [0])
     steps = builder.emit("mul", [counted, builder.constant(float(step))])
     return builder.emit("add", [steps, builder.constant(float(start))])

@@ -34,7 +34,7 @@ def _three(value: Any, default: Any = None) -> tuple[int, int, int]:
 
 def _layers(builder: Builder, volumes: Ref) -> Ref:
     """[N, C, D, H, W] as pictures [N, C D, H, W]."""
-    require(len(builder.shape(volumes)) == 5, "pooling without a batch dimension")
+    require(len(builder.shape(volumes)) == 5, "pooling needs a batch dimension; add one with unsqueeze(0)")
     count, channels, depth, *size = builder.shape(volumes)
     return builder.reshape(volumes, (count, channels * depth, *size))
 

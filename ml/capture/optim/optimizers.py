@@ -29,8 +29,8 @@ Momenta = Sequence[Sequence[float]]
 
 
 WITHOUT_DEFINITION = {
-    "LBFGS": "how often it computes the loss depends on the data, and a program is the same at every step; use Adam",
-    "SparseAdam": "gradients are dense in a program, also those of nn.Embedding(sparse=True); use Adam",
+    "LBFGS": "its number of loss evaluations depends on the data, but a training step must be a static graph; use Adam",
+    "SparseAdam": "all gradients are dense in Solvent, even those of nn.Embedding(sparse=True); use Adam",
 }
 
 
@@ -106,11 +106,13 @@ def read_optimizer(
     """The options of every parameter that the optimizer updates, and the table of step scalars; without ``rates`` and
     ``momenta`` every group keeps its own. Raises `UnsupportedOptimizer`."""
     if clip_norm is not None and not clip_norm > 0:
-        raise UnsupportedOptimizer(f"gradients clipped to norm {clip_norm}; it must be above 0")
+        raise UnsupportedOptimizer(f"the gradient clipping norm must be positive, got {clip_norm}")
     columns: Columns = {}
     groups = {name: updates[0] for name, updates in read_groups(optimizer, model, columns, (steps, 1), rates, momenta)}
     if not groups:
-        raise UnsupportedOptimizer("the optimizer holds no parameter of the model")
+        raise UnsupportedOptimizer(
+            "the optimizer has none of the model's parameters; create it from model.parameters()"
+        )
     return Optimizer(groups, _shapes(model), columns, clip_norm, _start(optimizer))
 
 
@@ -127,7 +129,7 @@ def read_groups(
     if type(optimizer) not in DEFINITIONS:
         name = type(optimizer).__name__
         known = ", ".join(known.__name__ for known in DEFINITIONS)
-        other = f"it has no exact definition, but its update can be written in a function step; torch.optim has {known}"
+        other = f"this optimizer is not supported; write its update in a step() function, or use one of {known}"
         raise UnsupportedOptimizer(f"{name}: {WITHOUT_DEFINITION.get(name, other)}")
     for place, (options, course) in enumerate(
         zip(optimizer.param_groups, _courses(optimizer, updates[0], rates), strict=True)
@@ -148,7 +150,9 @@ def join_optimizers(
     """Several optimizers as one, for what they keep."""
     starts = {_start(optimizer) for optimizer in optimizers} or {0.0}
     if len(starts) > 1:
-        raise UnsupportedOptimizer("optimizers that differ in initial_accumulator_value have no exact definition")
+        raise UnsupportedOptimizer(
+            "optimizers with different initial_accumulator_value are not supported; use one value"
+        )
     return Optimizer(dict(groups), _shapes(model), columns, None, *starts)
 
 
@@ -165,7 +169,7 @@ def _courses(optimizer: torch.optim.Optimizer, steps: int, rates: Rates | None) 
     own = [float(group["lr"]) for group in optimizer.param_groups]
     rows = [own] * steps if rates is None else list(rates)
     if len(rows) != steps:
-        raise UnsupportedOptimizer(f"{len(rows)} learning rates for {steps} steps")
+        raise UnsupportedOptimizer(f"expected one learning rate for each of {steps} steps, got {len(rows)}")
     for step, row in enumerate(rows):
         if isinstance(row, Sequence) and len(row) != len(own):
             raise UnsupportedOptimizer(f"step {step} has {len(row)} learning rates for {len(own)} parameter groups")
@@ -190,7 +194,7 @@ def _read_group(
     if changes:
         own[MOMENTUM] = 1 - momentum if "betas" in options else momentum
     if 2 + len(definition.kept(options, ())) + len(own) > MAX_INPUTS:
-        raise _no_such_momentum(kind, "that changes from step to step, beside amsgrad and weight decay")
+        raise _no_such_momentum(kind, "that changes from step to step, combined with amsgrad and weight decay,")
     return [
         Group(
             definition,
@@ -202,8 +206,8 @@ def _read_group(
 
 
 def _no_such_momentum(kind: type[torch.optim.Optimizer], which: str) -> UnsupportedOptimizer:
-    advice = "OneCycleLR and CyclicLR take cycle_momentum=False"
-    return UnsupportedOptimizer(f"{kind.__name__} with a momentum {which} has no exact definition; {advice}")
+    advice = "pass cycle_momentum=False to OneCycleLR or CyclicLR"
+    return UnsupportedOptimizer(f"{kind.__name__} with a momentum {which} is not supported; {advice}")
 
 
 def _column(columns: Columns, prefix: str, numbers: np.ndarray) -> str:

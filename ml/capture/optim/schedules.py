@@ -42,7 +42,7 @@ def choose_interval(said: str | None, epochs: float, steps: int, epoch: int) -> 
     """The interval that the user ``said``: "step", "epoch" or nothing. ``epochs`` is 0 if the length of training was
     given in steps; ``epoch`` is the number of steps in one."""
     if said not in ("step", "epoch", None):
-        raise TaskFileError(f'SCHEDULE_INTERVAL is {said!r}; it must be "step" or "epoch"')
+        raise TaskFileError(f'SCHEDULE_INTERVAL must be "step" or "epoch", got {said!r}')
     if said == "epoch":
         return Interval(steps / Fraction(epochs) if 0 < epochs <= steps else Fraction(epoch), is_said=True)
     return Interval(is_said=said is not None, epochs=epochs)
@@ -69,7 +69,7 @@ def learning_rates(rates: Any, steps: int) -> list[Row] | None:
         given = [rates(step) for step in range(steps)] if callable(rates) else list(rates)
         numbers = [tuple(map(float, one)) if isinstance(one, tuple | list) else float(one) for one in given]
     except (TypeError, ValueError) as error:
-        raise TaskFileError(f"LEARNING_RATES must be a sequence of numbers, one a step: {error}") from None
+        raise TaskFileError(f"LEARNING_RATES must be a sequence of numbers, one per step: {error}") from None
     if len(numbers) < steps:
         raise TaskFileError(f"LEARNING_RATES has {len(numbers)} rates for {steps} steps")
     return numbers[:steps]
@@ -103,8 +103,8 @@ def run_schedules(
         if not isinstance(scheduler, LRScheduler) or isinstance(scheduler, ReduceLROnPlateau):
             name = type(scheduler).__name__
             raise TaskFileError(
-                f"{name} is no schedule that is known in advance; use another of torch.optim.lr_scheduler, or list the "
-                "rates in LEARNING_RATES"
+                f"{name} is not a schedule that can be computed in advance; use another scheduler from "
+                "torch.optim.lr_scheduler, or list the rates in LEARNING_RATES"
             )
         if not interval.is_said:
             _refuse_lengths(scheduler, steps, interval.epochs)
@@ -133,7 +133,7 @@ def _record(
                 one.step()
         if [_fixed(optimizer) for optimizer in optimizers] != before:
             names = ", ".join(type(scheduler).__name__ for scheduler in schedulers)
-            raise TaskFileError(f"{names} changes weight_decay or beta2 too, which are fixed in a program")
+            raise TaskFileError(f"{names} changes weight_decay or beta2, which must stay constant during training")
     return courses
 
 
@@ -150,14 +150,14 @@ def _refuse_lengths(scheduler: Any, steps: int, epochs: float) -> None:
     last = parts[-1]
     if isinstance(last, CosineAnnealingLR) and steps > max(turns, default=0) + 2 * last.T_max:
         raise TaskFileError(
-            f"CosineAnnealingLR is over after T_max={last.T_max} of {steps} steps, and rises again; it is "
-            f"stepped after every step. {BY_EPOCH}; CosineAnnealingWarmRestarts is for rates that rise again"
+            f"CosineAnnealingLR reaches its minimum after T_max={last.T_max} of {steps} steps and then rises again, "
+            f"because it is stepped after every step. {BY_EPOCH}; for restarts, use CosineAnnealingWarmRestarts"
         )
     longest = max([*turns, *(vars(one).get(name) or 0 for one in parts for name in LENGTHS)])
     if 0 < longest <= epochs < steps:
         raise TaskFileError(
-            f"{type(scheduler).__name__} counts to {longest:g}, in a training of {epochs:g} epochs and {steps} steps: "
-            f'say which it counts. {BY_EPOCH}, "step" after every step'
+            f"{type(scheduler).__name__} has a length of {longest:g}, which could mean epochs or steps (training has "
+            f'{epochs:g} epochs and {steps} steps): specify which. {BY_EPOCH}, "step" after every step'
         )
 
 
@@ -175,6 +175,6 @@ def refuse_epochs(name: str, rates: Sequence[float]) -> None:
     last = max((step for step, rate in enumerate(rates, 1) if rate > highest / 10), default=len(rates))
     if last < len(rates) / 10:
         raise TaskFileError(
-            f"{name} has brought the learning rate below a tenth of its highest for good after {last} of {len(rates)} "
-            f"steps; it is stepped after every step, so give it numbers of steps. {BY_EPOCH}"
+            f"{name} keeps the learning rate below a tenth of its peak after {last} of {len(rates)} steps; it is "
+            f"stepped after every step, so specify its lengths in steps. {BY_EPOCH}"
         )

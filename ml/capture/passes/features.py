@@ -49,13 +49,13 @@ def keep_at_home(
             rest = find_objective(model, loss, list(train.fields), None, objective.types)
             if not gives(rest, model, take_rows(train), whole):
                 raise TaskFileError(
-                    f"forward does more with its input than to give it to {names[-1]!r}, so that this part cannot stay "
-                    "at home: have forward begin with it, and FEATURES name it"
+                    f"cannot run {names[-1]!r} locally, because forward() also uses its input elsewhere; pass the "
+                    "input only to the module that FEATURES names"
                 )
     numbers = int(np.prod(train.fields[FEATURES_FIELD].shape[1:]))
     note = (
-        f"The network sees {numbers:,} numbers for each sample, which {names[-1]!r} makes of it here, and the targets. "
-        "That is not encryption: much of a sample can often be told from its features."
+        f"The network sees the targets and {numbers:,} features per sample, which {names[-1]!r} computes locally. "
+        "This is not encryption: much of a sample can often be reconstructed from its features."
     )
     weights = {f"{name}.{key}": value for name, part in parts.items() for key, value in part.state_dict().items()}
     home = {name: value.detach().cpu().contiguous().numpy() for name, value in weights.items()}
@@ -77,7 +77,7 @@ def _find(model: nn.Module, first: Any) -> list[str]:
         return names
     known = ", ".join(name for name, _ in model.named_children())
     length = f"a number from 1 to {len(model) - 1}, or " if isinstance(model, nn.Sequential) else ""
-    raise TaskFileError(f"FEATURES is {first!r}; it is {length}the name of a module: {known}")
+    raise TaskFileError(f"FEATURES is {first!r}; it must be {length}the name of a module: {known}")
 
 
 def _output_of(last: nn.Module, run: Callable[[Batch], Any], batch: Batch) -> Tensor:
@@ -90,5 +90,5 @@ def _output_of(last: nn.Module, run: Callable[[Batch], Any], batch: Batch) -> Te
 
     run_until(last.register_forward_hook(note), partial(run, batch))
     if not seen or not isinstance(seen[0], Tensor) or not seen[0].is_floating_point():
-        raise TaskFileError("the part that FEATURES names has to give one tensor of fractions in every forward pass")
+        raise TaskFileError("the module that FEATURES names must return one float tensor in every forward pass")
     return seen[0].to(torch.float32)

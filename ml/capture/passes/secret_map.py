@@ -52,12 +52,12 @@ from solvent.runtime.vm.check import CheckedProgram
 
 MOST_NUMBERS = 4096
 """Of a sample. Their map has the square of that, and takes a quarter of a minute to draw."""
-ONLY = "MAPPED is for models that begin with a fully connected layer"
+ONLY = "MAPPED needs a model that starts with a fully connected layer"
 REASONS = (
-    (_ConvNd, "reads neighbours, and a map leaves none"),
-    (nn.Embedding, "looks up whole numbers, and a map leaves none"),
-    (_BatchNorm, "treats each number of a sample by itself, and a map mixes them: scale them in PREPROCESS instead"),
-    (nn.LayerNorm, "treats each number of a sample by itself, and a map mixes them: scale them in PREPROCESS instead"),
+    (_ConvNd, "relies on spatial structure that the map destroys"),
+    (nn.Embedding, "needs integer indices, but mapped samples are floats"),
+    (_BatchNorm, "normalises each feature separately, but the map mixes them: normalise in PREPROCESS instead"),
+    (nn.LayerNorm, "normalises each feature separately, but the map mixes them: normalise in PREPROCESS instead"),
 )
 
 
@@ -81,13 +81,13 @@ def map_samples(model: nn.Module, loss: Loss | None, objective: Objective, data:
             rest = find_objective(model, loss, list(train.fields), None, objective.types)
             if not gives(rest, with_tensors(model, tensors), take_rows(train), whole):
                 raise TaskFileError(
-                    f"{ONLY}. This one does more with its samples than to give them to {layer!r}: scale them in "
-                    "PREPROCESS, and have nothing else read them or the weights of that layer"
+                    f"{ONLY}. This model also uses its input outside {layer!r}: scale the input in PREPROCESS, and "
+                    "use neither it nor that layer's weights anywhere else"
                 )
     note = (
-        f"The network sees {len(matrix):,} numbers for each sample, mixed by a secret map, and the targets as they "
-        "are. That is not encryption: distances between samples stay as they are, and whoever knows some samples, or "
-        "similar ones, can tell much of the others."
+        f"The network sees the unchanged targets and {len(matrix):,} values per sample, mixed by a secret matrix. "
+        "This is not encryption: distances between samples are preserved, and anyone who knows some samples, or "
+        "similar ones, can reconstruct much of the others."
     )
     return Rest(model, rest, train, test, {MAP + weight: matrix}, note, before)
 
@@ -99,8 +99,9 @@ def require_fresh(init: CheckedProgram, home: Tensors) -> None:
         weight = name.removeprefix(MAP)
         if name.startswith(MAP) and f"model.{weight}" not in drawn:
             raise TaskFileError(
-                f"MAPPED needs a first layer that begins anew, and {weight} has numbers of its own, which would mean "
-                f'nothing to mapped samples: leave it as PyTorch draws it, or say INITIAL = {{"{weight}": (low, high)}}'
+                f"MAPPED needs a randomly initialised first layer, but {weight} has pretrained or custom values, which "
+                "do not apply to mapped samples: keep PyTorch's default initialisation, or set "
+                f'INITIAL = {{"{weight}": (low, high)}}'
             )
 
 
@@ -114,11 +115,11 @@ def _find_layer(model: nn.Module, run: Callable[[], Any]) -> tuple[str, dict[str
         run()
     learned = [name for name in called if modules[name].state_dict()]
     if not learned:
-        raise TaskFileError(f"{ONLY}, an nn.Linear, and this one calls none")
+        raise TaskFileError(f"{ONLY}, but this model calls no nn.Linear")
     name, first = learned[0], modules[learned[0]]
     if not isinstance(first, nn.Linear) or "weight" not in dict(first.named_parameters()):
-        reason = next((why for kind, why in REASONS if isinstance(first, kind)), "is no nn.Linear")
-        raise TaskFileError(f"{ONLY}. This one begins with {name!r}, a {type(first).__name__}, which {reason}")
+        reason = next((why for kind, why in REASONS if isinstance(first, kind)), "is not an nn.Linear")
+        raise TaskFileError(f"{ONLY}. This model starts with {name!r}, a {type(first).__name__}, which {reason}")
     return name, {one: modules[one] for one in called[: called.index(name)] if called.count(one) == 1}
 
 
@@ -134,11 +135,11 @@ def _read_by(model: nn.Module, layer: str, objective: Objective, batch: Batch) -
     run_until(hook, partial(objective.output, model, batch))
     if len(seen) != 1 or seen[0].ndim != 2:
         shapes = ", ".join(str(list(one.shape[1:])) for one in seen)
-        raise TaskFileError(f"{ONLY} of whole samples, flat ones. {layer!r} reads samples of shape {shapes}")
+        raise TaskFileError(f"{ONLY} on flattened samples, but {layer!r} gets inputs of shape {shapes}")
     if seen[0].shape[1] > MOST_NUMBERS:
         raise TaskFileError(
-            f"MAPPED takes samples of up to {MOST_NUMBERS:,} numbers, and {layer!r} reads {seen[0].shape[1]:,}: the "
-            "map has the square of that; make them smaller in PREPROCESS"
+            f"MAPPED supports up to {MOST_NUMBERS:,} features per sample, but {layer!r} gets {seen[0].shape[1]:,}; "
+            "reduce them in PREPROCESS"
         )
     return seen[0].to(torch.float32)
 
@@ -151,8 +152,8 @@ def _require_steady(model: nn.Module, make: Callable[[], Tensor]) -> None:
         model.eval()
     if not steady:
         raise TaskFileError(
-            "the samples are changed at random before the first layer, in every step anew, and mapped ones cannot be: "
-            "have DATA give samples that are changed already, some copies of each"
+            "MAPPED does not support random augmentation before the first layer, because samples are mapped only "
+            "once: put several augmented copies of each sample in DATA instead"
         )
 
 

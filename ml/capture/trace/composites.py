@@ -92,7 +92,7 @@ def istft(  # noqa: PLR0913 - PyTorch has so many
     """Sound from its spectrum [..., frequencies, pieces]: these are added where they overlap, and divided by what their
     windows add up to."""
     if return_complex or onesided is False:
-        raise Refused("an inverse short-time Fourier transform to complex numbers")
+        raise Refused("istft with return_complex=True is not supported")
     hop, width = hop_length or n_fft // 4, win_length or n_fft
     curve = torch.ones(width) if window is None else window
     curve = functional.pad(curve, ((n_fft - width) // 2, (n_fft - width + 1) // 2))

@@ -108,7 +108,7 @@ def capture_loop(
     owners = [groups[0] for groups in updates.groups if groups]
     twice = {name for place, one in enumerate(owners) for other in owners[:place] for name in one.keys() & other.keys()}
     if twice:
-        raise ObjectiveError(f"two optimizers hold {min(twice)}, and each keeps numbers of its own; give it to one")
+        raise ObjectiveError(f"{min(twice)} belongs to two optimizers, each with its own state; pass it to only one")
     joined = {name: group for groups in owners for name, group in groups.items()}
     columns = updates.columns or {"lr": np.zeros(steps)}  # a table has one at least
     settings = join_optimizers(loop.model, joined, columns, loop.optimizers)
@@ -270,7 +270,7 @@ def _predictions(loop: Loop, model: nn.Module, fields: Sequence[Field], batch_si
         with torch.no_grad(), holding(loop.model, state):
             logits = find_logits(objective.output(model, named))
         if logits is None or logits.shape[-1] == 1:
-            raise ObjectiveError("no classes are predicted")
+            raise ObjectiveError("the model does not predict classes")
         return [logits]
 
     builder = Builder([*state_inputs(tensors, {}), *batch, KEY])

@@ -38,8 +38,8 @@ from solvent.ml.capture.trace.step_arguments import ALL_FIELDS, Parts, Step
 
 Stepped = torch.optim.Optimizer | LRScheduler
 RATES_IN_A_STEP = (
-    "step sets learning rates, and a task lists them in advance; let build return a scheduler of "
-    "torch.optim.lr_scheduler, such as LambdaLR"
+    "step() sets learning rates, but they must be known in advance; return a scheduler from build() instead, such as "
+    "torch.optim.lr_scheduler.LambdaLR"
 )
 
 
@@ -112,7 +112,7 @@ class Loop(Trainable):
                 raise ObjectiveError(RATES_IN_A_STEP)
             is_same = all(torch.equal(tensor, before[name]) for name, tensor in self.own_tensors.items())
         if is_same and not any(isinstance(one, torch.optim.Optimizer) for one in called):
-            raise ObjectiveError("step calls no optimizer's step(), so that nothing would be trained")
+            raise ObjectiveError("step() never calls optimizer.step(), so nothing would be trained")
         if not self.parts.schedulers and PythonState([self.function]).schedulers:
             raise ObjectiveError(RATES_IN_A_STEP)
         if any(isinstance(one, LRScheduler) for one in called):
@@ -143,7 +143,7 @@ class Loop(Trainable):
             loaded = self.fingerprint(batch, draws)
         if loaded == usual:
             return None
-        return "gradients add up from step to step, and a program begins each without any; call zero_grad() in step"
+        return "gradient accumulation across steps is not supported; call zero_grad() in step()"
 
     def compute_loss(self, batch: Batch, draws: Draws) -> Tensor:
         with putting_back(self):
@@ -254,4 +254,4 @@ def shown_loss(returned: Any) -> Tensor:
     if isinstance(returned, Tensor) and returned.numel() == 1:
         return returned.detach().reshape(()).float()
     what = f"a tensor of shape {list(returned.shape)}" if isinstance(returned, Tensor) else type(returned).__name__
-    raise ObjectiveError(f"step returns {what}; let it end in `return loss`, the number that is shown")
+    raise ObjectiveError(f"step() must return a scalar loss, got {what}; end it with `return loss`")

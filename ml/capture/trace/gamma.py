@@ -69,7 +69,7 @@ def gamma_of(shape: Tensor, normals: Tensor, uniforms: Tensor) -> Tensor:
 def draw_gamma(shape: Tensor, generator: Any = None) -> Tensor:
     """In place of ``torch._standard_gamma``."""
     if shape.requires_grad and torch.is_grad_enabled():
-        raise Refused("gradients of what is drawn from a gamma distribution")
+        raise Refused("gradients of samples from a gamma distribution are not supported")
     return gamma_of(shape, torch.randn(TRIES, *shape.shape), torch.rand(TRIES + 1, *shape.shape))
 
 

@@ -55,7 +55,9 @@ class Selecting(TorchFunctionMode):
         found = [one for one in given if isinstance(one, Selection)]
         if found:
             if any(one.key != found[0].key for one in found):
-                raise Refused(f"rows that two masks select, whose numbers may differ; use one mask, or {INSTEAD}")
+                raise Refused(
+                    f"cannot combine rows selected by two masks, whose counts may differ; use one mask, or {INSTEAD}"
+                )
             self._note_use(given, found[0])
             return apply_to_rows(found[0], func, name, args, kwargs)
         result = func(*args, **kwargs)
@@ -100,7 +102,7 @@ class Selecting(TorchFunctionMode):
         first, *rest = index
         if isinstance(source, Selection):
             if first is not Ellipsis and not (isinstance(first, slice) and first == slice(None)):
-                raise refuse("a selection")
+                raise refuse("indexing the rows")
             return source.like(source.rows[index])
         if is_mask(first) and not any(isinstance(one, Tensor) for one in rest):
             rows = source.flatten(0, first.dim() - 1)
@@ -110,7 +112,7 @@ class Selecting(TorchFunctionMode):
         places = self._as_places(index)
         one = next(one for one in places if isinstance(one, Selection))
         if places[0] is not one:
-            raise refuse("a later dimension")
+            raise refuse("indexing a later dimension with the indices")
         return one.like(source[tuple(other.rows if isinstance(other, Selection) else other for other in places)])
 
     def _select(self, mask: Tensor, rows: Tensor) -> Selection:
@@ -125,7 +127,7 @@ class Selecting(TorchFunctionMode):
         """The same places written."""
         first, *rest = index
         if isinstance(target, Selection):
-            raise refuse("an assignment to a part")
+            raise refuse("assigning to a part")
         if is_mask(first) and not any(isinstance(one, Tensor) for one in rest):
             part = target[(*(slice(None),) * first.dim(), *rest)]
             part.copy_(torch.where(beside(self._settled(first), part), self._rows(value, first, part), part))
@@ -144,10 +146,12 @@ class Selecting(TorchFunctionMode):
         """What is written, in the shape of what it is written to."""
         if isinstance(value, Selection):
             if value.key != self.key_of(mask):
-                raise Refused(f"rows that another mask selects, whose number may differ; use one mask, or {INSTEAD}")
+                raise Refused(
+                    f"cannot assign rows selected by another mask, whose count may differ; use one mask, or {INSTEAD}"
+                )
             return value.rows.reshape(part.shape)
         if isinstance(value, Tensor) and value.dim() > part.dim() - mask.dim() and value.shape[0] != 1:
-            raise Refused(f"a fixed number of rows for what a mask selects; {INSTEAD}")
+            raise Refused(f"cannot assign a fixed number of rows to a masked selection; {INSTEAD}")
         return value
 
     def _as_places(self, index: Index) -> Index:

@@ -120,8 +120,8 @@ def describe_spreading(output: Tensor, targets: Iterable[Tensor]) -> str:
     """What is wrong where a loss broadcasts by accident."""
     shapes = f"{list(output.shape)} and {', '.join(str(list(target.shape)) for target in targets)}"
     return (
-        f"model and target have shapes {shapes}, so that every output would be compared with every target; bring them "
-        "to one shape, as by .squeeze(1) at the end of forward"
+        f"model output and target have shapes {shapes}, so broadcasting would compare every output with every target; "
+        "give them the same shape, for example with .squeeze(1) at the end of forward()"
     )
 
 
@@ -138,8 +138,8 @@ def own_loss(output: Any) -> Tensor:
     if not isinstance(found, Tensor) or found.numel() != 1:
         shape = f"a tensor of shape {list(found.shape)}" if isinstance(found, Tensor) else type(found).__name__
         raise ObjectiveError(
-            f"build() gives no loss, and the model returns {shape}, which is none either: "
-            "give a loss, or a field called labels"
+            f"no loss function was given, and the model returns {shape} instead of a loss: pass a loss function, or "
+            "add a field called labels"
         )
     return found.reshape(())
 
@@ -194,7 +194,7 @@ def find_objective(
 ) -> Objective:
     """Who gets which of the fields ``names``. Raises `ObjectiveError`."""
     if isinstance(loss, type):
-        raise ObjectiveError(f"the loss is the class {loss.__name__}: make one of it, {loss.__name__}()")
+        raise ObjectiveError(f"the loss is the class {loss.__name__}; pass an instance, {loss.__name__}()")
     takes = _Taker.of(_told(model).forward)
     try:
         return _find_objective(takes, loss, names, prepare, types)
@@ -231,8 +231,8 @@ def _inputs_alone(takes: _Taker, names: Sequence[str]) -> tuple[Argument, ...]:
     if len(takes.needed) <= len(names) <= takes.most:
         return tuple(map(Argument, names))
     raise ObjectiveError(
-        f"the model's forward takes {', '.join(takes.names)}, and the data have {', '.join(names)}: give a loss "
-        "that takes the rest, such as nn.CrossEntropyLoss(), unless the model returns its own"
+        f"the model's forward() takes {', '.join(takes.names)}, but the data has {', '.join(names)}: pass a loss that "
+        "takes the remaining fields, such as nn.CrossEntropyLoss(), unless the model returns its own"
     )
 
 
@@ -262,10 +262,15 @@ def _share(takes: _Taker, loss: Loss, names: Sequence[str]) -> tuple[tuple[Argum
         if not len(takes.needed) <= count <= takes.most:
             given = ()
     if not given or len(rest) != len(open_places):
-        way = "name the fields alike, and leave out others" if names[1:] else "DATA = (x, x) for an autoencoder"
+        way = (
+            "name the fields after these arguments, and remove unused fields"
+            if names[1:]
+            else "for an autoencoder, set DATA = (x, x)"
+        )
         raise ObjectiveError(
-            f"the data have the fields {', '.join(names)}, forward takes {', '.join(takes.names) or 'any'}, and the "
-            f"loss {', '.join(wants.names) or 'any'} beside the output: {way}"
+            f"cannot match the data's fields ({', '.join(names)}) to the arguments of forward() "
+            f"({', '.join(takes.names) or 'any'}) and the targets of the loss ({', '.join(wants.names) or 'any'}): "
+            f"{way}"
         )
     named = [Argument(name, name) for name in asked]
     return given, (*named, *(Argument(name, place) for name, place in zip(rest, open_places, strict=True)))

@@ -34,7 +34,7 @@ class Lengths:
 
     def __getitem__(self, place: int) -> int:
         if place != 0:
-            raise Refused("how many sequences are left at a step, which depends on the data")
+            raise Refused("batch_sizes of a packed sequence depends on the data; only batch_sizes[0] can be read")
         return self.going.shape[1]
 
     def size(self, _: int) -> int:
@@ -110,11 +110,14 @@ def _recurrent(usual: Callable[..., Any], cell: Cell) -> Callable[..., Any]:
             return usual(data, lengths, *given)
         start, weights, has_bias, layers, dropout, training, both_ways = given
         if dropout and training and layers > 1:
-            raise Refused("dropout between the layers of packed sequences; use several layers of one, and nn.Dropout")
+            raise Refused(
+                "dropout between recurrent layers is not supported for packed sequences; stack single-layer modules "
+                "with nn.Dropout between them"
+            )
         whole, ways = start if isinstance(start, tuple) else (start,), 1 + both_ways
         each = len(weights) // (layers * ways)
         if each != (4 if has_bias else 2):
-            raise Refused("packed sequences in an LSTM with proj_size; use a linear layer after it")
+            raise Refused("an LSTM with proj_size is not supported for packed sequences; use a linear layer after it")
         steps, last = _by_step(data, lengths), list[Hidden]()
         for layer in range(layers):
             outputs = []

@@ -41,10 +41,12 @@ def quantile(
 ) -> Tensor:
     """The values at the fractions ``q`` of the sorted input; several fractions make a new first dimension."""
     if interpolation not in INTERPOLATIONS:
-        raise Refused(f"a quantile with interpolation={interpolation!r}; use one of {', '.join(INTERPOLATIONS)}")
+        raise Refused(
+            f"quantile does not support interpolation={interpolation!r}; use one of {', '.join(INTERPOLATIONS)}"
+        )
     if not isinstance(q, Tensor):
         if not 0 <= q <= 1:
-            raise Refused(f"a quantile at {q}; q is a fraction from 0 to 1")
+            raise Refused(f"quantile needs q between 0 and 1, got {q}")
         q = torch.scalar_tensor(q, dtype=input.dtype)
     rows = _sort_rows(input, dim, keepdim)
     if ignores_nan:

@@ -102,7 +102,7 @@ class Selection(Tensor):
 
 
 def refuse(what: str) -> Refused:
-    return Refused(f"{what} of what a mask selects, whose number depends on the data; {INSTEAD}")
+    return Refused(f"{what} of a masked selection is not supported, because its size depends on the data; {INSTEAD}")
 
 
 def beside(mask: Tensor, rows: Tensor) -> Tensor:
@@ -140,7 +140,9 @@ def apply_to_rows(one: Selection, func: Callable[..., Any], name: str, args: Giv
         return one.like(_in_shape(one, name, args[1:] or tuple(named.values())))
     if name in ("dropout", "dropout1d", "dropout2d", "alpha_dropout"):
         if named.get("training", True) and named.get("p", 0.5) > 0:
-            raise Refused("dropout of what a mask selects; let it drop from all rows, before or after")
+            raise Refused(
+                "dropout of a masked selection is not supported; apply it to all rows, before or after the mask"
+            )
         return one
     plain, others = _plain(args), {key: _plain(value) for key, value in named.items()}
     if name in LOSSES:
@@ -154,7 +156,7 @@ def apply_to_rows(one: Selection, func: Callable[..., Any], name: str, args: Giv
     if name not in IN_PLACE and f"{name}_" != getattr(func, "__name__", ""):
         return one.like(result)
     if not isinstance(args[0], Selection):
-        raise refuse("a change")
+        raise refuse("updating another tensor in place with the rows")
     args[0].rows = result
     return args[0]
 
@@ -205,7 +207,7 @@ def _attribute(one: Selection, func: Callable[..., Any]) -> Any:
         return (Unread(one.count), *one.rows.shape[1:])
     found = func(one.rows)
     if isinstance(found, Tensor):
-        raise refuse("an attribute")
+        raise refuse("a tensor attribute")
     return found
 
 
@@ -237,7 +239,7 @@ def _in_shape(one: Selection, name: str, sizes: Given) -> Any:
     first, *rest = sizes[0] if isinstance(sizes[0], tuple | list) else sizes
     is_same = name == "expand" or math.prod(rest) == math.prod(one.rows.shape[1:])
     if not (isinstance(first, Unread) or (first == -1 and is_same)):
-        raise refuse("another number of rows")
+        raise refuse("changing the number of rows")
     return getattr(one.rows, name)(one.rows.shape[0], *rest)
 
 
@@ -245,7 +247,7 @@ def _classify(one: Selection, func: Callable[..., Any], args: Given, named: Name
     """Cross-entropy, in which classes of rows that do not count are ignored."""
     logits, target, *others = args
     if not (isinstance(target, Selection) and isinstance(logits, Selection)) or others:
-        raise refuse("the loss of a part")
+        raise refuse("this form of cross-entropy")
     if target.rows.is_floating_point():
         each = one.like(func(logits.rows, target.rows, **{**named, "reduction": "none"}))
         return _reduce(each, named.get("reduction", "mean"))

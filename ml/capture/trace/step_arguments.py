@@ -78,7 +78,7 @@ def find_parts(
     models = {name: found for name, part in zip(places, given, strict=False) if (found := _as_model(part)) is not None}
     optimizers = tuple(find_all(given, torch.optim.Optimizer))
     if not models:
-        raise ObjectiveError("build returns no model: step is given what build returns, and data")
+        raise ObjectiveError("build() returned no model; it must return the models that step() trains")
     whole = next(iter(models.values())) if len(models) == 1 else nn.ModuleDict(models)
     widen(whole)
     return Parts(
@@ -103,8 +103,8 @@ def bind_step(step: Step, built: int, data: Sequence[str]) -> tuple[list[str], d
     open_fields = [name for name in data if name not in places]
     if len(places) < built or len([name for name in needed if name not in (*data, ALL_FIELDS)]) > len(open_fields):
         raise ObjectiveError(
-            f"step takes {', '.join(places) or 'nothing'}; it is called with what build returns, in that order, which "
-            f"is {built}, and then with fields of the data, which are {', '.join(data)}"
+            f"step() takes {', '.join(places) or 'nothing'}, but it is called with the {built} value(s) that build() "
+            f"returns, in order, and then with fields of the data ({', '.join(data)})"
         )
     names = {name: name for name in places[built:] if name in (*data, ALL_FIELDS)}
     return places, names | dict(zip([name for name in needed if name not in names], open_fields, strict=False))

@@ -122,7 +122,7 @@ def _trace_quickly(
 
     graph = _trace(model, functional, examples, is_quick=True)
     if written:
-        raise UnsupportedOperator("the training step", "an unknown line", "it writes into a parameter")
+        raise UnsupportedOperator("the training step", "an unknown line", "it modifies a parameter in place")
     return graph
 
 
@@ -214,17 +214,20 @@ def _quiet() -> Iterator[None]:
 OPEN = GuardOnDataDependentSymNode, DataDependentOutputException, DynamicOutputShapeException
 """What PyTorch raises where something depends on numbers that are not there yet."""
 DEPENDS_ON_DATA = (
-    "it depends on the data or on chance, but a program is the same at every step; use torch.where or x[mask], and set "
-    "what skips layers by chance, such as layerdrop, to 0"
+    "it depends on the data or on random numbers, but a training step must be a static graph; use torch.where or "
+    "x[mask], and set options that skip layers at random, such as layerdrop, to 0"
 )
-INTO_THE_MODEL = "make the loss or teacher that holds it a part of the model, or let build return it to a function step"
-EARLIER = "a tensor of an earlier call"
-KEPT = "a layer keeps it in an attribute, and a program keeps buffers only; use register_buffer"
+INTO_THE_MODEL = (
+    "make the loss or teacher that holds it a submodule of the model, or return it from build() and use a step() "
+    "function"
+)
+EARLIER = "a tensor from an earlier call"
+KEPT = "a layer caches it in an attribute, but only buffers persist between steps; use register_buffer"
 DECOMPOSES = (
-    "matrices are taken apart by Cholesky only: do it in build if the matrix never changes, or use solve() for a "
-    "pseudo-inverse and spectral_norm for the largest singular value"
+    "Cholesky is the only supported matrix decomposition: decompose a constant matrix in build(), or use solve() for "
+    "a pseudo-inverse and spectral_norm for the largest singular value"
 )
-DENSE = "tensors are dense in a program; use to_dense() in build, or index_add over the edges"
+DENSE = "sparse tensors are not supported; call to_dense() in build(), or use index_add over the edges"
 WHY = {
     **dict.fromkeys(
         (
@@ -266,7 +269,9 @@ def _refuse_writes(
             if argument.alias_info is None or not isinstance(given, torch.fx.Node) or given not in owner:
                 continue
             if argument.alias_info.is_write and owner[given] in trained:
-                why = f"it writes into the parameter {owner[given]}, which only the optimizer may change; use a buffer"
+                why = (
+                    f"it modifies the parameter {owner[given]} in place, which only the optimizer may do; use a buffer"
+                )
                 raise WrittenParameter(str(node.target), locate(node.stack_trace or "", model), why)
             owner[node] = owner[given]
 
@@ -332,11 +337,13 @@ class Walk:
                 self.results[written] = lowered[position]
         if isinstance(result, Tensor) and not complex_result:
             if result.dtype not in OF_DTYPE:
-                why = f"it gives {result.dtype}; a program has float32, integers up to 32 bits and bool"
+                why = f"it returns {result.dtype}; only float32, integers of up to 32 bits and bool are supported"
                 raise UnsupportedOperator(name, locate(node.stack_trace or "", self.model), why)
             lowered = spread(self.builder, lowered, shape)
             found = self.builder.dtype(lowered), self.builder.shape(lowered)
-            assert found == (OF_DTYPE[result.dtype], shape), f"{name} gives {shape}, its rule {found}"
+            assert found == (OF_DTYPE[result.dtype], shape), (
+                f"{name} returns shape {shape}, but its lowering rule returns {found}"
+            )
         return lowered
 
     def constant(self, node: torch.fx.Node) -> Ref:
@@ -345,10 +352,10 @@ class Walk:
         if isinstance(value, FakeTensor):
             raise UnsupportedOperator(EARLIER, locate(node.stack_trace or "", self.model), KEPT)
         if isinstance(value, Tensor) and value.requires_grad:
-            why = f"it is read from outside of the model; {INTO_THE_MODEL}"
+            why = f"it does not belong to the model; {INTO_THE_MODEL}"
             raise UnsupportedOperator("a parameter", locate(node.stack_trace or "", self.model), why)
         if isinstance(value, torch.Generator):
-            why = "a program draws from the seed of its task; leave generator= out"
+            why = "random numbers come from the task's seed; remove the generator= argument"
             raise UnsupportedOperator("a generator", locate(node.stack_trace or "", self.model), why)
         if isinstance(value, Tensor) and value.dtype == torch.float32 and value.numel() == 0:
             return spread(self.builder, self.builder.constant(0.0), tuple(value.shape))
@@ -362,5 +369,5 @@ class Walk:
         raise UnsupportedOperator(
             f"constant {node.target}",
             locate(node.stack_trace or "", self.model),
-            f"a tensor made outside the model; use register_buffer, or {INTO_THE_MODEL}",
+            f"this tensor was created outside the model; use register_buffer, or {INTO_THE_MODEL}",
         )

@@ -36,7 +36,7 @@ class Seen:
     @property
     def note(self) -> str:
         """A sentence for the user, if there is anything to say."""
-        return "What asks for bfloat16 or float16 is trained in float32, which is wider." if self.is_widened else ""
+        return "bfloat16 and float16 are promoted to float32 for training." if self.is_widened else ""
 
 
 class _Wider(TorchFunctionMode):

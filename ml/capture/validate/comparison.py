@@ -68,7 +68,7 @@ Distances = list[dict[str, float]]
 """For every step and tensor ("loss" too), the largest difference of an element."""
 
 
-OTHERWISE = "this would not train as PyTorch does"
+OTHERWISE = "the captured program does not match PyTorch"
 
 
 class DifferentTraining(SolventError):
@@ -172,7 +172,9 @@ def _record(training: Trainable, course: Course) -> Reference:
     for warning in warned:
         if "different to the input size" in str(warning.message):
             sizes = str(warning.message).partition(". ")[0]
-            raise DifferentTraining(f"the loss compares every output with every target: {sizes}; give both one shape")
+            raise DifferentTraining(
+                f"the loss broadcasts every output against every target: {sizes}; give both the same shape"
+            )
     return reference
 
 

@@ -59,7 +59,7 @@ def _find_condition(training: Trainable, batch: Batch, draws: Draws, asked: int)
             continue
         if wanted.untouched != found.untouched:
             return (
-                "a condition such as `if mask.any()` decides whether a layer is updated at all; leave it out, since "
+                "a condition such as `if mask.any()` decides whether a layer is updated at all; remove it, since "
                 "x[mask] alone gives the layer a gradient of 0"
             )
         if (
@@ -67,8 +67,8 @@ def _find_condition(training: Trainable, batch: Batch, draws: Draws, asked: int)
             or found.is_broken > wanted.is_broken
         ):
             return (
-                "a condition such as `if mask.any()` decides more than what the mask selects, and a program is the "
-                "same at every step; let it stand before x[mask] alone, or use torch.where"
+                "a condition such as `if mask.any()` affects more than the masked rows, but a training step must be a "
+                "static graph; guard only x[mask] with it, or use torch.where"
             )
     return None
 
@@ -114,18 +114,20 @@ def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:
     """The likeliest reason why a program trains otherwise, and the way round."""
     for name, parameter in training.model.named_parameters():
         if parameter._backward_hooks or parameter._post_accumulate_grad_hooks:
-            return f"{name} has a hook, which is not captured; do the same in a function step, after backward()"
+            return f"{name} has a hook, which is not captured; move its code into a step() function, after backward()"
     with trying(training), _Integers() as integers:
         training.compute_loss(batch, draws)
     own = training.find_own_cause(batch, draws)
     if own is not None:
         return own
     if integers.largest is not None:
-        return f"integers have 32 bits in a program, and {integers.largest} has more; keep them below 2^31"
+        return f"integers are 32-bit in Solvent, and {integers.largest} overflows; keep them below 2^31"
     if integers.largest_sum > 2**24:
-        return f"sums of integers are exact up to 2^24 in a program, and one is {integers.largest_sum}; add them by +"
+        return (
+            f"integer sums are exact only up to 2^24, but one is {integers.largest_sum}; add the terms with + instead"
+        )
     return find_carried(training, batch, draws) or (
-        "no cause is known, so please report it with your file; COMPARE = False in the file trains it all the same"
+        "the cause is unknown, so please report it with your task file; set COMPARE = False to train anyway"
     )
 
 
@@ -198,8 +200,8 @@ class Accidents(TorchFunctionMode):
         field = self.scaled[id(scaled)][0]
         if result.dtype in (torch.int64, torch.int32) or (name == "div" and number in (255, 127.5)):
             raise ObjectiveError(
-                f"{field} holds bytes, which come as fractions of 255, and your code takes them for whole numbers; "
-                "give them as int32 or in a TensorDataset, and they stay as they are"
+                f"{field} is uint8, which Solvent scales to floats in [0, 1], but your code treats it as integers; "
+                "pass it as int32 or in a TensorDataset to keep the values"
             )
         if name in (*CASTS, *VIEWS):
             self.scaled[id(result)] = field, result
@@ -220,10 +222,10 @@ ROUND = 126_000
 """Many things happen every so many steps: this number is a multiple of 1 to 10, 100 and 1000."""
 UNUSUAL_SEED = 7_340_519_826_113
 BY_CHANCE = (
-    "the forward pass draws from Python's or NumPy's random numbers; use torch.rand and torch.where, or do without, as "
-    "speech models of transformers with apply_spec_augment=False"
+    "the forward pass uses Python's or NumPy's random numbers; use torch.rand and torch.where, or disable it (for "
+    "speech models of transformers: apply_spec_augment=False)"
 )
-SEEDED = "a step calls torch.manual_seed, and a program draws other numbers at every step; seed once, in build"
+SEEDED = "the step calls torch.manual_seed, but Solvent draws new random numbers at every step; seed once, in build()"
 
 Variables = dict[Place, dict[Any, Any]]
 Change = tuple[Callable[[], object], str]
@@ -281,9 +283,9 @@ def find_carried(training: Trainable, batch: Batch, draws: Draws) -> str | None:
                 if earlier is value or id(earlier) in kept:
                     continue
                 if isinstance(value, bool):
-                    return f"{place.name(key)} is set by a step, in Python; do in build what happens only once"
+                    return f"{place.name(key)} is a Python flag that the step sets; move one-time setup to build()"
                 if isinstance(value, Tensor):
-                    return f"{place.name(key)} is kept for the next step; make it the model's own by register_buffer"
+                    return f"{place.name(key)} carries a tensor over to the next step; register it with register_buffer"
     return None
 
 
@@ -324,6 +326,6 @@ def _schedule_on(state: PythonState) -> Iterator[Change]:
 
 def _describe(name: str) -> str:
     return (
-        f"{name} changes from step to step, in Python, and a program does the same in every step; make it a tensor of "
-        "the model by register_buffer, and choose by torch.where"
+        f"{name} is Python state that changes from step to step, but a training step must be a static graph; make it "
+        "a tensor with register_buffer, and branch with torch.where"
     )

@@ -21,17 +21,17 @@ def validate_built(built: Any) -> None:
     """Raise `TaskFileError` if a model among these objects cannot be traced, or an optimizer has state."""
     models = list(find_all(built, torch.nn.Module))
     if any(torch.nn.parameter.is_lazy(one) for model in models for one in model.parameters()):
-        raise TaskFileError("the model has lazy layers, whose sizes are open: call it once on a batch beforehand")
+        raise TaskFileError("the model has uninitialised lazy layers: call it once on a batch first")
     if any(isinstance(one, torch.jit.ScriptModule) and _has_weights(one) for one in models):
         raise TaskFileError(
-            "the model is TorchScript, which cannot be traced: build it of its own classes, and give it the weights by "
+            "TorchScript models cannot be traced: build the model from its Python classes, and copy the weights with "
             "model.load_state_dict(scripted.state_dict())"
         )
     for optimizer in find_all(built, torch.optim.Optimizer):
         if any(kept.get("step", kept.get("momentum_buffer") is not None) for kept in optimizer.state.values()):
             raise TaskFileError(
-                f"{type(optimizer).__name__} has taken steps before, and a task would begin without what it keeps of "
-                "them: make a new optimizer, which goes on from the model's weights"
+                f"{type(optimizer).__name__} has state from earlier steps, which the task would lose: create a new "
+                "optimizer to continue from the model's current weights"
             )
 
 
@@ -45,20 +45,25 @@ def find_surprises(training: Trainable, data: Dataset) -> Iterator[str]:
     still = [name for name, layer in layers.items() if not layer.training and _has_modes(layer)]
     if still and any(layer.training for layer in layers.values()):
         others = f" and {len(still) - 1:,} more" if len(still) > 1 else ""
-        yield f"Dropout or batch norm stays in eval(): {still[0]}{others}. model.train() beforehand has all train."
+        yield (
+            f"Dropout or batch norm stays in eval(): {still[0]}{others}. Call model.train() first to train all layers."
+        )
     if not isinstance(training, Training):
         return
     group, objective = training.optimizer.param_groups[0], training.objective
     if training.rates is None and "initial_lr" in group:
-        yield f"The optimizer has a scheduler that was not handed over, so the rate stays {float(group['lr']):g}."
+        yield (
+            "The optimizer has a scheduler that was not passed to Solvent, so the learning rate stays "
+            f"{float(group['lr']):g}."
+        )
     given, targets = ([one.field for one in some] for some in (objective.inputs, objective.targets))
     if targets and given[0] in TARGETS:
-        yield f"By the order of the fields, the model gets {given[0]} and learns {targets[0]}."
+        yield f"Fields are matched by order: {given[0]} is the model's input and {targets[0]} is the target."
     unscaled = {*data.types, *(given[:1] if objective.prepare else ())}
     scaled = [name for name in given if data.fields[name].dtype == np.uint8 and name not in unscaled]
     whole = [name for name in targets if data.fields[name].dtype == np.uint8]
     if scaled and (whole or any(data.fields[name][:1000].max() < 128 for name in scaled)):  # unlike mere pictures
-        yield f"The bytes of {', '.join(scaled)} come as fractions of 255; int32, floats and targets stay as they are."
+        yield f"uint8 inputs ({', '.join(scaled)}) are divided by 255; int32, floats and targets are not scaled."
 
 
 def _has_modes(layer: torch.nn.Module) -> bool:

@@ -21,7 +21,7 @@ from solvent.ml.training.data import DataMalformed, Dataset
 from solvent.ml.training.dtypes import describe
 
 Place = tuple[int, ...]
-FROM_ZERO = "number classes and tokens from 0, and give the model room for all"
+FROM_ZERO = "number classes and tokens from 0, and make the output layer or embedding large enough"
 COLUMNS = 64
 """Fields with up to so many numbers a sample may have a table for each column; of others, one is looked at."""
 NEGATIVES = 16
@@ -50,9 +50,9 @@ def check_samples(training: Trainable, data: Dataset, batch_size: int) -> None:
             pair[name][(0, *place[1:])] = data.fields[name][place]
             trouble = _trouble(training, pair, batch_size)
             if trouble is not None:
-                advice = FROM_ZERO if "IndexError" in trouble else "mend such samples, or leave them out"
+                advice = FROM_ZERO if "IndexError" in trouble else "fix or remove such samples"
                 what = describe(name, data.fields[name], place)
-                raise DataMalformed(f"{what}, with which {trouble.rstrip('.')}; {advice}")
+                raise DataMalformed(f"{what}, for which {trouble.rstrip('.')}; {advice}")
 
 
 def is_taken(training: Trainable, batch: Dataset) -> bool:
@@ -104,7 +104,7 @@ def _trouble(training: Trainable, samples: Mapping[str, np.ndarray], batch_size:
         loss = float(training.compute_loss(batch, ()))
     except Exception as error:  # whatever the user's code or PyTorch raises
         reason = (str(error) or "no reason given").splitlines()[0]
-        return f"PyTorch ends in {type(error).__name__}: {reason}"
+        return f"PyTorch raises {type(error).__name__}: {reason}"
     return None if math.isfinite(loss) else f"the loss is {loss}"
 
 

@@ -73,7 +73,9 @@ def source(name: str) -> str:
     """One file of the kernels' source."""
     path = next((folder / name for folder in FOLDERS if (folder / name).is_file()), None)
     if path is None:
-        raise CudaCompilerError(f"{name} is not installed beside {FOLDERS[0]}")
+        raise CudaCompilerError(
+            f"{name} is missing from {FOLDERS[0]} and the other kernel source folders; reinstall Solvent"
+        )
     return path.read_text(encoding="utf-8")
 
 
@@ -147,8 +149,8 @@ def choose_target(capability: int) -> tuple[int, bool]:
     older = [architecture for architecture in known if architecture < capability]
     if not older:
         raise CudaCompilerError(
-            f"NVRTC {'.'.join(map(str, version()))} compiles for compute capability {known[0] / 10} or newer, and the "
-            f"card has {capability / 10}: run `pip install {WHEEL}`"
+            f"NVRTC {'.'.join(map(str, version()))} needs compute capability {known[0] / 10} or newer, but the GPU "
+            f"has {capability / 10}: run `pip install {WHEEL}`"
         )
     return older[-1], False
 
@@ -168,7 +170,9 @@ def compile_kernels(architecture: int, binary: bool) -> bytes:
         words = [ffi.new("char[]", option.encode()) for option in options]
         if lib.nvrtcCompileProgram(program[0], len(words), ffi.new("const char *[]", words)):
             log = _read(ffi, lib, program[0], lib.nvrtcGetProgramLogSize, lib.nvrtcGetProgramLog)
-            raise CudaCompilerError(f"NVRTC refuses the kernels for {options[-1]}: {log.decode(errors='replace')}")
+            raise CudaCompilerError(
+                f"NVRTC failed to compile the kernels for {options[-1]}: {log.decode(errors='replace')}"
+            )
         if binary:
             return _read(ffi, lib, program[0], lib.nvrtcGetCUBINSize, lib.nvrtcGetCUBIN)
         return _read(ffi, lib, program[0], lib.nvrtcGetPTXSize, lib.nvrtcGetPTX).rstrip(b"\0")

@@ -57,7 +57,7 @@ def _driver() -> tuple[Any, Any]:
     try:
         return ffi, ffi.dlopen(LIBRARY)
     except OSError:
-        raise CudaError(f"no CUDA device: {LIBRARY}, which NVIDIA's driver installs, is not there") from None
+        raise CudaError(f"no CUDA device: {LIBRARY} was not found; install NVIDIA's driver") from None
 
 
 class Card(NamedTuple):
@@ -126,14 +126,14 @@ class CudaDevice(Driver):
         self._module = self._ffi.new("CUmodule *")
         given = self._ffi.new("char[]", self.image)  # text ends in a zero byte
         if result := self._lib.cuModuleLoadData(self._module, given):
-            raise CudaError(f"{self.name} refuses the kernels: {self._words(result)}{self._advice()}")
+            raise CudaError(f"{self.name} cannot load the kernels: {self._words(result)}{self._advice()}")
         self._functions: dict[str, Any] = {}
 
     def allocate(self, size: int) -> int:
         """The address of so many zeroed bytes."""
         self._enter()
         address = self._ffi.new("CUdeviceptr *")
-        self._check(self._lib.cuMemAlloc_v2(address, size), f"no {size:,} bytes of the card's memory")
+        self._check(self._lib.cuMemAlloc_v2(address, size), f"cannot allocate {size:,} bytes of GPU memory")
         self._check(self._lib.cuMemsetD8_v2(address[0], 0, size))
         return int(address[0])
 
@@ -179,6 +179,6 @@ class CudaDevice(Driver):
         release = "{}.{}".format(*known)
         other = f", or run `pip install '{WHEEL}=={release}.*'`" if compiler[0] == known[0] else ""
         return (
-            f". The driver knows CUDA {release}, and the compiler NVRTC is of {compiler[0]}.{compiler[1]}: install a "
-            f"driver for that release or a newer one{other}"
+            f". The driver supports CUDA {release}, but NVRTC is version {compiler[0]}.{compiler[1]}: install a "
+            f"driver for that version or a newer one{other}"
         )

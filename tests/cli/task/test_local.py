@@ -124,7 +124,7 @@ def test_noise_is_measured_in_any_segment_at_each_precision(compiled: tuple[Path
         assert 0 < first["noise"] != later["noise"] > 0
         assert 0 < first["off"] != later["off"] > 0
     late = CliRunner().invoke(command, ["tolerance", str(compiled[0]), "--after", "6"])
-    assert "the training has 6 steps: there is no segment after 6" in str(late.exception)
+    assert "has only 6 steps" in str(late.exception)
 
 
 @pytest.mark.extended

@@ -70,7 +70,7 @@ def test_a_task_is_submitted_for_the_members_of_a_group(tmp_path: Path, monkeypa
         kept.unlink()
         assert "Its keys are in" in ask(task, "keys", found["task"], "--suri", "//Bob", *url)
         assert kept.read_text() == keys
-        assert "is not one" in ask(task, "keys", found["task"], "--suri", "//Charlie", *url)
+        assert "allowlist" in ask(task, "keys", found["task"], "--suri", "//Charlie", *url)
         changed = ask(task, "keys", found["task"], "--suri", "//Alice", "--without", dave, *url)
         assert "1 workers can read what is stored from now on" in changed
         assert kept.read_text().startswith(keys)

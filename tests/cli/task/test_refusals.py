@@ -49,14 +49,14 @@ def line_of(path: Path, words: str) -> int:
 
 
 REFUSALS = {
-    "a dynamic shape": ("h = h + h[h.sum(1) > 0].std(0)", "std of what a mask selects", "depends on the data"),
+    "a dynamic shape": ("h = h + h[h.sum(1) > 0].std(0)", "std of a masked selection", "depends on the data"),
     "a branch on data": ("h = h * 2 if h.sum() > 0 else h", "a branch or shape", "depends on the data"),
     "a number read from data": ("h = h * h.mean().item()", "aten._local_scalar_dense", "depends on the data"),
-    "an operator without a definition": ("h = h.abs().i0()", "aten.i0.default", "no exact definition"),
-    "a tensor of an earlier call": (
-        "h = h + getattr(self, 'last', h); self.last = h", "a tensor of an earlier call", "use register_buffer",
+    "an operator without a definition": ("h = h.abs().i0()", "aten.i0.default", "not supported"),
+    "an earlier call": (
+        "h = h + getattr(self, 'last', h); self.last = h", "an earlier call", "use register_buffer",
     ),
-    "another precision": ("h = h.double().float()", "aten._to_copy.default", "no tensors of torch.float64"),
+    "another precision": ("h = h.double().float()", "aten._to_copy.default", "torch.float64"),
     "an absurd size": ("h = h + h.repeat(10**5, 10**5).sum()", "aten.repeat.default", "1,600,000,000,000 bytes"),
 }  # fmt: skip
 
@@ -81,7 +81,7 @@ def test_what_a_forward_pass_may_not_do_is_refused_by_name_and_line(name: str, t
     ("options", "words"),
     [
         ({"loss": "found = torch.special.bessel_j0(found.detach()) + found"}, "aten.special_bessel_j0.default at"),
-        ({"more": ".double()"}, "model.first.weight is torch.float64; state tensors are float32"),
+        ({"more": ".double()"}, "model.first.weight is torch.float64"),
         ({"more": "; model.extra = nn.Parameter(torch.zeros(1).expand(10**12))"}, "not enough memory on this machine"),
     ],
 )

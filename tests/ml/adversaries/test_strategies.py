@@ -56,7 +56,7 @@ def test_a_subclass_with_a_strategy_stays_that_subclass(tmp_path: Path) -> None:
 
 def test_a_session_takes_the_released_arguments_for_silence(tmp_path: Path) -> None:
     session = open_session(tmp_path, silent_at="accept", garble=garble)
-    with pytest.raises(KeptSilent, match="where it should accept"):
+    with pytest.raises(KeptSilent, match="stage accept"):
         session.call("tasks", tasks.Accept(bytes(32)))
     assert isinstance(session.chain, mock.Mock)
     assert not session.chain.mock_calls

@@ -39,11 +39,11 @@ def test_a_file_and_its_objects_compile_to_the_same_task(tmp_path: Path) -> None
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"steps": -1}, "-1 steps: 1 to"),
-        ({"batch_size": 65}, "batches of 65 from 64 samples: use at most 64"),
-        ({"clip_norm": 0}, "CLIP_NORM is 0"),
-        ({"mapped": "yes"}, "MAPPED is 'yes'"),
-        ({"trainer": CustomStep(print, ()), "features": 1}, "FEATURES is for files without a step function"),
+        ({"steps": -1}, "steps .* got -1"),
+        ({"batch_size": 65}, "batch size 65 .* at most 64"),
+        ({"clip_norm": 0}, "CLIP_NORM .* got 0"),
+        ({"mapped": "yes"}, "MAPPED .* 'yes'"),
+        ({"trainer": CustomStep(print, ()), "features": 1}, "FEATURES cannot be combined"),
     ],
 )
 def test_a_config_refuses_values_that_do_not_fit(changes: dict[str, Any], reason: str) -> None:
@@ -54,7 +54,7 @@ def test_a_config_refuses_values_that_do_not_fit(changes: dict[str, Any], reason
 def test_objects_in_the_wrong_order_are_named() -> None:
     model = nn.Linear(2, 2)
     wrong: Any = (model, optim.SGD(model.parameters()), nn.MSELoss(), None)
-    with pytest.raises(TaskFileError, match=r"are \(Linear, SGD, MSELoss\); they must be \(model, loss"):
+    with pytest.raises(TaskFileError, match=r"got \(Linear, SGD, MSELoss\)"):
         from_objects(*wrong)
 
 

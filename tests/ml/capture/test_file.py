@@ -85,7 +85,7 @@ def test_a_schedule_that_follows_from_the_files_steps_is_stretched_to_others(
 @pytest.mark.parametrize(
     ("scheduler", "words"),
     [
-        ("ReduceLROnPlateau(optimizer)", "ReduceLROnPlateau is no schedule that is known in advance"),
+        ("ReduceLROnPlateau(optimizer)", "ReduceLROnPlateau is not a schedule"),
     ],
 )
 def test_a_schedule_that_is_no_table_of_rates_is_refused(
@@ -98,11 +98,11 @@ def test_a_schedule_that_is_no_table_of_rates_is_refused(
     ("text", "words"),
     [
         (DATA, "no function build()"),
-        (DATA + "STEPS = 0" + BUILD, "STEPS is 0; it must be a whole number"),
-        (DATA + "STEPS = 'many'" + BUILD, "STEPS is 'many'"),
-        (DATA + "BATCH_SIZE = 2.5" + BUILD, "BATCH_SIZE is 2.5"),
-        (DATA + "BATCH_SIZE = 31" + BUILD, "batches of 31 from 30 samples"),
-        (DATA + "STEPS = 2**40" + BUILD, "1099511627776 steps: 1 to"),
+        (DATA + "STEPS = 0" + BUILD, "STEPS must be a positive integer"),
+        (DATA + "STEPS = 'many'" + BUILD, "STEPS must be a positive integer, got 'many'"),
+        (DATA + "BATCH_SIZE = 2.5" + BUILD, "BATCH_SIZE must be a positive integer, got 2.5"),
+        (DATA + "BATCH_SIZE = 31" + BUILD, "batch size 31"),
+        (DATA + "STEPS = 2**40" + BUILD, "got 1099511627776"),
         (DATA + "LEARNING_RATES = [0.1]" + BUILD, "1 rates for 5 steps"),
         (DATA + "LEARNING_RATES = [(0.1, 0.2)] * 5" + BUILD, "2 learning rates for 1 parameter groups"),
         (DATA + "LEARNING_RATES = ['fast'] * 5" + BUILD, "LEARNING_RATES must be a sequence of numbers"),
@@ -110,12 +110,12 @@ def test_a_schedule_that_is_no_table_of_rates_is_refused(
         (
             DATA + "def build():\n    pair = nn.Linear(6, 3), nn.Linear(3, 6)\n"
             "    return pair, nn.MSELoss(), [optim.SGD(model.parameters()) for model in pair]",
-            "function step beside build()",
+            "define a step() function",
         ),
         (DATA + "DATA = 'no-such-folder'" + BUILD, "there is no file or folder"),
         (DATA + "DATA = 7" + BUILD, "DATA is int"),
-        (DATA + "import sys; sys.exit(0)" + BUILD, "ended Python by itself (exit code 0)"),
-        (DATA.replace("x[30:]", "x[31:]") + BUILD, "fields of different length"),
+        (DATA + "import sys; sys.exit(0)" + BUILD, "exited (exit code 0)"),
+        (DATA.replace("x[30:]", "x[31:]") + BUILD, "same number of samples"),
     ],
 )
 def test_what_is_missing_or_wrong_is_said(

@@ -44,4 +44,4 @@ def test_the_reason_of_a_failure_is_told_from_what_libraries_print() -> None:
     assert find_reason(1, f"{printed}{ended.value}\n") == "no function build()"
     assert "memory" in find_reason(-9, printed)
     assert find_reason(1, "ModuleNotFoundError: no module torch\n") == "ModuleNotFoundError: no module torch"
-    assert find_reason(3, "") == "the capture ended with exit code 3"
+    assert find_reason(3, "") == "the capture process failed with exit code 3"

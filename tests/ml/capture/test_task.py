@@ -227,7 +227,7 @@ def test_optimizers_without_a_definition_are_refused() -> None:
     model = perceptron()
     for optimizer, word in (
         (torch.optim.LBFGS(model.parameters()), "LBFGS"),
-        (torch.optim.SGD([nn.Parameter(torch.zeros(1))], lr=0.1), "no parameter of the model"),
+        (torch.optim.SGD([nn.Parameter(torch.zeros(1))], lr=0.1), "none of the model's parameters"),
     ):
         with pytest.raises(UnsupportedOptimizer, match=word):
             capture_task(model, nn.CrossEntropyLoss(), optimizer, FIELDS, batch_size=4, steps=1)

@@ -148,7 +148,7 @@ def test_a_card_gives_the_committed_digest() -> None:
 
 def test_what_the_driver_reports_is_an_error_in_words() -> None:
     device = host_backend().device
-    with pytest.raises(driver.CudaError, match="no 0 bytes of the card's memory: invalid argument"):
+    with pytest.raises(driver.CudaError, match="cannot allocate 0 bytes of GPU memory: invalid argument"):
         device.allocate(0)
     with pytest.raises(driver.CudaError, match="solvent_nothing: named symbol not found"):
         device.launch(launches.Launch("solvent_nothing", 1), 0, 0)
@@ -184,8 +184,8 @@ def test_a_compiler_knows_what_it_compiles_for() -> None:
 @pytest.mark.parametrize(
     ("release", "advice"),
     [
-        ((12, 9), r"driver knows CUDA 12.4, .* 12.9: install a driver .*, or run `pip install '.*-cu12==12.4.\*'`$"),
-        ((13, 1), r"driver knows CUDA 12.4, .* 13.1: install a driver for that release or a newer one$"),
+        ((12, 9), r"driver supports CUDA 12.4, .* 12.9: install a driver .*, or run `pip install '.*-cu12==12.4.\*'`$"),
+        ((13, 1), r"driver supports CUDA 12.4, .* 13.1: install a driver for that version or a newer one$"),
         ((12, 4), r"unsupported toolchain.$"),
     ],
 )
@@ -194,5 +194,5 @@ def test_a_driver_that_refuses_newer_ptx_is_named_with_what_helps(
 ) -> None:
     monkeypatch.setattr(driver, "version", lambda: release)
     open_host(b".version 8.4")
-    with pytest.raises(driver.CudaError, match="sm_86 refuses the kernels: .*" + advice):
+    with pytest.raises(driver.CudaError, match="sm_86 cannot load the kernels: .*" + advice):
         open_host(b".version 8.8")

@@ -128,9 +128,9 @@ def test_a_patch_sees_every_value_in_order_and_changes_what_follows() -> None:
 def test_inputs_of_another_type_are_refused_by_name() -> None:
     checked = program([node("neg", 0)], {"t0": 2, "t1": 1}, {})
     executor, job = Executor(checked), job_of(checked)
-    with pytest.raises(ExecutorError, match="reads state t1, which is not given"):
+    with pytest.raises(ExecutorError, match="needs state t1"):
         executor.run_step({"t0": tensors()["t0"]}, job, 0, {}, ())
-    with pytest.raises(ExecutorError, match=r"state t0 is float64\[3, 5\], the program reads float32\[3, 5\]"):
+    with pytest.raises(ExecutorError, match=r"state t0 is float64\[3, 5\], .* float32\[3, 5\]"):
         executor.run_step({**tensors(), "t0": np.zeros(SHAPE)}, job, 0, {}, ())
 
 

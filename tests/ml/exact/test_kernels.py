@@ -190,7 +190,7 @@ def test_the_self_test_covers_every_kernel() -> None:
 def test_a_kernel_that_computes_other_bits_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(selftest, "DIGEST", "00" * 16)
     monkeypatch.setattr(selftest, "_passed", set())
-    with pytest.raises(KernelMismatch, match="other bits than the definition"):
+    with pytest.raises(KernelMismatch, match="not bit-exact"):
         Executor(one_operator("neg", (), [np.zeros(1, np.float32)]))
 
 

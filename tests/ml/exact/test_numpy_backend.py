@@ -44,7 +44,7 @@ def test_long_products_are_summed_in_blocks_as_the_kernels_do() -> None:
 def test_without_compiled_kernels_numpy_computes_and_says_how_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delitem(sys.modules, "solvent.ml.exact.kernels")
     monkeypatch.setitem(sys.modules, "solvent.ml.exact._kernels", None)
-    with pytest.warns(RuntimeWarning, match=r"C compiler .* NumPy computes the same bits, .* times more slowly"):
+    with pytest.warns(RuntimeWarning, match=r"C compiler .* NumPy, .* times more slowly"):
         assert open_backend().name == "numpy"
 
 

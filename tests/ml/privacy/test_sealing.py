@@ -54,7 +54,7 @@ def test_a_file_that_was_changed_cut_off_or_put_in_another_order_does_not_open()
     ):
         with pytest.raises(ArtifactError):
             b"".join(unseal((OLD,), wrong))
-    with pytest.raises(ArtifactError, match="none of 2 keys"):
+    with pytest.raises(ArtifactError, match="any of 2 keys"):
         b"".join(unseal((NEW, OTHER), sealed))
 
 
@@ -64,9 +64,9 @@ def test_only_readers_open_the_keys_of_a_task() -> None:
     submitter, reader, stranger = map(public_key, seeds)
     readers = Readers(submitter, "", seal_keys(keys, (submitter, reader)), (), public_keys(keys))
     assert [open_keys(readers, seed) for seed in seeds[:2]] == [keys, keys]
-    with pytest.raises(ArtifactError, match="is not one"):
+    with pytest.raises(ArtifactError, match="allowlist"):
         open_keys(readers, seeds[2])
-    with pytest.raises(ArtifactError, match="not those of the task"):
+    with pytest.raises(ArtifactError, match="do not match"):
         open_keys(replace(readers, publics=(submitter,)), seeds[0])
     with pytest.raises(NotForThisKey, match="no public key"):
         seal_keys(keys, (bytes([2]) + bytes(31),))

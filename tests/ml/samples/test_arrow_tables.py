@@ -94,7 +94,7 @@ def test_every_number_type_keeps_its_values(name: str, column: Any, tmp_path: Pa
     frame = FRAME.assign(**{name: column})
     frame.to_parquet(tmp_path / "t.parquet")
     if name == "price" and frame.price.astype(float).max() > 2**31:
-        with pytest.raises(DataMalformed, match="integers go from"):
+        with pytest.raises(DataMalformed, match="integers must be between"):
             read(tmp_path, "t.parquet")
         return
     assert_same(read(tmp_path, "t.parquet"), pd.read_parquet(tmp_path / "t.parquet"))
@@ -108,13 +108,13 @@ def test_every_number_type_keeps_its_values(name: str, column: Any, tmp_path: Pa
         (pd.array([True, False, None] * 2, "boolean"), r"a\[2\] is .*fill"),
         ([Decimal(1), Decimal(2), None] * 2, r"a\[2\] is .*fill"),
         (np.arange(6) + 1_700_000_000, "subtract the smallest"),
-        (np.arange(6) + 2**60, "float32 cannot tell apart"),
-        (np.arange(6, dtype=np.uint64) + 2**63, "float32 cannot tell apart"),
-        (pd.date_range("2024-01-01", periods=6), "Turn times into numbers"),
+        (np.arange(6) + 2**60, "float32 cannot distinguish"),
+        (np.arange(6, dtype=np.uint64) + 2**63, "float32 cannot distinguish"),
+        (pd.date_range("2024-01-01", periods=6), "Convert times"),
         (pd.date_range("2024-01-01", periods=6, tz="UTC"), "numbers"),
         (pd.period_range("2024-01", periods=6, freq="M"), "numbers"),
-        (pd.to_timedelta(range(6), "s"), "Turn times into numbers"),
-        ([b"ab"] * 6, "a model reads numbers"),
+        (pd.to_timedelta(range(6), "s"), "Convert times"),
+        ([b"ab"] * 6, "is not a number"),
         ([[1, 2], [3]] * 3, "pad all rows"),
         ([[1, 2], [3, None]] * 3, "fill"),
         ([[1, 2], None] * 3, "fill|pad"),
@@ -131,7 +131,7 @@ def test_what_float32_cannot_hold_is_refused(column: Any, words: str, tmp_path: 
 @pytest.mark.parametrize("first", [10**15, 2**60])
 def test_large_integers_in_csv_are_not_merged(first: int, tmp_path: Path) -> None:
     FRAME.assign(a=np.arange(6) + first).to_csv(tmp_path / "t.csv")
-    with pytest.raises(DataMalformed, match="float32 cannot tell apart"):
+    with pytest.raises(DataMalformed, match="float32 cannot distinguish"):
         read(tmp_path, "t.csv")
 
 
@@ -155,7 +155,7 @@ def test_nested_columns_keep_their_shape(tmp_path: Path) -> None:
         "fixed": cube[:, 0].tolist(),
         "label": [1, 0] * 3,
     }
-    assert "left out ('words', 'nothing')" in data.note
+    assert "ignored ('words', 'nothing')" in data.note
 
 
 def test_json_lines_are_a_table(tmp_path: Path) -> None:

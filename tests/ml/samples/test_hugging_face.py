@@ -91,7 +91,7 @@ def test_palettes_and_mixed_modes_become_rgb_but_a_mask_keeps_its_indices(
     ("columns", "words"),
     [
         ({"x": [[1.7e9], [1.7e9 + 1]]}, "subtract the smallest"),
-        ({"x": [2**40, 1]}, "integers go from"),
+        ({"x": [2**40, 1]}, "integers must be between"),
         ({"x": [1, None]}, r"x\[1\] is nan: fill"),
         ({"x": [[1], [None]]}, r"x\[1, 0\] is empty"),
         ({"x": [[1], [1, 2]]}, r"x\[0\] has length 1 and x\[1\] has 2"),
@@ -112,7 +112,7 @@ def test_streams_and_missing_labels_are_refused(hub: Any, tmp_path: Path) -> Non
     for source in (data.to_iterable_dataset(), hub.IterableDatasetDict(train=data.to_iterable_dataset())):
         with pytest.raises(DataMalformed, match="is a stream"):
             load_data(source, tmp_path)
-    with pytest.raises(DataMalformed, match="the splits are a, b, and none is called train"):
+    with pytest.raises(DataMalformed, match=r"\(a, b\) is called train"):
         load_data(hub.DatasetDict(a=data, b=data), tmp_path)
 
 

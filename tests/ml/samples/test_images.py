@@ -40,14 +40,14 @@ def test_a_folder_of_its_own_is_the_test_set(tmp_path: Path) -> None:
     train, test = load_data(tmp_path, tmp_path)
     assert (train.fields["label"].tolist(), test.fields["label"].tolist()) == ([0, 0, 1], [1])
     write(tmp_path / "val" / "c", [4])
-    with pytest.raises(DataMalformed, match="a class 'c', which the training images lack"):
+    with pytest.raises(DataMalformed, match="class 'c' that is missing"):
         load_data(tmp_path, tmp_path)
 
 
 def test_pictures_that_do_not_fit_are_named(tmp_path: Path) -> None:
     write(tmp_path / "a", [1])
     write(tmp_path / "b", [1], size=(6, 4))
-    with pytest.raises(DataMalformed, match=r"b/0.png has 6 x 4 pixels, and .*a/0.png 5 x 4"):
+    with pytest.raises(DataMalformed, match=r"b/0.png has 6 x 4 pixels, .*a/0.png has 5 x 4"):
         load_data(tmp_path, tmp_path)
     (tmp_path / "b" / "0.png").write_bytes(b"no picture")
     with pytest.raises(DataMalformed, match=r"b/0.png is not a readable image"):
@@ -219,5 +219,5 @@ def test_metadata_that_repeats_the_class_folders_changes_nothing(tmp_path: Path)
 def test_a_table_of_file_names_is_told_how_to_label_images(tmp_path: Path) -> None:
     write(tmp_path / "images", [1, 2])
     (tmp_path / "labels.csv").write_text("file,label\n0.png,a\n1.png,b\n")
-    with pytest.raises(DataMalformed, match=r"labels.csv has no numbers .* call it metadata.csv"):
+    with pytest.raises(DataMalformed, match=r"labels.csv has no numeric .* metadata.csv"):
         load_data(tmp_path, tmp_path)

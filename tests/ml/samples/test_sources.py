@@ -138,21 +138,21 @@ class Stream(IterableDataset[Any]):
     ("data", "words"),
     [
         (Samples(lambda row: (torch.rand(3), 1)), r"input\[0\] differs each time it is read"),
-        (Samples(lambda row: (np.zeros(3 + (row == 5)), 1)), r"input\[5\] has shape \[4\], and the first sample \[3\]"),
-        (Samples(lambda row: (1.0, 0 if row < 6 else 0.5)), r"target\[6\] is float64, and the first sample int64"),
-        (Samples(lambda row: (1.0,) * (2 + (row == 4))), r"sample 4 has input1, input2, target, and the first one"),
+        (Samples(lambda row: (np.zeros(3 + (row == 5)), 1)), r"input\[5\] has shape \[4\], .* \[3\]"),
+        (Samples(lambda row: (1.0, 0 if row < 6 else 0.5)), r"target\[6\] is float64, .* int64"),
+        (Samples(lambda row: (1.0,) * (2 + (row == 4))), r"sample 4 .* input1, input2, target, but"),
         (TensorDataset(*PAIR) + Noisy(*PAIR), r"input\[8\] differs each time"),
         (Noisy(*PAIR), r"input\[0\] differs each time"),
         (DataLoader(list(X), collate_fn=lambda rows: rows - np.mean(rows, 0)), "depends on the other samples"),
         (Stream(), "Stream is a stream"),
         (DataLoader(TensorDataset(*PAIR), sampler=WeightedRandomSampler([1.0] * 8, 4)), "WeightedRandomSampler"),
-        (DataLoader(TensorDataset(*PAIR), collate_fn=len), "a sample is int"),
-        (DataLoader(TEXTS, collate_fn=lambda texts: pad_sequence(texts)), r"input of shape \[2, 1\] from 1 samples"),
-        ({"x": [[1, 2], [3]], "y": [0, 1]}, "parts of unlike lengths: bring all to one length"),
-        ({"x": X, "y": Y[:7]}, "fields of different length"),
-        ({"x": X, "y": 3}, "y is one number"),
-        ({"gr\u00f6\u00dfe": X, "y": Y}, "call it by 1 to 128 printable ASCII"),
-        (({"x": X}, {"x": X[:, :2]}), r"the training samples have x f32\[3\], and the test samples x f32\[2\]"),
+        (DataLoader(TensorDataset(*PAIR), collate_fn=len), "a sample .* got int"),
+        (DataLoader(TEXTS, collate_fn=lambda texts: pad_sequence(texts)), r"input of shape \[2, 1\] for 1 samples"),
+        ({"x": [[1, 2], [3]], "y": [0, 1]}, "different lengths"),
+        ({"x": X, "y": Y[:7]}, "same number of samples"),
+        ({"x": X, "y": 3}, "y is a scalar"),
+        ({"gr\u00f6\u00dfe": X, "y": Y}, "1 to 128 printable ASCII"),
+        (({"x": X}, {"x": X[:, :2]}), r"the training samples have x f32\[3\], .* x f32\[2\]"),
     ],
 )
 def test_samples_that_cannot_be_kept_are_named(data: Any, words: str, tmp_path: Path) -> None:
@@ -164,7 +164,7 @@ def test_a_path_without_data_is_told(tmp_path: Path) -> None:
     with pytest.raises(DataMissing, match="there is no file or folder"):
         load_data("pictures", tmp_path)
     (tmp_path / "pictures").mkdir()
-    with pytest.raises(DataMissing, match="pictures holds no data: put tables there, or a subfolder"):
+    with pytest.raises(DataMissing, match="pictures holds no data"):
         load_data("pictures", tmp_path)
 
 

@@ -107,17 +107,17 @@ def test_text_of_western_windows_is_read(tmp_path: Path) -> None:
         (CLEAN.replace("4.9", "about 5"), r"line 3 of .*: 'length' is 'about 5', while other rows have numbers"),
         (TITLE + CLEAN.replace("4.9", ""), "line 5 of .*: 'length' is empty"),
         (CLEAN.replace("4.9", "nan"), "'length' is 'nan'"),
-        (CLEAN.replace("4.9,", ""), r"line 3 of .* has 4 cells, and the table 5"),
-        (CLEAN.replace(",setosa", ",SETOSA", 1), "species has 'SETOSA' and 'setosa': spell a class in one way"),
+        (CLEAN.replace("4.9,", ""), r"line 3 of .* has 4 cells, .* 5 columns"),
+        (CLEAN.replace(",setosa", ",SETOSA", 1), "species .* 'SETOSA' and 'setosa'"),
         (CLEAN.replace(",setosa", ",", 1), r"species\[0\] is empty: fill"),
         (CLEAN.replace("width", "length"), "two columns called 'length'"),
-        ("a;b\n1.250;1\n1.300;2\n", "line 2 of .*: is 1.250 a fraction, or are its thousands marked off"),
-        (CLEAN + "23.4,12.9,5732,1272,all\n", "the last row of .* has the sums of 'length' and 'width'"),
+        ("a;b\n1.250;1\n1.300;2\n", "line 2 of .*: 1.250 is ambiguous"),
+        (CLEAN + "23.4,12.9,5732,1272,all\n", "the last row of .* holds the sums of 'length' and 'width'"),
         ("a,b\n$1,0\n£2,1\n", "line 3 of .*use one currency"),
         ("a,b\n" + "".join(f"1,{row} kg\n" for row in range(12)), "b has amounts as text, such as '0 kg'"),
         ("a,b\n", "column names on line 1, and no rows"),
-        ("", "holds no table"),
-        ("hello\nworld\n", "holds no table"),
+        ("", "is not a table"),
+        ("hello\nworld\n", "is not a table"),
     ],
 )
 def test_the_cell_in_the_way_is_named(text: str, words: str, tmp_path: Path) -> None:
@@ -144,8 +144,8 @@ def test_a_data_frame_is_a_table(frame: Any, tmp_path: Path) -> None:
     [
         (FRAME.assign(a=[1, None, 3]), r"a\[1\] is nan: fill"),
         (FRAME.assign(a=pd.array([1, None, 3], "Int64")), r"a\[1\] is .*: fill"),
-        (FRAME.assign(a=pd.to_datetime(["2024-01-01"] * 3)), "Turn times into numbers"),
-        (FRAME[["label"]], "one more are needed"),
+        (FRAME.assign(a=pd.to_datetime(["2024-01-01"] * 3)), "Convert times"),
+        (FRAME[["label"]], "at least one input column"),
     ],
 )
 def test_a_frame_with_something_else_than_numbers_is_refused(frame: Any, words: str, tmp_path: Path) -> None:
@@ -165,7 +165,7 @@ def test_a_parquet_file_with_lists_has_a_field_for_each(tmp_path: Path) -> None:
 
 def test_without_its_library_a_parquet_file_names_the_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "t.parquet").write_bytes(b"PAR1")
-    with pytest.raises(DataMalformed, match="no parquet file that can be read"):
+    with pytest.raises(DataMalformed, match="not a readable parquet file"):
         load_data("t.parquet", tmp_path)
     monkeypatch.setitem(sys.modules, "pyarrow", None)
     with pytest.raises(DataMissing, match="pip install pyarrow"):
@@ -192,7 +192,7 @@ def test_columns_of_text_are_left_out_and_named(tmp_path: Path) -> None:
     (tmp_path / "t.csv").write_text("name,size,street,sold\nA,1,Mill Lane,yes\nB,2,High Street,no\n")
     data = read(tmp_path / "t.csv")
     assert data.fields["features"].tolist() == [[1], [2]]
-    left_out = "; text is left out ('name', 'street'): number it to use it"
+    left_out = "; text columns are ignored ('name', 'street'): encode them as numbers to use them"
     assert data.note == "the target is 'sold' (0 no, 1 yes)" + left_out
 
 
@@ -233,7 +233,7 @@ def test_two_files_are_the_training_and_the_test_samples(tmp_path: Path) -> None
     train, test = load_data(("a.csv", "b.csv"), tmp_path)
     assert train.fields["sold"].tolist() == [1, 0]
     assert test.fields["sold"].tolist() == [1]
-    with pytest.raises(DataMissing, match="is no table: name one folder"):
+    with pytest.raises(DataMissing, match="is not a table: pass one folder"):
         load_data(("a.csv", "pictures"), tmp_path)
 
 
@@ -265,8 +265,8 @@ def test_a_file_without_column_names_has_forms_too(text: str, tmp_path: Path) ->
     ("text", "words"),
     [
         ("n/a,3.5,0\n0.75,2.5,1\n0.5,1.5,1\n", "line 1 of .*'column1' is 'n/a'"),
-        ("size,kind,remarks\n1,a,checked\n2,b,checked\n", "'remarks', says 'checked' only: name the one to learn"),
-        ("size,kind\n1,a\n2,a\0\n3,b\n", "spell a class in one way"),
+        ("size,kind,remarks\n1,a,checked\n2,b,checked\n", "'remarks', has only the value 'checked'"),
+        ("size,kind\n1,a\n2,a\0\n3,b\n", "one spelling per class"),
     ],
 )
 def test_what_would_be_taken_for_names_or_classes_by_mistake_is_refused(text: str, words: str, tmp_path: Path) -> None:

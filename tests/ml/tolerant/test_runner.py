@@ -134,7 +134,7 @@ def test_what_does_not_fit_is_refused() -> None:
     with pytest.raises(ExecutorError, match="precision 'fp8' is not one of fp32, tf32, bf16"):
         TorchRunner(task.checked, task.job, task.inputs, "fp8")
     runner = TorchRunner(task.checked, task.job, task.inputs, "fp32")
-    with pytest.raises(ExecutorError, match=r"reads state model\.1\.bias, a f32\[24\], which is not given"):
+    with pytest.raises(ExecutorError, match=r"state model\.1\.bias of type f32\[24\]"):
         runner.load({})
 
 
@@ -144,11 +144,11 @@ def test_a_graphics_card_that_cannot_do_a_precision_is_refused_with_what_it_take
     torch.manual_seed(3)
     task = perceptron()
     monkeypatch.setattr(torch.cuda, "is_available", lambda: False)
-    with pytest.raises(DeviceMissing, match="finds no graphics card"):
+    with pytest.raises(DeviceMissing, match="finds no GPU"):
         TorchRunner(task.checked, task.job, task.inputs, "tf32", "cuda")
     monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
     monkeypatch.setattr(torch.cuda, "get_device_capability", lambda: (7, 5))
     monkeypatch.setattr(torch.cuda, "get_device_name", lambda: "Tesla T4")
     for precision in ("tf32", "bf16"):
-        with pytest.raises(DeviceMissing, match=f"Tesla T4 does not multiply {precision}: .* 8.0, and it has 7.5"):
+        with pytest.raises(DeviceMissing, match=f"Tesla T4 does not support {precision} .* 8.0, .* 7.5"):
             TorchRunner(task.checked, task.job, task.inputs, precision, "cuda")

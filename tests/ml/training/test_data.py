@@ -58,7 +58,7 @@ def test_the_packaged_digits_have_the_roots_that_released_tasks_commit_to() -> N
 
 
 def test_a_folder_without_data_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(DataMissing, match="holds no data: put tables there"):
+    with pytest.raises(DataMissing, match="holds no data"):
         load_mnist(tmp_path)
 
 
@@ -92,7 +92,7 @@ def test_a_damaged_idx_file_is_refused(tmp_path: Path, data: bytes) -> None:
 
 
 def test_fields_must_agree_in_length_and_have_a_tensor_dtype() -> None:
-    with pytest.raises(DataMalformed, match="different length"):
+    with pytest.raises(DataMalformed, match="same number of samples"):
         Dataset({"a": np.zeros(3, np.float32), "b": np.zeros(4, np.float32)})
     with pytest.raises(DataMalformed, match="'a' is float64"):
         Dataset({"a": np.zeros(3)})
@@ -134,7 +134,7 @@ def test_batches_run_across_the_ends_of_epochs() -> None:
 
 def test_inputs_that_do_not_fit_the_job_are_refused() -> None:
     data = tiny()
-    with pytest.raises(ExecutorError, match="has 9 samples, the job 10"):
+    with pytest.raises(ExecutorError, match=r"has 9 samples, .* 10"):
         JobInputs(job_over(data, 4), tiny(9).fields, np.zeros((4, 1), np.float32))
     with pytest.raises(ExecutorError, match="scalar table"):
         JobInputs(job_over(data, 4), data.fields, np.zeros((3, 1), np.float32))

@@ -71,7 +71,7 @@ def test_nothing_is_fetched_for_a_file_that_lists_other_tensors(listed: Sequence
 
 @pytest.mark.parametrize("shape", [(0, 2**62, 2**62), (1,) * 70 + (256,)])
 def test_a_shape_that_no_array_can_have_is_refused(shape: tuple[int, ...]) -> None:
-    with pytest.raises(ArtifactError, match="no program"):
+    with pytest.raises(ArtifactError, match="invalid dtype or shape"):
         read_state(lean_file([replace(FIRST, shape=shape)]), ROOT, never, LAYOUT)
 
 
@@ -84,7 +84,7 @@ def test_a_result_is_fetched_by_its_roots_wherever_its_solver_says_that_they_lie
 def test_an_end_that_nobody_has_audited_must_have_the_tensors_of_its_task() -> None:
     """Its root is whatever its solver says."""
     more = (*LISTED, replace(FIRST, name="third"))
-    with pytest.raises(ArtifactError, match="not expected"):
+    with pytest.raises(ArtifactError, match="unexpected"):
         read_hashed(lean_file(more), compute_state_root(OWN | FROZEN | {"third": FROZEN["first"]}), never, LAYOUT)
 
 

@@ -55,9 +55,9 @@ def test_a_manifest_of_another_task_or_with_other_roots_is_refused(store: Checkp
     blobs = DirectChain()
     manifest = upload_proof(blobs, b"", TASK, SPEC, store)
     root, roots = upload_manifest(blobs, b"", manifest), [one.root for one in manifest.states]
-    with pytest.raises(ArtifactError, match="other checkpoints"):
+    with pytest.raises(ArtifactError, match="does not match the checkpoints"):
         fetch_manifest(blobs, root, b"u" * 32, SPEC, roots)
-    with pytest.raises(ArtifactError, match="other checkpoints"):
+    with pytest.raises(ArtifactError, match="does not match the checkpoints"):
         fetch_manifest(blobs, root, TASK, SPEC, [*roots[:-1], bytes(32)])
 
 

@@ -48,7 +48,7 @@ def test_a_file_that_is_written_piece_by_piece_is_the_same_and_stays_on_the_disk
     assert all(np.array_equal(found[name], array) for name, array in tensors.items())
     assert not found["weight"].flags.writeable
     for layout in (LAYOUT, layout_of(tensors | {"bias": np.zeros(3, np.float32)})):
-        with pytest.raises(ArtifactError, match=r"not expected|expected f32"):
+        with pytest.raises(ArtifactError, match=r"unexpected|expected f32"):
             map_tensors(tmp_path / "file", layout)
     (tmp_path / "file").write_bytes(encode_tensors(tensors)[:-1])
     with pytest.raises(ArtifactError, match="not a safetensors file"):

@@ -93,7 +93,7 @@ def test_a_model_exported_for_one_batch_size_is_trained_with_that_one(tmp_path: 
     path = exported(tmp_path, network(), 5)
     bundle = compile_archive(path, tmp_path / "out", samples, optimizer="sgd", momentum=0.9)
     assert (bundle.record.batch_size, bundle.record.evaluation_batch) == (5, 5)
-    with pytest.raises(ArchiveError, match="exported for batches of 5, not 6"):
+    with pytest.raises(ArchiveError, match="batch size 5, not 6"):
         compile_archive(path, tmp_path / "again", samples, batch_size=6)
 
 
@@ -163,7 +163,7 @@ def test_an_onnx_model_gives_the_operators_of_the_model_itself(tmp_path: Path, s
 
 @pytest.mark.parametrize(
     ("options", "words"),
-    [({"extra": "Cosh"}, "uses Cosh, which cannot be imported"), ({"opset": 12}, "opset 12; export")],
+    [({"extra": "Cosh"}, "operators: Cosh"), ({"opset": 12}, "opset 12; export")],
 )
 def test_what_an_onnx_model_may_not_have_is_named(tmp_path: Path, options: dict[str, Any], words: str) -> None:
     with pytest.raises(ArchiveError, match=words):
@@ -173,7 +173,7 @@ def test_what_an_onnx_model_may_not_have_is_named(tmp_path: Path, options: dict[
 @pytest.mark.parametrize("name", ["model.pt2", "model.onnx"])
 def test_a_damaged_archive_is_refused(tmp_path: Path, name: str) -> None:
     (tmp_path / name).write_bytes(b"PK\x03\x04 not much of an archive")
-    with pytest.raises(ArchiveError, match="is no"):
+    with pytest.raises(ArchiveError, match=r"is not an? "):
         open_archive(tmp_path / name)
 
 
@@ -184,11 +184,11 @@ def test_two_inputs_or_dynamic_sizes_are_refused(tmp_path: Path) -> None:
 
     path = tmp_path / "two.pt2"
     torch.export.save(torch.export.export(Sum(), (torch.zeros(3), torch.zeros(3))), path)
-    with pytest.raises(ArchiveError, match="reads 2 inputs"):
+    with pytest.raises(ArchiveError, match="has 2 inputs"):
         open_archive(path)
     longer = {1: torch.export.Dim("length", min=2)}
     torch.export.save(torch.export.export(nn.ReLU(), (torch.zeros(3, 5),), dynamic_shapes=(longer,)), path)
-    with pytest.raises(ArchiveError, match="only the batch may be dynamic"):
+    with pytest.raises(ArchiveError, match="dynamic shapes"):
         open_archive(path)
 
 

@@ -28,14 +28,14 @@ def test_a_constant_changes_all_that_is_made_of_it(tmp_path: Path) -> None:
     assert names["build"]() == (10, 20, str(file))
     assert (names["BATCH_SIZE"], names["RATES"]) == (4, [0, 0.5]), "one of two in a line"
     assert names["EPOCHS"] == 5, "what a file may leave out can be given all the same"
-    with pytest.raises(TaskFileError, match=r"assigns nothing to DEPTH; its constants are WIDTH, HALF, BATCH_SIZE"):
+    with pytest.raises(TaskFileError, match=r"DEPTH; .* WIDTH, HALF, BATCH_SIZE"):
         run_with(file, {"DEPTH": 3})
 
 
 def test_a_value_is_read_as_python_writes_it() -> None:
     found = read_figures(["lr=1e-3", "betas=(0.9, 0.5)", "nesterov=True", "TARGET=price"])
     assert found == {"lr": 0.001, "betas": (0.9, 0.5), "nesterov": True, "TARGET": "price"}
-    with pytest.raises(TaskFileError, match=r"'0\.1' is no NAME=VALUE"):
+    with pytest.raises(TaskFileError, match=r"NAME=VALUE.* '0\.1'"):
         read_figures(["0.1"])
 
 
@@ -45,11 +45,11 @@ def test_optimizers_and_schedulers_begin_with_the_option_that_was_chosen() -> No
         optimizer = optim.SGD(layer.parameters(), lr=0.1)
         schedule = optim.lr_scheduler.ConstantLR(optimizer, factor=0.5)
         assert schedule.get_last_lr() == [0.25]
-        with pytest.raises(TaskFileError, match="every group of parameters has its own 'lr'"):
+        with pytest.raises(TaskFileError, match="cannot override 'lr'"):
             optim.SGD([{"params": layer.parameters(), "lr": 0.3}], lr=0.1)
     with (
         choosing_options({"eps": 0.5}),
-        pytest.raises(TaskFileError, match="SGD has no option 'eps', but lr"),
+        pytest.raises(TaskFileError, match="SGD has no option 'eps'; its options are lr"),
     ):
         optim.SGD(layer.parameters(), lr=0.1)
     assert torch.optim.SGD(layer.parameters(), lr=0.1).defaults["lr"] == 0.1

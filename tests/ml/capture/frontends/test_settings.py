@@ -78,7 +78,7 @@ def test_a_name_with_two_readings_is_the_setting_until_the_file_decides(name: st
 def test_a_value_that_cannot_be_the_setting_is_the_users_own(name: str, value: Any) -> None:
     found, (warning,) = read(**{name: value})
     assert not found
-    assert "is read as your own" in warning
+    assert "as your own name" in warning
 
 
 def test_nothing_is_said_where_there_is_one_reading() -> None:

@@ -193,9 +193,9 @@ def test_integers_masks_and_bytes_are_brought_as_the_state_has_them() -> None:
     weights = describe_weights(check_program(task.init))
     assert weights == (3, 1200 * 9, ("linear.bias", "linear.weight"))
     model.large += 2**32
-    with pytest.raises(UnsupportedInitialiser, match="large holds integers beyond 32 bits"):
+    with pytest.raises(UnsupportedInitialiser, match=r"large .* 32 bits"):
         start(model)
-    with pytest.raises(UnsupportedInitialiser, match=r"is torch\.float16; .* return model\.float\(\)"):
+    with pytest.raises(UnsupportedInitialiser, match=r"is torch\.float16, .* return model\.float\(\)"):
         start(nn.Linear(40, 30).half())
 
 

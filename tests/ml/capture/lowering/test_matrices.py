@@ -62,5 +62,5 @@ def test_small_matrices_train_as_in_double_precision(name: str) -> None:
 @pytest.mark.extended
 def test_large_matrices_are_refused_with_the_bound() -> None:
     model = between(Apply(lambda x: x * torch.linalg.det(x.repeat(100, 100)[:100, :100])))
-    with pytest.raises(UnsupportedOperator, match="100 unknowns; up to 64"):
+    with pytest.raises(UnsupportedOperator, match=r"size 100 .* 64"):
         Double(model, nn.CrossEntropyLoss(), vectors()).train(STEPS)

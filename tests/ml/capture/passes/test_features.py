@@ -59,7 +59,7 @@ def write(tmp_path: Path, what: str, before: str = "") -> Path:
 def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path: Path, what: str) -> None:
     bundle = capture(write(tmp_path, what), tmp_path / "out")
     assert [(one.name, one.shape) for one in bundle.record.fields] == [("features of samples", (12,)), ("y", ())]
-    assert "The network sees 12 numbers for each sample" in bundle.comparison_note
+    assert "12 features per sample" in bundle.comparison_note
     assert "not encryption" in bundle.comparison_note
     _, state = run_locally(bundle, 1, 1, lambda *_: None)
     assert not any(name.startswith(("model.backbone", "model.0")) for name in state)
@@ -79,7 +79,7 @@ def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path:
     (bundle.folder / HOME_FILE).unlink()
     assert stays_at_home(bundle)
     assert not bundle.is_whole
-    with pytest.raises(ArtifactError, match=r"begins with a part that stayed at home, which lies in home\.safetensors"):
+    with pytest.raises(ArtifactError, match=r"ran locally, .* in home\.safetensors"):
         Trained(bytes(32), state, bundle).model()
     with pytest.raises(WrongRequest, match="the folder in which the task was compiled, and not its URL"):
         make_builder(Parts(), cast(Client, None), bundle.folder, USUAL, lambda *_: bundle)
@@ -90,10 +90,14 @@ def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path:
 @pytest.mark.parametrize(
     ("what", "before", "said"),
     [
-        ('"bakbone"', "", "FEATURES is 'bakbone'; it is the name of a module: backbone, head"),
-        ('"tail"\nSOLVENT_FEATURES = FEATURES', "", "FEATURES is 'tail'; it is the name of a module: backbone, head"),
-        ("9\nSOLVENT_FEATURES = 9", "", "FEATURES is 9; it is a number from 1 to 3, or the name of a module"),
-        ('"backbone"', "+ x[:, :2]", "forward does more with its input than to give it to 'backbone'"),
+        ('"bakbone"', "", "FEATURES is 'bakbone'; it must be the name of a module: backbone, head"),
+        (
+            '"tail"\nSOLVENT_FEATURES = FEATURES',
+            "",
+            "FEATURES is 'tail'; it must be the name of a module: backbone, head",
+        ),
+        ("9\nSOLVENT_FEATURES = 9", "", "FEATURES is 9; it must be a number from 1 to 3, or the name of a module"),
+        ('"backbone"', "+ x[:, :2]", "cannot run 'backbone' locally"),
     ],
 )
 def test_a_part_that_cannot_stay_at_home_is_refused(tmp_path: Path, what: str, before: str, said: str) -> None:

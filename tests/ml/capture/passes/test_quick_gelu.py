@@ -45,5 +45,5 @@ def test_a_task_without_gelu_stays_one_for_every_network(tmp_path: Path) -> None
 
 
 def test_the_variable_is_true_or_false(tmp_path: Path) -> None:
-    with pytest.raises(TaskFileError, match="QUICK_GELU is 'no'; it must be True or False"):
+    with pytest.raises(TaskFileError, match=r"QUICK_GELU .* 'no'"):
         compiled(tmp_path / "task", SOURCE + "SOLVENT_QUICK_GELU = 'no'")

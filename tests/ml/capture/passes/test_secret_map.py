@@ -74,7 +74,7 @@ def test_the_network_sees_mapped_samples_and_a_plain_model_comes_back(tmp_path: 
     model = nn.Sequential(*head(nn.Flatten()))
     bundle = compile_mapped(tmp_path, model, PREPROCESS=prepare)
     assert isinstance(model[0], nn.Flatten), "the user's model stays as it is"
-    assert "20 numbers for each sample, mixed by a secret map" in bundle.comparison_note
+    assert "20 values per sample" in bundle.comparison_note
     assert "not encryption" in bundle.comparison_note
     assert (tmp_path / HOME_FILE).stat().st_mode & 0o077 == 0
 
@@ -98,7 +98,7 @@ def test_the_network_sees_mapped_samples_and_a_plain_model_comes_back(tmp_path: 
 def test_without_the_map_no_model_is_returned_that_reads_nothing(tmp_path: Path) -> None:
     bundle = compile_mapped(tmp_path, nn.Sequential(*head()))
     (tmp_path / HOME_FILE).unlink()
-    with pytest.raises(ArtifactError, match=r"the map lies in home\.safetensors"):
+    with pytest.raises(ArtifactError, match=r"the map is in home\.safetensors"):
         bundle.export(bundle.blank_state())
 
 
@@ -124,18 +124,18 @@ def test_maps_have_no_preferred_direction() -> None:
 @pytest.mark.parametrize(
     ("model", "said", "why"),
     [
-        (Net(nn.Unflatten(1, (1, SIZE)), nn.Conv1d(1, 2, 3)), {}, r"begins with 'layers\.1', a Conv1d, which reads ne"),
-        (Net(nn.BatchNorm1d(SIZE), *head()), {}, "a BatchNorm1d, which treats each number of a sample by itself"),
-        (Net(nn.Dropout(0.5), *head()), {}, "changed at random before the first layer"),
-        (Net(*head(), after="scaled"), {}, "does more with its samples than to give them to 'layers.0'"),
-        (Net(*head(), after="tied"), {}, "does more with its samples than to give them to 'layers.0'"),
+        (Net(nn.Unflatten(1, (1, SIZE)), nn.Conv1d(1, 2, 3)), {}, r"'layers\.1', a Conv1d, .* spatial"),
+        (Net(nn.BatchNorm1d(SIZE), *head()), {}, "a BatchNorm1d, .* normalise in PREPROCESS"),
+        (Net(nn.Dropout(0.5), *head()), {}, "random augmentation"),
+        (Net(*head(), after="scaled"), {}, "input outside 'layers.0'"),
+        (Net(*head(), after="tied"), {}, "input outside 'layers.0'"),
         (
             Net(nn.Unflatten(1, (4, 5)), nn.Linear(5, 2), nn.Flatten(), nn.Linear(8, 2)),
             {},
-            r"samples of shape \[4, 5\]",
+            r"of shape \[4, 5\]",
         ),
-        (Net(*head()), {"MAPPED": "yes"}, "MAPPED is 'yes'; it must be True or False"),
-        (Net(*head()), {"step": lambda: None}, "MAPPED is for files without a step function"),
+        (Net(*head()), {"MAPPED": "yes"}, "MAPPED .* 'yes'"),
+        (Net(*head()), {"step": lambda: None}, "MAPPED cannot be combined"),
     ],
 )
 def test_what_cannot_read_mapped_samples_is_refused_with_the_reason(
@@ -151,7 +151,7 @@ def test_a_first_layer_that_has_learned_before_is_refused(tmp_path: Path) -> Non
     model = nn.Sequential(*head())
     with torch.no_grad():
         model[0].weight.fill_(0.1).view(-1)[::3] = 0.7
-    with pytest.raises(SolventError, match=r"0\.weight has numbers of its own"):
+    with pytest.raises(SolventError, match=r"0\.weight has pretrained"):
         compile_mapped(tmp_path, model)
 
 

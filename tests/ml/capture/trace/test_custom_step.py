@@ -233,7 +233,7 @@ def test_a_table_outside_of_the_model_is_no_part_of_it(tmp_path: Path) -> None:
 
 
 def test_what_is_widened_is_said(tmp_path: Path) -> None:
-    assert "is trained in float32" in compiled(tmp_path, SAME["scaled losses of half precision"]).comparison_note
+    assert "promoted to float32" in compiled(tmp_path, SAME["scaled losses of half precision"]).comparison_note
 
 
 USUAL = """
@@ -241,22 +241,22 @@ USUAL = """
     optimizer.zero_grad(); loss.backward()
 """
 REFUSED = {
-    "gradients add up from step to step": (
+    "gradient accumulation": (
         DifferentTraining,
         "def step(model, optimizer, x, label):\n    loss = F.cross_entropy(model(x), label)\n"
         "    loss.backward(); optimizer.step()\n    return loss",
     ),
-    "step sets learning rates": (
+    "sets learning rates": (
         ObjectiveError,
         f"def step(model, optimizer, x, label):{USUAL}    optimizer.step(); optimizer.param_groups[0]['lr'] *= 0.99\n"
         "    return loss",
     ),
-    "count changes from step to step": (
+    "count is Python state": (
         DifferentTraining,
         f"count = 0\ndef step(model, optimizer, x, label):{USUAL}    global count\n    count += 1\n"
         "    if count % 50: optimizer.step()\n    return loss",
     ),
-    "draws from Python's or NumPy's random numbers": (
+    "NumPy's random numbers": (
         DifferentTraining,
         f"def step(model, optimizer, x, label):\n    x = x * np.random.rand(){USUAL}    optimizer.step(); return loss",
     ),
@@ -264,19 +264,19 @@ REFUSED = {
         UnsupportedOperator,
         f"def step(model, optimizer, x, label):{USUAL}    if loss.item() > 0.1: optimizer.step()\n    return loss",
     ),
-    "step returns NoneType; let it end in `return loss`": (
+    "scalar loss, got NoneType": (
         ObjectiveError,
         f"def step(model, optimizer, x, label):{USUAL}    optimizer.step()",
     ),
-    "step calls no optimizer's step": (
+    "never calls optimizer.step": (
         ObjectiveError,
         f"def step(model, optimizer, x, label):{USUAL}    return loss",
     ),
-    "step takes model, optimizer, x, label, weight; it is called with": (
+    "takes model, optimizer, x, label, weight, but": (
         ObjectiveError,
         f"def step(model, optimizer, x, label, weight):{USUAL}    return loss",
     ),
-    "CLIP_NORM is for files without a step function": (
+    "CLIP_NORM cannot be combined": (
         TaskFileError,
         f"CLIP_NORM = 1.0\ndef step(model, optimizer, x, label):{USUAL}    optimizer.step()\n    return loss",
     ),
@@ -287,9 +287,7 @@ REFUSED = {
 }
 
 
-@pytest.mark.extended(
-    except_cases=["step sets learning rates", "count changes from step to step", "step calls no optimizer's step"]
-)
+@pytest.mark.extended(except_cases=["sets learning rates", "count is Python state", "never calls optimizer.step"])
 @pytest.mark.parametrize("words", REFUSED)
 def test_a_step_that_no_program_can_be_is_refused(words: str, tmp_path: Path) -> None:
     error, source = REFUSED[words]
@@ -298,5 +296,5 @@ def test_a_step_that_no_program_can_be_is_refused(words: str, tmp_path: Path) ->
 
 
 def test_several_models_without_a_step_are_told_of_it(tmp_path: Path) -> None:
-    with pytest.raises(TaskFileError, match="trained by a function step beside build"):
+    with pytest.raises(TaskFileError, match="several models or optimizers"):
         compiled(tmp_path, GAN)

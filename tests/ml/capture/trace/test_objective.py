@@ -81,7 +81,7 @@ def test_a_wrapper_is_told_fields_by_the_names_of_the_model_inside() -> None:
     ],
 )
 def test_what_names_and_order_leave_open_is_refused(model: nn.Module, loss: Any, fields: str) -> None:
-    with pytest.raises(ObjectiveError, match="forward takes"):
+    with pytest.raises(ObjectiveError, match=r"forward\(\)"):
         find_objective(model, loss, fields.split())
 
 
@@ -123,9 +123,9 @@ def test_a_model_with_a_loss_of_its_own_trains_as_in_pytorch() -> None:
 
 
 def test_a_forgotten_loss_and_its_class_are_told() -> None:
-    with pytest.raises(ObjectiveError, match=r"takes input, and the data have x, y: give a loss "):
+    with pytest.raises(ObjectiveError, match=r"takes input, .* x, y: pass a loss "):
         find_objective(nn.Sequential(), None, ["x", "y"])
-    with pytest.raises(ObjectiveError, match=r"the class MSELoss: make one of it, MSELoss\(\)"):
+    with pytest.raises(ObjectiveError, match=r"an instance, MSELoss\(\)"):
         find_objective(nn.Sequential(), nn.MSELoss, ["x", "y"])  # type: ignore[arg-type]
 
 
@@ -141,7 +141,7 @@ def test_a_price_in_whole_numbers_is_compared_as_a_fraction() -> None:
 
 @pytest.mark.parametrize("loss", [nn.MSELoss(), lambda out, price: F.l1_loss(out, price)])
 def test_a_target_of_another_shape_is_refused(loss: Any) -> None:
-    with pytest.raises(ObjectiveError, match=r"shapes \[4, 1\] and \[4\], so that every output .* \.squeeze\(1\)"):
+    with pytest.raises(ObjectiveError, match=r"shapes \[4, 1\] and \[4\], .* \.squeeze\(1\)"):
         capture(loss, np.arange(8.0))
 
 

@@ -61,5 +61,5 @@ def test_packed_sequences_train_as_in_double_precision(name: str) -> None:
 
 
 def test_dropout_between_their_layers_is_refused_with_a_way_round() -> None:
-    with pytest.raises(UnsupportedOperator, match="use several layers of one"):
+    with pytest.raises(UnsupportedOperator, match="dropout between recurrent layers"):
         Double(reader(nn.LSTM, num_layers=2, dropout=0.5)(), nn.CrossEntropyLoss(), sentences()).train(STEPS)

@@ -29,7 +29,7 @@ def test_values_and_shapes_are_those_of_pytorch(function: Callable[..., Tensor],
 
 
 def test_wrong_arguments_are_refused() -> None:
-    with Float32Quantiles(), pytest.raises(Refused, match=r"a quantile at 1\.5; q is a fraction from 0 to 1"):
+    with Float32Quantiles(), pytest.raises(Refused, match=r"between 0 and 1, got 1\.5"):
         torch.ones(3).quantile(1.5)
     with Float32Quantiles(), pytest.raises(Refused, match="interpolation='cubic'; use one of linear, midpoint"):
         torch.ones(3).quantile(0.5, interpolation="cubic")

@@ -151,11 +151,11 @@ def test_selections_train_as_in_double_precision(name: str) -> None:
 
 
 REFUSED: dict[str, tuple[Callable[[Tensor], Tensor], str]] = {
-    "rows are mixed": (lambda x: x * x[x[:, 0] > 0].softmax(0).sum(), "softmax of what a mask selects"),
-    "rows are numbered": (lambda x: x * len(x[x[:, 0] > 0]), "len.. of what a mask selects"),
-    "two masks": (lambda x: x * (x[x[:, 0] > 0] + x[x[:, 0] < 0]).sum(), "two masks select"),
+    "rows are mixed": (lambda x: x * x[x[:, 0] > 0].softmax(0).sum(), "softmax of a masked selection"),
+    "rows are numbered": (lambda x: x * len(x[x[:, 0] > 0]), "len.. of a masked selection"),
+    "two masks": (lambda x: x * (x[x[:, 0] > 0] + x[x[:, 0] < 0]).sum(), "two masks"),
     "a result without a fixed shape": (lambda x: x[x[:, 0] > 0], "use torch.where, or multiply by the mask"),
-    "dropout": (lambda x: x * functional.dropout(x[x > 0]).sum(), "dropout of what a mask selects"),
+    "dropout": (lambda x: x * functional.dropout(x[x > 0]).sum(), "dropout of a masked selection"),
 }
 
 

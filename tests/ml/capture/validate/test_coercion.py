@@ -51,10 +51,10 @@ class Scaling(nn.Linear):
     ("data", "model", "loss", "words"),
     [
         ((X, Y), nn.Linear(3, 1), lambda out, y: (out - y.float()).abs().mean(), r"shapes \[4, 1\] and \[4\]"),
-        ((BYTES, Y), Scaling(3, 2), nn.CrossEntropyLoss(), "input holds bytes, which come as fractions of 255"),
+        ((BYTES, Y), Scaling(3, 2), nn.CrossEntropyLoss(), "input is uint8"),
         ((X, Y[:, None] * 2 - 1), nn.Linear(3, 1), nn.BCEWithLogitsLoss(), r"target\[0, 0\] is -1: .* from 0 to 1"),
         ((X, Y), nn.LazyLinear(2), nn.CrossEntropyLoss(), "lazy layers"),
-        (X, nn.Linear(3, 3), nn.MSELoss(), r"DATA = \(x, x\) for an autoencoder"),
+        (X, nn.Linear(3, 3), nn.MSELoss(), r"DATA = \(x, x\)"),
     ],
 )
 def test_an_accident_is_refused(data: Any, model: nn.Module, loss: Any, words: str, tmp_path: Path) -> None:
@@ -64,7 +64,7 @@ def test_an_accident_is_refused(data: Any, model: nn.Module, loss: Any, words: s
 
 @pytest.mark.filterwarnings("ignore:.*torch.jit")
 def test_torchscript_is_refused_with_the_way_round(tmp_path: Path) -> None:
-    with pytest.raises(SolventError, match=r"is TorchScript, .* model\.load_state_dict"):
+    with pytest.raises(SolventError, match=r"TorchScript .* model\.load_state_dict"):
         compiled(tmp_path, (X, Y), torch.jit.script(nn.Linear(3, 2)), nn.CrossEntropyLoss())
 
 
@@ -96,7 +96,7 @@ def test_an_optimizer_with_a_past_is_refused(tmp_path: Path) -> None:
     optimizer = optim.Adam(model.parameters())
     model(torch.ones(3)).sum().backward()
     optimizer.step()
-    with pytest.raises(SolventError, match="Adam has taken steps before"):
+    with pytest.raises(SolventError, match="Adam has state"):
         compiled(tmp_path, (X, Y), model, nn.CrossEntropyLoss(), optimizer)
 
 
@@ -105,7 +105,7 @@ def test_the_same_objects_give_the_same_task_again_and_a_schedule_says_what_it_c
     model = nn.Linear(3, 2)
     optimizer = optim.SGD(model.parameters(), lr=1.0)
     given = ((X, Y), model, nn.CrossEntropyLoss(), optimizer, optim.lr_scheduler.MultiStepLR(optimizer, [2], 0.5))
-    with pytest.raises(SolventError, match="MultiStepLR counts to 2, in a training of 3 epochs and 12 steps"):
+    with pytest.raises(SolventError, match=r"MultiStepLR has a length of 2, .* 3 epochs and 12 steps"):
         compiled(tmp_path, *given, EPOCHS=3)
     first = compiled(tmp_path / "first", *given, EPOCHS=3, SCHEDULE_INTERVAL="epoch")
     model(torch.ones(3)).sum().backward()
@@ -119,7 +119,7 @@ def test_what_may_be_meant_is_told(tmp_path: Path) -> None:
     optimizer = optim.SGD(model.parameters(), lr=1.0)
     optim.lr_scheduler.LinearLR(optimizer, 0.25)
     note = compiled(tmp_path, {"y": BYTES, "x": BYTES}, model, nn.MSELoss(), optimizer).comparison_note
-    for words in ("stays in eval(): 0", "the rate stays 0.25", "gets y and learns x", "bytes of y come as fractions"):
+    for words in ("stays in eval(): 0", "rate stays 0.25", "y is the model's input and x", "uint8 inputs (y)"):
         assert words in note
 
 

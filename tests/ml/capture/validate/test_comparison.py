@@ -167,29 +167,27 @@ def test_what_trains_as_in_pytorch_is_said_to(name: str, tmp_path: Path) -> None
 
 TURNED = "model.head.bias.register_post_accumulate_grad_hook(lambda bias: setattr(bias, 'grad', -bias.grad))"
 REFUSED = {
-    "step of Net changes from step to step": {
+    "step of Net is Python state": {
         "init": "self.step = 0",
         "forward": "self.step += 1; return self.head(self.body(x)) / (1 + self.step)",
     },
-    "draws from Python's or NumPy's random numbers": {
-        "forward": "return self.head(self.body(x) if random.random() < 0.9 else x)"
-    },
-    "sums of integers are exact up to": {"forward": "return self.head(x * ((x * 9e7).long().cumsum(1) % 5))"},
+    "NumPy's random numbers": {"forward": "return self.head(self.body(x) if random.random() < 0.9 else x)"},
+    "integer sums are exact only up to": {"forward": "return self.head(x * ((x * 9e7).long().cumsum(1) % 5))"},
     r"head\.bias is off by": {"forward": "x -= 1; return self.head(self.body(x))", "build": TURNED},
-    "integers have 32 bits in a program, and": {
+    "integers are 32-bit": {
         "forward": "return self.head(x[:, (torch.arange(16) + (x[0, 0] > 2)) * 1000000007 % 13] @ torch.ones(16, 16))"
     },
-    "a condition such as `if mask.any..` decides whether a layer is updated at all; leave it out": {
+    "a condition such as `if mask.any..` decides whether a layer is updated at all": {
         "forward": "y = self.head(x); high = x[:, 0] > 0.5\n        "
         "if high.any(): y = y + self.head(self.body(x) * high[:, None]) * 0\n        return y",
     },
-    "a condition such as `if mask.any..` decides more than what the mask selects": {
+    "a condition such as `if mask.any..` affects more than the masked rows": {
         "forward": "y = self.body(x)\n        if (x[:, 0] > 0.5).any(): y = y * 2\n        return self.head(y)",
     },
-    "a condition such as `if mask.any..` decides more than what the mask selects, and": {
+    "a condition such as `if mask.any..` affects more than the masked rows, but": {
         "forward": "y = self.body(x)\n        if x.max() > 0.9999: y = y * 2\n        return self.head(y)",
     },
-    r"head\.bias has a hook, which is not captured; do the same in a function step": {"build": TURNED},
+    r"head\.bias has a hook": {"build": TURNED},
     "IndexError: index out of range in self; label holds 0 to 3": {
         "init": "self.table = nn.Embedding(2, 16)",
         "forward": "return self.head(self.body(x) + self.table(torch.full((len(x),), 9)))",
@@ -197,7 +195,7 @@ REFUSED = {
 }
 
 
-@pytest.mark.extended(except_cases=["step of Net changes from step to step", "sums of integers are exact up to"])
+@pytest.mark.extended(except_cases=["step of Net is Python state", "integer sums are exact only up to"])
 @pytest.mark.parametrize("words", REFUSED)
 def test_what_a_program_cannot_follow_is_refused_with_its_cause(words: str, tmp_path: Path) -> None:
     with pytest.raises(DifferentTraining, match=words):
@@ -239,7 +237,7 @@ def test_what_a_library_loads_in_half_precision_is_said_to_be_widened(tmp_path: 
         "torch.set_default_dtype(torch.bfloat16); self.more = nn.Linear(16, 16); torch.set_default_dtype(torch.float32)"
     )
     assert compared(tmp_path, init=load, forward="return self.head(self.more(self.body(x)))") == 5
-    assert "is trained in float32" in Bundle.open(tmp_path / "out").comparison_note
+    assert "promoted to float32" in Bundle.open(tmp_path / "out").comparison_note
 
 
 @pytest.mark.extended
@@ -252,9 +250,9 @@ def test_large_loaded_layers_are_brought(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("schedule", "words"),
     [
-        ("StepLR(optimizer, 30)", "below a tenth of its highest for good after 30 of 1000 steps"),
+        ("StepLR(optimizer, 30)", "after 30 of 1000 steps"),
         ("ExponentialLR(optimizer, 0.95)", "after 45 of 1000 steps"),
-        ("CosineAnnealingLR(optimizer, 50)", "over after T_max=50 of 1000 steps, and rises again"),
+        ("CosineAnnealingLR(optimizer, 50)", "T_max=50 of 1000 steps"),
     ],
 )
 def test_a_schedule_that_would_not_do_what_is_meant_is_refused(schedule: str, words: str, tmp_path: Path) -> None:
@@ -272,7 +270,7 @@ def test_schedulers_may_count_epochs_and_be_several(tmp_path: Path) -> None:
 
 
 def test_another_interval_is_refused(tmp_path: Path) -> None:
-    with pytest.raises(TaskFileError, match='SCHEDULE_INTERVAL is 3; it must be "step" or "epoch"'):
+    with pytest.raises(TaskFileError, match=r"SCHEDULE_INTERVAL .* got 3"):
         compared(tmp_path, "SOLVENT_SCHEDULE_INTERVAL = 3\n")
 
 
@@ -302,7 +300,7 @@ def test_the_momentum_follows_a_schedule_too(kind: str, schedule: str, tmp_path:
     ("kind", "schedule", "words"),
     [
         ("NAdam(model.parameters())", "", "NAdam with a momentum that changes from step to step"),
-        ("AdamW(model.parameters(), amsgrad=True)", "", "that changes from step to step, beside amsgrad and"),
+        ("AdamW(model.parameters(), amsgrad=True)", "", "that changes from step to step, combined with amsgrad and"),
         ("SGD(model.parameters())", ", base_momentum=0.0", "SGD with a momentum that is 0 at some steps only"),
     ],
 )
@@ -321,7 +319,7 @@ class Fading(optim.lr_scheduler.LambdaLR):
         super().step()
         self.optimizer.param_groups[0]["weight_decay"] *= 0.9
 """
-    with pytest.raises(TaskFileError, match="Fading changes weight_decay or beta2 too"):
+    with pytest.raises(TaskFileError, match="Fading changes weight_decay or beta2"):
         compared(tmp_path, fading, schedule=", Fading(optimizer, lambda step: 1.0)")
 
 
@@ -335,7 +333,7 @@ def test_a_field_may_have_the_name_of_a_step_scalar(name: str, tmp_path: Path) -
 def test_a_target_that_would_be_spread_by_accident_is_refused(tmp_path: Path) -> None:
     prices = "\nPREPARED = DATA\ndef DATA():\n    fields, _ = PREPARED()\n"
     prices += "    return {'x': fields['x'], 'price': fields['x'][:, 0].copy()}, None\n"
-    with pytest.raises(ObjectiveError, match=r"shapes \[8, 1\] and \[8\], so that every output would be compared"):
+    with pytest.raises(ObjectiveError, match=r"shapes \[8, 1\] and \[8\], so broadcasting"):
         compared(tmp_path, prices, init="self.head = nn.Linear(16, 1)", loss="nn.MSELoss()")
 
 

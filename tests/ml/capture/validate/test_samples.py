@@ -53,10 +53,10 @@ def test_ordinary_data_pass() -> None:
 @pytest.mark.parametrize(
     ("name", "place", "value", "words"),
     [
-        ("label", 4321, 4, r"label\[4321\] is 4, with which PyTorch ends in IndexError: Target 4 is out of bounds"),
-        ("label", 4321, -1, r"label\[4321\] is -1, with which PyTorch ends in IndexError"),
-        ("categories", (4321, 0), 10, r"categories\[4321, 0\] is 10, with which PyTorch ends in IndexError"),
-        ("number", 4321, np.nan, r"number\[4321\] is nan, with which the loss is nan"),
+        ("label", 4321, 4, r"label\[4321\] is 4, .* IndexError: Target 4 is out of bounds"),
+        ("label", 4321, -1, r"label\[4321\] is -1, .* IndexError"),
+        ("categories", (4321, 0), 10, r"categories\[4321, 0\] is 10, .* IndexError"),
+        ("number", 4321, np.nan, r"number\[4321\] is nan, .* loss is nan"),
     ],
 )
 def test_the_number_in_the_way_is_named(name: str, place: Any, value: float, words: str) -> None:
