@@ -9,7 +9,8 @@ from solvent.bench.weights.weighing import Case, World, call
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.pallets import proofs, tasks
-from solvent.runtime.pallets.proofs.lineage import DEPENDENTS, note_footing, take_wasted
+from solvent.runtime.pallets.proofs.lineage import note_footing
+from solvent.runtime.pallets.tasks.value import note_value
 from solvent.runtime.state import State
 from solvent.runtime.trees import Tree
 
@@ -17,7 +18,7 @@ KIND = ("f32", (64, 64))
 FEW, MANY = 1, 1000
 """Tensors that are shown."""
 BASES = 16
-"""Tasks that are read when a footing is stored, or a refuted base is repaid."""
+"""Tasks that are read when a footing is stored."""
 WIDTH = 16_000
 """Tensors of both states: more than any program can read."""
 
@@ -49,8 +50,7 @@ def lineages(world: World) -> Iterator[Case]:
         program = fat.wide_program(fat.SMALL_NODES)
         later = tuple(fat.put_task(state, program, "settled", 160 + number) for number in range(BASES))
         proofs.ORIGINS.put(state, found[1], tuple(proofs.Origin(one, end.root, 1, 0) for one in later))
-        DEPENDENTS.put(state, found[1], later)
 
     world.write(depend)
     yield Case("proofs.lineage", lambda ctx: note_footing(ctx, found[1]), parts=BASES)
-    yield Case("proofs.lineage.wasted", lambda ctx: take_wasted(ctx, found[1]), parts=BASES)
+    yield Case("tasks.submit_with_value", lambda ctx: note_value(ctx, found[0], 1))

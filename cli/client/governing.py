@@ -147,7 +147,7 @@ def tell_voter(client: Client, voter: dict[str, Any]) -> None:
     clock = Clock(client)
     say(f"Can vote with {format_amount(int(voter['usable']))}; locked {format_amount(int(voter['held']))}")
     if pledged := int(voter.get("pledged", 0)):  # older nodes lack this field
-        say(f"  {format_amount(pledged)} of these are bonded, and stay locked if they are unbonded")
+        say(f"  {format_amount(pledged)} of these are bonded: they back no jobs, and stay locked if they are unbonded")
     if voter["delegate"]:
         blocks = PERIODS[voter["conviction"]] * client.read(FIGURES).enactment_blocks
         free = f"free {clock.span(blocks)} after" if blocks else "free with"

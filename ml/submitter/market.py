@@ -6,6 +6,7 @@ or the limit is paid. Verifiers are always paid the limit.
 
 from __future__ import annotations
 
+from statistics import median_low
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.amounts import format_amount
@@ -18,12 +19,15 @@ from solvent.runtime.pallets.tasks import Estimate, TaskSpec
 from solvent.runtime.pallets.tasks.needs import list_programs
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import NO_RESERVES, Reserves, compute_reservation, compute_reserves
+from solvent.runtime.pallets.tasks.stakes import covered_by
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
+from solvent.runtime.pallets.tasks.value import VALUES_SINCE, largest_value
 from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
 from solvent.runtime.parameters import PARTS, PRESETS, BlockParameters
 from solvent.runtime.weights import compute_extrinsic_weight
 
 if TYPE_CHECKING:
+    from solvent.ml.submitter.terms import Offer
     from solvent.ml.training.bundle import Bundle
 
 USUAL_LIMIT = 100
@@ -95,6 +99,20 @@ def find_solvers(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estim
         and len(worker.jobs) < worker.capacity
         and stated.get(key, needed).covers(needed)
     ]
+
+
+def find_value(client: Client, offer: Offer, wanted: int) -> int:
+    """Return the value to state for a task: as much of ``wanted`` as half of its solvers would stake for, each with a
+    quarter of its free bond. It is 0 on a runtime without values."""
+    if not wanted or client.read(system.RUNTIME_VERSION) < VALUES_SINCE:
+        return 0
+    knowing, terms = find_knowing(client, workers.SOLVER, VALUES_SINCE), dict(client.items(workers.TERMS))
+    rooms = []
+    for key, worker in client.items(workers.WORKERS):
+        if worker.role == workers.SOLVER and worker.bond and worker.capacity and worker.price <= offer.spec.price_limit:
+            most = min((worker.bond - worker.locked) // 4, terms[key].maximum_stake if key in terms else worker.bond)
+            rooms.append(max(most - offer.estimate.solver_lock, 0) if worker.account in knowing else 0)
+    return min(wanted, largest_value(offer.estimate), covered_by(median_low(rooms or [0])))
 
 
 def reserves_for(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> Reserves:

@@ -37,6 +37,7 @@ from solvent.ml.submitter.errors import NoResult, PartFailed, TooDear, WrongRequ
 from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
 from solvent.ml.submitter.files import Hosting, compile_into, is_url, keep_bundle, kept_bundle, open_compiled
 from solvent.ml.submitter.journal import JOURNAL_FILE, Entry, Journal, list_runs, locked
+from solvent.ml.submitter.market import find_value
 from solvent.ml.submitter.names import Note, free_name, suggest_name, write_note
 from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Rule, Single
 from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
@@ -335,7 +336,9 @@ class Run:
             )
 
         record(spec)
-        submit_bundle(client, self._seed, offer.bundle, spec, locations, state, chosen, self._budget, record)
+        later = self.quote.rounds[len(done) + 1 :] if job.is_interim else []  # these may start before it settles
+        value = find_value(client, offer, sum(one.offer.estimate.escrow + one.fees for each in later for one in each))
+        submit_bundle(client, self._seed, offer.bundle, spec, locations, state, chosen, self._budget, record, value)
         calls = self.builder.complete(entry.task, job, done, bundle)
         for outcome in send_all(self._budget, self._seed, "proofs", calls):
             require_accepted(outcome, f"the lineage of task {entry.name}")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import secrets
 from collections.abc import Callable, Collection, Sequence
-from typing import TYPE_CHECKING, NamedTuple
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.client import Client, Outcome
 from solvent.means import require_means
@@ -51,13 +51,14 @@ def prepare(
 def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, locations: Sequence[Location] = (),
     state: Tensors | None = None, chosen: Chosen | None = None, line: Line | None = None,
-    record: Callable[[TaskSpec], None] = lambda _: None,
+    record: Callable[[TaskSpec], None] = lambda _: None, value: int = 0,
 ) -> bytes:  # fmt: skip
     """Upload a task's blobs, submit it by a ``line``, and have holders keep its data; return its id.
 
     What the chain or the node has already is not sent again, so a call that was interrupted can be repeated. If only
     ``chosen`` workers may read the task, it is encrypted for them. If somebody else has taken its id, it gets another
-    salt, which ``record`` hears of first. Raises `TooPoor`, before anything is uploaded, or `ChainRefused`.
+    salt, which ``record`` hears of first. A slashed solver pays the submitter ``value``.
+    Raises `TooPoor`, before anything is uploaded, or `ChainRefused`.
     """
     from solvent.ml.privacy.sealing import sealed_size
 
@@ -74,7 +75,8 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
             continue
         require_means(client, public_key(seed), price(client, bundle, spec).escrow, "the task's escrow")
         hosted = set() if is_placed else {location.root for location in locations}
-        outcome = send_and_wait(line, seed, "tasks", _upload(client, seed, bundle, spec, state or {}, chosen, hosted))
+        sent: Any = _upload(client, seed, bundle, spec, state or {}, chosen, hosted)
+        outcome = send_and_wait(line, seed, "tasks", tasks.SubmitWithValue(sent, value) if value else sent)
         if outcome.ok or client.read(tasks.TASKS, name) is None:
             require_accepted(outcome, "the task")
             break

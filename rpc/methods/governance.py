@@ -207,7 +207,7 @@ def voter(node: NodeView, account: bytes) -> VoterJson:
     """An account's votes, its delegate, its ballot for the council, and when its tokens are free."""
     state = node.ledger.state()
     found, ballot = democracy.voter_of(state, account), council.BALLOTS.get(state, account) or Ballot((), 0)
-    bonded = balances.bonded(state, account) if _is_version_4(state) else 0
+    bonded = balances.pledgeable(state, account) if _is_version_4(state) else 0
     return {
         "account": to_ss58(account),
         "usable": str(balances.spendable(state, account) + balances.held(state, account, governance.REASON) + bonded),

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from solvent.runtime.amounts import format_amount
-from solvent.runtime.pallets import groups, proofs, tasks, workers
+from solvent.runtime.pallets import balances, groups, proofs, tasks, workers
 from solvent.runtime.pallets.proofs.storage import REPLACED
 from solvent.runtime.pallets.tasks.storage import OVER, POOLED
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, accepts, takes_private
@@ -103,8 +103,8 @@ class Standing:
             return "it was private, and this worker has not opted in (--private-tasks)"
         if most is not None and reservation.stake > most:
             return f"it staked {format_amount(reservation.stake)}, and --max-stake is {format_amount(most)}"
-        if lock > self.spare:
-            return f"it took {format_amount(lock)} of free bond, and there is {format_amount(self.spare)}"
+        if lock > (spare := balances.unpledged(state, worker.account, self.spare)):
+            return f"it took {format_amount(lock)} of free bond, and there is {format_amount(spare)}"
         return self._lack_of_room(state, name)
 
     def _lack_of_room(self, state: State, name: bytes) -> str:

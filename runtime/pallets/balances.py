@@ -6,13 +6,13 @@ the *dust*, is burned. Holds keep an account alive: nothing may take its free ba
 last, so releasing a hold never fails. Every unit is in exactly one account: `ISSUANCE` is their sum, below 2^63.
 
 Bonded units can also back votes; they are then *pledged*. Pledged units that a bond releases move to the governance
-hold, so unbonding escapes no lock. A pledge never prevents a slash: the account's votes shrink instead.
+hold, so unbonding escapes no lock. A unit backs either votes or a job, because a job's slash pays other accounts, which
+may be the voter's own. A validator's pledged stake can be slashed: its votes then shrink.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator
-from contextlib import contextmanager
+from collections.abc import Callable
 from typing import Any
 
 from solvent.runtime.codec import U63, AccountId, Record
@@ -32,6 +32,8 @@ BONDS = (b"stake", b"bond:solver", b"bond:verifier", b"bond:holder")
 """Reasons of the holds that can be pledged: the bonds of validators, workers and holders."""
 GOVERNANCE = b"governance"
 """The reason under which voters' and candidates' other tokens are held."""
+AT_WORK: list[Callable[[State, bytes], int]] = []
+"""Functions that return how much of an account's bonds its jobs lock. The pallets with such jobs register them."""
 
 
 class Account(Record):
@@ -246,6 +248,17 @@ def bonded(state: State, who: bytes) -> int:
     return sum(held(state, who, reason) for reason in BONDS)
 
 
+def pledgeable(state: State, who: bytes) -> int:
+    """Return the bonded units that back no job."""
+    return bonded(state, who) - sum(count(state, who) for count in AT_WORK)
+
+
+def unpledged(state: State, who: bytes, most: int) -> int:
+    """Return how many bonded units, up to ``most``, a new job can lock without touching the pledge."""
+    pledge = pledged(state, who)
+    return min(most, pledgeable(state, who) - pledge) if pledge else most
+
+
 def pledged(state: State, who: bytes) -> int:
     """Bonded units that back the account's governance locks."""
     return PLEDGED.get(state, who) or 0
@@ -257,17 +270,6 @@ def set_pledge(state: State, who: bytes, amount: int) -> None:
         PLEDGED.put(state, who, amount)
     elif PLEDGED.contains(state, who):
         PLEDGED.delete(state, who)
-
-
-@contextmanager
-def spending_bond(ctx: Context, who: bytes) -> Iterator[None]:
-    """Within this context, released bonds become free even if pledged. Use it to pay a duty's cost out of a bond: the
-    pledge shrinks as it does after a slash."""
-    before = pledged(ctx.state, who)
-    set_pledge(ctx.state, who, 0)
-    yield
-    set_pledge(ctx.state, who, before)
-    _note_loss(ctx, who)
 
 
 def transfer(ctx: Context, source: bytes, to: bytes, amount: int, keep_alive: bool = False) -> None:
@@ -334,15 +336,19 @@ def hold(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
 
 def release(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
     """Make held units free again, except pledged ones that no other bond covers: governance holds those."""
+    _unhold(ctx, who, reason, amount)
+    if reason in BONDS and (uncovered := _cut_pledge(ctx.state, who)):
+        ctx.consume(CALLS["balances.transfer"])  # a hold and a pledge write as much
+        hold(ctx, who, GOVERNANCE, uncovered)
+
+
+def _unhold(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
     if amount == 0:
         return
     _take_held(ctx.state, who, reason, amount)
     before = account(ctx.state, who)
     ACCOUNTS.put(ctx.state, who, Account(before.free + amount, before.held))
     ctx.deposit(Released(who, reason, amount))
-    if reason in BONDS and (uncovered := _cut_pledge(ctx.state, who)):
-        ctx.consume(CALLS["balances.transfer"])  # a hold and a pledge write as much
-        hold(ctx, who, GOVERNANCE, uncovered)
 
 
 def move_held(ctx: Context, who: bytes, reason: bytes, to: bytes, amount: int) -> None:
@@ -356,8 +362,8 @@ def move_held(ctx: Context, who: bytes, reason: bytes, to: bytes, amount: int) -
 
 
 def move_hold(ctx: Context, who: bytes, reason: bytes, new_reason: bytes, amount: int) -> None:
-    """Put held units of an account under another reason."""
-    release(ctx, who, reason, amount)
+    """Put held units of an account under another reason. They must not be pledged."""
+    _unhold(ctx, who, reason, amount)
     hold(ctx, who, new_reason, amount)
 
 
@@ -409,7 +415,7 @@ def _take_held(state: State, who: bytes, reason: bytes, amount: int) -> None:
 def _cut_pledge(state: State, who: bytes) -> int:
     """Reduce the account's pledge to what its bonds cover, and return the difference."""
     before = pledged(state, who)
-    after = min(before, bonded(state, who)) if before else 0
+    after = min(before, pledgeable(state, who)) if before else 0
     if after < before:
         set_pledge(state, who, after)
     return before - after

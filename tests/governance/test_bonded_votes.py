@@ -14,10 +14,11 @@ from solvent.runtime.codec import Record
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, blobs, council, democracy, governance, staking, system, tasks, workers
+from solvent.runtime.pallets.blobs import holders
 from solvent.runtime.pallets.tasks.money import hold_of_bond
 from solvent.runtime.parameters import LIVE_AVAILABILITY, TOKEN
 from tests.governance.town import LOWER_FEE, Town, quicken
-from tests.market.market import BOND, Market
+from tests.market.market import BOND, SOLVERS, Market
 from tests.staking.network import Network
 from tests.support.chain import TestChain, account, pallet_of
 
@@ -123,15 +124,41 @@ def test_a_slash_of_tokens_that_do_not_vote_changes_no_vote() -> None:
     assert sum(chain.referendum().ayes) == 300 * TOKEN
 
 
-def test_a_worker_that_votes_with_all_it_has_can_still_pay_a_duty_from_its_bond() -> None:
+def test_a_slash_or_a_duty_takes_no_token_that_votes() -> None:
     market = Market()
     market.to_training()
-    task = tasks.require_task(market.state, market.task)
-    amount, cost = BOND + balances.spendable(market.state, task.solver) - TOKEN // 10, TOKEN
-    market.submit(market.solver, council.Elect((WHO,), amount))
-    in_block(market, lambda ctx: hold_of_bond(ctx, task, task.solver, b"duty", cost))
-    assert balances.held(market.state, task.solver, b"duty") == cost
-    assert council.support_of(market.state, WHO) == amount - cost
+    task, solver = tasks.require_task(market.state, market.task), market.solver
+    idle = BOND - market.worker(solver).locked
+    amount = idle + balances.spendable(market.state, task.solver) - TOKEN // 10
+    market.submit(solver, council.Elect((WHO,), amount))
+    assert balances.pledged(market.state, task.solver) == idle
+    in_block(market, lambda ctx: hold_of_bond(ctx, task, task.solver, b"duty", TOKEN))
+    assert balances.held(market.state, task.solver, b"duty") == 0, "the job has no reserve"
+    in_block(market, lambda ctx: tasks.drop_solver(ctx, tasks.end_refuted(ctx, task, task.solver, [WHO])[0], ""))
+    assert market.worker(solver).slashed == task.estimate.solver_lock
+    assert council.support_of(market.state, WHO) == governance.backing(market.state, task.solver) == amount
+
+
+def test_a_bond_that_votes_backs_no_job() -> None:
+    market = Market(solvers=1)
+    market.submit(SOLVERS[0], council.Elect((WHO,), BOND))
+    market.to_pooled().skip(10)
+    assert market.record.status == "pooled"
+    market.submit(SOLVERS[0], council.Elect((WHO,), BOND - market.record.estimate.solver_lock))
+    market.until("assigned")
+
+
+def test_a_slashed_seat_takes_no_token_that_votes() -> None:
+    chain, seat = Bonded("holder"), 1_000 * TOKEN
+    chain.submit(VOTER, democracy.Vote(0, True, 1, AMOUNT - seat))
+    assert [holders.can_sit(chain.state, WHO, lock, chain.number) for lock in (seat, seat + 1)] == [True, False]
+
+    def lose_seat(ctx: Context) -> None:
+        holders.take_seat(ctx, WHO, seat)
+        holders.slash_seat(ctx, WHO, seat, account("//Bob"))
+
+    in_block(chain, lose_seat)
+    assert sum(chain.referendum().ayes) == balances.held(chain.state, WHO, governance.REASON) == AMOUNT - seat
 
 
 def act_at_random(draw: random.Random, ctx: Context) -> None:

@@ -18,8 +18,10 @@ from tests.market.market import (
     SOLVERS,
     SPEC,
     SUBMITTER,
+    TOKEN,
     VERIFIERS,
     WHISTLEBLOWERS,
+    Market,
     checked,
     training_program,
     with_salt,
@@ -137,25 +139,33 @@ def test_each_tensor_is_shown_once_by_the_submitter_while_the_task_is_open() -> 
     market.reject(SUBMITTER, trace(market.second, 1), "WrongStatus")
 
 
+def valued(given: tasks.Submit, value: int) -> tasks.SubmitWithValue:
+    return tasks.SubmitWithValue(tasks.SubmitCounted(given, tasks.most_distinct(given)), value)
+
+
 class Rounds(Stacked):
-    """The first task is in its window, and the others start from its end."""
+    """The first task, which has a ``value``, is in its window, and the others start from its end."""
 
     __test__ = False
 
-    def __init__(self) -> None:
-        super().__init__(solvers=2, spec=replace(SPEC, verifiers=1, audits=1, price_limit=10**8), challenge_blocks=60)
-        self.author(*[(who, workers.Declare("solver", 2)) for who in SOLVERS[:2]])
+    def __init__(self, value: int = 0, **changes: Any) -> None:
+        spec = replace(SPEC, **{"verifiers": 1, "audits": 1, "price_limit": 10**8, **changes})
+        super().__init__(solvers=2, spec=spec, challenge_blocks=70)
+        self.value = value
+        self.author(*[(who, workers.Declare("solver", 4)) for who in SOLVERS[:2]])
         self.author(*[(who, workers.Declare("verifier", 2)) for who in VERIFIERS[:3]])
+        self.before = self.owned(SUBMITTER)
         self.to_window()
         self.first, self.base = self.spec, self.task
 
     def look_at(self, spec: tasks.TaskSpec) -> None:
         self.spec, self.task = spec, tasks.task_id(spec)
 
-    def submission(self) -> tasks.Submit:
+    def submission(self) -> Any:
         if self.spec.init_program == MERGED.init_program:
             return tasks.Submit(encode(self.spec), encode(training_program()), encode(merging()), FINAL * 2)
-        return super().submission()
+        given = super().submission()
+        return valued(given, self.value) if self.value else given
 
     def checkpoints(self, mark: int = 0) -> tuple[bytes, ...]:
         return (*super().checkpoints(mark)[:-1], END)
@@ -193,22 +203,49 @@ def cost_of(market: Rounds, spec: tasks.TaskSpec) -> int:
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("is_covered", [True, False])
-def test_a_slash_repays_the_tasks_on_a_refuted_base_before_the_treasury_has_any(is_covered: bool) -> None:
-    market = Rounds()
-    shards = [market.add_shard(number, 10**6 if is_covered else 10**8) for number in (20, 21)]
+def test_the_value_of_a_refuted_proof_repays_four_shards_that_started_from_it() -> None:
+    value = 15 * TOKEN
+    market = Rounds(value)
+    cheat, estimate = market.solver, market.record.estimate
+    stake = 2 * (estimate.solver_fee + estimate.verifier_fee) + 5 * value // 2
+    assert market.worker(cheat).locked == estimate.solver_lock == stake
+    shards = [market.add_shard(number, 10**8) for number in range(20, 24)]
     voided = market.refute_base()
-    repaid = next(one.amount for one in market.record.payments if one.role == "refund")
+    assert (voided.slashed, voided.share, market.worker(cheat).slashed) == (stake, stake // 2, stake)
+    assert next(one.amount for one in market.record.payments if one.role == "refund") == value
     market.look_at(shards[-1])
-    market.until("settled")
+    market.until("settled", 100)
     wasted = sum(cost_of(market, spec) for spec in shards)
-    if is_covered:
-        estimate = market.record.estimate
-        assert wasted <= repaid == 2 * (estimate.escrow - estimate.listing_fee), "the most that open tasks can cost"
-        assert voided.to_treasury > 0
-    else:
-        assert 0 < repaid < wasted
-        assert voided.to_treasury == 0
+    assert 10 * TOKEN < wasted < value
+    assert market.owned(SUBMITTER) >= market.before
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("value", [0, 3 * TOKEN, 30 * TOKEN])
+@pytest.mark.parametrize("audit", [{}, {"verifiers": 3, "audits": 4}])
+def test_colluders_never_recover_a_tenth_of_a_slash(value: int, audit: dict[str, int]) -> None:
+    market = Rounds(value, **audit)
+    voided, payments = market.refute_base(), market.record.payments
+    pot = sum(one.amount for one in payments if one.role == "jackpot")
+    assert voided.to_treasury + pot >= voided.slashed // 10
+    assert voided.audits_repaid == sum(one.gas for one in market.board.audits) * market.spec.price_limit
+    assert voided.slashed - voided.share - voided.audits_repaid - voided.to_treasury - pot == value
+
+
+def test_a_value_is_staked_only_by_a_solver_that_has_agreed_to_it() -> None:
+    market = Market(solvers=3, spec=replace(SPEC, price_limit=10**8))
+    old, careful, willing = SOLVERS[:3]
+    market.author(*[(who, workers.Declare("solver", 4)) for who in (careful, willing)])
+    market.author((old, workers.SetAsk("solver", 1, 8)), (careful, workers.SetTerms("solver", 25 * TOKEN, False)))
+    market.submit(willing, workers.SetAsk("solver", 400_000, 0))
+    for value in (0, 1_000 * TOKEN):
+        market.reject(SUBMITTER, valued(market.submission(), value), "InvalidSpec")
+    market.submit(SUBMITTER, valued(market.submission(), 10 * TOKEN))
+    market.skip(10)
+    assert market.record.status == "pooled"
+    market.submit(willing, workers.SetAsk("solver", 400_000, 8))
+    market.until("assigned")
+    assert market.solver == willing
 
 
 @pytest.mark.extended

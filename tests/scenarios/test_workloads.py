@@ -75,9 +75,17 @@ class DirectStage:
             self.market.chain.chain.skip(1)
 
 
+class ReadyStage(DirectStage):
+    """Solvers declare their runtime version as they enter."""
+
+    def enter(self, name: str, strategy: SolverStrategy, capacity: int) -> None:
+        super().enter(name, strategy, capacity)
+        self.market.workers[f"//{name}"].turn()
+
+
 def tell(title: str, whole: Bundle, folder: Path) -> Play:
     """Play a tale to its end. The rounds are done, and the model rests on proofs that have settled."""
-    stage = DirectStage(folder / "people")
+    stage = ReadyStage(folder / "people")
     workload = make_workload(stage.market.chain, seed(SUBMITTER), whole, TALES[title])
     play = Play(stage, workload, TALES[title])
     assert play.is_proven(play.run())
@@ -178,13 +186,18 @@ def test_a_cheated_merge_is_decided_at_one_operation(tmp_path: Path, whole: Bund
 
 
 @pytest.mark.extended
-def test_a_cheat_in_a_shard_is_merged_out_again(tmp_path: Path, whole: Bundle) -> None:
+def test_a_cheat_in_a_shard_is_merged_out_again(tmp_path: Path, whole: Bundle, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("solvent.ml.workers.registration.worker_version", lambda version: version)
     play = tell("a cheat in a shard", whole, tmp_path)
     verdict = play.verdict()
     assert verdict is not None
     assert (verdict.reason, verdict.evidence.opcode) == ("wrong_result", "FMA_F32")
     assert play.lost() == tasks.require_task(play.stage.state, play.hers).estimate.solver_lock
     assert len(play.rounds) > ROUNDS
+    state, journal = play.stage.state, play.workload.journal
+    wasted = sum(paid_for(tasks.require_task(state, one.task)) for one in journal.entries if one.is_dropped)
+    repaid = next(one.amount for one in tasks.require_task(state, play.hers).payments if one.role == "refund")
+    assert 0 < wasted <= repaid == tasks.VALUES.get(state, play.hers), "the cheat pays for the rounds on its proof"
 
 
 @pytest.mark.extended

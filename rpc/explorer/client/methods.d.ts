@@ -424,6 +424,8 @@ export interface CallTypes {
    * were named before.
    */
   "tasks.locate": { task: Bytes; locations: Array<{ root: Bytes; url: string }> };
+  /** A public or private task, whose solver pays the submitter `value` if it is slashed for its proof. */
+  "tasks.submit_with_value": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; value: Integer };
   /**
    * Show which tensors that a task starts from are those in which another one ended. The task calls them `prefix` and
    * their name there. `width` and `base_width` are how many tensors the two states have. Tensors come in the order of

@@ -21,7 +21,7 @@ from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Reason, Verdict
 from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.pallets.disputes import ClaimKind, Dispute
-from solvent.runtime.pallets.tasks import SubmitCounted, TaskSpec
+from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram, check_program
@@ -101,8 +101,9 @@ def _submission(ledger: Ledger, indexes: Indexes, task: bytes) -> tasks.Submit |
     definition = registry.find_call(call.pallet, call.name)
     assert definition is not None
     args: Any = decode(call.arguments, definition.arguments)
-    given: tasks.Submit = args.submission if isinstance(args, SubmitCounted) else args
-    return given
+    while not isinstance(args, tasks.Submit):
+        args = args.counted if isinstance(args, tasks.SubmitFor) else args.submission
+    return args
 
 
 def find_spec(ledger: Ledger, indexes: Indexes, state: State, task: bytes) -> TaskSpec | None:

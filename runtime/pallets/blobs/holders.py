@@ -111,7 +111,16 @@ def can_sit(state: State, account: bytes, lock: int, before: int) -> bool:
     holder = HOLDERS.get(state, account)
     if holder is None or holder.leaving or holder.since > before:
         return False
-    return holder.bond >= parameters(state).minimum_bond and holder.bond - holder.locked >= lock
+    spare = balances.unpledged(state, account, holder.bond - holder.locked)
+    return holder.bond >= parameters(state).minimum_bond and spare >= lock
+
+
+def _count_locked(state: State, account: bytes) -> int:
+    holder = HOLDERS.get(state, account)
+    return holder.locked if holder else 0
+
+
+balances.AT_WORK.append(_count_locked)
 
 
 def list_candidates(state: State, lock: int, before: int, excluded: frozenset[bytes]) -> list[tuple[bytes, int]]:
@@ -141,6 +150,7 @@ def slash_seat(ctx: Context, account: bytes, lock: int, challenger: bytes, kept:
     what the caller has ``kept`` for another placement. The holder is drawn no more until it registers again."""
     holder = require_holder(ctx.state, account)
     reward = lock // 2
+    HOLDERS.put(ctx.state, account, replace(holder, locked=holder.locked - lock))  # or the payments would cut a pledge
     balances.move_held(ctx, account, HOLDER_REASON, challenger, reward)
     balances.move_held(ctx, account, HOLDER_REASON, treasury.ACCOUNT, lock - reward - kept)
     left = {"bond": holder.bond - lock, "faults": holder.faults + 1, "slashed": holder.slashed + lock}
@@ -169,8 +179,8 @@ def _put(ctx: Context, holder: Holder) -> None:
 
 
 def _dismiss(ctx: Context, holder: Holder) -> None:
-    balances.release(ctx, holder.account, HOLDER_REASON, holder.bond)
     HOLDERS.delete(ctx.state, holder.account)
+    balances.release(ctx, holder.account, HOLDER_REASON, holder.bond)
     MISSES.delete(ctx.state, holder.account)
     POOL.update(ctx.state, ctx.number, holder.account, 0)
     ROSTER.put(ctx.state, tuple(other for other in ROSTER.get(ctx.state) if other != holder.account))

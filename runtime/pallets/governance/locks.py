@@ -1,7 +1,7 @@
 """Tokens that voters and candidates lock: one lock for each purpose, and they overlap.
 
 An account locks as much as the largest of its locks, as in Substrate, so the same tokens may vote in ten referenda at
-once. Its bonds back the locks first (`balances.PLEDGED`); only the rest is held out of its free balance.
+once. Bonds that back no job back the locks first (`balances.PLEDGED`); the rest is held out of its free balance.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ def backing(state: State, who: bytes) -> int:
 
 
 def _put(ctx: Context, who: bytes, locks: tuple[Lock, ...]) -> None:
-    pledge = min(largest(locks), balances.bonded(ctx.state, who))
+    pledge = min(largest(locks), balances.pledgeable(ctx.state, who))
     balances.set_pledge(ctx.state, who, pledge)
     needed, held = largest(locks) - pledge, balances.held(ctx.state, who, REASON)
     if needed > held:
@@ -102,8 +102,8 @@ def check(state: State) -> None:
         if not locks or backing(state, who) != largest(locks):
             raise InvariantBroken(f"{who.hex()} has the locks {locks}, and {backing(state, who)} units behind them")
     for who, amount in balances.PLEDGED.items(state):
-        if not 0 < amount <= balances.bonded(state, who) or not LOCKS.contains(state, who):
-            raise InvariantBroken(f"{who.hex()} pledges {amount} units that are not bonded, or for no lock")
+        if not 0 < amount <= balances.pledgeable(state, who) or not LOCKS.contains(state, who):
+            raise InvariantBroken(f"{who.hex()} pledges {amount} units that are not idle bonds, or for no lock")
     for (who, reason), amount in balances.HOLDS.items(state):
         if reason == REASON and not LOCKS.contains(state, who):
             raise InvariantBroken(f"{amount} units of {who.hex()} are held for no lock")

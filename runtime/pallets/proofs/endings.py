@@ -32,7 +32,6 @@ from solvent.runtime.pallets.proofs.board import (
 )
 from solvent.runtime.pallets.proofs.draw import required_segments
 from solvent.runtime.pallets.proofs.events import ProofVoided, VerifierRefuted
-from solvent.runtime.pallets.proofs.lineage import take_wasted
 from solvent.runtime.pallets.proofs.losses import LOSSES, MAXIMUM_WINNERS, Loss, LossKey
 from solvent.runtime.pallets.proofs.rewards import pot_due
 from solvent.runtime.pallets.proofs.storage import (
@@ -102,11 +101,11 @@ def slash_verifier(
 
 def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board) -> None:
     """Slash the solver if somebody has won against it, pay what is owed, and look for another solver."""
-    due, wasted = pot_due(ctx.state, task, board.audits), take_wasted(ctx, key.task)
+    due = pot_due(ctx.state, task, board.audits)
     if loss.winners:
         done = (audit for audit in board.audits if audit.status != REPLACED and audit.segments)
         owed = [(audit.verifier, audit.gas * task.spec.price_limit) for audit in done]
-        task, spoils = tasks.end_refuted(ctx, task, key.loser, loss.winners, owed, pot=due, wasted=wasted)
+        task, spoils = tasks.end_refuted(ctx, task, key.loser, loss.winners, owed, pot=due)
         LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
     else:
         task, spoils = tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due), Spoils(0, 0, 0, 0)

@@ -7,8 +7,8 @@ path to the root. It may show that of any part of them; the rest is its own.
 The bases need not have settled: the end of a registered proof will do, else each round of a training in parts would
 wait for a whole challenge window. So what rests on them counts as proven once all have settled in the states that were
 taken, and falls with the first that does not (`find_footing`). A task inherits the footing of its bases, and of the
-task that it continues. Its workers are paid in any case. If a base's proof is refuted, the slash repays the submitter
-for the tasks that started from it, as far as it reaches (`take_wasted`).
+task that it continues. Its workers are paid in any case. If a base's proof is refuted, its solver pays the
+submitter the value that was stated for it (`tasks.value`).
 """
 
 from __future__ import annotations
@@ -24,12 +24,9 @@ from solvent.runtime.pallets import groups, tasks
 from solvent.runtime.pallets.proofs.storage import PALLET, PROOFS
 from solvent.runtime.pallets.tasks.spec import MAXIMUM_NAME
 from solvent.runtime.pallets.tasks.storage import (
-    ASSIGNED,
     AUDITING,
     DISPUTED,
     OVER,
-    POOLED,
-    PROFILING,
     PROVED,
     SETTLED,
     TASKS,
@@ -63,8 +60,6 @@ will."""
 WORST_LAST: tuple[Footing, ...] = ("proven", "open", "fallen")
 FOOTINGS: Map[bytes, bool] = PALLET.map("footings", Hash, bool)
 """Settled task -> whether it is proven, if that was final when it settled. `find_footing` looks no further back."""
-DEPENDENTS: Map[bytes, tuple[bytes, ...]] = PALLET.map("dependents", Hash, tuple[Hash, ...])
-"""Unsettled base -> its submitter's first `MOST_ORIGINS` tasks that start from its current proof."""
 
 
 @PALLET.event
@@ -134,10 +129,6 @@ def trace_start(ctx: Context, origin: bytes, args: TraceStart) -> None:
         last = tensor.place
         _require_shared(task.spec.start, end, args, tensor)
     ORIGINS.put(ctx.state, args.task, (*known, Origin(args.base, end, len(args.tensors), last)))
-    base, others = tasks.require_task(ctx.state, args.base), DEPENDENTS.get(ctx.state, args.base) or ()
-    is_new = args.task != args.base and args.task not in others and len(others) < MOST_ORIGINS
-    if is_new and base.status != SETTLED and base.submitter == origin:
-        DEPENDENTS.put(ctx.state, args.base, (*others, args.task))
     ctx.deposit(StartTraced(args.task, args.base, len(args.tensors)))
 
 
@@ -209,7 +200,6 @@ def _judge_base(state: State, name: bytes, end: bytes) -> tuple[Footing, bool]:
 
 def note_footing(ctx: Context, name: bytes) -> None:
     """Store the footing of a task that settles, if it has bases and they decide it."""
-    DEPENDENTS.delete(ctx.state, name)
     judged = [_judge_base(ctx.state, *base) for base in _list_bases(ctx.state, name)]
     ctx.consume(CALLS["proofs.lineage"] * len(judged))
     if ("fallen", True) in judged:
@@ -218,27 +208,8 @@ def note_footing(ctx: Context, name: bytes) -> None:
         FOOTINGS.put(ctx.state, name, True)
 
 
-def take_wasted(ctx: Context, name: bytes) -> int:
-    """Return what the tasks cost that started from a proof which is void, and forget them: they count once."""
-    dependents = DEPENDENTS.get(ctx.state, name) or ()
-    DEPENDENTS.delete(ctx.state, name)
-    ctx.consume(CALLS["proofs.lineage"] * len(dependents))
-    return sum(_compute_cost(task) for one in dependents if (task := TASKS.get(ctx.state, one)) is not None)
-
-
-def _compute_cost(task: tasks.Task) -> int:
-    """Return what a task has cost its submitter, or will although it is cancelled as soon as possible."""
-    if task.status in OVER:
-        refunded = sum(one.amount for one in task.payments if one.role == tasks.PaymentRole.REFUND)
-        return max(task.estimate.escrow - refunded, 0)
-    if task.status in (PROFILING, POOLED, ASSIGNED):
-        return task.estimate.escrow - task.escrow + task.estimate.listing_fee
-    return task.estimate.escrow - task.estimate.listing_fee - task.estimate.gas * (task.spec.price_limit - task.price)
-
-
 def _forget(state: State, name: bytes, task: tasks.Task) -> None:
     """A settled task's model was made of others for ever."""
-    DEPENDENTS.delete(state, name)
     if task.status != SETTLED:
         ORIGINS.delete(state, name)
 

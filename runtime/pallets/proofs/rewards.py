@@ -13,7 +13,7 @@ from collections.abc import Sequence
 
 from solvent.runtime.market_parameters import MarketParameters, parts_of
 from solvent.runtime.pallets.proofs.storage import Audit
-from solvent.runtime.pallets.tasks import Task, task_id
+from solvent.runtime.pallets.tasks import VALUES, Task, task_id
 from solvent.runtime.pallets.tasks.money import pot_budget, predates_upgrade, spoils_share
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.tasks.terms import terms_of
@@ -37,11 +37,12 @@ def pot_due(state: State, task: Task, audits: Sequence[Audit]) -> int:
 
 def funded_jackpot(state: State, task: Task, audits: Sequence[Audit]) -> int:
     """Return the largest jackpot of one more audit besides these. Both the escrow and the solver's stake must cover
-    what is due for it; of the stake, half is for challengers, and the audits' fees come first."""
+    what is due for it; of the stake, half is for challengers, and the audits and the task's value come first."""
     if predates_upgrade(state, task):
         return MAXIMUM_AMOUNT
     market, verifiers = terms_of(state, task_id(task.spec)), task.spec.verifiers
-    funds = min(pot_budget(task), task.estimate.solver_lock // 2 - verifiers * task.estimate.verifier_fee)
+    claims = verifiers * task.estimate.verifier_fee + (VALUES.get(state, task_id(task.spec)) or 0)
+    funds = min(pot_budget(task), task.estimate.solver_lock // 2 - claims)
     share = min(funds // verifiers, funds - pot_due(state, task, audits))
     return share * market.jackpot // market.jackpot_share if share > 0 else 0
 

@@ -112,6 +112,7 @@ from solvent.runtime.pallets.tasks.storage import (
     SWEPT,
     TASKS,
     TURNS,
+    VALUES,
     AcceptanceMissed,
     Accepted,
     Assigned,
@@ -149,6 +150,7 @@ from solvent.runtime.pallets.tasks.storage import (
     kept_until,
 )
 from solvent.runtime.pallets.tasks.terms import change_market, terms_of
+from solvent.runtime.pallets.tasks.value import SubmitWithValue
 
 __all__ = [
     "AUDIT_PROGRAMS",
@@ -173,6 +175,7 @@ __all__ = [
     "TASKS",
     "TOLERANT",
     "TURNS",
+    "VALUES",
     "Accept",
     "AcceptanceMissed",
     "Accepted",
@@ -220,6 +223,7 @@ __all__ = [
     "Submit",
     "SubmitCounted",
     "SubmitFor",
+    "SubmitWithValue",
     "Submitted",
     "Task",
     "TaskSpec",

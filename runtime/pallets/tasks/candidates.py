@@ -10,7 +10,7 @@ from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, has_room
 from solvent.runtime.pallets.tasks.needs import needed_rules
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.spec import task_id
-from solvent.runtime.pallets.tasks.storage import Task
+from solvent.runtime.pallets.tasks.storage import VALUES, Task
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.auction import draw_solver
 from solvent.runtime.weights import CALLS
@@ -38,6 +38,8 @@ class Candidates:
         self._limit, self._barred = task.spec.price_limit, frozenset(barred)
         self._least = lock.total if least is None else least
         self._rules, self._footprint = needed_rules(state, name), FOOTPRINTS.get(state, name)
+        if role == workers.SOLVER and VALUES.contains(state, name):  # earlier releases cannot limit their stake
+            self._rules = max(self._rules, consent.CONSENT_SINCE)
         allowed = groups.allowlist(ctx, name)
         ctx.consume(CALLS["sortition.candidate"] * len(allowed or ()))
         self._is_private = allowed is not None

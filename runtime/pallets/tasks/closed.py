@@ -33,16 +33,22 @@ class SubmitFor(Record):
     public: Hash
 
 
-def _weigh(args: SubmitFor) -> int:
+def weigh_private(args: SubmitFor) -> int:
     return weigh_counted(args.counted) + weigh_keys(args.keys)
 
 
-@PALLET.call(weight=_weigh)
+@PALLET.call(weight=weigh_private)
 def submit_for(ctx: Context, origin: AccountId, args: SubmitFor) -> None:
     """Submit a task, and let nobody else read it, work on it or challenge it."""
+    enter_private(ctx, origin, args)
+
+
+def enter_private(ctx: Context, origin: AccountId, args: SubmitFor) -> bytes:
+    """Store a new private task, and return its id."""
     name = enter(ctx, origin, args.counted.submission, args.counted.distinct_nodes)
     groups.enter_readers(ctx, name, groups.Readers(origin, args.group, args.keys, args.start, (args.public,)))
     NEEDS.put(ctx.state, name, max(NEEDS.get(ctx.state, name) or 0, CLOSED_SINCE))
+    return name
 
 
 def may_audit_own(state: State, task: Task) -> bool:

@@ -21,7 +21,18 @@ from solvent.runtime.market_parameters import PARTS, parts_of
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, groups, staking, system, treasury, workers
 from solvent.runtime.pallets.tasks.spec import task_id
-from solvent.runtime.pallets.tasks.storage import ASSIGNED, PALLET, PROFILING, TASKS, Paid, Payment, PaymentRole, Task
+from solvent.runtime.pallets.tasks.stakes import UNRECOVERABLE
+from solvent.runtime.pallets.tasks.storage import (
+    ASSIGNED,
+    PALLET,
+    PROFILING,
+    TASKS,
+    VALUES,
+    Paid,
+    Payment,
+    PaymentRole,
+    Task,
+)
 from solvent.runtime.pallets.tasks.terms import terms_of
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.bonds import change_weight, put_worker
@@ -103,9 +114,9 @@ def hold_of_bond(ctx: Context, task: Task, who: bytes, reason: bytes, amount: in
     """Hold what a duty costs a worker out of its bond; returns what is held. The job has reserved that (`reserves`);
     for one that has not, what backs no job stands in as far as it goes."""
     workers.unlock_reserve(ctx, who, task_id(task.spec), amount)
-    with balances.spending_bond(ctx, who):
-        found = workers.free_spare(ctx, who, _role_of(task, who), amount)
-        balances.hold(ctx, who, reason, found)
+    role = _role_of(task, who)
+    found = workers.free_spare(ctx, who, role, min(amount, workers.spare_bond(ctx.state, who, role)))
+    balances.hold(ctx, who, reason, found)
     return found
 
 
@@ -154,13 +165,14 @@ def _pause(ctx: Context, who: bytes, role: str) -> None:
 
 def end_refuted(
     ctx: Context, task: Task, who: bytes, winners: Sequence[bytes], owed: Sequence[tuple[bytes, int]] = (),
-    *, pot: int = 0, wasted: int = 0,
+    *, pot: int = 0,
 ) -> tuple[Task, Spoils]:  # fmt: skip
     """Slash the whole stake of a worker whose own claim was refuted, or not defended, and end its job.
 
-    The ``winners`` share at most half, so that a sham dispute does not return the stake. The rest pays, as far as it
-    reaches: the audits that are ``owed``; what the ``pot`` is due for them; the submitter's profile and what it
-    ``wasted`` on tasks that started from this one; and the treasury.
+    The ``winners`` share at most half. The rest pays, as far as it reaches: the audits that are ``owed``; what the
+    ``pot`` is due for them; the submitter's profile and, for a solver, the task's value; and the treasury. All of these
+    accounts may be the worker's own, so the refund never touches the `UNRECOVERABLE` part, and `stakes.solver_stake`
+    is large enough that the audits do not.
     """
     stake = workers.locked(ctx.state, who, task_id(task.spec))
     share = spoils_share(stake, len(winners)) if winners else 0
@@ -170,7 +182,9 @@ def end_refuted(
         paid.append((account, PaymentRole.AUDIT_REPAID, min(wanted, left)))
         left -= min(wanted, left)
     paid.append((treasury.POT, PaymentRole.JACKPOT, min(pot, left)))
-    task, taken, kept = _take(ctx, task, who, stake, paid, spent_in_vain(task) + wasted)
+    value = (VALUES.get(ctx.state, task_id(task.spec)) or 0) if who == task.solver else 0
+    refund = min(spent_in_vain(task) + value, max(left - stake // UNRECOVERABLE, 0))
+    task, taken, kept = _take(ctx, task, who, stake, paid, refund)
     return task, Spoils(taken, share, stake - share * len(winners) - left, kept)
 
 

@@ -17,6 +17,19 @@ from __future__ import annotations
 
 from solvent.runtime.market_parameters import PARTS, MarketParameters, parts_of
 
+UNRECOVERABLE = 10
+"""One part in so many of a slash goes to the pot or the treasury, whoever else has a claim."""
+
+
+def covering_stake(amount: int) -> int:
+    """Return the least stake whose slash repays ``amount``, after the challengers' half and the unrecoverable part."""
+    return -(-amount * 2 * UNRECOVERABLE // (UNRECOVERABLE - 2))
+
+
+def covered_by(stake: int) -> int:
+    """Return the largest amount whose `covering_stake` is at most ``stake``."""
+    return stake * (UNRECOVERABLE - 2) // (2 * UNRECOVERABLE)
+
 
 def detection_of_one(segments: int, audits: int, verifiers: int, catch: int) -> int:
     """The chance, in parts, that one bad segment of ``segments`` is noticed: 1 - (1 - h q / n)^v."""
@@ -46,8 +59,9 @@ def required_stake(price: int, segments: int, audits: int, verifiers: int, marke
 
 
 def solver_stake(price: int, fees: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:
-    """What a solver's bond locks: `required_stake`, and never less than the market's share of all the ``fees``."""
-    least = parts_of(fees, market.solver_lock)
+    """Return a solver's stake: `required_stake`, at least the market's share of all ``fees``, and enough to repay the
+    audits."""
+    least = max(parts_of(fees, market.solver_lock), covering_stake(fees - price))
     return max(least, required_stake(price, segments, audits, verifiers, market))
 
 

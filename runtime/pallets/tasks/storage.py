@@ -156,6 +156,8 @@ DERIVED: Map[bytes, bytes] = PALLET.map("derived", Hash, Hash)
 """Task -> what a dispute about its solver's magnitudes runs, if there was one."""
 NEEDS: Map[bytes, int] = PALLET.map("needs", Hash, U32)
 """Task -> the version of the rules that its workers must know, where that is not the first one."""
+VALUES: Map[bytes, int] = PALLET.map("values", Hash, U63)
+"""Task -> what a slashed solver pays its submitter, if that stated a `value`."""
 PROGRESS: Map[bytes, Progress] = PALLET.map("progress", Hash, Progress)
 LOCATIONS: Map[bytes, tuple[Location, ...]] = PALLET.map("locations", Hash, tuple[Location, ...])
 """Task -> where its data and the state that it starts from may be had by URL, until the task is over."""

@@ -71,8 +71,9 @@ def standing_asks(
 def is_available(state: State, worker: Worker, lock_amount: int, before: int, rules: int) -> bool:
     """Whether a worker has capacity and enough unlocked bond, had declared runtime version ``rules`` by block
     ``before``, and has not changed its offer since."""
-    has_bond = worker.bond >= parameters(state).minimum_bond and worker.bond - worker.locked >= lock_amount
-    if not has_bond or len(worker.jobs) >= worker.capacity or worker.since > before:
+    if len(worker.jobs) >= worker.capacity or worker.since > before or worker.bond < parameters(state).minimum_bond:
+        return False
+    if balances.unpledged(state, worker.account, worker.bond - worker.locked) < lock_amount:
         return False
     if rules <= system.FIRST_RULES:
         return True
@@ -89,9 +90,16 @@ def lowest_ask(ctx: Context, role: str) -> int:
 
 
 def spare_bond(state: State, who: bytes, role: str) -> int:
-    """What of a worker's bond backs no job."""
+    """Return the part of a worker's bond that backs neither a job nor a vote."""
     worker = require_worker(state, who, role)
-    return worker.bond - worker.locked
+    return balances.unpledged(state, who, worker.bond - worker.locked)
+
+
+def _count_locked(state: State, who: bytes) -> int:
+    return sum(worker.locked for role in ROLES if (worker := WORKERS.get(state, (who, role))) is not None)
+
+
+balances.AT_WORK.append(_count_locked)
 
 
 def free_spare(ctx: Context, who: bytes, role: str, most: int) -> int:
@@ -131,7 +139,7 @@ def lock(ctx: Context, who: bytes, role: str, job: bytes, amount: int, reserve: 
     """Let ``job`` take ``amount`` of the bond as security, and a ``reserve`` for its costs. Raises `BondInUse` where
     too little is left."""
     worker, total = require_worker(ctx.state, who, role), amount + reserve
-    if LOCKS.contains(ctx.state, (who, job)) or worker.bond - worker.locked < total:
+    if LOCKS.contains(ctx.state, (who, job)) or spare_bond(ctx.state, who, role) < total:
         raise BondInUse(f"{total} units for a job, where {worker.locked} of {worker.bond} are locked")
     LOCKS.put(ctx.state, (who, job), Lock(role, amount))
     if reserve:
@@ -180,17 +188,17 @@ def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequ
     taken = min(amount, found.amount) if found else 0
     if found is None or taken == 0:
         return 0
+    worker = require_worker(ctx.state, who, found.role)
+    ctx.consume(change_weight(ctx.state, found.role, taken == worker.bond))
+    LOCKS.put(ctx.state, (who, job), Lock(found.role, found.amount - taken))
+    figures = {"bond": worker.bond - taken, "locked": worker.locked - taken}
+    put_worker(ctx.state, replace(worker, **figures, faults=worker.faults + 1, slashed=worker.slashed + taken))
     left, reason = taken, bond_reason(found.role)
     for account, wanted in beneficiaries:
         share = min(wanted, left)
         balances.move_held(ctx, who, reason, account, share)
         left -= share
     balances.move_held(ctx, who, reason, treasury.ACCOUNT, left)
-    worker = require_worker(ctx.state, who, found.role)
-    ctx.consume(change_weight(ctx.state, found.role, taken == worker.bond))
-    LOCKS.put(ctx.state, (who, job), Lock(found.role, found.amount - taken))
-    figures = {"bond": worker.bond - taken, "locked": worker.locked - taken}
-    put_worker(ctx.state, replace(worker, **figures, faults=worker.faults + 1, slashed=worker.slashed + taken))
     ctx.deposit(Slashed(who, found.role, job, taken, left))
     return taken
 
