@@ -1,6 +1,7 @@
-"""The Python SDK: `solvent.train` has a model trained in one call, and `solvent.submit` starts a `Run` with any plan.
+"""The Solvent Python SDK.
 
-`solvent.client.Client` speaks JSON-RPC to a node, signs, waits, moves blobs and verifies proofs.
+`solvent.train` trains a model in one call, and `solvent.submit` starts a `Run` with any plan. `solvent.Client` is the
+JSON-RPC client: it reads the chain, signs and submits extrinsics, transfers blobs and verifies storage proofs.
 """
 
 from importlib import import_module
@@ -28,8 +29,7 @@ _MODULES = {
 if not TYPE_CHECKING:
 
     def __getattr__(name: str) -> Any:
-        """Load a module when somebody asks for what it has: every module of every package passes here, and a node never
-        loads PyTorch."""
+        """Import an exported name on first use, so that a node, which imports this package, never loads PyTorch."""
         if name == "client":
             return import_module("solvent.client")
         for module, names in _MODULES.items():
@@ -38,5 +38,5 @@ if not TYPE_CHECKING:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
     def __dir__() -> list[str]:
-        """So that notebooks offer what is loaded on demand, too."""
+        """List the lazily imported names too, for tab completion."""
         return sorted({*globals(), *__all__})

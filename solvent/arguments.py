@@ -1,4 +1,4 @@
-"""What a program hands to the client, checked before anything is sent: a mistake is named where it was made."""
+"""Validation of the calls, storage keys and seeds passed to `Client`, before anything is sent."""
 
 from __future__ import annotations
 
@@ -14,22 +14,30 @@ from solvent.runtime.state import Map, Value
 
 SEED_BYTES = 32
 NO_KEY = object()
-"""In place of a key: the descriptor is one of a single value."""
+"""The default of a ``key`` argument: the storage item is a single value, not a map."""
 _PLACE = re.compile(r" - at `\$\[(\d+)\].*")
 """Where msgspec found the mistake: 0 is the record's tag, its fields follow."""
 
 
 def build_call(pallet: str, args: Record) -> Call:
-    """The call of ``pallet`` that takes this argument record. Raises `BadArgument`."""
+    """Encode a call of a pallet.
+
+    Args:
+        pallet: The pallet's name, such as ``"balances"``.
+        args: The call's argument record, such as ``balances.Transfer(to, amount)``. Its type selects the call.
+
+    Raises:
+        BadArgument: The pallet does not exist or has no such call, or a field has the wrong type.
+    """
     if pallet not in registry.BY_NAME:
-        raise BadArgument(f"there is no pallet {pallet}; there are {', '.join(registry.BY_NAME)}")
+        raise BadArgument(f"there is no pallet {pallet}; choose one of {', '.join(registry.BY_NAME)}")
     try:
         definition = registry.BY_NAME[pallet].call_of(args)
     except KeyError:
         takers = [
             one.name for one in registry.PALLETS if any(call.arguments is type(args) for call in one.calls.values())
         ]
-        hint = f"; {takers[0]} has" if takers else ""
+        hint = f"; use the pallet {takers[0]}" if takers else ""
         raise BadArgument(f"{pallet} has no call that takes {type(args).__name__}{hint}") from None
     return Call(definition.pallet, definition.name, _write(args))
 
@@ -55,33 +63,29 @@ def _write(args: Record) -> bytes:
 def _hint(text: str) -> str:
     if "Expected bytes, got str" not in text:
         return ""
-    return (
-        "; solvent.runtime.crypto.from_ss58 makes an account's bytes of an address, bytes.fromhex those of hex digits"
-    )
+    return "; convert an address with solvent.runtime.crypto.from_ss58, or hex digits with bytes.fromhex"
 
 
 def require_key(descriptor: Map[Any, Any], key: Any) -> bytes:
-    """The storage key of a map's entry. Raises `BadArgument` for a key of another type than the map's."""
+    """Return the storage key of a map entry. Raises `BadArgument` if the key has the wrong type."""
     try:
         storage_key = descriptor.key(key)
         descriptor.decode_key(storage_key)
     except (CodecError, OverflowError, TypeError) as error:
         text = str(error).replace("`", "")
-        raise BadArgument(f"{descriptor.pallet}.{descriptor.name} has no such keys: {text}{_hint(text)}") from None
+        raise BadArgument(f"wrong key type for {descriptor.pallet}.{descriptor.name}: {text}{_hint(text)}") from None
     return storage_key
 
 
 def require_seed(seed: Any) -> bytes:
-    """The seed that an account signs with. Raises `BadArgument`."""
+    """Return ``seed`` if it is a 32-byte signing seed. Raises `BadArgument` otherwise."""
     if not isinstance(seed, bytes) or len(seed) != SEED_BYTES:
-        raise BadArgument(
-            f"an account signs with a seed of {SEED_BYTES} bytes; solvent.runtime.crypto.derive_seed makes one"
-        )
+        raise BadArgument(f"expected a seed of {SEED_BYTES} bytes; get one from a secret URI with solvent.keys.seed_of")
     return seed
 
 
 def storage_key(descriptor: Value[Any] | Map[Any, Any], key: Any) -> bytes:
-    """Where a descriptor has its value, or a map its entry. Raises `TypeError` for a key too many or too few."""
+    """Return the storage key of a value or a map entry. Raises `TypeError` for a missing or needless ``key``."""
     if isinstance(descriptor, Map):
         if key is NO_KEY:
             raise TypeError(f"{descriptor.pallet}.{descriptor.name} is a map: give the key, or use items()")

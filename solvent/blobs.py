@@ -1,4 +1,4 @@
-"""Storing and reading blobs at a node: verified, and resumed where a transfer broke off."""
+"""Blob upload and download over a node's HTTP API, verified by Merkle root and resumed after interruptions."""
 
 from __future__ import annotations
 
@@ -21,21 +21,21 @@ from solvent.transport import Transport
 
 PIECE_BYTES = 256 * 1024
 HASHED_BYTES = 256 * CHUNK_BYTES
-"""So much of a file is hashed at a time: chunks of whole subtrees of height `FAN_LEVELS`."""
+"""Bytes of a file that are hashed at a time: whole subtrees of height `FAN_LEVELS`."""
 CHECKED_BYTES = 8 * 1024 * 1024
-"""A node has a second more to answer for each of these in an upload: it reads all of it again, and hashes it."""
+"""An upload's timeout grows by one second per this many bytes, because the node rereads and hashes the blob."""
 MAX_RESUMES = 20
-"""A transfer that breaks off more often than this is given up."""
+"""The number of interruptions after which an upload fails."""
 
 
 def root_of_file(path: Path) -> bytes:
-    """The blob root of a file of any size, read in pieces."""
+    """Return the blob root of a file, without loading it into memory."""
     with path.open("rb") as file:
         return root_of_pieces(iter(partial(file.read, HASHED_BYTES), b""))
 
 
 def root_of_pieces(pieces: Iterable[bytes]) -> bytes:
-    """The blob root of bytes that come in pieces of any length."""
+    """Return the blob root of the concatenation of ``pieces``, which may have any lengths."""
     nodes, rest = bytearray(), b""
     for piece in pieces:
         rest += piece
@@ -52,8 +52,10 @@ def root_of_pieces(pieces: Iterable[bytes]) -> bytes:
 def put_blob(
     transport: Transport, genesis_hash: bytes, data: bytes | Path, seed: bytes, root: bytes | None = None
 ) -> bytes:
-    """Store bytes or a file and return its root, which is computed unless it is known. An upload that broke off
-    continues where the node's part ends."""
+    """Upload bytes or a file and return the blob root, which is computed unless ``root`` is given.
+
+    An interrupted upload resumes after the bytes that the node already has.
+    """
     root = root or (root_of_file(data) if isinstance(data, Path) else tensor_root(data))
     size = data.stat().st_size if isinstance(data, Path) else len(data)
     signature = sign(seed, upload_message(genesis_hash, root, size)).hex()
@@ -61,7 +63,7 @@ def put_blob(
     broken = 0
 
     def attempt() -> bool:
-        """Upload what the node lacks; whether the blob is whole there now."""
+        """Upload the missing bytes, and return whether the node now has the whole blob."""
         nonlocal broken
         broken += 1
         asking = {"Authorization": authorization, "Content-Range": f"bytes */{size}"}
@@ -103,7 +105,7 @@ def _pieces(data: bytes | Path, offset: int) -> Iterator[bytes]:
 
 
 def get_blob(transport: Transport, root: bytes, max_bytes: int) -> bytes:
-    """The bytes of a blob, checked against its root; at most ``max_bytes`` are accepted."""
+    """Download a blob of at most ``max_bytes``, verify it against its root, and return its bytes."""
     received = io.BytesIO()
     _receive(transport, root, received, max_bytes)
     data = received.getvalue()
@@ -113,7 +115,7 @@ def get_blob(transport: Transport, root: bytes, max_bytes: int) -> bytes:
 
 
 def save_blob(transport: Transport, root: bytes, path: Path, max_bytes: int) -> None:
-    """Write a blob of any size to a file, which is there only if it is whole; at most ``max_bytes`` are accepted."""
+    """Download a blob of at most ``max_bytes`` to a file, which is created only once the blob is verified."""
     path.parent.mkdir(parents=True, exist_ok=True)
     part = path.with_name(f".{path.name}.{threading.get_native_id()}")
     try:
@@ -127,7 +129,7 @@ def save_blob(transport: Transport, root: bytes, path: Path, max_bytes: int) -> 
 
 
 def _receive(transport: Transport, root: bytes, sink: BinaryIO, max_bytes: int) -> None:
-    """Write what the node has of a blob; a transfer that broke off goes on where it stopped."""
+    """Download a blob into ``sink``, resuming after interruptions."""
 
     def attempt() -> None:
         headers = {"Range": f"bytes={sink.tell()}-"} if sink.tell() else {}
@@ -139,11 +141,11 @@ def _receive(transport: Transport, root: bytes, sink: BinaryIO, max_bytes: int) 
                 sink.seek(0)
                 sink.truncate()
             if sink.tell() + int(answer.headers.get("Content-Length", "0")) > max_bytes:
-                raise BlobFailed(413, f"blob {root.hex()} has more than the {max_bytes} bytes asked for")
+                raise BlobFailed(413, f"blob {root.hex()} is larger than the limit of {max_bytes} bytes")
             for piece in answer.iter_bytes():
                 sink.write(piece)
                 if sink.tell() > max_bytes:
-                    raise BlobFailed(413, f"blob {root.hex()} has more than the {max_bytes} bytes asked for")
+                    raise BlobFailed(413, f"blob {root.hex()} is larger than the limit of {max_bytes} bytes")
 
     transport.retry(attempt)
 

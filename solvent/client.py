@@ -1,12 +1,13 @@
-"""`Client`: a program's view of a node. Synchronous; threads may share one, and its account's nonces do not clash.
+"""`Client`: the synchronous JSON-RPC client for a Solvent node.
 
-Reads go through the runtime's own storage descriptors, so values come back with their types::
+Reads use the runtime's storage descriptors, so values come back typed::
 
     client = Client("http://127.0.0.1:9944")
     client.read(balances.ACCOUNTS, account)
     outcome = client.submit_and_wait(seed, "balances", balances.Transfer(account, 5))
 
-An extrinsic is *submitted* when the pool has it and *included* when a block does; `Outcome` says what became of it.
+An extrinsic is *submitted* once it is in the transaction pool (mempool), and *included* once it is in a block. Amounts
+are integer units, 10⁹ per SOLV.
 """
 
 from __future__ import annotations
@@ -66,13 +67,13 @@ __all__ = [
 ]
 
 ERA_BLOCKS = 1024
-"""How long a submitted extrinsic stays valid; a development chain makes a block for nearly every extrinsic."""
+"""Blocks for which an extrinsic stays valid. A development chain makes a block for nearly every extrinsic."""
 
 FIRST_POLL_SECONDS, POLL_SECONDS = 0.006, 0.05
-"""How soon a waiting client looks for its block; it looks less and less often, down to the second figure."""
+"""The first and the longest polling interval of `Client.wait`; the interval doubles in between."""
 
 RESUBMIT_SECONDS = 2.0
-"""How often a waiting client hands its extrinsic in again, in case the node restarted and lost its pool."""
+"""How often `Client.wait` resubmits its extrinsic, in case the node restarted and lost its pool."""
 
 PAGE = 500
 MOST_ROOTS = 1000
@@ -83,8 +84,16 @@ _KNOWN_ALREADY = {1013, 1014}
 
 @dataclass(frozen=True, slots=True)
 class Submitted:
-    """An extrinsic that the pool has. It can only be in a block below height ``death``, on top of the block ``anchor``
-    of height ``block_number``."""
+    """An extrinsic that the transaction pool has accepted. Pass it to `Client.wait`.
+
+    Attributes:
+        hash: The extrinsic's hash.
+        raw: The signed, encoded extrinsic.
+        nonce: The account nonce that it uses.
+        block_number: The height of ``anchor``.
+        death: The first height at which it can no longer be included.
+        anchor: The hash of the block that it was signed for. Only descendants of that block can include it.
+    """
 
     hash: bytes
     raw: bytes
@@ -101,20 +110,33 @@ class _ChainFacts:
 
 
 class Client:
-    """A connection to one node. Mutable: it keeps HTTP connections and the chain's identity."""
+    """A synchronous connection to one node. Close it, or use it as a context manager.
+
+    Threads can share a client; it gives their extrinsics distinct nonces. Every method that sends a request can raise
+    `NodeUnreachable`, `RpcFailed` (the node returned an error) or `BadAnswer` (the response is malformed). All of them
+    derive from `ClientError`.
+
+    Args:
+        url: The node's RPC URL, ``http://`` or ``https://``.
+        timeout: The timeout of one request, in seconds.
+        patience: How long to retry an unreachable node, in seconds.
+
+    Raises:
+        BadAddress: ``url`` is not an HTTP URL.
+    """
 
     def __init__(self, url: str = "http://127.0.0.1:9944", timeout: float = 30.0, patience: float = 5.0) -> None:
-        """``timeout`` bounds one request, ``patience`` how long an unreachable node is retried, both in seconds."""
         self._transport, self._timeout = Transport(url, timeout, patience), timeout
         self._known_facts: _ChainFacts | None = None
         self._signing = threading.Lock()
 
     @property
     def url(self) -> str:
+        """The node's RPC URL."""
         return self._transport.url
 
     def close(self) -> None:
-        """Close the connections."""
+        """Close the HTTP connections. Subscriptions have their own, and stay open."""
         self._transport.close()
 
     def __enter__(self) -> Client:
@@ -126,57 +148,122 @@ class Client:
     # --- reading
 
     def call(self, method: str, *params: Any) -> Any:
-        """Any JSON-RPC method: its result as JSON."""
+        """Call a JSON-RPC method.
+
+        Args:
+            method: The method's name, such as ``"system_health"``.
+            *params: Its positional parameters, as JSON values.
+
+        Returns:
+            The decoded JSON result.
+
+        Raises:
+            RpcFailed: The node returned an error.
+            NodeUnreachable: The node did not respond within ``patience``.
+        """
         return self._transport.call(method, *params)
 
     def batch(self, calls: list[tuple[str, list[Any]]]) -> list[Any]:
-        """Several calls in one request; their results in order."""
+        """Call several JSON-RPC methods in one request.
+
+        Args:
+            calls: Pairs of a method's name and its parameters.
+
+        Returns:
+            The results, in the order of ``calls``.
+
+        Raises:
+            RpcFailed: A call returned an error. The first such error is raised.
+        """
         return self._transport.batch(calls)
 
     def subscribe(self, method: str, *params: Any, reconnect: bool = False) -> Subscription:
-        """A subscription such as ``chain_subscribeNewHeads``, over a WebSocket of its own; close it, or use it as a
-        context. With ``reconnect`` it goes on after the node was away, for as long as the client's patience lasts, and
-        its ``missed`` says what it was not told. Raises `RpcFailed` or `NodeUnreachable`."""
+        """Open a subscription on its own WebSocket.
+
+        Args:
+            method: The subscription method, such as ``"chain_subscribeNewHeads"``.
+            *params: Its positional parameters, as JSON values.
+            reconnect: Resubscribe if the connection is lost, retrying for ``patience`` seconds each time.
+                `Subscription.missed` then reports the gap.
+
+        Returns:
+            An iterable of notifications. Close it, or use it as a context manager.
+
+        Raises:
+            RpcFailed: The node rejected the subscription.
+            NodeUnreachable: The WebSocket could not be opened.
+            WaitTimedOut: The node did not confirm the subscription within ``timeout``.
+        """
         return Subscription(self.url, method, params, self._timeout, self._transport.patience if reconnect else None)
 
     def head(self) -> Header:
-        """The best block's header."""
+        """Return the header of the best block, which may not be finalized yet."""
         return self.header()
 
     def header(self, hash_: bytes | None = None) -> Header:
-        """A header, checked against the hash when one is given."""
+        """Return a block header.
+
+        Args:
+            hash_: The block's hash, against which the header is verified. Default: the best block.
+
+        Raises:
+            BadAnswer: The node does not know the block, or returned a different header.
+        """
         answer = self.call("chain_getHeader", _hex(hash_) if hash_ else None)
         if answer is None:
             raise BadAnswer(f"the node does not know block {_hex(hash_ or b'')}")
         header: Header = decode(bytes_of_hex(answer.get("encoded")), Header)
         if hash_ is not None and header_hash(header) != hash_:
-            raise BadAnswer(f"the node answered with another header than {_hex(hash_)}")
+            raise BadAnswer(f"the node returned a header whose hash is not {_hex(hash_)}")
         return header
 
     def finalized_hash(self) -> bytes:
-        """The last finalized block."""
+        """Return the hash of the latest finalized block."""
         return bytes_of_hex(self.call("chain_getFinalizedHead"))
 
     def finalized_number(self) -> int:
-        """The height of the last finalized block."""
+        """Return the height of the latest finalized block."""
         return self.header(self.finalized_hash()).number
 
     def block_hash(self, number: int) -> bytes | None:
-        """The hash of the block of that height on the best chain."""
+        """Return the hash of the best chain's block at height ``number``, or None if there is none."""
         answer = self.call("chain_getBlockHash", number)
         return None if answer is None else bytes_of_hex(answer)
 
     def genesis_hash(self) -> bytes:
+        """Return the chain's genesis hash. Raises `BadAnswer` if the node has another ``specVersion``."""
         return self._facts().genesis_hash
 
     def read(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY, at: bytes | None = None) -> Any:
-        """What a storage descriptor holds: a value (its default when nothing is stored), or a map's entry or None."""
+        """Read a storage value or one entry of a storage map, trusting the node.
+
+        Args:
+            descriptor: A pallet's storage item, such as ``balances.ACCOUNTS``.
+            key: The entry's key, for a map. Omit it for a single value.
+            at: The hash of the block whose state to read. Default: the best block.
+
+        Returns:
+            The decoded value. If nothing is stored, a single value's default, or None for a map entry.
+
+        Raises:
+            TypeError: ``key`` is missing for a map, or given for a single value.
+            BadArgument: ``key`` has the wrong type.
+            RpcFailed: The block is unknown, or its state was pruned.
+        """
         place = storage_key(descriptor, key)
         answer = self.call("state_getStorage", _hex(place), _hex(at) if at else None)
         return _decode_entry(descriptor, None if answer is None else bytes_of_hex(answer))
 
     def items(self, descriptor: Map[Any, Any], at: bytes | None = None) -> Iterator[tuple[Any, Any]]:
-        """All entries of a storage map after one block, in storage order."""
+        """Iterate over all entries of a storage map, in storage order.
+
+        Args:
+            descriptor: A pallet's storage map, such as ``balances.ACCOUNTS``.
+            at: The hash of the block whose state to read. Default: the best block when the iteration starts.
+
+        Yields:
+            Pairs of a decoded key and its value.
+        """
         pinned = _hex(at) if at else self.call("chain_getBlockHash")
         start: str | None = None
         while True:
@@ -190,8 +277,21 @@ class Client:
             start = keys[-1]
 
     def verify_storage(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY, *, at: bytes) -> Any:
-        """As `read`, but trust only the hash of block ``at``: the node must prove the value, or its absence, under that
-        block's state root. Raises `BadAnswer` when it cannot. `solvent.light` finds a hash to trust."""
+        """Read a storage item like `read`, and verify the node's Merkle proof of its value or absence.
+
+        Args:
+            descriptor: A pallet's storage item, such as ``balances.ACCOUNTS``.
+            key: The entry's key, for a map. Omit it for a single value.
+            at: The hash of a trusted block. `solvent.light.LightClient` finds one.
+
+        Returns:
+            The decoded value. If nothing is stored, a single value's default, or None for a map entry.
+
+        Raises:
+            BadAnswer: The proof does not match the block's state root.
+            TypeError: ``key`` is missing for a map, or given for a single value.
+            BadArgument: ``key`` has the wrong type.
+        """
         place = storage_key(descriptor, key)
         value, answer = self.batch(
             [
@@ -202,17 +302,28 @@ class Client:
         data = None if value is None else bytes_of_hex(value)
         proof: Proof = decode(bytes_of_hex(answer["proof"][0]), Proof)
         if not verify_proof(self.header(at).state_root, place, data, proof):
-            raise BadAnswer(f"the node's proof does not show what it says of {descriptor.pallet}.{descriptor.name}")
+            raise BadAnswer(f"the node's storage proof of {descriptor.pallet}.{descriptor.name} is invalid")
         return _decode_entry(descriptor, data)
 
     # --- writing
 
     def submit(self, seed: bytes, pallet: str, args: Record, tip: int = 0, anchor: Header | None = None) -> Submitted:
-        """Sign the call that takes ``args`` with the account's next nonce, and hand it to the pool.
+        """Sign a call with the account's next nonce and submit it, without waiting for a block.
 
-        The extrinsic is valid only on top of ``anchor``: name the block that the call rests on where the same call
-        would be wrong on another fork. Without one it survives a change of forks. Raises `SubmissionRefused`, or
-        `NodeUnreachable`.
+        Args:
+            seed: The account's 32-byte seed, as `solvent.keys.seed_of` returns it.
+            pallet: The pallet's name, such as ``"balances"``.
+            args: The call's argument record, such as ``balances.Transfer(to, amount)``.
+            tip: An extra fee for priority in the pool, in units.
+            anchor: Make the extrinsic valid only in descendants of this block. Use it if the call would be wrong on
+                another fork. By default the extrinsic survives a reorganization.
+
+        Returns:
+            The submitted extrinsic, to pass to `wait`.
+
+        Raises:
+            BadArgument: The seed, pallet or arguments are invalid. Nothing was sent.
+            SubmissionRefused: The pool rejected the extrinsic, for example because the account cannot pay the fee.
         """
         for attempt in range(5):
             try:
@@ -243,15 +354,17 @@ class Client:
         return Submitted(extrinsic_hash(raw), raw, nonce, header.number, death, header_hash(header))
 
     def _lasting_block(self, head: Header, final: bytes) -> Header:
-        """What an era is born at: the finalized block, which no fork lacks, unless finality has stopped long ago."""
+        """Return the block at which an era starts: the finalized one, unless finality stalled long ago."""
         if header_hash(head) == final:
             return head
         header = self.header(final)
         return header if head.number - header.number < ERA_BLOCKS // 2 else head
 
     def _hand_in(self, submitted: Submitted) -> None:
-        """Submit, also over a restart of the node. A lost answer leaves it open whether the pool has the extrinsic, so
-        "known already" and "nonce used" are then good news."""
+        """Submit an extrinsic, retrying across a restart of the node.
+
+        After a lost response the pool may already have it, so "already known" and "stale nonce" then count as success.
+        """
         uncertain = False
 
         def attempt() -> None:
@@ -281,11 +394,44 @@ class Client:
         timeout: float = 60.0,
         anchor: Header | None = None,
     ) -> Outcome:
-        """Submit and wait until a block includes it. A failed call is an `Outcome` with ``ok`` False, no exception."""
+        """Submit a call and wait until a block includes it.
+
+        Args:
+            seed: The account's 32-byte seed.
+            pallet: The pallet's name, such as ``"balances"``.
+            args: The call's argument record, such as ``balances.Transfer(to, amount)``.
+            tip: An extra fee for priority in the pool, in units.
+            timeout: How long to wait for inclusion, in seconds.
+            anchor: Make the extrinsic valid only in descendants of this block; see `submit`.
+
+        Returns:
+            The outcome. A call that fails on chain raises nothing, so check ``ok``.
+
+        Raises:
+            BadArgument: The seed, pallet or arguments are invalid. Nothing was sent.
+            SubmissionRefused: The pool rejected the extrinsic.
+            ExtrinsicExpired: The extrinsic can no longer be included.
+            WaitTimedOut: The timeout passed. The extrinsic may still be included.
+        """
         return self.wait(self.submit(seed, pallet, args, tip, anchor), timeout)
 
     def wait(self, submitted: Submitted, timeout: float = 60.0) -> Outcome:
-        """Scan blocks until one includes the extrinsic. Raises `ExtrinsicExpired` or `WaitTimedOut`."""
+        """Wait until a block of the best chain includes an extrinsic.
+
+        The block may not be finalized yet; `solvent.following.wait_until_final` waits for that.
+
+        Args:
+            submitted: The result of `submit`.
+            timeout: How long to wait, in seconds.
+
+        Returns:
+            The outcome. A call that fails on chain raises nothing, so check ``ok``.
+
+        Raises:
+            ExtrinsicExpired: The extrinsic's era ended, or its anchor left the best chain.
+            WaitTimedOut: The timeout passed. The extrinsic may still be included.
+            SubmissionRefused: The pool dropped the extrinsic and rejected its resubmission.
+        """
         deadline = time.monotonic() + timeout
         resubmit_at = time.monotonic() + RESUBMIT_SECONDS
         seen: list[bytes] = []
@@ -299,23 +445,30 @@ class Client:
                 if outcome is not None:
                     return outcome
             if head + 1 >= submitted.death:
-                raise ExtrinsicExpired(f"no block up to {head} included the extrinsic before its era ended")
+                raise ExtrinsicExpired(
+                    f"the extrinsic's era ended at block {head} before it was included; submit it again"
+                )
             now = time.monotonic()
             if now >= deadline:
-                raise WaitTimedOut(f"no block up to {head} included the extrinsic within {timeout:g} seconds")
+                raise WaitTimedOut(
+                    f"the extrinsic was not included within {timeout:g} seconds, up to block {head}; it may still be"
+                )
             if now >= resubmit_at:
                 resubmit_at = now + RESUBMIT_SECONDS
                 if self.block_hash(submitted.block_number) not in (None, submitted.anchor):
                     raise ExtrinsicExpired(
-                        f"the chain left the fork of block {submitted.block_number} it was signed for"
+                        f"the extrinsic was signed for block {submitted.block_number} of a fork that is no longer the "
+                        "best chain"
                     )
                 self._resubmit(submitted)
             time.sleep(pause)
             pause = min(2 * pause, POLL_SECONDS)
 
     def _scan(self, submitted: Submitted, seen: list[bytes]) -> Outcome | None:
-        """Look at what is new on the best chain since ``seen``, and remember it there; after a change of forks also at
-        the heights that were looked at before."""
+        """Search the best chain's blocks after ``seen`` for the extrinsic, and append them to ``seen``.
+
+        After a reorganization, the replaced heights are searched again.
+        """
         first = submitted.block_number + 1
         while seen and self.block_hash(first + len(seen) - 1) != seen[-1]:
             seen.pop()
@@ -327,7 +480,7 @@ class Client:
         return None
 
     def _resubmit(self, submitted: Submitted) -> None:
-        """Hand the extrinsic in again in case the node lost it; refused because it is in a block by now is fine."""
+        """Resubmit the extrinsic in case the node lost it. It is no error if it is already included."""
         try:
             self._hand_in(submitted)
         except SubmissionRefused as error:
@@ -344,35 +497,100 @@ class Client:
         return None
 
     def estimate_fee(self, seed: bytes, pallet: str, args: Record, tip: int = 0) -> int:
-        """What the call would cost now, in units, tip included."""
+        """Estimate a call's transaction fee, without submitting it.
+
+        Args:
+            seed: The account's 32-byte seed. The node sees the signed extrinsic.
+            pallet: The pallet's name.
+            args: The call's argument record.
+            tip: An extra fee for priority in the pool, in units.
+
+        Returns:
+            The current fee in units, including the tip.
+
+        Raises:
+            BadArgument: The seed, pallet or arguments are invalid.
+        """
         submitted = self._sign(seed, pallet, args, tip)
         return int(self.call("payment_queryInfo", _hex(submitted.raw))["partialFee"])
 
     def foresee(
         self, seed: bytes, pallet: str, args: Record, tip: int = 0, anchor: Header | None = None
     ) -> Failure | None:
-        """Why the chain would refuse the call now; asking costs nothing. None also where the node cannot tell. The node
-        sees it signed, so it takes the same ``anchor`` as `submit`."""
+        """Dry-run a call on the node, without submitting it or paying a fee.
+
+        Args:
+            seed: The account's 32-byte seed.
+            pallet: The pallet's name.
+            args: The call's argument record.
+            tip: An extra fee for priority in the pool, in units.
+            anchor: The anchor that you would pass to `submit`. It matters here because the node sees the signed
+                extrinsic.
+
+        Returns:
+            The error with which the call would fail now. None if it would succeed, or if the node did not run it.
+
+        Raises:
+            BadArgument: The seed, pallet or arguments are invalid.
+        """
         return foresee_failure(self.call, self._sign(seed, pallet, args, tip, anchor).raw)
 
     # --- blobs
 
     def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = None) -> bytes:
-        """Store bytes or a file at the node, signed by an account of the chain, and return the root that names it. Who
-        knows the ``root`` already saves computing it."""
+        """Upload a blob to the node. An interrupted upload is resumed.
+
+        Args:
+            data: The bytes, or the path of a file.
+            seed: The 32-byte seed of an account on the chain, which signs the upload.
+            root: The blob's root, if already known; it is computed otherwise.
+
+        Returns:
+            The blob's Merkle root, by which it is downloaded.
+
+        Raises:
+            BlobFailed: The node rejected the upload, for example because the account's quota is used up.
+            OSError: The file cannot be read.
+        """
         return put_blob(self._transport, self.genesis_hash(), data, seed, root)
 
     def get_blob(self, root: bytes, max_bytes: int = MAX_BLOB_BYTES) -> bytes:
-        """The bytes of a blob, checked against its root."""
+        """Download a blob into memory and verify it.
+
+        Args:
+            root: The blob's Merkle root.
+            max_bytes: The maximum size to accept. Default: 16 GiB.
+
+        Returns:
+            The blob's bytes.
+
+        Raises:
+            BlobFailed: The node does not serve the blob, or it is larger than ``max_bytes``.
+            BadAnswer: The bytes do not match ``root``.
+        """
         return get_blob(self._transport, root, max_bytes)
 
     def save_blob(self, root: bytes, path: Path, max_bytes: int = MAX_BLOB_BYTES) -> None:
-        """Write a blob to a file, checked against its root, without holding it in memory."""
+        """Download a blob to a file and verify it, without holding it in memory.
+
+        Args:
+            root: The blob's Merkle root.
+            path: The file to write. It is created or replaced only once the blob is verified.
+            max_bytes: The maximum size to accept. Default: 16 GiB.
+
+        Raises:
+            BlobFailed: The node does not serve the blob, or it is larger than ``max_bytes``.
+            BadAnswer: The bytes do not match ``root``.
+            OSError: The file cannot be written.
+        """
         save_blob(self._transport, root, path, max_bytes)
 
     def wanted_blobs(self, roots: Collection[bytes]) -> set[bytes]:
-        """Those of some blobs that the node was asked for and does not have. Raises `RpcFailed` at a node of release
-        0.1.0, which does not know."""
+        """Return those of ``roots`` that were requested from the node and that it does not have.
+
+        Raises:
+            RpcFailed: The node runs release 0.1.0, which lacks this method.
+        """
         listed = [_hex(root) for root in roots]
         pages = [listed[start : start + MOST_ROOTS] for start in range(0, max(len(listed), 1), MOST_ROOTS)]
         answers = self.batch([("blobs_wanted", [page]) for page in pages])
@@ -383,8 +601,8 @@ class Client:
             hash_, version = self.batch([("chain_getBlockHash", [0]), ("state_getRuntimeVersion", [])])
             if version["specVersion"] != system.SPEC_VERSION:
                 raise BadAnswer(
-                    f"the node runs version {version['specVersion']} of the rules, this program {system.SPEC_VERSION}; "
-                    "use the same release for both"
+                    f"the node has specVersion {version['specVersion']} and this client {system.SPEC_VERSION}; use "
+                    "the same release for both"
                 )
             self._known_facts = _ChainFacts(bytes_of_hex(hash_), version["specVersion"])
         return self._known_facts
@@ -396,7 +614,7 @@ def _decode_entry(descriptor: Value[Any] | Map[Any, Any], data: bytes | None) ->
     try:
         return descriptor.decode_value(data)
     except SolventError as error:
-        raise BadAnswer(f"the node's {descriptor.pallet}.{descriptor.name} does not decode: {error}") from None
+        raise BadAnswer(f"cannot decode the node's {descriptor.pallet}.{descriptor.name}: {error}") from None
 
 
 def _hex(data: bytes) -> str:

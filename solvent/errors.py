@@ -1,24 +1,24 @@
-"""What can go wrong between a program and a node.
+"""Exceptions of the SDK's client.
 
 ::
 
     ClientError
-    ├── BadAddress           that is no URL of a node
-    ├── BadArgument          a call, a key or a seed is not of the type that it must have; nothing was sent
-    ├── NodeUnreachable      nobody answers at that address, also after the retries
-    ├── RpcFailed            the node answered with an error object: code, message, data
-    │   └── SubmissionRefused    the pool did not take the extrinsic; ``reason`` names why
-    ├── TooPoor              the account has less than a call takes; nothing was sent
-    ├── WouldFail            the chain would refuse the call; nothing was sent
-    ├── BadAnswer            the answer is not what the protocol says, or a proof does not hold
-    │   └── StaleHead            what the node proves to be final is old
+    ├── BadAddress           the node's URL is invalid
+    ├── BadArgument          a call, storage key or seed has the wrong type; nothing was sent
+    ├── NodeUnreachable      the node did not respond, even after retries
+    ├── RpcFailed            the node returned a JSON-RPC error: code, message, data
+    │   └── SubmissionRefused    the transaction pool rejected the extrinsic
+    ├── TooPoor              the balance is insufficient; nothing was sent
+    ├── WouldFail            a dry run of the call failed; nothing was sent
+    ├── BadAnswer            the response is malformed, or a proof is invalid
+    │   └── StaleHead            the node's latest finalized block is too old
     ├── ExtrinsicExpired     the extrinsic can no longer be included; sign a new one
-    ├── SubscriptionEnded    the node or this program closed the WebSocket
-    ├── WaitTimedOut         it was not included in time, but still may be
-    ├── UnknownTask          the chain has no task of that id
-    ├── BlobFailed           a blob cannot be stored or read
-    ├── UrlRefused           this program's owner does not let a stranger's URL send it there
-    └── FetchFailed          a URL did not give the bytes that it should
+    ├── SubscriptionEnded    the WebSocket was closed
+    ├── WaitTimedOut         a timeout passed; an extrinsic may still be included
+    ├── UnknownTask          the task does not exist
+    ├── BlobFailed           a blob upload or download failed
+    ├── UrlRefused           the URL policy does not allow a URL
+    └── FetchFailed          a download from a URL failed
 """
 
 from __future__ import annotations
@@ -34,23 +34,29 @@ SUBMISSION_CODES = range(1010, 1020)
 
 
 class ClientError(SolventError):
-    """Base of the client's errors."""
+    """Base class of the client's exceptions."""
 
 
 class BadAddress(ClientError):
-    """The address is not an HTTP URL."""
+    """The node's URL is not a valid HTTP URL."""
 
 
 class BadArgument(ClientError):
-    """What the program gave is of another type than the call, the map or the signature takes."""
+    """A call's arguments, a storage key or a seed have the wrong type. Nothing was sent."""
 
 
 class NodeUnreachable(ClientError):
-    """No node answers at this address."""
+    """The node did not respond, even after retries, or the connection to it was lost."""
 
 
 class RpcFailed(ClientError):
-    """The node answered with an error."""
+    """The node returned a JSON-RPC error.
+
+    Attributes:
+        code (int): The error code.
+        message (str): The node's description of the error.
+        data (Any): The error's ``data`` member, or None.
+    """
 
     def __init__(self, code: int, message: str, data: Any = None) -> None:
         super().__init__(message)
@@ -58,19 +64,24 @@ class RpcFailed(ClientError):
 
 
 class SubmissionRefused(RpcFailed):
-    """The pool did not take the extrinsic. ``reason`` is the runtime's code (``unaffordable``), empty for the rest."""
+    """The transaction pool rejected the extrinsic. No fee was paid."""
 
     @property
     def reason(self) -> str:
+        """The runtime's code for an invalid extrinsic, such as ``"unaffordable"``; otherwise empty."""
         return str(self.data.get("code", "")) if isinstance(self.data, dict) else ""
 
 
 class TooPoor(ClientError):
-    """The account has less than it takes, and nothing was sent. The message says how much is missing, and where."""
+    """The account's balance is insufficient. Nothing was sent. The message gives the missing amount and the address."""
 
 
 class WouldFail(ClientError):
-    """The node has tried the call, and the chain would refuse it with this ``failure``. Nothing was sent."""
+    """A dry run on the node showed that the call would fail. Nothing was sent.
+
+    Attributes:
+        failure (Failure): The pallet, code and message of the error.
+    """
 
     def __init__(self, failure: Failure, message: str) -> None:
         super().__init__(message)
@@ -78,32 +89,38 @@ class WouldFail(ClientError):
 
 
 class BadAnswer(ClientError):
-    """The node's answer breaks the protocol."""
+    """The node's response is malformed or fails verification."""
 
 
 class StaleHead(BadAnswer):
-    """The newest block that the node proves to be final is old."""
+    """The latest finalized block that the node can prove is too old. Try another node."""
 
 
 class ExtrinsicExpired(ClientError):
-    """The extrinsic's era ended before a block included it: it never will be."""
+    """The extrinsic can no longer be included: its era ended, or its fork was abandoned. Sign a new one."""
 
 
 class WaitTimedOut(ClientError):
-    """No block included the extrinsic in the time allowed; a later one still may."""
+    """A wait for inclusion, finality or a notification timed out. An extrinsic may still be included later."""
 
 
 class UnknownTask(ClientError):
-    """The chain has no task of that id."""
+    """The chain has no task with that id."""
 
 
 class SubscriptionEnded(ClientError):
-    """The node closed the WebSocket, or stopped: subscribe again, and ask for what was missed. Also raised when a
-    subscription is read after its ``close``."""
+    """The subscription was closed, by the node or by its ``close`` method.
+
+    If the node closed it, subscribe again and query for what was missed.
+    """
 
 
 class BlobFailed(ClientError):
-    """The node did not store or give the blob. ``status`` is the HTTP status."""
+    """A blob upload or download failed.
+
+    Attributes:
+        status (int): The HTTP status, such as 404 for a missing blob or 413 for one that is too large.
+    """
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(message)
@@ -111,15 +128,15 @@ class BlobFailed(ClientError):
 
 
 class UrlRefused(ClientError):
-    """A URL leads where strangers may not send this program; its owner can allow that."""
+    """A URL is malformed, or the URL policy (`solvent.reach.Reach`, ``--allow-url``) does not allow it."""
 
 
 class FetchFailed(ClientError):
-    """Nobody answers at a URL, or not with the bytes that were asked for."""
+    """A download from a URL failed, or returned the wrong bytes."""
 
 
 def rpc_error(error: Any) -> ClientError:
-    """The exception for a JSON-RPC error object."""
+    """Return the exception for a JSON-RPC error object."""
     if not isinstance(error, dict) or not isinstance(error.get("code"), int):
         return BadAnswer(f"the node answered with a malformed error: {str(error)[:200]}")
     kind = SubmissionRefused if error["code"] in SUBMISSION_CODES else RpcFailed

@@ -1,4 +1,4 @@
-"""Following what takes a while: an extrinsic until it is final, a task until it is over, its loss as it trains."""
+"""Follow an extrinsic until it is finalized, and a task's timeline or loss curve until the task ends."""
 
 from __future__ import annotations
 
@@ -18,7 +18,14 @@ RECONNECT_SECONDS = 0.5
 
 @dataclass(frozen=True, slots=True)
 class Heartbeat:
-    """One point of a loss curve. ``loss`` is NaN or infinite where training went wrong."""
+    """One point of a task's loss curve.
+
+    Attributes:
+        attempt: The task's attempt. A new one starts when the solver is replaced.
+        step: The training step.
+        loss: The loss that the solver reported. NaN or infinite if training diverged.
+        block: The height of the block that recorded it.
+    """
 
     attempt: int
     step: int
@@ -27,9 +34,20 @@ class Heartbeat:
 
 
 def wait_until_final(client: Client, submitted: Submitted, timeout: float = 120.0) -> Outcome:
-    """Wait until the block that includes an extrinsic is final; another fork's block may take the first one's place.
+    """Wait until a finalized block includes an extrinsic, following reorganizations.
 
-    Raises `ExtrinsicExpired` or `WaitTimedOut`.
+    Args:
+        client: The connection to a node.
+        submitted: The result of `Client.submit`.
+        timeout: How long to wait, in seconds.
+
+    Returns:
+        The outcome in the finalized block. A call that fails on chain raises nothing, so check ``ok``.
+
+    Raises:
+        ExtrinsicExpired: The extrinsic can no longer be included.
+        WaitTimedOut: The timeout passed. The extrinsic may still be finalized.
+        NodeUnreachable: The node was down for longer than the client's ``patience``.
     """
     deadline = time.monotonic() + timeout
     outcome = client.wait(submitted, timeout)
@@ -37,7 +55,7 @@ def wait_until_final(client: Client, submitted: Submitted, timeout: float = 120.
         while client.finalized_number() < outcome.block_number:
             left = deadline - time.monotonic()
             if left <= 0:
-                raise WaitTimedOut(f"block {outcome.block_number} did not become final within {timeout:g} seconds")
+                raise WaitTimedOut(f"block {outcome.block_number} was not finalized within {timeout:g} seconds")
             heads.next_within(left)
             if client.block_hash(outcome.block_number) != outcome.block_hash:
                 outcome = client.wait(submitted, max(left, 1.0))
@@ -47,12 +65,23 @@ def wait_until_final(client: Client, submitted: Submitted, timeout: float = 120.
 
 
 def name_of(task: bytes | str) -> str:
-    """A task's id as the node takes it: 0x and 64 digits, of its bytes or of text with or without the 0x."""
+    """Return a task id as RPC methods take it: ``0x`` and 64 hex digits."""
     return "0x" + (task.hex() if isinstance(task, bytes) else task.removeprefix("0x"))
 
 
 def timeline(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:
-    """Everything that happened to a task until now, the oldest first, as `tasks_timeline` tells it."""
+    """Iterate over a task's timeline so far, oldest entry first.
+
+    Args:
+        client: The connection to a node that keeps an index.
+        task: The task id, as bytes or in hex.
+
+    Yields:
+        Entries as the RPC method ``tasks_timeline`` returns them.
+
+    Raises:
+        RpcFailed: The node keeps no index, or the id is malformed.
+    """
     cursor = None
     while True:
         page = client.call("tasks_timeline", name_of(task), PAGE, cursor)
@@ -63,10 +92,21 @@ def timeline(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:
 
 
 def follow_task(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:
-    """The whole timeline of a task from its first entry on, then each new entry as it comes, until the task is over.
+    """Iterate over a task's timeline from its first entry, waiting for new entries until the task ends.
 
-    A node that restarts in between is asked again, and nothing is told twice. Needs a node with an index; raises
-    `UnknownTask`, or `NodeUnreachable` when the node stays away for longer than the client's patience.
+    If the node restarts, the iteration resumes without repeating an entry.
+
+    Args:
+        client: The connection to a node that keeps an index.
+        task: The task id, as bytes or in hex.
+
+    Yields:
+        Entries as the RPC method ``tasks_timeline`` returns them.
+
+    Raises:
+        UnknownTask: The chain has no such task.
+        RpcFailed: The node keeps no index, or the id is malformed.
+        NodeUnreachable: The node was down for longer than the client's ``patience``.
     """
     told: set[tuple[str, int]] = set()
     while True:
@@ -74,7 +114,7 @@ def follow_task(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:
             with client.subscribe("tasks_subscribeTimeline", name_of(task)) as news:
                 summary = news.next_within(None)["task"]
                 if summary is None and not told:
-                    raise UnknownTask(f"there is no task {name_of(task)} on this chain; was it submitted to another?")
+                    raise UnknownTask(f"there is no task {name_of(task)} on this chain; check the id and the URL")
                 yield from _untold(timeline(client, task), told)
                 while summary is None or summary["status"] not in OVER:
                     update = news.next_within(None)
@@ -95,8 +135,20 @@ def _untold(entries: Iterator[dict[str, Any]], told: set[tuple[str, int]]) -> It
 
 
 def follow_loss(client: Client, task: bytes | str) -> Iterator[Heartbeat]:
-    """The loss curve of a task as it is trained, from its first point on, until the task is over. Raises as
-    `follow_task`."""
+    """Iterate over a task's loss curve from its first point, waiting for new points until the task ends.
+
+    Args:
+        client: The connection to a node that keeps an index.
+        task: The task id, as bytes or in hex.
+
+    Yields:
+        The points that the solver reports, of all attempts.
+
+    Raises:
+        UnknownTask: The chain has no such task.
+        RpcFailed: The node keeps no index, or the id is malformed.
+        NodeUnreachable: The node was down for longer than the client's ``patience``.
+    """
     for entry in follow_task(client, task):
         if entry["kind"] == "heartbeat":
             yield Heartbeat(entry["attempt"], entry["step"], float(entry["loss"]), int(entry["block"], 16))

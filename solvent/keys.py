@@ -1,8 +1,9 @@
-"""Secrets as people keep them: BIP-39 mnemonics, turned into keys as Substrate does. The only importer of ``mnemonic``.
+"""BIP-39 mnemonics and Substrate-compatible key derivation. This is the only module that imports ``mnemonic``.
 
-A *secret URI* is a mnemonic, a seed in hex, or nothing (the public development phrase), then hard junctions, then a
-password: ``<words>//path//0///password``. Substrate stretches the mnemonic's entropy, not its text, so these keys are
-those of every Substrate tool, and not those of Bitcoin wallets. No error of this file repeats any part of a secret.
+A *secret URI* is a mnemonic, a hex seed or nothing (the public development phrase), followed by optional hard junctions
+and a password: ``<words>//path//0///password``. As in Substrate, the seed is derived from the mnemonic's entropy, not
+its text, so keys match those of Substrate tools and differ from those of Bitcoin wallets. Error messages never contain
+any part of a secret.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from solvent.runtime.crypto import KeyFormatError, derive_seed
 
 WORD_COUNTS = (12, 15, 18, 21, 24)
 DEFAULT_WORDS = 12
-"""128 bits of entropy: as much as breaking an Ed25519 key takes."""
+"""Twelve words hold 128 bits of entropy, which matches the security level of Ed25519."""
 
 DEVELOPMENT_PHRASE = "bottom drive obey lake curtain smoke basket hold race lonely fit walk"
 """Substrate's public development phrase, which ``//Alice`` is derived from. Its keys are worthless."""
@@ -27,17 +28,24 @@ MAX_CHARACTERS = 1024
 
 @cache
 def _english() -> Mnemonic:
-    """The word list, read from the library's file when it is first needed."""
+    """Load the English word list on first use."""
     return Mnemonic("english")
 
 
 def generate_mnemonic(words: int = DEFAULT_WORDS) -> str:
-    """A new mnemonic of 12, 15, 18, 21 or 24 words from the system's entropy."""
+    """Generate a BIP-39 mnemonic from the operating system's random source.
+
+    Args:
+        words: The number of words: 12, 15, 18, 21 or 24.
+
+    Returns:
+        The English words, separated by spaces. Pass them to `seed_of` to get the key.
+    """
     return str(_english().generate(words // 3 * 32))
 
 
 def entropy_of(phrase: str) -> bytes:
-    """The entropy that a mnemonic encodes. Raises `KeyFormatError` for wrong words, their number or the checksum."""
+    """Return the entropy that a mnemonic encodes. Raises `KeyFormatError` for a wrong word, length or checksum."""
     words = phrase.lower().split()
     if len(words) not in WORD_COUNTS:
         raise KeyFormatError(
@@ -54,20 +62,35 @@ def entropy_of(phrase: str) -> bytes:
         return bytes(_english().to_entropy(words))
     except ValueError:
         raise KeyFormatError(
-            "the mnemonic's checksum is wrong: all words exist, but one of them or their order is not as it was"
+            "the mnemonic's checksum is wrong: all words are valid, but one is mistyped or they are out of order"
         ) from None
 
 
 def seed_from_mnemonic(phrase: str, password: str = "") -> bytes:
-    """The 32-byte seed of a mnemonic: PBKDF2-HMAC-SHA512 over its entropy, salted with "mnemonic" and the password."""
+    """Return a mnemonic's 32-byte seed: PBKDF2-HMAC-SHA512 of its entropy, salted with ``"mnemonic" + password``.
+
+    Raises:
+        KeyFormatError: The mnemonic is invalid.
+    """
     salt = b"mnemonic" + password.encode()
     return hashlib.pbkdf2_hmac("sha512", entropy_of(phrase), salt, PBKDF2_ROUNDS)[:32]
 
 
 def seed_of(suri: str) -> bytes:
-    """The 32-byte seed that any secret URI names. Raises `KeyFormatError`."""
+    """Derive the signing seed from a secret URI.
+
+    Args:
+        suri: A mnemonic, ``0x`` and 64 hex digits, or a development account such as ``//Alice``. Hard junctions
+            (``//name``) may follow, and, except after a hex seed, a password (``///password``).
+
+    Returns:
+        The 32-byte Ed25519 seed, as `Client.submit` takes it.
+
+    Raises:
+        KeyFormatError: The URI is malformed, has a soft junction, or has an invalid mnemonic.
+    """
     if len(suri) > MAX_CHARACTERS:
-        raise KeyFormatError(f"a secret of {len(suri)} characters; at most {MAX_CHARACTERS} are allowed")
+        raise KeyFormatError(f"the secret has {len(suri)} characters; at most {MAX_CHARACTERS} are allowed")
     secret, has_password, password = suri.strip().partition("///")
     phrase, slashes, path = secret.partition("//")
     if phrase.startswith(("0x", "0X")):
@@ -75,8 +98,8 @@ def seed_of(suri: str) -> bytes:
             raise KeyFormatError("only a mnemonic takes a password (///...); a seed in hex is the key itself")
         return derive_seed(secret)
     if not phrase and not path:
-        raise KeyFormatError("an empty secret names no key; a development key looks like //Alice")
+        raise KeyFormatError("the secret is empty; give a mnemonic, 0x<seed> or a development key such as //Alice")
     if "/" in phrase:
-        raise KeyFormatError("only hard junctions such as //name exist for Ed25519 keys, no soft ones such as /name")
+        raise KeyFormatError("Ed25519 keys support only hard junctions such as //name, not soft ones such as /name")
     seed = seed_from_mnemonic(phrase or DEVELOPMENT_PHRASE, password)
     return derive_seed(f"0x{seed.hex()}{slashes}{path}")

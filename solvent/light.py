@@ -1,9 +1,8 @@
-"""`LightClient`: what is final, and what the state holds there, proved by a node that one need not trust.
+"""`LightClient`: verify finality and storage without trusting the node.
 
-It knows the genesis hash. The genesis configuration, which any node may hand over, makes the first state and therefore
-that hash, and names the first voters; every change of the voters was made final by those before them; and the present
-ones sign the newest final block (`solvent.runtime.finality`). A storage proof against that block's state root does the
-rest.
+The client trusts only the genesis hash. The genesis configuration, which any node can supply, must produce that hash,
+and it lists the first validator set. Each change of the set is finalized by the previous set, and the current set signs
+the latest finalized block (`solvent.runtime.finality`). Storage proofs are verified against that block's state root.
 """
 
 from __future__ import annotations
@@ -30,15 +29,26 @@ from solvent.runtime.state import Map, State, Value
 
 MAX_AGE_SECONDS = 60.0
 MAX_ROUNDS = 10_000
-"""Answers about changes of the voters that are followed at once; each holds hundreds."""
+"""The maximum number of responses that one `follow` reads. Each holds hundreds of validator set changes."""
 
 
 class LightClient:
-    """Mutable: it remembers the newest final block, and never goes back behind it.
+    """A client that verifies finality proofs and storage proofs instead of trusting its node.
 
-    ``checkpoint`` is a recent block that one trusts, ``trusted`` what an earlier light client came to. One is
-    needed where the network is older than its voters' stake is bound: after that time those of long ago may sign
-    another history and lose nothing (docs/following.md).
+    It remembers the latest finalized block and never goes back behind it. On a network older than the unbonding period,
+    pass ``checkpoint`` or ``trusted``: validators that have unbonded can sign another history at no cost (a long-range
+    attack; see docs/following.md).
+
+    Args:
+        client: The connection to a node, which need not be trusted.
+        genesis_hash: The network's genesis hash, from a trusted source.
+        checkpoint: The hash of a recent trusted block to start from, instead of genesis.
+        trusted: The ``trusted`` attribute of an earlier light client, to resume from. It overrides ``checkpoint``.
+        max_age_seconds: The maximum age of the latest finalized block.
+        now: The clock against which that age is measured, in seconds since 1970.
+
+    Raises:
+        WrongLibrary: The installed signature library does not verify signatures as the network's nodes do.
     """
 
     def __init__(
@@ -50,40 +60,60 @@ class LightClient:
         max_age_seconds: float = MAX_AGE_SECONDS,
         now: Callable[[], float] = time.time,
     ) -> None:
-        """Raises `WrongLibrary` where votes would be judged otherwise than by the network's nodes."""
         validate_library()
         self.client, self.genesis_hash = client, genesis_hash
         self.trusted = trusted
-        """The voters that are known, and the final block after which they vote; None before the first `follow`."""
+        """The latest verified validator set and the block after which it votes. `follow` updates it."""
         self._checkpoint, self._max_age, self._now = checkpoint, max_age_seconds, now
         self._genesis: State | None = None
         self._head: Header | None = None
 
     def follow(self) -> Header:
-        """The newest final header that the node can prove. Raises `BadAnswer` for what does not hold, and `StaleHead`
-        when the newest one is old: the node is behind, or hides what came after."""
+        """Verify the node's finality proofs up to its latest finalized block.
+
+        Returns:
+            The header of that block.
+
+        Raises:
+            BadAnswer: A proof is invalid, or the node belongs to another network.
+            StaleHead: The block is older than ``max_age_seconds``. The node is behind, or withholds later blocks.
+        """
         try:
             self._head = self._sealed_head() if self._has_one_author() else self._voted_head()
         except ClientError:
             raise
         except (SolventError, KeyError, TypeError) as error:
-            raise BadAnswer(f"the node's proof does not hold: {error}") from None
+            raise BadAnswer(f"the node's proof is invalid: {error}") from None
         self._require_fresh(header_hash(self._head))
         return self._head
 
     def read(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY) -> Any:
-        """As `Client.read`, proved at the newest final block. Raises as `follow` does."""
+        """Read a storage item at the latest finalized block, and verify it.
+
+        Args:
+            descriptor: A pallet's storage item, such as ``balances.ACCOUNTS``.
+            key: The entry's key, for a map. Omit it for a single value.
+
+        Returns:
+            The decoded value. If nothing is stored, a single value's default, or None for a map entry.
+
+        Raises:
+            BadAnswer: A finality proof or the storage proof is invalid.
+            StaleHead: The latest finalized block is older than ``max_age_seconds``.
+            TypeError: ``key`` is missing for a map, or given for a single value.
+            BadArgument: ``key`` has the wrong type.
+        """
         return self.client.verify_storage(descriptor, key, at=header_hash(self.follow()))
 
-    # --- the beginning
+    # --- the root of trust
 
     def _first_state(self) -> State:
-        """The state before block 1, rebuilt from what the node says the genesis was."""
+        """Return the genesis state, rebuilt from the node's genesis file and verified."""
         if self._genesis is None:
             state = build_genesis(parse_genesis(json.dumps(self.client.call("chain_getGenesis"))))
             root = merkle.update(lambda path: None, state.changes()).root
             if header_hash(genesis_header(root)) != self.genesis_hash:
-                raise BadAnswer(f"the node is of another network than 0x{self.genesis_hash.hex()}")
+                raise BadAnswer(f"the node is on another network: its genesis hash is not 0x{self.genesis_hash.hex()}")
             self._genesis = state
         return self._genesis
 
@@ -91,7 +121,7 @@ class LightClient:
         return system.has_one_author(self._first_state())
 
     def _begin(self) -> TrustedSet:
-        """The voters at genesis, or at the checkpoint."""
+        """Return the validator set at genesis, or at the checkpoint."""
         if self._checkpoint is None:
             members = session.authorities_of(session.MEMBERS.get(self._first_state()))
             return TrustedSet(0, self.genesis_hash, session.current(self._first_state()).set_id, members)
@@ -103,10 +133,10 @@ class LightClient:
         members = session.authorities_of(verify(session.MEMBERS, at=at))
         return TrustedSet(header.number, at, current.set_id, members)
 
-    # --- the end
+    # --- the finalized head
 
     def _voted_head(self) -> Header:
-        """Follow the changes of the voters to the latest justification."""
+        """Follow the validator set changes up to the latest justification."""
         trusted = self.trusted or self._begin()
         head = self._head
         for _ in range(MAX_ROUNDS):
@@ -120,21 +150,21 @@ class LightClient:
         return head if head is not None else self.client.header(trusted.hash)
 
     def _sealed_head(self) -> Header:
-        """Where one author makes every block, each is final by its seal."""
+        """Return the head of a single-author chain, where a block's seal finalizes it."""
         head = self.client.header(self.client.finalized_hash())
         if head.number == 0:
             raise StaleHead("the node has no block yet")
         validate_seal(head, self.genesis_hash)
         if slot_of(head.digest).author not in system.AUTHORITIES.get(self._first_state()):
-            raise BadAnswer(f"block {head.number} is by somebody else than the network's author")
+            raise BadAnswer(f"block {head.number} was not signed by the network's author")
         if self._head is not None and head.number < self._head.number:
-            raise StaleHead(f"the node says that block {head.number} is the newest, after {self._head.number}")
+            raise StaleHead(f"the node's latest block is {head.number}, but block {self._head.number} is finalized")
         return head
 
     def _require_fresh(self, at: bytes) -> None:
         age = self._now() - self.client.verify_storage(timestamp.NOW, at=at) / 1000
         if age > self._max_age:
             raise StaleHead(
-                f"the newest final block that the node proves is {age:.0f} seconds old: it is behind, or hides what "
-                "came after; ask another node"
+                f"the node's latest finalized block is {age:.0f} seconds old: it is behind, or withholds later "
+                "blocks; try another node"
             )

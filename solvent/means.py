@@ -1,42 +1,42 @@
-"""Whether an account can pay for what it is about to do: the chain would refuse it, and take a fee for that."""
+"""Balance checks before a call is sent, so that no fee is paid for a call that the account cannot afford."""
 
 from __future__ import annotations
 
 from typing import Any, Protocol
 
-from solvent.amounts import format_amount
+from solvent.amounts import show_amount
 from solvent.errors import TooPoor
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import balances
 from solvent.runtime.parameters import TOKEN
 
 LEFT_FOR_FEES = TOKEN // 20
-"""What has to stay free: dozens of fees, and what keeps the account alive."""
+"""The balance that must stay free: dozens of fees, and the existential deposit."""
 GIVER = "//Alice"
 USUAL_URL = "http://127.0.0.1:9944"
-"""The node that commands ask unless they are told another."""
+"""The default of ``--url``."""
 
 
 class Reader(Protocol):
-    """What reads the chain, such as ``solvent.Client``."""
+    """Anything that reads the chain's storage, such as ``solvent.Client``."""
 
     def read(self, descriptor: Any, key: Any = ..., at: bytes | None = ...) -> Any: ...
 
 
 def require_means(chain: Reader, account: bytes, amount: int = 0, what: str = "") -> None:
-    """Raises `TooPoor` unless the account has ``amount`` free, besides fees; ``what`` takes it."""
+    """Raise `TooPoor` unless the account has ``amount`` units free, plus fees. ``what`` names their purpose."""
     free = (chain.read(balances.ACCOUNTS, account) or balances.EMPTY).free
     missing = amount + LEFT_FOR_FEES - free
     if missing > 0:
-        need = f"and {what} takes {format_amount(amount)} besides fees" if amount else "too little for fees"
+        need = f"but {what} needs {show_amount(amount, 'up')} plus fees" if amount else "too little for fees"
         raise TooPoor(
-            f"{to_ss58(account)} has {format_amount(free)}, {need}: "
-            f"send it {format_amount(missing)} or more{_advise_where_tokens_are_free(chain, account, missing)}"
+            f"{to_ss58(account)} has {show_amount(free, 'down')}, {need}: send it {show_amount(missing, 'up')} or "
+            f"more{_advise_where_tokens_are_free(chain, account, missing)}"
         )
 
 
 def _advise_where_tokens_are_free(chain: Reader, account: bytes, missing: int) -> str:
-    """On a network to try things out, the command that does it: everybody has the key of an account with tokens."""
+    """Return the command that funds the account from //Alice, if she has enough, as on test networks."""
     rich = chain.read(balances.ACCOUNTS, public_key(derive_seed(GIVER)))
     if rich is None or rich.free < 2 * missing:
         return ""

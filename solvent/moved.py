@@ -1,11 +1,11 @@
-"""Names that modules had until 0.1.0, when packages lay beside `solvent`: ``runtime.crypto``, ``ml.artifacts``.
+"""Import aliases for modules that have moved, such as ``runtime.crypto`` and ``ml.artifacts`` of release 0.1.0.
 
-They still import, with a warning that says the new name, but only where nobody else has them: every Python that has
-Solvent installed reads ``solvent.pth`` as it starts, and that asks here about these nine names alone. So a project may
-have an ``ml/`` of its own. In a checkout, whose folders would answer to them too, they give the same modules.
+The top-level names of 0.1.0 still import, with a warning that gives the new name, unless another package provides them.
+``solvent.pth`` installs a finder at interpreter start that handles only these nine names, so a project can have its own
+``ml/``. In a checkout, whose folders have the same names, they resolve to the same modules.
 
-Modules inside `solvent` that have moved since 0.2.0 are in `SINCE_0_2`. `solvent.ml` and `solvent.cli` install the
-finder that serves them.
+`SINCE_0_2` lists the modules inside `solvent` that have moved since 0.2.0. `solvent.ml` and `solvent.cli` install the
+finder for those.
 """
 
 from __future__ import annotations
@@ -187,7 +187,7 @@ FINDER = "SolventsOldNames"
 
 
 def new_name(old: str) -> str:
-    """The name in 0.2.0 of a module of 0.1.0."""
+    """Return the 0.2.0 name of a module of 0.1.0."""
     return MOVED.get(old, f"solvent.{old}")
 
 
@@ -226,7 +226,7 @@ def install() -> None:
 
 
 class OldName(Loader):
-    """Gives the very module that has another name now; for a package, one with its names that leads on to old names."""
+    """Loads a module of 0.1.0 as an alias of its new name. A package gets a proxy, so old submodules resolve."""
 
     def exec_module(self, module: ModuleType) -> None:
         old = module.__name__
@@ -239,13 +239,13 @@ class OldName(Loader):
             sys.modules[old] = new
 
     def get_code(self, old: str) -> CodeType | None:
-        """For ``python -m`` with an old name."""
+        """Return the module's code, so that ``python -m`` works with an old name."""
         spec = find_spec(new_name(old))
         return spec.loader.get_code(spec.name) if spec and isinstance(spec.loader, SourceFileLoader) else None
 
 
 def find(old: str, path: Sequence[str] | None) -> ModuleSpec | None:
-    """What an old name stands for, if no other finder than that of ``solvent.pth`` knows a module of that name."""
+    """Return the spec for a module name of 0.1.0, unless another package provides that name."""
     others = (finder.find_spec(old, path) for finder in sys.meta_path if getattr(finder, "__name__", "") != FINDER)
     theirs = next((spec for spec in others if spec), None)
     if theirs and not is_ours(theirs):
@@ -258,6 +258,6 @@ def find(old: str, path: Sequence[str] | None) -> ModuleSpec | None:
 
 
 def is_ours(spec: ModuleSpec) -> bool:
-    """Whether this is a folder of the checkout that `solvent` links to."""
+    """Return whether a spec is a folder of the checkout that `solvent` links to."""
     linked = Path(__file__).parent / spec.name / "__init__.py"
     return spec.has_location and linked.exists() and linked.samefile(str(spec.origin))

@@ -1,4 +1,4 @@
-"""What became of an extrinsic, read from what a node says about its block."""
+"""`Outcome`: the result of an extrinsic, decoded from its block's receipts and events."""
 
 from __future__ import annotations
 
@@ -28,7 +28,17 @@ ABOUT_MONEY = (
 
 @dataclass(frozen=True, slots=True)
 class Outcome:
-    """What became of an included extrinsic. ``error`` is None when it succeeded; fees are in units."""
+    """The result of an extrinsic that a block has included.
+
+    Attributes:
+        block_number: The block's height.
+        block_hash: The block's hash.
+        index: The extrinsic's position in the block.
+        ok: Whether the call succeeded.
+        error: The pallet, code and message of the error, or None on success.
+        fee: The fee paid, in units. A failed call pays it too.
+        events: The emitted events, each as (pallet, event name, record).
+    """
 
     block_number: int
     block_hash: bytes
@@ -40,7 +50,7 @@ class Outcome:
 
 
 def read_outcome(number: int, block_hash: bytes, receipt: dict[str, Any], events: list[dict[str, Any]]) -> Outcome:
-    """The outcome that a receipt and the events of its block tell, as `chain_getBlockEvents` gives them."""
+    """Build an outcome from a receipt and its block's events, as `chain_getBlockEvents` returns them."""
     first = receipt["firstEvent"]
     mine = events[first : first + receipt["eventCount"]]
     return Outcome(
@@ -55,9 +65,11 @@ def read_outcome(number: int, block_hash: bytes, receipt: dict[str, Any], events
 
 
 def foresee_failure(call: Callable[..., Any], raw: bytes) -> Failure | None:
-    """Why the chain would refuse a signed extrinsic in its next block, by a node's ``call``. None where it would not,
-    and where the node does not tell: it has no time for that, or the pool would not take the extrinsic at all."""
-    for method in ("author_tryExtrinsic", "system_dryRun"):  # the second is what release 0.1.0 tells its operator
+    """Dry-run a signed extrinsic through a node's ``call``, and return the error with which it would fail.
+
+    Returns None if it would succeed, if the node is too busy for a dry run, or if the pool would reject the extrinsic.
+    """
+    for method in ("author_tryExtrinsic", "system_dryRun"):  # release 0.1.0 has only the second, for its operator
         try:
             return _failure(call(method, "0x" + raw.hex())["error"])
         except RpcFailed as error:
@@ -71,7 +83,7 @@ def _failure(error: dict[str, Any] | None) -> Failure | None:
 
 
 def describe_failure(failure: Failure | None) -> str:
-    """Why the chain refused a call, for people."""
+    """Format a call's error for display. Amounts are exact, since the call may have missed a limit by one unit."""
     if failure is None:
         return "no reason given"
     message = failure.message
@@ -81,16 +93,16 @@ def describe_failure(failure: Failure | None) -> str:
 
 
 def decode_event(event: dict[str, Any]) -> tuple[str, str, Record]:
-    """(pallet, name, record) of an event as `chain_getBlockEvents` gives it."""
+    """Decode an event of `chain_getBlockEvents` into (pallet, name, record). Raises `BadAnswer` if it is unknown."""
     pallet = registry.BY_NAME.get(event["pallet"])
     if pallet is None or event["name"] not in pallet.events:
-        raise BadAnswer(f"unknown event {event['pallet']}.{event['name']}; this program is older than the chain")
+        raise BadAnswer(f"unknown event {event['pallet']}.{event['name']}; upgrade Solvent to the chain's release")
     return event["pallet"], event["name"], decode(bytes_of_hex(event["data"]), pallet.events[event["name"]])
 
 
 def bytes_of_hex(text: Any) -> bytes:
-    """What a hex string of the node's says. Raises `BadAnswer`."""
+    """Decode a hex string from the node. Raises `BadAnswer` if it is malformed."""
     try:
         return bytes.fromhex(text.removeprefix("0x"))
     except (ValueError, AttributeError):
-        raise BadAnswer(f"the node sent {str(text)[:80]!r} where hex belongs") from None
+        raise BadAnswer(f"expected hex from the node, got {str(text)[:80]!r}") from None

@@ -1,4 +1,4 @@
-"""Where Solvent keeps what belongs to a user of this machine."""
+"""The user's data directory: ``$XDG_DATA_HOME/solvent``, by default ``~/.local/share/solvent``."""
 
 from __future__ import annotations
 
@@ -7,6 +7,6 @@ from pathlib import Path
 
 
 def data_path(name: str) -> Path:
-    """Where something of that name lies: chains, keys, tasks, what workers download."""
+    """Return the path of ``name`` in the user's data directory, which holds chains, keys, runs and workers' files."""
     home = os.environ.get("XDG_DATA_HOME") or str(Path.home() / ".local" / "share")
     return Path(home) / "solvent" / name

@@ -1,13 +1,12 @@
-"""Bytes by URL: what a task's URLs give, fetched under the rules of `solvent.reach`.
+"""Download a task's data from untrusted URLs, under the policy of `solvent.reach`.
 
-Files and S3 are read through fsspec. HTTP is not: fsspec's reader follows redirects and takes bodies whole, however
-long they are, and both must be judged here.
+Files and S3 objects are read through fsspec. HTTP is not, because fsspec follows redirects and reads bodies of any
+length, and both must be checked here.
 
-A stranger's server may answer with anything: never, slowly, without end, with other bytes, with a redirect into this
-machine's neighbourhood. So every hop is judged anew, by its text and again by the address that the socket is about to
-connect to (a name may resolve to another address the second time); nothing is unpacked; size and time are bounded; no
-cookie, proxy or password takes part. A transfer that breaks off goes on where it ended. What comes counts only if it
-hashes to the blob that was asked for.
+An untrusted server may stall, send endless or wrong bytes, or redirect into the local network. So every redirect is
+checked twice: by its URL, and by the address that the socket is about to connect to (against DNS rebinding). Size and
+time are bounded, nothing is decompressed, and no cookie, proxy or password is used. An interrupted transfer resumes. A
+blob is accepted only if it matches its Merkle root.
 """
 
 from __future__ import annotations
@@ -41,31 +40,56 @@ from solvent.runtime.errors import SolventError
 T = TypeVar("T")
 
 S3_PIECE_BYTES = 8 * 1024 * 1024
-"""What is read of a file or an object at a time."""
+"""Bytes read from a file or an S3 object at a time."""
 CONNECT_SECONDS, SILENCE_SECONDS = 10.0, 30.0
-"""How long a server may take to answer, and to say the next thing."""
+"""The connect timeout and the read timeout."""
 PATIENCE_SECONDS, LEAST_SPEED = 60.0, 128 * 1024
-"""A fetch ends after so long and a second for each so many bytes asked for: a trickle must not hold up a worker."""
+"""A download times out after ``PATIENCE_SECONDS + max_bytes / LEAST_SPEED`` seconds, so it cannot stall a worker."""
 MOST_HOPS, MOST_RESUMES = 5, 20
 REDIRECTS = (301, 302, 303, 307, 308)
 BUSY = (429, 502, 503, 504)
-"""Statuses of a server that will do better in a while."""
+"""HTTP statuses after which a request is retried."""
 
 
 def fetch_blob(urls: Sequence[str], root: bytes, max_bytes: int, reach: Reach) -> bytes:
-    """The bytes of a blob, from the first URL that has them. Raises `FetchFailed`, which says what each URL did."""
+    """Download a blob into memory from the first URL that serves it.
+
+    Args:
+        urls: The URLs to try, in order.
+        root: The blob's Merkle root, against which the bytes are verified.
+        max_bytes: The maximum size to accept.
+        reach: The URL policy.
+
+    Returns:
+        The blob's bytes.
+
+    Raises:
+        FetchFailed: No URL served the blob. The message gives the reason for each.
+    """
 
     def check(data: bytes) -> bytes:
         if tensor_root(data) != root:
-            raise FetchFailed(f"they are not the blob {root.hex()}")
+            raise FetchFailed(f"they do not match the blob {root.hex()}")
         return data
 
     return fetch_checked(urls, max_bytes, reach, check)
 
 
 def fetch_checked(urls: Sequence[str], max_bytes: int, reach: Reach, check: Callable[[bytes], T]) -> T:
-    """What ``check`` makes of the bytes of the first URL that gives the right ones; of others it raises `SolventError`.
-    Raises `FetchFailed`, which says what each URL did."""
+    """Download from the first URL whose bytes pass a check.
+
+    Args:
+        urls: The URLs to try, in order.
+        max_bytes: The maximum size to accept.
+        reach: The URL policy.
+        check: Verifies and converts the bytes. If it raises `SolventError`, the next URL is tried.
+
+    Returns:
+        The result of ``check``.
+
+    Raises:
+        FetchFailed: No URL passed. The message gives the reason for each.
+    """
 
     def fetch(url: str) -> T:
         data = fetch_url(url, max_bytes, reach)
@@ -78,12 +102,22 @@ def fetch_checked(urls: Sequence[str], max_bytes: int, reach: Reach, check: Call
 
 
 def save_blob(urls: Sequence[str], root: bytes, path: Path, max_bytes: int, reach: Reach) -> None:
-    """Write a blob of any size to a file, from the first URL that has it. Raises `FetchFailed`, which says what each
-    URL did."""
+    """Download a blob to a file from the first URL that serves it, without holding it in memory.
+
+    Args:
+        urls: The URLs to try, in order.
+        root: The blob's Merkle root, against which the bytes are verified.
+        path: The file to write. It is created or replaced only once the blob is verified.
+        max_bytes: The maximum size to accept.
+        reach: The URL policy.
+
+    Raises:
+        FetchFailed: No URL served the blob. The message gives the reason for each.
+    """
 
     def check(part: Path) -> None:
         if root_of_file(part) != root:
-            raise FetchFailed(f"{part.stat().st_size} bytes that are not the blob {root.hex()}")
+            raise FetchFailed(f"{part.stat().st_size} bytes that do not match the blob {root.hex()}")
 
     _first_of(urls, lambda url: save_url(url, path, max_bytes, reach, check))
 
@@ -95,11 +129,24 @@ def _first_of(urls: Sequence[str], fetch: Callable[[str], T]) -> T:
             return fetch(url)
         except (FetchFailed, UrlRefused) as error:
             reasons.append(str(error))
-    raise FetchFailed(f"no URL gives what was asked for: {'; '.join(reasons) or 'none is known'}")
+    raise FetchFailed(f"the download failed from every URL: {'; '.join(reasons) or 'none is known'}")
 
 
 def fetch_url(url: str, max_bytes: int, reach: Reach) -> bytes:
-    """What a URL gives, at most ``max_bytes``. Raises `UrlRefused` or `FetchFailed`."""
+    """Download a URL into memory, without verifying the bytes.
+
+    Args:
+        url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
+        max_bytes: The maximum size to accept.
+        reach: The URL policy.
+
+    Returns:
+        The content.
+
+    Raises:
+        UrlRefused: The policy does not allow the URL or a redirect.
+        FetchFailed: The download failed, timed out or exceeded ``max_bytes``, or the host's address is not public.
+    """
     received = io.BytesIO()
     _fetch(url, _Transfer(received, max_bytes), reach)
     return received.getvalue()
@@ -108,8 +155,19 @@ def fetch_url(url: str, max_bytes: int, reach: Reach) -> bytes:
 def save_url(
     url: str, path: Path, max_bytes: int, reach: Reach, check: Callable[[Path], None] = lambda _: None
 ) -> None:
-    """Write what a URL gives to a file, which is there only if it is whole and passes the ``check``. Raises
-    `UrlRefused` or `FetchFailed`."""
+    """Download a URL to a file, without holding it in memory.
+
+    Args:
+        url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
+        path: The file to write. It is created or replaced only if the download is complete and passes ``check``.
+        max_bytes: The maximum size to accept.
+        reach: The URL policy.
+        check: Called with the temporary file. It raises `FetchFailed` to reject the content.
+
+    Raises:
+        UrlRefused: The policy does not allow the URL or a redirect.
+        FetchFailed: The download failed, timed out, exceeded ``max_bytes`` or did not pass ``check``.
+    """
     path.parent.mkdir(parents=True, exist_ok=True)
     part = path.with_name(f".{path.name}.{threading.get_native_id()}")
     try:
@@ -126,12 +184,12 @@ def save_url(
 
 @dataclass
 class _Transfer:
-    """Bytes on their way into a file. Mutable."""
+    """A download in progress. Mutable."""
 
     sink: BinaryIO
     max_bytes: int
     version: str = ""
-    """What tells the file that a server has begun to give from a later one of the same name (RFC 9110, `If-Range`)."""
+    """The file's ETag or date, so that a resumed download detects a change (RFC 9110, `If-Range`)."""
 
     @property
     def size(self) -> int:
@@ -143,7 +201,7 @@ class _Transfer:
 
     def require_fit(self, url: str, size: int) -> None:
         if size > self.max_bytes:
-            raise FetchFailed(f"{url} has more than the {self.max_bytes} bytes that there can be")
+            raise FetchFailed(f"{url} is larger than the limit of {self.max_bytes} bytes")
 
     def start_over(self) -> None:
         self.sink.seek(0)
@@ -165,7 +223,7 @@ def _fetch(url: str, transfer: _Transfer, reach: Reach) -> None:
         _run(fetch())
     except TimeoutError:
         raise FetchFailed(
-            f"{url} took more than {patience:.0f} seconds for at most {transfer.max_bytes} bytes"
+            f"{url} timed out after {patience:.0f} seconds (the limit for {transfer.max_bytes} bytes)"
         ) from None
 
 
@@ -205,7 +263,7 @@ async def _fetch_file(target: Target, transfer: _Transfer, _: Reach) -> None:
     url, files = f"file://{target.url}", fsspec.filesystem("file")
     try:
         if not files.isfile(target.url):
-            raise FetchFailed(f"{url} is no file")
+            raise FetchFailed(f"{url} is not a file")
         with files.open(target.url, "rb") as file:
             while piece := file.read(S3_PIECE_BYTES):
                 transfer.take(url, piece)
@@ -217,11 +275,11 @@ async def _fetch_file(target: Target, transfer: _Transfer, _: Reach) -> None:
 
 
 async def _fetch_s3(target: Target, transfer: _Transfer, reach: Reach) -> None:
-    """An object of the owner's endpoint: without credentials, unless the owner has allowed the bucket."""
+    """Download an object from the operator's S3 endpoint, anonymously unless the bucket is allowed."""
     try:
         from botocore.exceptions import BotoCoreError
     except ImportError:
-        raise FetchFailed(f"s3://{target.url} takes the s3fs package: run `pip install s3fs`") from None
+        raise FetchFailed(f"s3://{target.url} needs the s3fs package: run `pip install s3fs`") from None
     url, limits = f"s3://{target.url}", {"connect_timeout": CONNECT_SECONDS, "read_timeout": SILENCE_SECONDS}
     files = fsspec.filesystem(
         "s3", asynchronous=True, skip_instance_cache=True, anon=not target.is_trusted,
@@ -232,14 +290,14 @@ async def _fetch_s3(target: Target, transfer: _Transfer, reach: Reach) -> None:
         try:
             found = await files._info(target.url)
             if found["type"] != "file":
-                raise FetchFailed(f"{url} is a folder, and no object")
+                raise FetchFailed(f"{url} is a folder, not an object")
             size = int(found["size"])
             transfer.require_fit(url, size)
             while (start := transfer.size) < size:
                 end = min(size, start + S3_PIECE_BYTES)
                 piece = await files._cat_file(target.url, start=start, end=end)
                 if len(piece) != end - start:
-                    raise FetchFailed(f"{url} gave {len(piece)} bytes of a range")
+                    raise FetchFailed(f"{url} returned {len(piece)} bytes for a range of {end - start}")
                 transfer.take(url, piece)
         finally:
             await session.close()
@@ -251,7 +309,7 @@ async def _fetch_s3(target: Target, transfer: _Transfer, reach: Reach) -> None:
 
 
 class _Busy(Exception):
-    """The server asks to be left alone for so many seconds."""
+    """The server asks for a retry after ``seconds``."""
 
     def __init__(self, seconds: float) -> None:
         super().__init__()
@@ -265,10 +323,10 @@ async def _fetch_http(target: Target, transfer: _Transfer, reach: Reach) -> None
         try:
             if await _follow(target, transfer, reach):
                 return
-            reason = f"it ends after {transfer.size} bytes of more"  # perhaps it gives the next ones when it is asked
+            reason = f"truncated after {transfer.size} bytes"  # a range request may get the rest
         except _Busy as busy:
             seconds, failures = busy.seconds if busy.seconds >= 0 else 2.0**failures, failures + 1
-            reason = f"it is busy, and asks to come back in {seconds:.0f} seconds"
+            reason = f"the server is busy (retry after {seconds:.0f} seconds)"
             if seconds > PATIENCE_SECONDS:
                 break
             await asyncio.sleep(seconds)
@@ -281,7 +339,7 @@ async def _fetch_http(target: Target, transfer: _Transfer, reach: Reach) -> None
 
 
 async def _follow(target: Target, transfer: _Transfer, reach: Reach) -> bool:
-    """Go on with a transfer, through redirects, each judged like the first URL; whether it is complete."""
+    """Continue a transfer, checking each redirect like the first URL. Returns whether it is complete."""
     for _ in range(MOST_HOPS):
         onward = await _receive(target, transfer)
         if isinstance(onward, bool):
@@ -291,8 +349,7 @@ async def _follow(target: Target, transfer: _Transfer, reach: Reach) -> bool:
 
 
 async def _receive(target: Target, transfer: _Transfer) -> bool | str:
-    """Take what a server gives from where the transfer stands. Returns whether that is all there is, or where the
-    server redirects to instead."""
+    """Request the rest of a transfer. Returns whether it is now complete, or the URL of a redirect."""
     headers = {"Accept-Encoding": "identity"}
     if transfer.size:
         headers |= {"Range": f"bytes={transfer.size}-"} | ({"If-Range": transfer.version} if transfer.version else {})
@@ -307,30 +364,32 @@ async def _receive(target: Target, transfer: _Transfer) -> bool | str:
 
 
 def _judge_answer(url: str, answer: aiohttp.ClientResponse, transfer: _Transfer) -> int:
-    """Check the head of an answer, and go back to the beginning if it does; returns the size of the whole file, or 0
-    where nobody says it."""
+    """Check a response's status and headers, and restart the transfer if the server does.
+
+    Returns the size of the whole file, or 0 if it is unknown.
+    """
     if answer.status in BUSY:
         raise _Busy(_read_delay(answer.headers.get("Retry-After", "")))
     if answer.headers.get("Content-Encoding", "identity") != "identity":
-        raise FetchFailed(f"{url} answers packed, which was not asked for")
+        raise FetchFailed(f"{url} returned a compressed response, which is not accepted")
     size = answer.content_length or 0
     if answer.status == 206 and transfer.size:
         found = re.fullmatch(r"bytes (\d+)-\d+/(\d+|\*)", answer.headers.get("Content-Range", ""))
         if found is None or int(found[1]) != transfer.size:
-            raise FetchFailed(f"{url} answers with another range than asked for")
+            raise FetchFailed(f"{url} returned another range than the one requested")
         size = int(found[2]) if found[2] != "*" else transfer.size + size
     elif answer.status == 200:
         transfer.start_over()
         tag = answer.headers.get("ETag", "")
         transfer.version = tag if tag.startswith('"') else answer.headers.get("Last-Modified", "")
     else:
-        raise FetchFailed(f"{url} answers with status {answer.status}")
+        raise FetchFailed(f"{url} returned HTTP status {answer.status}")
     transfer.require_fit(url, size)
     return size
 
 
 def _read_delay(value: str) -> float:
-    """Seconds until a server wants to be asked again, from a number or a date; below 0 where it does not say."""
+    """Parse a ``Retry-After`` header, a number or a date, into seconds. Negative if it is missing or invalid."""
     if value.strip().isdecimal():
         return float(value)
     try:
@@ -345,7 +404,7 @@ def _open_session(target: Target) -> aiohttp.ClientSession:
     def connect(address: aiohttp.AddrInfoType) -> socket.socket:
         family, kind, protocol, _, place = address
         if not target.is_trusted and not is_public(str(place[0])):
-            raise PermissionError(errno.EACCES, f"{place[0]} is not public, so that only its owner can allow to ask it")
+            raise PermissionError(errno.EACCES, f"{place[0]} is not public; the operator can allow it with --allow-url")
         return socket.socket(family, kind, protocol)
 
     return aiohttp.ClientSession(

@@ -1,7 +1,7 @@
-"""The one way by which commands and workers send a call: the node tries it out first, so that a mistake costs no fee.
+"""Send a call after a dry run on the node, so that a mistake costs no fee. All commands and workers send this way.
 
-What can still fail, and cost its fee, is a call that another one overtakes, and one that the node does not try: nodes
-of release 0.1.0 do not, and any other spends only a part of its time on strangers.
+A call can still fail and pay its fee if another call overtakes it, or if the node skips the dry run. Nodes of release
+0.1.0 always skip it, and later ones rate-limit dry runs for untrusted clients.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from solvent.runtime.executive import Failure
 
 
 class Line(Protocol):
-    """What signs and hands in, such as ``solvent.Client``."""
+    """Anything that signs and submits extrinsics, such as ``solvent.Client``."""
 
     def foresee(self, seed: bytes, pallet: str, args: Record, *, anchor: Header | None = ...) -> Failure | None: ...
     def submit(self, seed: bytes, pallet: str, args: Record, *, anchor: Header | None = ...) -> Any: ...
@@ -28,8 +28,10 @@ def send(
     line: Line, seed: bytes, pallet: str, args: Record, *, tip: int = 0, anchor: Header | None = None,
     is_routine: bool = False,
 ) -> Any:  # fmt: skip
-    """Hand in a call, and return what `Line.wait` takes. Raises `WouldFail` instead where the chain would refuse it;
-    one that ``is_routine`` is not tried."""
+    """Dry-run a call, submit it, and return the handle for `Line.wait`.
+
+    Raises `WouldFail`, and submits nothing, if the dry run fails. ``is_routine`` skips the dry run.
+    """
     tipped = {"tip": tip} if tip else {}
     refusal = None if is_routine else line.foresee(seed, pallet, args, anchor=anchor, **tipped)
     if refusal is not None:
@@ -38,13 +40,15 @@ def send(
 
 
 def send_and_wait(line: Line, seed: bytes, pallet: str, args: Record) -> Outcome:
-    """`send`, and wait for the block. A call that the chain refuses, or would, is an `Outcome` with ``ok`` False; one
-    that was not sent has no block and no fee."""
+    """Send a call with `send` and wait for its block.
+
+    If the call or its dry run fails, the `Outcome` has ``ok`` False. After a failed dry run it has no block and no fee.
+    """
     return send_all(line, seed, pallet, (args,))[0]
 
 
 def send_all(line: Line, seed: bytes, pallet: str, calls: Sequence[Record]) -> list[Outcome]:
-    """The same of several calls that may share a block. The outcomes end with the first that would fail."""
+    """Send several calls, which may share a block, and wait for them. Stops at the first whose dry run fails."""
     sent, unsent = [], []
     try:
         for args in calls:
@@ -55,5 +59,5 @@ def send_all(line: Line, seed: bytes, pallet: str, calls: Sequence[Record]) -> l
 
 
 def describe_refusal(outcome: Outcome) -> str:
-    """Why a call has failed, for people, and whether that was found out for nothing."""
+    """Format a failed call's error for display, noting if it was not sent and so paid no fee."""
     return describe_failure(outcome.error) + ("" if outcome.fee else " (not sent, no fee paid)")

@@ -17,12 +17,11 @@ T = TypeVar("T")
 
 RETRY_SECONDS = 0.1
 Call = tuple[str, Sequence[Any]]
-"""A method and its parameters."""
+"""A JSON-RPC method and its parameters."""
 
 
 def _authorities(url: str) -> ssl.SSLContext | bool:
-    """Whose certificates count at an address. Reading them all takes longer than a call, and without TLS there are
-    none to check."""
+    """Return httpx's ``verify`` setting. Plain HTTP skips loading the CA certificates, which is slower than a call."""
     return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if url.lower().startswith("http://") else True
 
 
@@ -36,16 +35,16 @@ class Transport:
             limits = httpx.Timeout(timeout, connect=min(timeout, 5.0))
             self.http = httpx.Client(base_url=self.url, timeout=limits, verify=_authorities(self.url))
         except httpx.InvalidURL as error:
-            raise BadAddress(f"{url!r} is no address of a node ({error}); one is http://127.0.0.1:9944") from None
+            raise BadAddress(f"{url!r} is not a valid node URL ({error}); example: http://127.0.0.1:9944") from None
         if self.http.base_url.scheme not in ("http", "https") or not self.http.base_url.host:
-            raise BadAddress(f"{url!r} is no address of a node; one is http://127.0.0.1:9944")
+            raise BadAddress(f"{url!r} is not a valid node URL; example: http://127.0.0.1:9944")
         self._identities = itertools.count(1)
 
     def close(self) -> None:
         self.http.close()
 
     def retry(self, attempt: Callable[[], T]) -> T:
-        """Run ``attempt``, again while the node cannot be reached, for at most ``patience`` seconds.
+        """Run ``attempt``, retrying for up to ``patience`` seconds while the node is unreachable.
 
         Raises `NodeUnreachable` with the last reason.
         """
@@ -57,23 +56,23 @@ class Transport:
                 reason = str(error) or type(error).__name__
                 if time.monotonic() >= deadline:
                     raise NodeUnreachable(
-                        f"no node answers at {self.url} ({reason}); is it running? `solvent dev` starts one"
+                        f"no node answers at {self.url} ({reason}); check the URL, or start a node with `solvent dev`"
                     ) from None
                 time.sleep(RETRY_SECONDS)
             except httpx.InvalidURL as error:
-                raise NodeUnreachable(f"{self.url!r} is not an address of a node: {error}") from None
+                raise NodeUnreachable(f"{self.url!r} is not a valid node URL: {error}") from None
 
     def call(self, method: str, *params: Any) -> Any:
-        """The result of one JSON-RPC call. Raises `RpcFailed` for an error object."""
+        """Call a JSON-RPC method and return its result. Raises `RpcFailed` if the node returns an error."""
         return self.retry(lambda: self.call_once(method, *params))
 
     def call_once(self, method: str, *params: Any) -> Any:
-        """As `call`, without a retry: raises ``httpx.TransportError`` when the node cannot be reached."""
+        """Call a JSON-RPC method without retries. Raises ``httpx.TransportError`` if the node is unreachable."""
         [result] = self._post([(method, params)])
         return result
 
     def batch(self, calls: Sequence[Call]) -> list[Any]:
-        """The results of several calls in one request, in order. The first error object raises."""
+        """Call several methods in one request and return their results in order. Raises the first error."""
         return self.retry(lambda: self._post(calls)) if calls else []
 
     def _post(self, calls: Sequence[Call]) -> list[Any]:

@@ -1,4 +1,4 @@
-"""Subscriptions: one WebSocket to a node for each, read by iterating. Leaving the context ends it.
+"""JSON-RPC subscriptions, each on its own WebSocket.
 
 ::
 
@@ -6,7 +6,7 @@
         for head in heads:
             print(int(head["number"], 16))
 
-One that reconnects goes on when the node has restarted, and says in ``missed`` what it was not told meanwhile.
+With ``reconnect=True`` a subscription survives a restart of the node, and reports the gap in ``missed``.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from solvent.errors import BadAddress, BadAnswer, NodeUnreachable, SubscriptionE
 RECEIVE_BYTES = 64 * 1024
 RECONNECT_SECONDS = 0.2
 SILENCE = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
-"""After so many quiet seconds the system asks whether the other side is still there, so often, before it is gone."""
+"""TCP keepalive: the idle seconds before the first probe, the seconds between probes, and their number."""
 
 
 class WebSocket:
@@ -45,7 +45,7 @@ class WebSocket:
         parts = urlsplit(url)
         secure = parts.scheme in ("https", "wss")
         if parts.scheme not in ("http", "https", "ws", "wss") or not parts.hostname:
-            raise BadAddress(f"{url!r} is no address of a node; one is http://127.0.0.1:9944")
+            raise BadAddress(f"{url!r} is not a valid node URL; example: http://127.0.0.1:9944")
         self._url, self._timeout, self._text = url, timeout, ""
         self._messages: deque[str] = deque()
         address = (parts.hostname, parts.port or (443 if secure else 80))
@@ -80,7 +80,7 @@ class WebSocket:
         self._write(Message(data=text))
 
     def receive(self, timeout: float | None = None) -> str:
-        """The next message. Raises `WaitTimedOut` after ``timeout`` seconds, `SubscriptionEnded` when it is closed."""
+        """Return the next message. Raises `WaitTimedOut` after ``timeout`` seconds, or `SubscriptionEnded`."""
         deadline = None if timeout is None else time.monotonic() + timeout
         while not self._messages:
             left = None if deadline is None else max(deadline - time.monotonic(), 0.001)
@@ -113,7 +113,7 @@ class WebSocket:
             return list(self._connection.events())
         except TimeoutError:
             if timeout is None:
-                raise NodeUnreachable(f"{self._url} is gone without a word") from None
+                raise NodeUnreachable(f"the connection to {self._url} timed out") from None
             raise WaitTimedOut(f"{self._url} sent nothing for {timeout:g} seconds") from None
         except OSError as error:
             raise NodeUnreachable(f"the connection to {self._url} broke ({error})") from None
@@ -135,26 +135,40 @@ class WebSocket:
 
 @dataclass(frozen=True, slots=True)
 class Missed:
-    """What a subscription was not told between two results: for how many seconds there was no connection, and the
-    heights of the blocks that were left out, where it is about blocks."""
+    """A gap between two notifications of a subscription.
+
+    Attributes:
+        seconds: How long the connection was down.
+        blocks: The heights that were skipped, for a subscription to blocks.
+    """
 
     seconds: float
     blocks: range
 
 
 class Subscription:
-    """What a node tells about one thing, as it happens. Mutable; iterate over it, or take one with `next_within`.
+    """A stream of notifications from a node, as `Client.subscribe` returns it.
 
-    ``missed`` says what was left out before the newest result, None when nothing was. One thread reads it; any thread
-    may `close` it.
+    Iterate over it, or call `next_within`. Close it, or use it as a context manager. One thread reads it; any thread
+    may close it.
+
+    Args:
+        url: The node's RPC URL.
+        method: The subscription method.
+        params: Its positional parameters.
+        timeout: The timeout for connecting and subscribing, in seconds.
+        patience: How long to try to reconnect after each lost connection, in seconds. None disables reconnecting.
+
+    Raises:
+        RpcFailed: The node rejected the subscription.
+        NodeUnreachable: The WebSocket could not be opened.
     """
 
     def __init__(
         self, url: str, method: str, params: Sequence[Any], timeout: float, patience: float | None = None
     ) -> None:
-        """Subscribe. Raises `RpcFailed` when the node refuses. With ``patience`` a lost connection is made again, for
-        at most that many seconds each time."""
         self.missed: Missed | None = None
+        """The gap before the latest notification, or None: ``seconds`` offline, and the skipped ``blocks``."""
         self._url, self._method, self._params, self._timeout = url, method, params, timeout
         self._patience = patience
         self._lost_at: float | None = None
@@ -181,8 +195,19 @@ class Subscription:
             yield self.next_within(None)
 
     def next_within(self, seconds: float | None) -> Any:
-        """The next result. Raises `WaitTimedOut`, or `SubscriptionEnded` after `close`, and when the node closes the
-        connection; one that reconnects then raises `NodeUnreachable`, when its patience is at its end."""
+        """Wait for the next notification.
+
+        Args:
+            seconds: The timeout, or None to wait indefinitely.
+
+        Returns:
+            The notification's decoded JSON result.
+
+        Raises:
+            WaitTimedOut: The timeout passed. The subscription stays usable.
+            SubscriptionEnded: `close` was called, or the node closed a subscription that does not reconnect.
+            NodeUnreachable: The connection broke, and reconnecting is disabled or failed for ``patience`` seconds.
+        """
         deadline = None if seconds is None else time.monotonic() + seconds
         while True:
             try:
@@ -210,15 +235,15 @@ class Subscription:
             except (SubscriptionEnded, NodeUnreachable) as error:
                 self._require_open()
                 if time.monotonic() >= now + patience:
-                    raise NodeUnreachable(f"{error}; it was away for {patience:g} seconds") from None
+                    raise NodeUnreachable(f"{error}; gave up reconnecting after {patience:g} seconds") from None
                 if deadline is not None and time.monotonic() >= deadline:
-                    raise WaitTimedOut(f"{self._url} is away, and sent nothing in time") from None
+                    raise WaitTimedOut(f"timed out while reconnecting to {self._url}") from None
                 time.sleep(RECONNECT_SECONDS)
             else:
                 return
 
     def _note(self, result: Any) -> Any:
-        """Remember how far a result has come, and what lies between it and the one before."""
+        """Record a notification's block height, and the gap since the previous one."""
         height = _height_of(result)
         known = height if self._height is None or height is None else self._height + 1
         blocks = range(known or 0, height or 0)
@@ -228,7 +253,7 @@ class Subscription:
         return result
 
     def close(self) -> None:
-        """End the subscription with its connection."""
+        """End the subscription and close its WebSocket."""
         self._is_closed = True
         self._socket.close()
 
@@ -255,5 +280,5 @@ def _parse(text: str) -> dict[str, Any]:
     except ValueError:
         message = None
     if not isinstance(message, dict):
-        raise BadAnswer(f"the node sent {text[:80]!r} where JSON-RPC belongs")
+        raise BadAnswer(f"expected JSON-RPC from the node, got {text[:80]!r}")
     return message

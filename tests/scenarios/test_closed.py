@@ -259,7 +259,7 @@ class Forging(SolverStrategy):
 
 def test_who_cannot_pay_uploads_no_samples(market: Market) -> None:
     client, tiny = cast(Client, market.chain), tiny_task()
-    with pytest.raises(TooPoor, match="the task's escrow takes"):
+    with pytest.raises(TooPoor, match="the task's escrow needs"):
         seal_samples(client, seed("//Nobody"), bundle_of(market, tiny), tiny.spec, Chosen("", (account("//Solver1"),)))
     assert market.chain.blobs == {}
 

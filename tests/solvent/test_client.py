@@ -151,14 +151,14 @@ class LyingTransport:
 
 def test_a_lie_about_storage_is_noticed(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(client, "_transport", LyingTransport(client._transport))
-    with pytest.raises(BadAnswer, match="does not show"):
+    with pytest.raises(BadAnswer, match="storage proof"):
         client.verify_storage(balances.ACCOUNTS, public_key(ALICE), at=client.finalized_hash())
 
 
 def test_a_header_that_does_not_hash_to_its_name_is_refused(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     other = client.call("chain_getHeader", "0x" + client.genesis_hash().hex())
     monkeypatch.setattr(client, "call", lambda *_: other)
-    with pytest.raises(BadAnswer, match="another header"):
+    with pytest.raises(BadAnswer, match="header whose hash"):
         client.header(bytes(32))
 
 
@@ -198,7 +198,7 @@ def test_nobody_listening_is_said_clearly() -> None:
 
 @pytest.mark.parametrize("url", ["not a url", "http://127.0.0.1:abc", "ftp://127.0.0.1", "http://", ""])
 def test_what_is_no_address_is_said_at_once(url: str) -> None:
-    with pytest.raises(BadAddress, match="one is http"):
+    with pytest.raises(BadAddress, match="example: http"):
         Client(url)
 
 
@@ -293,7 +293,7 @@ def test_ranges_of_a_blob(client: Client) -> None:
 
 def test_a_blob_bigger_than_asked_for_is_not_read_to_its_end(client: Client) -> None:
     root = client.put_blob(bytes(5000), ALICE)
-    with pytest.raises(BlobFailed, match="more than the 4999"):
+    with pytest.raises(BlobFailed, match="limit of 4999"):
         client.get_blob(root, max_bytes=4999)
 
 

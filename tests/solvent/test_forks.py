@@ -88,7 +88,7 @@ def test_an_extrinsic_is_found_at_a_height_that_had_another_block_before(client:
 
 
 def test_who_waits_for_a_call_that_rests_on_a_fork_learns_that_the_chain_left_it(client: Client) -> None:
-    with pytest.raises(ExtrinsicExpired, match="left the fork of block 2"):
+    with pytest.raises(ExtrinsicExpired, match="block 2 of a fork"):
         client.wait(Submitted(EXTRINSIC, b"", 0, 2, 1000, header_hash(OLD[2])), timeout=5.0)
 
 

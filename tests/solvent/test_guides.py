@@ -63,13 +63,13 @@ BOB = public_key(derive_seed("//Bob"))
         (
             "balances",
             balances.Transfer(to_ss58(BOB), 5),
-            "Transfer.to: Expected bytes, got str; solvent.runtime.crypto.from_ss58",
+            "Transfer.to: Expected bytes, got str; convert an address",
         ),  # type: ignore[arg-type]
         ("balances", balances.Transfer(BOB, 5.0), "Transfer.amount: Expected int, got float"),  # type: ignore[arg-type]
         ("balances", balances.Transfer(BOB, -5), "Transfer.amount: Expected int >= 0"),
         ("balances", balances.Transfer(BOB, 2**70), "Transfer: can't serialize"),
-        ("balance", balances.Transfer(BOB, 5), "there is no pallet balance; there are system"),
-        ("tasks", balances.Transfer(BOB, 5), "tasks has no call that takes Transfer; balances has"),
+        ("balance", balances.Transfer(BOB, 5), "there is no pallet balance; choose one of system"),
+        ("tasks", balances.Transfer(BOB, 5), "tasks has no call that takes Transfer; use the pallet balances"),
     ],
 )
 def test_a_beginners_mistake_in_a_call_is_named_before_anything_is_sent(
@@ -81,9 +81,9 @@ def test_a_beginners_mistake_in_a_call_is_named_before_anything_is_sent(
 
 
 def test_a_key_of_the_wrong_type_is_no_missing_entry_and_a_name_is_no_seed(client: Client) -> None:
-    with pytest.raises(BadArgument, match="no such keys"):
+    with pytest.raises(BadArgument, match="wrong key type"):
         client.read(balances.ACCOUNTS, to_ss58(BOB))
-    with pytest.raises(BadArgument, match="derive_seed"):
+    with pytest.raises(BadArgument, match="seed_of"):
         client.submit("//Alice", "balances", balances.Transfer(BOB, 5))  # type: ignore[arg-type]
 
 

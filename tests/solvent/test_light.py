@@ -209,7 +209,7 @@ def test_a_proof_against_another_header_shows_nothing(node: Node) -> None:
 
     light.follow()
     node.lie = lie
-    with pytest.raises(BadAnswer, match="does not show"):
+    with pytest.raises(BadAnswer, match="storage proof"):
         light.read(balances.ACCOUNTS, account("//Bob"))
 
 

@@ -50,7 +50,7 @@ def test_a_subscription_gives_up_when_the_node_stays_away(tmp_path: Path) -> Non
     with running_node(tmp_path, seal_seconds=0.1) as (node, _):
         client = Client(f"http://127.0.0.1:{node.rpc_port}", patience=0.3)
         heads = client.subscribe("chain_subscribeNewHeads", reconnect=True)
-    with pytest.raises(NodeUnreachable, match=r"away for 0\.3 seconds"):
+    with pytest.raises(NodeUnreachable, match=r"after 0\.3 seconds"):
         for _ in heads:
             pass
     client.close()

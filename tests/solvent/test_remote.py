@@ -120,7 +120,7 @@ def test_a_busy_server_is_asked_again_when_it_says_so(status: int) -> None:
     with serving(answer) as site:
         assert fetch_url(site.url, LIMIT, trusting(site)) == DATA
     with serving(lambda request: reply(request, b"", status, Retry_After="3600")) as site:
-        with pytest.raises(FetchFailed, match="busy, and asks to come back in 3600 seconds"):
+        with pytest.raises(FetchFailed, match="retry after 3600 seconds"):
             fetch_url(site.url, LIMIT, trusting(site))
         assert len(site.seen) == 1
 
@@ -128,7 +128,7 @@ def test_a_busy_server_is_asked_again_when_it_says_so(status: int) -> None:
 def test_a_blob_becomes_a_file_only_if_it_is_whole_and_right(tmp_path: Path) -> None:
     path, root = tmp_path / "new" / "blob", tensor_root(DATA)
     with serving(serve_files({"/bad": DATA[::-1], "/good": DATA})) as site:
-        with pytest.raises(FetchFailed, match="bad gave 256000 bytes that are not the blob"):
+        with pytest.raises(FetchFailed, match="bad gave 256000 bytes that do not match the blob"):
             save_blob([site.url + "bad"], root, path, LIMIT, trusting(site))
         assert list(path.parent.iterdir()) == []
         save_blob([site.url + name for name in ("missing", "bad", "good")], root, path, LIMIT, trusting(site))
@@ -158,7 +158,7 @@ def test_a_body_without_end_is_cut_where_the_blob_would_end() -> None:
             sent.append(request.wfile.write(DATA))
 
     with serving(pour) as site:
-        with pytest.raises(FetchFailed, match="more than the 1000 bytes"):
+        with pytest.raises(FetchFailed, match="limit of 1000 bytes"):
             fetch_url(site.url, 1000, trusting(site))
         assert len(site.seen) == 1, "it was not asked again"
 
@@ -166,14 +166,14 @@ def test_a_body_without_end_is_cut_where_the_blob_would_end() -> None:
 def test_a_length_above_the_limit_is_refused_before_the_body() -> None:
     with (
         serving(lambda request: reply(request, b"x", length=2**40)) as site,
-        pytest.raises(FetchFailed, match="more than"),
+        pytest.raises(FetchFailed, match="larger than"),
     ):
         fetch_url(site.url, LIMIT, trusting(site))
 
 
 def test_packed_bodies_are_never_unpacked() -> None:
     with serving(lambda request: reply(request, DATA, Content_Encoding="gzip")) as site:
-        with pytest.raises(FetchFailed, match="packed"):
+        with pytest.raises(FetchFailed, match="compressed"):
             fetch_url(site.url, LIMIT, trusting(site))
         assert site.seen[0][1]["Accept-Encoding"] == "identity"
 
@@ -201,7 +201,7 @@ def test_wrong_bytes_are_no_blob_and_the_next_url_is_asked() -> None:
     with serving(serve_files({"/bad": DATA[::-1], "/good": DATA})) as site:
         urls = [site.url + name for name in ("missing", "bad", "good")]
         assert fetch_blob(urls, tensor_root(DATA), LIMIT, trusting(site)) == DATA
-        with pytest.raises(FetchFailed, match=r"missing.*bad gave 256000 bytes: they are not the blob"):
+        with pytest.raises(FetchFailed, match=r"missing.*bad gave 256000 bytes: they do not match the blob"):
             fetch_blob(urls[:2], tensor_root(DATA), LIMIT, trusting(site))
 
 

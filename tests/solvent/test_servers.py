@@ -127,7 +127,7 @@ def test_nginx_gives_a_file_redirects_and_asks_for_patience(
     for _ in range(2):
         assert fetch_url(site + "busy/data", LIMIT, reach) == DATA
     assert time.monotonic() - began >= 2, "the second was turned away with 429, and came back when it was asked to"
-    with pytest.raises(FetchFailed, match="it is busy, and asks to come back in 2 seconds"):
+    with pytest.raises(FetchFailed, match="retry after 2 seconds"):
         fetch_url(site + "closed/data", LIMIT, reach)
 
 

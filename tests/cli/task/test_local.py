@@ -158,7 +158,7 @@ def test_a_compiled_task_behind_a_url_is_submitted_and_nothing_uploaded(
 
         local = ["submit", str(compiled[0]), *arguments[2:], "--allow-url", site.url, "--data-url"]
         refused = CliRunner().invoke(command, [*local, f"{site.url}mnist/scalars.bin"])
-        assert "are not the blob" in str(refused.exception)
+        assert "do not match the blob" in str(refused.exception)
         assert CliRunner().invoke(command, [*local, f"{site.url}mnist/data.safetensors"]).exit_code == 0
         assert [node.blobs.size(one.root) is None for one in located] == [True, False]
 

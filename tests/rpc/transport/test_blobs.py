@@ -82,7 +82,7 @@ def test_why_there_is_no_blob_is_told_by_the_status(
 def test_a_blob_larger_than_asked_for_is_not_downloaded(both: tuple[Node, Client]) -> None:
     _, client = both
     root = client.put_blob(DATA, ALICE)
-    with pytest.raises(BlobFailed, match="more than the 1000 bytes"):
+    with pytest.raises(BlobFailed, match="limit of 1000 bytes"):
         client.get_blob(root, max_bytes=1000)
 
 
