@@ -1,4 +1,4 @@
-"""The ``solvent`` command: one file for each family of subcommands. Only here are arguments and environment read."""
+"""The ``solvent`` command line, with one module or package per subcommand."""
 
 from solvent.moved import install
 

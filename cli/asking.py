@@ -1,4 +1,4 @@
-"""Questions to whoever runs a command, and what to do where nobody can answer: in a script, or a service."""
+"""Interactive prompts, with an actionable error when there is no terminal, as in a script or a service."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ import click
 
 from solvent.runtime.errors import SolventError
 
-NAME_PASSWORD_FILE = "put it into a file, and name that with --password-file"
+NAME_PASSWORD_FILE = "put the password in a file and pass it with --password-file"
 
 
 class Unanswered(SolventError):
-    """The input ended where an answer was expected; the message says how to do without the question."""
+    """Standard input ended at a prompt. The message says how to avoid the prompt."""
 
 
 @contextmanager
@@ -25,16 +25,16 @@ def _answered_or(instead: str) -> Iterator[None]:
         if sys.stdin.isatty():  # a person has broken off
             raise
         click.echo(err=True)
-        raise Unanswered(f"nobody can answer that here: {instead}") from None
+        raise Unanswered(f"cannot prompt without a terminal: {instead}") from None
 
 
 def ask_unseen(what: str, instead: str, is_new: bool = False) -> str:
-    """A line that nobody sees typed; twice if it ``is_new``. Raises `Unanswered`, which says what to do ``instead``."""
+    """Prompt for a hidden line, twice if ``is_new``. Raises `Unanswered` with the advice ``instead``."""
     with _answered_or(instead):
         return str(click.prompt(what, hide_input=True, confirmation_prompt=is_new))
 
 
 def confirm(question: str, instead: str) -> bool:
-    """Whether the answer is yes. Raises `Unanswered`, which says what to do ``instead``."""
+    """Ask a yes/no question. Raises `Unanswered` with the advice ``instead``."""
     with _answered_or(instead):
         return click.confirm(question)

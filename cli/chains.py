@@ -1,4 +1,4 @@
-"""Which chain a command is about: a name or a genesis file, the directory of its data, and that it could be started."""
+"""The ``--chain`` and ``--base-path`` options: load a genesis file, and open a stopped node's database."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from solvent.runtime.genesis import NoAuthorities, build_genesis, canonical_json
 from solvent.runtime.pallet import Defect
 
 F = TypeVar("F", bound=Callable[..., object])
-CHAIN_HELP = f"A genesis file, or one of {', '.join(CHAINS)}."
+CHAIN_HELP = f"Use this chain: a genesis file, or one of {', '.join(CHAINS)}."
 
 
 def load_chain(chain: str, template: bool = False) -> dict[str, Any]:
-    """The genesis of a chain; ``template`` allows one that nobody can start. Ends the command when there is none."""
+    """Load a chain's genesis, or exit with an error. ``template`` also accepts one without validators."""
     if chain not in CHAINS and not Path(chain).is_file():
         raise click.BadParameter(f"{chain!r} is neither a genesis file nor one of {', '.join(CHAINS)}")
     try:
@@ -45,9 +45,11 @@ def load_chain(chain: str, template: bool = False) -> dict[str, Any]:
 
 
 def chain_options(function: F) -> F:
-    """The options that say whose data a command is about."""
+    """Add ``--chain`` and ``--base-path`` to a command."""
     base_path = click.option(
-        "--base-path", type=click.Path(file_okay=False, path_type=Path), help="Data directory; default: the chain's."
+        "--base-path",
+        type=click.Path(file_okay=False, path_type=Path),
+        help="Use this data directory. Default: ~/.local/share/solvent/<chain id>.",
     )
     return click.option("--chain", help=CHAIN_HELP + " Default: dev.")(base_path(function))
 
@@ -59,15 +61,15 @@ def data_of(chain: str | None, base_path: Path | None) -> Path:
 
 def miss_chain(folder: Path) -> NoReturn:
     """End the command because a data directory has no chain."""
-    fail(f"there is no chain in {folder}; name the data directory with --base-path, or the network with --chain")
+    fail(f"there is no chain in {folder}; specify the data directory with --base-path, or the network with --chain")
 
 
 def describe_blocks(ledger: Ledger) -> str:
-    """Which blocks a chain has here, in a sentence that may go on."""
+    """Describe the range of stored blocks, as a clause of an error message."""
     if not ledger.head_number:
         return "this chain has no block after genesis yet"
     oldest, final = ledger.store.oldest_block(), ledger.finalized_number
-    return f"there are blocks {oldest} to {ledger.head_number} here, final up to {final}"
+    return f"the database has blocks {oldest} to {ledger.head_number}, finalized up to {final}"
 
 
 @contextlib.contextmanager
@@ -87,7 +89,7 @@ def existing_chain(chain: str | None, base_path: Path | None) -> Iterator[Ledger
 
 
 def tell_of_defect(block: Block, defect: Defect) -> None:
-    """Tell of a mistake in the runtime's own code as a running node does, on stderr."""
+    """Log a bug in the runtime to stderr, as a running node does."""
     from solvent.node.base import log_defect  # loads all of a node, for what hardly ever happens
 
     log_defect(block, defect)
@@ -103,6 +105,6 @@ def require_genesis(ledger: Ledger, genesis: dict[str, Any]) -> None:
 
 
 def progress_bar() -> Progress:
-    """A bar on stderr, for long work; nothing when nobody looks."""
+    """Create a progress bar on stderr. It is hidden unless stderr is a terminal."""
     columns = (TextColumn("{task.description}"), BarColumn(), MofNCompleteColumn(), TimeRemainingColumn())
     return Progress(*columns, console=Console(stderr=True), disable=not sys.stderr.isatty())

@@ -1,4 +1,4 @@
-"""What `solvent worker check` and `solvent node check` find, a line each: what is so, and what to do about it."""
+"""Results of `solvent worker check` and `solvent node check`: one line per check, with advice if it failed."""
 
 from __future__ import annotations
 
@@ -15,8 +15,7 @@ from solvent.runtime.errors import SolventError
 
 @dataclass(frozen=True)
 class Check:
-    """One thing that was looked at. ``advice`` is what to do where something is wrong, and empty where all is well;
-    ``is_known`` is False where nobody could tell."""
+    """The result of one check. ``advice`` is empty if it passed; ``is_known`` is False if it was inconclusive."""
 
     name: str
     found: str
@@ -29,23 +28,23 @@ class Check:
 
     @property
     def verdict(self) -> str:
-        """In a word."""
+        """The result in one word."""
         return "wrong" if self.advice else "ok" if self.is_known else "?"
 
     def document(self) -> dict[str, str | bool | None]:
-        """For programs."""
+        """Return the check as JSON."""
         is_good = self.is_good if self.is_known else None
         return {"name": self.name, "ok": is_good, "found": self.found, "do": self.advice or None}
 
 
 def refused(name: str, error: SolventError, otherwise: str = "") -> Check:
-    """What an error says, whose last part mostly is what to do."""
+    """Turn an error of the form "finding: advice" into a failed check. ``otherwise`` is the default advice."""
     found, _, advice = str(error).partition(": ")
     return Check(name, found, advice or otherwise)
 
 
 def find_disk(folder: Path) -> Path:
-    """The folder, or what there is of the way to it."""
+    """Return the folder, or its nearest ancestor that exists."""
     return next(one for one in (folder, *folder.absolute().parents) if one.exists())
 
 
@@ -55,8 +54,7 @@ def size_of(folder: Path) -> int:
 
 
 def tell(checks: Iterable[Check], command: str, as_json: bool) -> None:
-    """Print what is found, as it is found, and where all is well the ``command`` that comes next; exit code 1 where
-    something is wrong."""
+    """Print checks as they complete, then suggest ``command`` if all passed. Exits with 1 if any failed."""
     found = []
     for one in checks:
         found.append(one)
@@ -68,6 +66,6 @@ def tell(checks: Iterable[Check], command: str, as_json: bool) -> None:
     if as_json:
         print_json({"ok": is_good, "checks": [one.document() for one in found]})
     elif is_good:
-        say(f"All is ready: `{command}` with the same options starts it.")
+        say(f"No problems found. Start `{command}` with the same options.")
     if not is_good:
         sys.exit(1)

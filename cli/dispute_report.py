@@ -1,4 +1,4 @@
-"""A dispute as the chain recorded it: every move, and the scalar operation at its end. For people and for programs."""
+"""Read a dispute from the chain, and format its moves and final scalar operation as text or JSON."""
 
 from __future__ import annotations
 
@@ -155,7 +155,7 @@ def as_float(bits: str) -> str:
 def print_moves(console: Console, record: DisputeRecord, names: Names) -> None:
     """Every move of a dispute."""
     table = Table(box=None, header_style="bold", pad_edge=False)
-    for column in (">#", "who", "move", "then in tree", ">leaves", ">height", ">node", ">bytes", ">block"):
+    for column in (">#", "who", "move", "next tree", ">leaves", ">height", ">node", ">bytes", ">block"):
         table.add_column(column.removeprefix(">"), justify="right" if column.startswith(">") else "left")
     parties = {"challenger": record.dispute.challenger, "defender": record.dispute.defender}
     for number, move in enumerate(record.moves, 1):

@@ -11,7 +11,7 @@ from solvent.cli.output import fail, print_json, print_table
 
 SOURCE = Path(__file__).parents[1] / "examples"
 EXAMPLES = {
-    "mnist.py": "A perceptron that classifies handwritten digits. Start with this one.",
+    "mnist.py": "An MLP that classifies MNIST digits. Start with this one.",
     "cnn.py": "A convolutional network with batch norm, on the same digits.",
     "gan.py": "A GAN: two models and a custom training step.",
     "gpt.py": "A small GPT with its own data and learning-rate schedule.",
@@ -24,7 +24,7 @@ KEPT = "kept"
 @click.argument("names", nargs=-1, type=click.Choice(list(EXAMPLES)), metavar="[NAME]...")
 @click.option(
     "--out", default="examples", show_default=True, type=click.Path(file_okay=False, path_type=Path),
-    help="The folder to copy to.",
+    help="Copy into this folder.",
 )  # fmt: skip
 @click.option("--list", "only_list", is_flag=True, help="List the files; copy nothing.")
 @click.option("--force", is_flag=True, help="Replace existing files that differ.")

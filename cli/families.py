@@ -1,4 +1,4 @@
-"""The ``solvent`` command: finds the families of subcommands in their files and imports one only when it is used."""
+"""The root ``solvent`` command group, which imports each subcommand only when it is used."""
 
 from __future__ import annotations
 
@@ -19,40 +19,40 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.releases import DRAFT_VARIABLE
 
 FAMILIES = {
-    "dev": ("node.dev", "Run a development chain: one node, blocks at once."),
-    "node": ("node.main", "Run one node of a network with several validators."),
-    "testnet": ("node.testnet", "Make a network of one's own, and run it on this machine."),
-    "demo": ("demo.main", "The whole story on this machine: train, prove, cheat, get caught."),
+    "dev": ("node.dev", "Run a single-node development chain."),
+    "node": ("node.main", "Run a full node or a validator."),
+    "testnet": ("node.testnet", "Create a multi-validator test network, and run it locally."),
+    "demo": ("demo.main", "Train a model on a local chain, then catch a cheating solver."),
     "examples": ("examples", "Copy the files that the guides use to a folder."),
-    "validator": ("client.validator", "Stake, announce a session key, stand for election."),
+    "validator": ("client.validator", "Manage a validator's stake, session keys and candidacy."),
     "task": ("task.main", "Estimate, submit and follow training tasks."),
-    "worker": ("worker.main", "Earn by training, checking, or checking the checkers."),
-    "group": ("client.group", "Lists of workers that people trust with their data."),
+    "worker": ("worker.main", "Run a solver, verifier or whistleblower."),
+    "group": ("client.group", "Manage worker allowlists for private tasks."),
     "tx": ("client.tx", "Sign and send transactions."),
-    "gov": ("client.gov", "Decide together: propose, vote, elect the council, ask the treasury."),
-    "query": ("client.query", "Read the chain."),
-    "rpc": ("client.rpc", "Call any method of a node by hand."),
-    "index": ("chain.index", "The index behind the explorer: build it again."),
-    "key": ("client.key", "Make and keep keys."),
+    "gov": ("client.gov", "Take part in governance: referenda, council and treasury."),
+    "query": ("client.query", "Read balances, blocks, events and storage."),
+    "rpc": ("client.rpc", "Call a node's JSON-RPC methods."),
+    "index": ("chain.index", "Rebuild the block explorer's index."),
+    "key": ("client.key", "Generate, inspect and store keys."),
     "build-spec": ("chain.build_spec", "Print the genesis file of a network."),
-    "export-blocks": ("chain.export_blocks", "Write blocks of a chain to a file."),
-    "import-blocks": ("chain.import_blocks", "Take blocks from a file, checking everything."),
-    "check-block": ("chain.check_block", "Execute stored blocks again, and compare."),
-    "upgrade": ("chain.upgrade", "Which rules a chain runs, and what the next ones would change."),
-    "revert": ("chain.revert", "Take blocks back that are not final."),
-    "purge-chain": ("chain.purge_chain", "Delete a node's blocks and state; keys stay."),
-    "simulate": ("simulate", "Networks in virtual time, with crashes, partitions and liars."),
-    "bench": ("bench", "Measure speed, costs, equal bits, and whether honesty pays."),
+    "export-blocks": ("chain.export_blocks", "Export blocks to a file."),
+    "import-blocks": ("chain.import_blocks", "Verify and import blocks from a file."),
+    "check-block": ("chain.check_block", "Re-execute stored blocks and compare the results."),
+    "upgrade": ("chain.upgrade", "Show the runtime version, or dry-run a runtime upgrade."),
+    "revert": ("chain.revert", "Revert blocks that are not finalized."),
+    "purge-chain": ("chain.purge_chain", "Delete a node's chain data, but not its keys."),
+    "simulate": ("simulate", "Simulate networks with crashes, partitions and Byzantine validators."),
+    "bench": ("bench", "Run benchmarks of speed, cost, determinism and incentives."),
 }
 """Family -> (the module in ``cli`` that holds it as ``command``, its line in the list)."""
 
 
-COMPLETION = """Completion, in ~/.bashrc: eval "$(_SOLVENT_COMPLETE=bash_source solvent)"; in zsh and fish, zsh_source
-and fish_source."""
+COMPLETION = """For shell completion, add eval "$(_SOLVENT_COMPLETE=bash_source solvent)" to ~/.bashrc. For zsh and
+fish, use zsh_source and fish_source."""
 
 
 click.IntRange.name, click.FloatRange.name = "integer", "number"
-"""In click's messages no value would be a valid *integer range*."""
+"""Otherwise click reports a bad value as "not a valid integer range"."""
 
 
 def module_of(family: str) -> str:
@@ -76,7 +76,7 @@ class Families(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """As click does, which would look for a command that was meant among those that are imported."""
+        """Resolve a subcommand, suggesting a close match. Click would search only those already imported."""
         known = self.list_commands(ctx)
         if args[0] not in known and not args[0].startswith("-") and not ctx.resilient_parsing:
             meant = get_close_matches(args[0], known, 1)
@@ -84,7 +84,7 @@ class Families(click.Group):
         return super().resolve_command(ctx, args)
 
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """What a shell offers; without importing every family, as click would for its help."""
+        """Complete a subcommand's name without importing every subcommand, as click would."""
         names = [name for name in self.list_commands(ctx) if name.startswith(incomplete)]
         families = [CompletionItem(name, help=FAMILIES[name][1]) for name in names]
         return [*families, *click.Command.shell_complete(self, ctx, incomplete)]
@@ -101,17 +101,20 @@ class Families(click.Group):
     type=click.Path(file_okay=False),
     envvar=KEYSTORE_VARIABLE,
     show_envvar=True,
-    help="Folder of the keys that addresses stand for, for every command. Default: ~/.local/share/solvent/keystore.",
+    help="Look up keys given by address in this folder. Default: ~/.local/share/solvent/keystore.",
 )
 @click.option(
     "--draft-runtime",
     is_flag=True,
     envvar=DRAFT_VARIABLE,
     show_envvar=True,
-    help="For developers: let new chains run this build's unsealed runtime. No other build can open them.",
+    help="Run new chains on this build's unreleased runtime (for developers). No other build can open them.",
 )
 def solvent(keystore: str | None, draft_runtime: bool) -> None:
-    """Solvent: trustless deep-learning training on a chain that decides quarrels down to one scalar operation."""
+    """Solvent: a Substrate-style blockchain for trustless deep-learning training.
+
+    Start with `solvent demo`. Amounts are in SOLV unless an option says otherwise.
+    """
     if keystore:
         os.environ[KEYSTORE_VARIABLE] = keystore  # for the processes that a command starts, too
     if draft_runtime:
@@ -121,8 +124,8 @@ def solvent(keystore: str | None, draft_runtime: bool) -> None:
 ML_LIBRARIES = {"torch", "numpy", "safetensors", "cffi", "_cffi_backend"}
 """What ``pip install .`` leaves out and ``pip install '.[ml]'`` brings."""
 ML_ADVICE = (
-    "needs the machine-learning part of Solvent: run `pip install '.[ml]'` in a clone of it, or install its wheel "
-    "or URL again with the extra [ml]. Without it, solvent dev, node, testnet, tx, query and key work."
+    "needs Solvent's ML dependencies: run `pip install '.[ml]'` in a clone, or reinstall the wheel or URL with the "
+    "extra [ml]. Without them, solvent dev, node, testnet, tx, query and key work."
 )
 ADVICE = {
     **dict.fromkeys(ML_LIBRARIES, ML_ADVICE),
@@ -145,5 +148,5 @@ def run() -> None:
         advice = ADVICE.get((error.name or "").partition(".")[0])
         if advice is None:
             raise
-        click.echo(f"Error: this command {advice} (There is no {error.name} here.)", err=True)
+        click.echo(f"Error: this command {advice} (Missing module: {error.name}.)", err=True)
         sys.exit(1)

@@ -1,4 +1,4 @@
-"""Ctrl-C while modules load. It imports nothing that takes time."""
+"""Ctrl-C handling while modules load. This module must stay fast to import."""
 
 from __future__ import annotations
 
@@ -9,8 +9,10 @@ from contextlib import contextmanager
 
 @contextmanager
 def interrupted_at_once() -> Iterator[None]:
-    """Let Ctrl-C end the process as the system does, silently: while modules load there is nothing to clean up, and an
-    exception that comes up in the middle of a library's import would be shown as that library's failure.
+    """Let Ctrl-C end the process silently, by the default signal action.
+
+    While modules load there is nothing to clean up, and a `KeyboardInterrupt` inside a library's import would be
+    reported as that library's failure.
     """
     previous = signal.getsignal(signal.SIGINT)
     if previous is not signal.default_int_handler:  # a shell's background job ignores it, a program has its own way

@@ -1,4 +1,4 @@
-"""Entry point of ``solvent``. It imports nothing that takes time, so that Ctrl-C is answered from the first moment."""
+"""Entry point of ``solvent``. It imports nothing slow, so that Ctrl-C works from the start."""
 
 from __future__ import annotations
 

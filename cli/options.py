@@ -1,4 +1,4 @@
-"""Options that several families of commands have."""
+"""Click options and helpers shared by several subcommands."""
 
 from __future__ import annotations
 
@@ -46,14 +46,14 @@ NODE_URL = click.option(
     show_default=True,
     show_envvar=True,
     is_eager=True,  # arguments that name a task ask the node
-    help="The node's RPC address.",
+    help="Connect to the node at this RPC URL.",
 )
 """Which node to talk to."""
 BYTES_OF_UNIT = {"KiB": 1024, "MiB": 1024**2, "GiB": 1024**3, "TiB": 1024**4}
 
 
 def parse_size(text: str) -> int:
-    """Bytes of a size such as ``20GiB``."""
+    """Parse a size such as ``20GiB`` into bytes."""
     number = text.rstrip("KMGTiB")
     unit = BYTES_OF_UNIT.get(text[len(number) :]) if number.isdecimal() else None
     if unit is None:

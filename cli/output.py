@@ -1,6 +1,6 @@
-"""How the command line speaks: tables and short lines for people, one JSON document for programs, errors on stderr.
+"""Command-line output (text, tables, JSON and errors) and the argument types for amounts, accounts and hashes.
 
-Every command ends with exit code 0, or with 1 and one line that says what to do; wrong usage is 2, as click has it.
+A command exits with 0 on success, with 1 and one line on stderr on failure, and with 2 on wrong usage.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.parameters import TOKEN
 
 console = Console(highlight=False, width=None if sys.stdout.isatty() else 240)
-"""A pipe or a file has no width: ids that are copied from it are whole."""
+"""Output to a pipe or a file is wide, so that ids are not wrapped."""
 
 
 def fail(message: str) -> NoReturn:
@@ -37,7 +37,7 @@ def print_json(document: Any) -> None:
 
 
 def say(text: str) -> None:
-    """Write a sentence, which no terminal's width and no pipe may break: people copy ids from it."""
+    """Print a line without wrapping it, so that ids can be copied from it."""
     console.print(text, soft_wrap=True)
 
 
@@ -54,7 +54,7 @@ def print_table(title: str, columns: Sequence[str], rows: Sequence[Sequence[str]
 
 
 class AmountType(click.ParamType[int]):
-    """Tokens with up to nine decimals, read into units without floating point."""
+    """An amount in SOLV with up to nine decimals, parsed into units without floating point."""
 
     name = "amount"
 
@@ -63,10 +63,12 @@ class AmountType(click.ParamType[int]):
             return value
         whole, _, decimals = str(value).replace("_", "").partition(".")
         if not (whole + decimals).isascii() or not (whole + decimals).isdigit() or len(decimals) > 9:
-            self.fail(f"{value!r} is not an amount such as 1.5 (at most nine decimals)", param, ctx)
+            self.fail(
+                f"{value!r} is not an amount in SOLV such as 1.5 (no unit or commas, at most nine decimals)", param, ctx
+            )
         units = int(whole or "0") * TOKEN + int(decimals.ljust(9, "0") or "0")
         if units >= 2**63:
-            self.fail(f"{value} is more than can exist", param, ctx)
+            self.fail(f"{value} SOLV is too large: an amount must be below 2^63 units", param, ctx)
         return units
 
 
@@ -84,7 +86,10 @@ class AccountType(click.ParamType[bytes]):
             if value.startswith("0x") and len(value) == 66:
                 return bytes.fromhex(value[2:])
             if " " in value.strip():
-                self.fail("this is no address; if it is a mnemonic, it belongs nowhere but where a secret is asked for")
+                self.fail(
+                    "expected an address, but this looks like a mnemonic; enter a mnemonic only where a secret is "
+                    "required"
+                )
             return from_ss58(value)
         except (SolventError, ValueError) as error:
             hint = (
@@ -118,7 +123,7 @@ class BlockHashType(click.ParamType[bytes]):
         except ValueError:
             data = b""
         if len(data) != 32:
-            self.fail(f"{value!r} is not the hash of a block: 0x and 64 hex digits", param, ctx)
+            self.fail(f"{value!r} is not a block hash: expected 0x and 64 hex digits", param, ctx)
         return data
 
 

@@ -1,4 +1,4 @@
-"""Where things lie unless told otherwise. It imports nothing that takes time."""
+"""Default paths of chain data and the keystore. This module must stay fast to import."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ KEYSTORE_VARIABLE = "SOLVENT_KEYSTORE"
 
 
 def default_base_path(chain_id: str) -> Path:
-    """Where a chain's data lies unless told otherwise."""
+    """Return a chain's default data directory."""
     return data_path(chain_id)
 
 
 def default_keystore() -> Path:
-    """Where all commands look for keys, unless `solvent --keystore` or the environment names another folder."""
+    """Return the keystore folder: that of `solvent --keystore` or the environment, or else the default."""
     return Path(os.environ.get(KEYSTORE_VARIABLE) or default_base_path("keystore"))

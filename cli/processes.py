@@ -1,4 +1,4 @@
-"""The demo's child processes: started in groups of their own, logged to files, and never left behind.
+"""Child processes of the demo, the testnet and ``--workers``: each in its own process group, and always cleaned up.
 
 On Linux a child also asks the kernel to be killed when its parent dies (``PR_SET_PDEATHSIG``), so that even a crash or
 a ``kill -9`` of the demo leaves no process running.
@@ -27,8 +27,9 @@ NODE = "node"
 """The name of the child that the others talk to."""
 
 INTERRUPTED = threading.Event()
-"""Somebody wants the demo to stop. The exception alone may get lost: Python ignores one that reaches it in the callback
-of a weak reference, and every import has some."""
+"""Set when a signal asks the demo to stop. The exception alone can get lost: Python ignores one that is raised in a
+weak reference's callback, and every import runs some.
+"""
 
 
 def interrupt(number: int, frame: FrameType | None) -> None:

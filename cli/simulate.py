@@ -1,6 +1,6 @@
-"""``solvent simulate``: whole networks of validators in virtual time, one for each seed, on all cores.
+"""``solvent simulate``: deterministic simulations of validator networks in virtual time, one per seed.
 
-A seed that fails is printed with its plan, and with the command that brings its whole history back.
+A failing seed is printed with its fault plan and the command that replays it.
 """
 
 from __future__ import annotations
@@ -26,19 +26,19 @@ def run_seed(seed: int, slots: int, harsh: bool) -> Report | str:
 
 
 @click.command(name="simulate")
-@click.option("--seeds", default=100, show_default=True, help="How many networks.")
-@click.option("--first", default=0, show_default=True, help="The first seed.")
+@click.option("--seeds", default=100, show_default=True, help="Simulate this many networks, one per seed.")
+@click.option("--first", default=0, show_default=True, help="Start at this seed.")
 @click.option(
     "--slots",
     default=60,
     type=click.IntRange(min=20),
     show_default=True,
-    help="Slots of two seconds that each network runs, and blocks that it finalizes.",
+    help="Run each network for this many two-second slots, and finalize as many blocks.",
 )
-@click.option("--harsh", is_flag=True, help="Crash every node again and again, one partition after another (90 slots).")
-@click.option("--jobs", default=os.cpu_count() or 1, show_default=True, help="Processes.")
+@click.option("--harsh", is_flag=True, help="Crash every node repeatedly, with one partition after another (90 slots).")
+@click.option("--jobs", default=os.cpu_count() or 1, show_default=True, help="Use this many processes.")
 def command(seeds: int, first: int, slots: int, harsh: bool, jobs: int) -> None:
-    """Run seeded networks with crashes, partitions and lying validators, and check that they agree."""
+    """Simulate networks with crashes, partitions and Byzantine validators, and check that the nodes agree."""
     for option, number in (("--seeds", seeds), ("--jobs", jobs)):
         if number < 1:
             raise click.BadParameter(f"{number} is not 1 or more.", param_hint=repr(option))
@@ -53,10 +53,12 @@ def command(seeds: int, first: int, slots: int, harsh: bool, jobs: int) -> None:
             reports.append(report)
             say(
                 f"seed {seed}: {report.finalized} of {report.blocks} blocks final, {report.sets + 1} authority sets, "
-                f"{report.crashes} crashes, {report.lies} lies, {report.slashed} slashed, "
+                f"{report.crashes} crashes, {report.lies} Byzantine faults, {report.slashed} slashed, "
                 f"recovered after {report.recovered_after:.0f} s"
             )
     blocks = sum(report.blocks for report in reports)
     seconds = time.perf_counter() - started
-    say(f"{len(reports)} of {seeds} seeds passed, {blocks} blocks, {seconds / seeds:.2f} s a seed on {jobs} processes")
+    say(
+        f"{len(reports)} of {seeds} seeds passed, {blocks} blocks, {seconds / seeds:.2f} s per seed on {jobs} processes"
+    )
     sys.exit(1 if failed else 0)

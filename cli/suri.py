@@ -1,4 +1,7 @@
-"""How commands are given secrets: on the command line, in a file, or typed in. No error repeats one."""
+"""Secret URIs on the command line: given directly, read from a file or the keystore, or typed at a prompt.
+
+Error messages never contain a secret.
+"""
 
 from __future__ import annotations
 
@@ -12,13 +15,13 @@ from solvent.runtime.crypto import KeyFormatError, derive_seed
 from solvent.runtime.errors import SolventError
 
 SURI_HELP = (
-    "such as //Alice, a mnemonic in quotes, 0x<seed>, each with //path; @FILE that holds it; or the address of a key "
-    "in the keystore"
+    "//Alice, a quoted mnemonic or 0x<seed>, each with an optional //path; @FILE to read it from a file; or the "
+    "address of a key in the keystore"
 )
 
 
 class UnreadableSecret(SolventError):
-    """The file that should hold a secret does not; the message names the file."""
+    """The file given as ``@FILE`` cannot be read."""
 
 
 def is_address(suri: str) -> bool:
@@ -27,11 +30,10 @@ def is_address(suri: str) -> bool:
 
 
 def read_secret(suri: str, password_file: Path | None = None) -> bytes:
-    """The seed that a secret on the command line names, or the one in ``@FILE``, which no process list shows.
+    """Return the seed for a secret URI, for ``@FILE`` (which keeps it out of the process list), or for an address.
 
-    The address of a key stands for the one in the keystore, whose password is asked for unless ``password_file``
-    or the environment names the file that holds it. Raises `KeyFormatError`, `UnreadableSecret`,
-    `KeystoreError` or `WrongPassword`.
+    An address selects a key in the keystore. Its password is prompted for unless ``password_file`` or the environment
+    gives a file with it. Raises `KeyFormatError`, `UnreadableSecret`, `KeystoreError` or `WrongPassword`.
     """
     if is_address(suri):
         given = password_file or os.environ.get(PASSWORD_VARIABLE)
@@ -41,10 +43,10 @@ def read_secret(suri: str, password_file: Path | None = None) -> bytes:
         try:
             suri = path.read_text(encoding="utf-8").strip()
         except (OSError, UnicodeDecodeError) as error:
-            advice = "; `solvent key generate` makes a key, whose mnemonic belongs there" if not path.exists() else ""
-            raise UnreadableSecret(f"no secret can be read from {path}: {error}{advice}") from None
+            advice = "; run `solvent key generate` and save the mnemonic in that file" if not path.exists() else ""
+            raise UnreadableSecret(f"cannot read a secret from {path}: {error}{advice}") from None
     if not suri.isprintable():
-        raise KeyFormatError("a secret is one line of text")
+        raise KeyFormatError("a secret must be one line of printable text")
     if suri.startswith("//") and "///" not in suri:
         return derive_seed(suri)  # spares a development key the time to load the mnemonics' word list
     from solvent.keys import seed_of
@@ -53,9 +55,9 @@ def read_secret(suri: str, password_file: Path | None = None) -> bytes:
 
 
 def _ask_password() -> str:
-    return ask_unseen("Password of the key", f"put it into a file, and set {PASSWORD_VARIABLE} to its name")
+    return ask_unseen("Password of the key", f"put the password in a file and set {PASSWORD_VARIABLE} to its path")
 
 
 def ask_secret(suri: str | None, what: str = "Secret (mnemonic, 0x<seed> or //name)") -> bytes:
-    """As `read_secret`; typed in unseen when it is not given, which keeps it out of the shell's history."""
-    return read_secret(suri or ask_unseen(what, "put it into a file, and give @FILE"))
+    """Call `read_secret`, with a hidden prompt if ``suri`` is missing. That keeps it out of the shell history."""
+    return read_secret(suri or ask_unseen(what, "put the secret in a file and pass @FILE"))

@@ -1,4 +1,4 @@
-"""Options about URLs that name data: which may be followed, and through which gateway or endpoint."""
+"""Options for data URLs: the allowed prefixes, the IPFS gateway and the S3 endpoint."""
 
 from __future__ import annotations
 
@@ -14,23 +14,26 @@ url_options = combine(
         "--allow-url",
         multiple=True,
         metavar="PREFIX",
-        help="Follow URLs below this one wherever they lead, as in http://10.0.0.5:9000/ or file:///srv/data/; "
-        "for s3://BUCKET/ with this machine's credentials. All others may lead to public addresses only.",
+        help="Trust URLs with this prefix, such as http://10.0.0.5:9000/ or file:///srv/data/; an s3://BUCKET/ "
+        "prefix uses this machine's credentials. Other URLs must point to public addresses. Repeatable.",
     ),
     click.option(
         "--ipfs-gateway",
         default=PUBLIC_GATEWAY,
         show_default=True,
         envvar="SOLVENT_IPFS_GATEWAY",
-        help="Answers for ipfs:// URLs.",
+        help="Fetch ipfs:// URLs through this gateway.",
     ),
     click.option(
-        "--s3-endpoint", default="", envvar="SOLVENT_S3_ENDPOINT", help="Answers for s3:// URLs, if not Amazon."
+        "--s3-endpoint",
+        default="",
+        envvar="SOLVENT_S3_ENDPOINT",
+        help="Fetch s3:// URLs from this endpoint. Default: Amazon S3.",
     ),
 )
 """``--allow-url``, ``--ipfs-gateway`` and ``--s3-endpoint``; `take_reach` reads them."""
 
 
 def take_reach(options: dict[str, Any]) -> Reach:
-    """The rules that the options make; they are taken out of ``options``."""
+    """Remove the URL options from ``options`` and return them as a policy."""
     return Reach(options.pop("allow_url"), options.pop("ipfs_gateway"), options.pop("s3_endpoint"))

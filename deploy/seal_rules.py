@@ -55,7 +55,7 @@ def redirect(text: str, version: int) -> str:
     for node in sorted(nodes, key=lambda one: -one.lineno):
         if isinstance(node, ast.Import):
             if any(name.name.partition(".")[0] == "solvent" for name in node.names):
-                raise CannotSeal(f"`{ast.unparse(node)}` would import the draft for ever: write `from ... import ...`")
+                raise CannotSeal(f"`{ast.unparse(node)}` would always import the draft: write `from ... import ...`")
             continue
         module = (node.module or "").removeprefix("solvent.")
         if module.split(".")[0] != "runtime":
@@ -109,7 +109,7 @@ def edited(path: Path, pattern: str, addition: str) -> bytes:
 def seal() -> None:
     """Seal the draft. Raises `CannotSeal`."""
     if FOLDER.resolve() != ROOT / "runtime" / "releases":
-        raise CannotSeal(f"this Python has Solvent from {FOLDER.resolve().parents[1]}, not {ROOT}: use ./run seal")
+        raise CannotSeal(f"this Python imports Solvent from {FOLDER.resolve().parents[1]}, not {ROOT}: use ./run seal")
     version, sources = system.RULES_VERSION, check_draft()
     if version in DIGESTS:
         raise CannotSeal(f"runtime/ is version {version}, which is sealed already")
@@ -123,7 +123,7 @@ def seal() -> None:
         check = f"from solvent.chain.rules import executive_of; executive_of({version})"
         for arguments in (["-c", check], ["-m", "tests.compat.surface", "--record", release]):
             if subprocess.run([sys.executable, *arguments], cwd=ROOT, check=False).returncode:
-                raise CannotSeal(f"python {' '.join(arguments)} failed, as the lines above say")
+                raise CannotSeal(f"python {' '.join(arguments)} failed: see above")
     except BaseException:
         archive_path(version).unlink(missing_ok=True)
         for path, data in before.items():

@@ -46,5 +46,5 @@ PY
   cd "$checkout"
   rm -rf "$work/venv"
 done
-[ "${roots[0]}" = "${roots[1]}" ] || { echo "The two wheels train to different bits."; exit 1; }
-echo "Both wheels train to the same bits."
+[ "${roots[0]}" = "${roots[1]}" ] || { echo "The two wheels give different state roots."; exit 1; }
+echo "Both wheels give the same state root."

@@ -76,10 +76,10 @@ def test_the_second_time_it_starts_at_once(run: Run, tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("lacks", "settings", "words"),
     [
-        ("", {}, "nobody can be asked here. Type: ./run demo --yes"),
-        ("make", {}, "nobody can be asked here. Type: ./run demo --yes"),
-        ("make sudo", {"USER_ID": "1000"}, "Type as root:\n    apt-get update && apt-get install make\n"),
-        ("gcc apt-get", {}, "This system lacks, in Debian's words: gcc libc6-dev libgmp-dev\n"),
+        ("", {}, "./run demo --yes"),
+        ("make", {}, "./run demo --yes"),
+        ("make sudo", {"USER_ID": "1000"}, "as root:\n    apt-get update && apt-get install make\n"),
+        ("gcc apt-get", {}, ": gcc libc6-dev libgmp-dev\n"),
         ("", {"OLD_PYTHON": "1", "USER_ID": "1000"}, "python3.11 python3.11-venv python3.11-dev\n"),
         ("python3 apt-get", {}, "python3 python3-venv python3-dev\n"),
         ("", {"NO_WHEELS": "1", "NO_LEVELDB": "1"}, "into this system: g++ libleveldb-dev\n"),

@@ -1,1 +1,1 @@
-"""Commands about a chain on this disk, for when its node is down."""
+"""Maintenance commands for a node's data directory, mostly for use while the node is stopped."""

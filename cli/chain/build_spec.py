@@ -1,4 +1,4 @@
-"""``solvent build-spec``: the genesis file of a network, whole, to be looked at, filled in, and handed around."""
+"""``solvent build-spec``: print a network's complete genesis file (chain spec), to inspect, edit or distribute."""
 
 from __future__ import annotations
 
@@ -14,13 +14,15 @@ from solvent.runtime.genesis import build_genesis, build_parameters, canonical_j
 
 @click.command(name="build-spec")
 @click.option("--chain", default="dev", show_default=True, help=CHAIN_HELP)
-@click.option("--raw", is_flag=True, help="The state itself, which makes the same chain with every later release.")
+@click.option(
+    "--raw", is_flag=True, help="Print the raw genesis state, which gives the same chain with every later release."
+)
 def command(chain: str, raw: bool) -> None:
-    """Print the genesis file of a network, with every parameter spelled out.
+    """Print a network's genesis file (chain spec), with all parameters.
 
-    The presets: dev has one author and blocks at once, testnet six validators whose keys everybody knows, epochs of 30
-    slots and short deadlines. canary and mainnet are templates with the numbers for tokens of value: their founder adds
-    authorities and balances, checks the file with build-spec --chain FILE, and hands it to everybody.
+    dev has one author and instant blocks. testnet has six validators with publicly known keys, epochs of 30 slots and
+    short deadlines. canary and mainnet are templates for tokens of real value: add authorities and balances, check the
+    file with build-spec --chain FILE, and distribute it.
     """
     genesis = load_chain(chain, template=True)
     if "raw" not in genesis:
@@ -30,7 +32,7 @@ def command(chain: str, raw: bool) -> None:
             if raw:
                 fail(f"{chain} is a template without authorities, so it has no state yet")
             click.echo(canonical_json(genesis), nl=False)
-            click.echo("This is a template: no node starts with it before it has authorities and balances.", err=True)
+            click.echo("This is a template: add authorities and balances before you start a node with it.", err=True)
             return
     try:
         root = merkle.update(lambda path: None, build_genesis(genesis).changes()).root

@@ -1,4 +1,4 @@
-"""``solvent check-block``: execute stored blocks again, and compare."""
+"""``solvent check-block``: re-execute stored blocks and compare the results."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import click
 from solvent.chain.ledger import Ledger
 from solvent.chain.maintenance import check_block, check_state
 from solvent.cli.chains import chain_options, describe_blocks, existing_chain, progress_bar, tell_of_defect
-from solvent.cli.output import fail, format_amount, print_json, say
+from solvent.cli.output import fail, print_json, say, show_amount
 
 
 def parse_blocks(ledger: Ledger, text: str) -> Iterator[bytes]:
@@ -25,7 +25,7 @@ def parse_blocks(ledger: Ledger, text: str) -> Iterator[bytes]:
     for number in range(int(first), int(last or first) + 1):
         hash_ = ledger.hash_at(number)
         if hash_ is None or number == 0:
-            fail(f"there is no block {number} to be executed: {describe_blocks(ledger)}")
+            fail(f"cannot execute block {number}: {describe_blocks(ledger)}")
         yield hash_
 
 
@@ -33,14 +33,16 @@ def parse_blocks(ledger: Ledger, text: str) -> Iterator[bytes]:
 @chain_options
 @click.argument("block")
 @click.option(
-    "--invariants", is_flag=True, help="Check the whole state after it, too: money, stakes, escrows, deadlines."
+    "--invariants",
+    is_flag=True,
+    help="Also check the invariants of the resulting state: balances, stakes, escrows and deadlines.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def command(chain: str | None, base_path: Path | None, block: str, invariants: bool, as_json: bool) -> None:
-    """Execute BLOCK again on its parent's state, and compare the state root, the receipts and the events.
+    """Re-execute BLOCK and compare its state root, receipts and events.
 
-    BLOCK is a height, a hash, or heights FIRST..LAST. States older than the pruning window are gone; export-blocks and
-    import-blocks into another directory check such blocks. The node must be stopped.
+    BLOCK is a height, a hash, or a range FIRST..LAST. The node must be stopped. If a block's parent state was pruned,
+    check it with export-blocks and import-blocks into another directory.
     """
     with existing_chain(chain, base_path) as ledger, progress_bar() as bar:
         hashes = list(parse_blocks(ledger, block))
@@ -68,11 +70,11 @@ def command(chain: str | None, base_path: Path | None, block: str, invariants: b
             print_json(documents if ".." in block else documents[0])
             return
         for document in documents if len(documents) <= 20 else ():
-            say("Block {number} {hash}: the same root, {extrinsics} extrinsics, {events} events, "
+            say("Block {number} {hash}: state root matches, {extrinsics} extrinsics, {events} events, "
                 "{milliseconds} ms".format(**document))  # fmt: skip
         if len(documents) > 20:
             total = sum(float(str(document["milliseconds"])) for document in documents)
-            say(f"{len(documents)} blocks give the same roots, receipts and events again ({total / 1000:.1f} s)")
+            say(f"{len(documents)} blocks match in state roots, receipts and events ({total / 1000:.1f} s)")
         if invariants:
-            issued = " to ".join(dict.fromkeys(format_amount(int(str(document["issuance"]))) for document in documents))
-            say(f"Every pallet's invariants hold; {issued} exist")
+            issued = " to ".join(dict.fromkeys(show_amount(int(str(document["issuance"]))) for document in documents))
+            say(f"Every pallet's invariants hold; total issuance {issued}")

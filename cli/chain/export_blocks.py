@@ -14,14 +14,22 @@ from solvent.cli.output import fail, say
 
 @click.command(name="export-blocks")
 @chain_options
-@click.option("--from", "first", type=click.IntRange(1), help="The first block; default: the oldest that is kept.")
-@click.option("--to", "last", type=click.IntRange(1), help="The last block; default: the last final one.")
-@click.option("--binary/--json", "binary", default=True, help="Compact (the default), or one JSON object a line.")
+@click.option("--from", "first", type=click.IntRange(1), help="Start at this block. Default: the oldest stored block.")
+@click.option("--to", "last", type=click.IntRange(1), help="End at this block. Default: the latest finalized block.")
+@click.option(
+    "--binary/--json",
+    "binary",
+    default=True,
+    help="Write the compact binary format (default), or one JSON object per line.",
+)
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 def command(
     chain: str | None, base_path: Path | None, first: int | None, last: int | None, binary: bool, file: Path
 ) -> None:
-    """Write blocks with the proofs of their finality to FILE, for import-blocks elsewhere. The node must be stopped."""
+    """Export blocks and their finality proofs to FILE, for import-blocks.
+
+    The node must be stopped.
+    """
     if file.exists():
         fail(f"{file} exists already; choose another name, or remove it first")
     with existing_chain(chain, base_path) as ledger:
@@ -46,4 +54,4 @@ def command(
             unfinished.unlink(missing_ok=True)
         say(f"Wrote blocks {start} to {end} to {file}")
         if proven and proven < end:
-            say(f"What proves them final reaches up to block {proven}; the rest becomes final with its network.")
+            say(f"The finality proofs reach block {proven}; the network will finalize the later blocks.")

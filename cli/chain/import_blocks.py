@@ -1,4 +1,4 @@
-"""``solvent import-blocks``: take blocks from a file into a chain, checking everything."""
+"""``solvent import-blocks``: verify and import blocks from a file."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ from solvent.runtime.errors import SolventError
 @chain_options
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 def command(chain: str | None, base_path: Path | None, file: Path) -> None:
-    """Check and execute the blocks in FILE, as export-blocks wrote it. The node must be stopped.
+    """Verify and import the blocks in FILE, written by export-blocks.
 
-    Seals, slots, state roots and the proofs of finality are all checked, so FILE may come from anybody. Interrupted,
-    it continues where it was when called again.
+    The node must be stopped. Seals, slots, state roots and finality proofs are all verified, so FILE need not be
+    trusted. If the import is interrupted, run it again to resume.
     """
     folder = data_of(chain, base_path)
     is_new = not (folder / "db").is_dir()
     if is_new and chain is None:
-        fail(f"{folder} holds no chain yet; name its genesis file with --chain")
+        fail(f"{folder} holds no chain yet; specify its genesis file with --chain")
     try:
         genesis = load_chain(chain or "dev") if chain is not None or base_path is None else None
         with Database(folder / "db") as database:
@@ -47,7 +47,7 @@ def command(chain: str | None, base_path: Path | None, file: Path) -> None:
 
 
 def import_file(ledger: Ledger, database: Database, file: Path) -> None:
-    """Take in what is new, and say how far it came. A damaged file is used up to the damage, which is an error."""
+    """Import the file's new blocks and print the result. A damaged file is imported up to the damage, then fails."""
     with file.open("rb") as source:
         contents = survey(source)
     job = ArchiveImport(ledger, contents)
@@ -72,9 +72,9 @@ def import_file(ledger: Ledger, database: Database, file: Path) -> None:
             bar.advance(task)
     database.write({}, sync=True)
     if start >= head.first:
-        say(f"Continued after block {start}, which was known here")
+        say(f"Resumed after block {start}, which was already imported")
     say(f"Imported {job.imported} blocks: best #{ledger.head_number}, final #{ledger.finalized_number}")
     if left_to_network:
-        say(f"Blocks from {left_to_network} on are too fresh to be taken from a file: the network brings them.")
+        say(f"Blocks from {left_to_network} on are too recent to import from a file; the node will sync them.")
     if contents.broken:
-        fail(f"{file} is damaged: {contents.broken}; what came before is imported")
+        fail(f"{file} is damaged: {contents.broken}; the blocks before that were imported")

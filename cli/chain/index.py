@@ -1,4 +1,4 @@
-"""``solvent index``: the node's index of the chain, which can be thrown away and built again at any time."""
+"""``solvent index``: rebuild the node's index, which is derived entirely from the stored chain."""
 
 from __future__ import annotations
 
@@ -20,14 +20,18 @@ from solvent.runtime.errors import SolventError
 
 @click.group(name="index")
 def command() -> None:
-    """The index behind the explorer and the histories."""
+    """Manage the index behind the block explorer and account histories."""
 
 
 @command.command()
-@click.option("--base-path", type=click.Path(file_okay=False, path_type=Path), help="Data directory of the node.")
-@click.option("--chain", default="dev", show_default=True, help="Id of the chain, where --base-path is left out.")
+@click.option(
+    "--base-path",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Use this data directory. Default: ~/.local/share/solvent/<chain id>.",
+)
+@click.option("--chain", default="dev", show_default=True, help="Use the default data directory of this chain id.")
 def rebuild(base_path: Path | None, chain: str) -> None:
-    """Throw the index away and build it again from the stored blocks. The node must not run."""
+    """Delete the index and rebuild it from the stored blocks. The node must be stopped."""
     folder = base_path or default_base_path(chain)
     if not (folder / "db").is_dir():
         miss_chain(folder)

@@ -36,12 +36,13 @@ def rescue_memory(database: Path) -> Batch | None:
 
 @click.command(name="purge-chain")
 @chain_options
-@click.option("-y", "--yes", is_flag=True, help="Do not ask.")
+@click.option("-y", "--yes", is_flag=True, help="Do not ask for confirmation.")
 def command(chain: str | None, base_path: Path | None, yes: bool) -> None:
-    """Delete blocks, state, index and blobs of a node, which then syncs again from its peers. Keys stay.
+    """Delete a node's blocks, state, index and blobs, but not its keys.
 
-    So does what a validator has signed, so that it cannot contradict itself; unless the database is too damaged to be
-    read: then give the validator a new session key (docs/running-a-validator.md).
+    The node then syncs again from its peers. A validator's signing history is kept, so that it cannot equivocate. If
+    the database is too damaged to read that history, give the validator a new session key
+    (docs/running-a-validator.md).
     """
     folder = data_of(chain, base_path)
     doomed = [folder / name for name in GOES if (folder / name).is_dir()]
@@ -54,12 +55,13 @@ def command(chain: str | None, base_path: Path | None, yes: bool) -> None:
         for path in (folder / name for name in STAYS if (folder / name).exists()):
             say(f"Keeps    {path}")
         if memory:
-            say(f"Keeps    what this validator has signed ({len(memory)} records)")
+            say(f"Keeps    the validator's signing history ({len(memory)} records)")
         if memory is None and any((folder / "keystore").glob("*.json")):
             say(
-                "The database is damaged: what this validator signed is lost. Give it a new session key before it runs."
+                "The database is damaged and the signing history is lost. Give the validator a new session key "
+                "before it runs."
             )
-        if not yes and not confirm("Go on?", "--yes deletes without a question"):
+        if not yes and not confirm("Delete?", "pass --yes to delete without confirmation"):
             fail("nothing was deleted")
         for path in doomed:
             # A directory that is half deleted must not look like a chain.

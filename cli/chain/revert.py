@@ -1,4 +1,4 @@
-"""``solvent revert``: take blocks back that are not final."""
+"""``solvent revert``: revert blocks that are not finalized."""
 
 from __future__ import annotations
 
@@ -15,9 +15,9 @@ from solvent.cli.output import say
 @chain_options
 @click.argument("blocks", type=click.IntRange(1), metavar="N")
 def command(chain: str | None, base_path: Path | None, blocks: int) -> None:
-    """Forget the N highest blocks, none of which may be final. The node must be stopped.
+    """Revert the N latest blocks, none of which may be finalized.
 
-    For when a release could not go on from its best block: the network brings the blocks again.
+    The node must be stopped. Use this if it cannot continue from its best block; it then syncs the blocks again.
     """
     with existing_chain(chain, base_path) as ledger:
         before = ledger.head_number

@@ -1,4 +1,4 @@
-"""``solvent upgrade``: which rules a chain runs, which are to come, and what the next ones would change."""
+"""``solvent upgrade``: show a chain's runtime version and scheduled upgrades, or dry-run the next upgrade."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from solvent.chain.store import Store
 from solvent.chain.trial import BlockTrial, next_version, recent_blocks, try_block, try_migration
 from solvent.cli.chains import chain_options, data_of, miss_chain, progress_bar
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import fail, format_amount, print_json, say
+from solvent.cli.output import fail, print_json, say, show_amount
 from solvent.client import Client
 from solvent.node.config import DEVELOPMENT_WINDOW
 from solvent.runtime.errors import SolventError
@@ -28,12 +28,18 @@ SHOWN = 10
 
 
 @click.command(name="upgrade")
-@click.option("--try", "is_trial", is_flag=True, help="Run the next rules on a copy of a node's data.")
-@click.option("--blocks", default=200, show_default=True, type=click.IntRange(1), help="Last blocks to try them on.")
+@click.option("--try", "is_trial", is_flag=True, help="Dry-run the next runtime version on a copy of the node's data.")
+@click.option(
+    "--blocks",
+    default=200,
+    show_default=True,
+    type=click.IntRange(1),
+    help="With --try: re-execute this many of the latest blocks.",
+)
 @click.option(
     "--keep",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Keep the copy here, for solvent dev to go on.",
+    help="With --try: keep the copy in this folder, to continue it with solvent dev.",
 )
 @chain_options
 @NODE_URL
@@ -41,21 +47,21 @@ SHOWN = 10
 def command(
     is_trial: bool, blocks: int, keep: Path | None, chain: str | None, base_path: Path | None, url: str, as_json: bool
 ) -> None:
-    """Tell which rules a chain runs, which are to come, and who is ready for them.
+    """Show the runtime version, scheduled upgrades and validators' readiness.
 
-    With --try, execute the last blocks again under the next rules and show what would change: on a copy, so the node
-    may be running, and nothing happens to its data.
+    With --try, re-execute the latest blocks under the next runtime version and show what would change. This works on a
+    copy, so the node can keep running and its data is not modified.
 
     \b
-    solvent upgrade --url http://127.0.0.1:9944       what a running node knows
-    solvent upgrade --try --base-path DIR             what the next rules would change
-    solvent upgrade --try --keep COPY --base-path DIR   and go on under them: solvent dev --base-path COPY
+    solvent upgrade --url http://127.0.0.1:9944         query a running node
+    solvent upgrade --try --base-path DIR               dry-run the next upgrade
+    solvent upgrade --try --keep COPY --base-path DIR   then continue with: solvent dev --base-path COPY
     """
     if not is_trial:
         if keep is not None:
-            raise click.UsageError("--keep goes with --try")
+            raise click.UsageError("--keep requires --try")
         if base_path is not None:
-            click.echo(f"--base-path counts only with --try; asking the node at {url}", err=True)
+            click.echo(f"--base-path is ignored without --try; querying the node at {url}", err=True)
         with Client(url, patience=2.0) as client:
             show_rules(client.call("system_rules"), as_json)
         return
@@ -79,23 +85,23 @@ def command(
 
 
 def show_rules(rules: dict[str, Any], as_json: bool) -> None:
-    """What `system_rules` answers."""
+    """Print the result of the RPC method `system_rules`."""
     if as_json:
         print_json(rules)
         return
-    say(f"Rules    {describe_version(rules['version'])}")
+    say(f"Runtime  {describe_version(rules['version'])}")
     if rules["isReleased"]:
-        say(f"Release  has those up to version {rules['newest']}")
+        say(f"Release  supports runtime versions up to {rules['newest']}")
     for upgrade in rules["upgrades"]:
-        lacking = "" if upgrade["isKnown"] else f"; {advise(upgrade['version'])} before"
-        say(f"To come  {describe_version(upgrade['version'])} from block {int(upgrade['height'], 16)} on{lacking}")
+        lacking = "" if upgrade["isKnown"] else f"; {advise(upgrade['version'])} before then"
+        say(f"Upgrade  {describe_version(upgrade['version'])} from block {int(upgrade['height'], 16)} on{lacking}")
         if int(upgrade["totalStake"]):
             share = 100 * int(upgrade["readyStake"]) // int(upgrade["totalStake"])
             say(f"Ready    {share}% of the stake")
 
 
 def try_rules(folder: Path, copy: Path, count: int, is_kept: bool) -> dict[str, Any]:
-    """Copy a node's chain, and execute its last blocks under the next rules."""
+    """Copy a node's chain, and re-execute its latest blocks under the next runtime version."""
     copy_database(folder / "db", copy / "db")
     if is_kept and (folder / "blobs").is_dir():
         shutil.copytree(folder / "blobs", copy / "blobs")
@@ -139,27 +145,28 @@ def describe(head: int, version: int, migrated: Counter[str], trials: list[Block
 
 
 def show_trial(trial: dict[str, Any], as_json: bool) -> None:
-    """A trial for people."""
+    """Print the result of a dry run."""
     if as_json:
         print_json(trial)
         return
     say(f"Runtime {describe_version(trial['version'])}")
     say(f"The upgrade itself changes {_list(trial['migrated'])}")
     if trial["lastBlock"] < trial["firstBlock"]:
-        say("No block can be tried: there is none yet whose parent's state is kept")
+        say("No block can be re-executed: none has its parent's state stored")
         return
     differences = trial["differences"]
     say(
         f"Blocks {trial['firstBlock']} to {trial['lastBlock']}: {trial['extrinsics']} extrinsics, "
-        + (f"{len(differences)} would end otherwise" if differences else "all would end as they did")
+        + (f"{len(differences)} would have a different result" if differences else "all would have the same result")
     )
     for one in differences[:SHOWN]:
         say(f"  block {one['block']}, {one['call']}: {one['before']} would be {one['after']}")
     if len(differences) > SHOWN:
         say(f"  and {len(differences) - SHOWN} more: --json lists them all")
     before, after = int(trial["feesBefore"]), int(trial["feesAfter"])
-    say(f"Fees: {format_amount(before)}" + (", unchanged" if before == after else f" would be {format_amount(after)}"))
-    say(f"Entries of the state that blocks would leave otherwise: {_list(trial['entries'])}")
+    change = f"would {'rise' if after > before else 'fall'} by {show_amount(abs(after - before))}"
+    say(f"Fees: {show_amount(before)}, {'unchanged' if before == after else change}")
+    say(f"Storage entries that would differ: {_list(trial['entries'])}")
 
 
 def _list(entries: dict[str, int]) -> str:

@@ -1,1 +1,1 @@
-"""Commands that ask any node, or sign and send, as everybody may."""
+"""Commands that query a node or send transactions over RPC."""

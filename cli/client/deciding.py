@@ -1,4 +1,4 @@
-"""``solvent gov propose``: what a vote may do, from the command line to the chain."""
+"""``solvent gov propose``: submit a public proposal or a council motion for a referendum."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ import click
 from solvent.cli.client.governing import Clock, decide, events_of, plain
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import combine, gather
-from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, say
+from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, say, show_amount
 from solvent.client import Client
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import council, democracy, governance, system
@@ -37,17 +37,21 @@ way_options = combine(
         "way",
         Way,
         click.option(
-            "--deposit", type=AMOUNT, help="Tokens behind it until it is put to the vote; the least if missing."
+            "--deposit", type=AMOUNT, help="Deposit this many SOLV until the referendum starts. Default: the minimum."
         ),
-        click.option("--council", "by_council", is_flag=True, help="Move it in the council, as a member of it."),
-        click.option("--urgent", is_flag=True, help="With --council: two thirds make the vote a short one."),
+        click.option("--council", "by_council", is_flag=True, help="Submit it as a council motion (members only)."),
+        click.option(
+            "--urgent",
+            is_flag=True,
+            help="With --council: fast-track the referendum, if two thirds of the council agree.",
+        ),
     ),
 )
 
 
 @click.group()
 def propose() -> None:
-    """Want something put to the vote: say what, and see in words what it changes.
+    """Propose a referendum, and show what it would change.
 
     \b
     solvent gov propose set fees.base=0.00005 --from //Alice
@@ -64,57 +68,60 @@ def bring(sending: Sending, way: Way, decision: Decision) -> None:
         least = client.read(governance.FIGURES).proposal_deposit
         has = int(client.call("governance_treasury")["balance"]) if isinstance(decision, Pay) else 0
     if shown["problem"]:
-        fail(f"that is not possible: {shown['problem']}")
+        fail(f"invalid proposal: {shown['problem']}")
     if not sending.as_json:
         say(f"Proposes {plain(shown['summary'])}")
         if isinstance(decision, Pay) and has < total(decision):
-            say(f"The treasury has only {format_amount(has)} at present; it pays each part when it has enough")
+            say(f"The treasury has only {show_amount(has, 'down')}; it pays each part when it has enough")
     if way.by_council:
         decide(sending, council.Move(council.PutToVote(decision, way.urgent)), "the motion")
         return
     if way.urgent:
-        raise click.UsageError("--urgent goes with --council")
+        raise click.UsageError("--urgent requires --council")
     deposit = way.deposit or least
     if deposit < least:
-        fail(f"a deposit of {format_amount(deposit)} is too small: --deposit takes {format_amount(least)} or more")
+        fail(
+            f"a deposit of {format_amount(deposit)} is too small: the minimum for --deposit is "
+            f"{show_amount(least, 'up')}"
+        )
     outcome = sending.send(
-        "democracy", democracy.Propose(decision, deposit), f"the proposal with {format_amount(deposit)}"
+        "democracy", democracy.Propose(decision, deposit), f"the proposal with a deposit of {format_amount(deposit)}"
     )
     for made in events_of(outcome, Proposed):
-        say(f"It is proposal {made.proposal}; others add to its deposit by solvent gov back {made.proposal}")
+        say(f"Created proposal {made.proposal}; others can second it with solvent gov back {made.proposal}")
         launch = clock.until(clock.status["nextLaunch"])
-        say(f"The proposal with the most tokens behind it is put to the vote {launch}, and its deposits go back")
+        say(f"The proposal with the most backing becomes a referendum {launch}, and its deposits are returned")
 
 
 @propose.command(name="set")
 @way_options
 @click.argument("changes", nargs=-1, required=True, metavar="GROUP.NAME=VALUE...")
 def set_(sending: Sending, way: Way, changes: Sequence[str]) -> None:
-    """Change parameters, in the units that solvent gov parameters shows them in."""
+    """Propose to change parameters, in the units that `solvent gov parameters` shows."""
     with Client(sending.url, patience=2.0) as client:
         known = {f"{one['group']}.{one['name']}": one for one in client.call("governance_parameters")}
     parsed, groups = [], set[str]()
     for text in changes:
         name, _, value = text.partition("=")
         if name not in known:
-            fail(f"no vote may change {name!r}; solvent gov parameters lists what it may")
+            fail(f"governance cannot change {name!r}; solvent gov parameters lists what it can change")
         if not value:
-            fail(f"{name} is {known[name]['shown']}; say what it should be, as {name}=VALUE")
+            fail(f"{name} is {known[name]['shown']}; give the new value as {name}=VALUE")
         groups.add(known[name]["group"])
         parsed.append(Change(known[name]["name"], parse_value(known[name], value)))
     if len(groups) > 1:
-        fail(f"one proposal changes one group, not {' and '.join(sorted(groups))}: make one for each")
+        fail(f"a proposal can change only one group, not {' and '.join(sorted(groups))}: submit one for each")
     bring(sending, way, democracy.SetParameters(groups.pop(), tuple(parsed)))
 
 
 def parse_value(bound: dict[str, Any], text: str) -> int:
-    """A parameter's value as people write it: tokens, a ratio, or a whole number, and one that a vote may choose."""
+    """Parse a parameter's value (SOLV, a ratio or an integer) and check it against the allowed range."""
     name, is_decimal = f"{bound['group']}.{bound['name']}", bound["unit"] in ("units", "parts")
     if not is_decimal and not (text.isascii() and text.isdecimal()):
-        fail(f"{name} is a whole number, not {text!r}")
+        fail(f"{name} must be an integer, not {text!r}")
     value = AMOUNT.convert(text, None, None) if is_decimal else int(text)  # the decimal ones count in billionths
     if not int(bound["lowest"]) <= value <= int(bound["highest"]):
-        fail(f"{name} = {text}: a vote may choose from {show_bound(bound, 'lowest')} to {show_bound(bound, 'highest')}")
+        fail(f"{name} = {text} is outside the range {show_bound(bound, 'lowest')} to {show_bound(bound, 'highest')}")
     return value
 
 
@@ -126,13 +133,13 @@ def show_bound(bound: dict[str, str], name: str) -> str:
 
 @propose.command(name="pay")
 @way_options
-@click.option("--to", required=True, type=ACCOUNT, help="Address, or a development account such as //Bob.")
-@click.option("--for", "purpose", required=True, help="What it is for, for people to read.")
-@click.option("--parts", default=1, type=click.IntRange(1, 12), help="Pay it in so many equal parts.")
-@click.option("--every", default=0, type=click.IntRange(0), help="Blocks between two parts.")
+@click.option("--to", required=True, type=ACCOUNT, help="Pay this address, or a development account such as //Bob.")
+@click.option("--for", "purpose", required=True, help="Record this purpose on chain.")
+@click.option("--parts", default=1, type=click.IntRange(1, 12), help="Pay in this many equal parts. Default: 1.")
+@click.option("--every", default=0, type=click.IntRange(0), help="Wait this many blocks between parts. Default: 0.")
 @click.argument("amount", type=AMOUNT)
 def pay(sending: Sending, way: Way, to: bytes, purpose: str, parts: int, every: int, amount: int) -> None:
-    """Have the treasury pay AMOUNT tokens."""
+    """Propose a treasury payment of AMOUNT SOLV."""
     bring(sending, way, payment_of(to, purpose, amount, parts, every))
 
 
@@ -145,16 +152,25 @@ def payment_of(to: bytes, purpose: str, amount: int, parts: int, every: int) -> 
 
 @propose.command()
 @way_options
-@click.option("--from-block", "height", default=0, type=click.IntRange(0), help="First block that may have them.")
+@click.option(
+    "--from-block",
+    "height",
+    default=0,
+    type=click.IntRange(0),
+    help="Upgrade no earlier than this block. Default: as soon as possible.",
+)
 @click.argument("version", type=click.IntRange(2))
 def rules(sending: Sending, way: Way, height: int, version: int) -> None:
-    """Upgrade to runtime VERSION. On development and test chains, version 3 rehearses that and changes nothing."""
+    """Propose a runtime upgrade to VERSION.
+
+    On development and test chains, version 3 rehearses an upgrade and changes nothing.
+    """
     with Client(sending.url, patience=2.0) as client:
         is_skipping = version == next_version(REHEARSED) and client.read(system.RUNTIME_VERSION) == REHEARSED
         if is_skipping and client.read(system.PARAMETERS).preset in system.REHEARSING:
             fail(
-                f"version {REHEARSED} allows a vote only for {system.REHEARSAL}, which is a rehearsal on this network: "
-                f"propose rules {system.REHEARSAL} first, and rules {version} once that is in force"
+                f"runtime version {REHEARSED} allows a vote only for version {system.REHEARSAL}, which is a rehearsal "
+                f"on this network: propose rules {system.REHEARSAL} first, and rules {version} once that is enacted"
             )
     bring(sending, way, democracy.ScheduleRules(system.REHEARSAL if is_skipping else version, height))
 
@@ -163,5 +179,5 @@ def rules(sending: Sending, way: Way, height: int, version: int) -> None:
 @way_options
 @click.argument("number", type=click.IntRange(0))
 def cancel(sending: Sending, way: Way, number: int) -> None:
-    """End referendum NUMBER without a result."""
+    """Propose to cancel referendum NUMBER."""
     bring(sending, way, democracy.CancelReferendum(number))

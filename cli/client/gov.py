@@ -1,4 +1,4 @@
-"""``solvent gov``: what is put to the vote, and everything that people do about it."""
+"""``solvent gov``: the governance command group, with the commands to list referenda, vote and delegate."""
 
 from __future__ import annotations
 
@@ -17,19 +17,23 @@ from solvent.runtime.pallets import democracy
 
 JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 CONVICTION = click.option(
-    "--conviction", default=1, show_default=True, type=click.IntRange(0, 6),
-    help="0 counts a tenth and locks nothing after the vote; 6 counts six times, and winners wait longest.",
-)  # fmt: skip
+    "--conviction",
+    default=1,
+    show_default=True,
+    type=click.IntRange(0, 6),
+    help="Multiply the vote by this factor, in return for a longer lock if it wins. 0 counts a tenth, with no lock "
+    "after the referendum.",
+)
 NUMBER = click.argument("number", type=click.IntRange(0))
 
 
 @click.group(name="gov")
 def command() -> None:
-    """Decide together: propose, vote, elect the council, and ask the treasury.
+    """Take part in governance: propose, vote, elect the council and request treasury payments.
 
     \b
-    solvent gov status                       what can be voted in, and how it stands
-    solvent gov parameters                   what a vote may change
+    solvent gov status                       list referenda and proposals
+    solvent gov parameters                   list what governance can change
     solvent gov propose set fees.base=0.00005 --from //Alice
     solvent gov vote 0 yes 100 --from //Alice
     """
@@ -46,7 +50,7 @@ for one in (propose, *OF_COUNCIL, *OF_TREASURY):
 @NODE_URL
 @JSON
 def status(url: str, as_json: bool) -> None:
-    """What can be voted in, what waits, and who decides next."""
+    """List open referenda, queued proposals and the council's status."""
     with Client(url, patience=2.0) as client:
         clock = Clock(client)
         votes = client.call("governance_referenda", 20)["items"]
@@ -58,13 +62,13 @@ def status(url: str, as_json: bool) -> None:
     for vote in running:
         tell_referendum(clock, vote)
     if not running:
-        say("Nothing can be voted in at present")
+        say("No referendum is open")
     for place, proposal in enumerate(waiting):
         tell_proposal(clock, proposal, place)
     members = sum(one["isMember"] for one in council["accounts"])
     say(f"Council: {members} of {council['seats']} seats taken, next election {clock.until(council['termEnd'])}")
     if council["motions"]:
-        say(f"  It decides on {len(council['motions'])} motions: solvent gov council")
+        say(f"  Open motions: {len(council['motions'])}; see solvent gov council")
 
 
 @command.command()
@@ -72,11 +76,11 @@ def status(url: str, as_json: bool) -> None:
 @JSON
 @NUMBER
 def show(url: str, as_json: bool, number: int) -> None:
-    """Referendum NUMBER: what it changes, how it stands, and what it needs."""
+    """Show referendum NUMBER: its proposal, tally and threshold."""
     with Client(url, patience=2.0) as client:
         clock, vote = Clock(client), client.call("governance_referendum", number)
     if vote is None:
-        fail(f"there is no referendum {number}; solvent gov status lists those that run")
+        fail(f"there is no referendum {number}; solvent gov status lists the open ones")
     if as_json:
         print_json(vote)
     else:
@@ -87,7 +91,7 @@ def show(url: str, as_json: bool, number: int) -> None:
 @NODE_URL
 @JSON
 def parameters(url: str, as_json: bool) -> None:
-    """What a vote may change, and how far."""
+    """List the parameters that governance can change, with their ranges."""
     with Client(url, patience=2.0) as client:
         known = client.call("governance_parameters")
     if as_json:
@@ -103,7 +107,7 @@ def parameters(url: str, as_json: bool) -> None:
         )
         for one in known
     ]
-    print_table("", ("parameter", ">value", ">lowest", ">highest", "what it is"), rows)
+    print_table("", ("parameter", ">value", ">minimum", ">maximum", "description"), rows)
 
 
 @command.command()
@@ -111,7 +115,7 @@ def parameters(url: str, as_json: bool) -> None:
 @JSON
 @click.argument("account", type=ACCOUNT)
 def account(url: str, as_json: bool, account: bytes) -> None:
-    """What ACCOUNT votes for, and when its tokens are free."""
+    """Show ACCOUNT's votes, delegation and locks."""
     with Client(url, patience=2.0) as client:
         voter = client.call("governance_voter", to_ss58(account))
         if as_json:
@@ -127,7 +131,7 @@ def account(url: str, as_json: bool, account: bytes) -> None:
 @sending_options
 @NUMBER
 def back(sending: Sending, number: int) -> None:
-    """Put the same deposit as its proposer behind proposal NUMBER."""
+    """Second proposal NUMBER with the same deposit as its proposer's."""
     if sending.send("democracy", democracy.Back(number), f"a deposit for proposal {number}"):
         with Client(sending.url, patience=2.0) as client:
             for place, proposal in enumerate(client.call("governance_proposals")):
@@ -146,14 +150,14 @@ command.add_command(back, "second")  # as Polkadot's users know it
 @click.argument("answer", type=click.Choice(("yes", "no")))
 @click.argument("amount", type=AMOUNT)
 def vote(sending: Sending, conviction: int, number: int, answer: str, amount: int) -> None:
-    """Vote in referendum NUMBER with AMOUNT tokens; it replaces an earlier vote."""
+    """Vote in referendum NUMBER with AMOUNT SOLV, replacing any earlier vote."""
     with Client(sending.url, patience=2.0) as client:
         clock = Clock(client)
     if number >= clock.status["referenda"] and clock.status["proposals"] and not sending.as_json:
         launch = clock.until(clock.status["nextLaunch"])
-        fail(f"referendum {number} has not begun; the next proposal is put to the vote {launch}: solvent gov status")
+        fail(f"referendum {number} has not started; the next one starts {launch}: see solvent gov status")
     args = democracy.Vote(number, answer == "yes", conviction, amount)
-    sending.send("democracy", args, f"{format_amount(amount)} for {answer} in referendum {number}")
+    sending.send("democracy", args, f"a {answer} vote of {format_amount(amount)} in referendum {number}")
     tell_after(sending, number)
 
 
@@ -161,27 +165,27 @@ def vote(sending: Sending, conviction: int, number: int, answer: str, amount: in
 @sending_options
 @NUMBER
 def take_back(sending: Sending, number: int) -> None:
-    """Take the vote in referendum NUMBER back, as long as it runs."""
-    sending.send("democracy", democracy.TakeBack(number), f"the end of the vote in referendum {number}")
+    """Remove your vote from referendum NUMBER while it is open."""
+    sending.send("democracy", democracy.TakeBack(number), f"the removal of the vote in referendum {number}")
     tell_after(sending, number)
 
 
 @command.command()
 @sending_options
 @CONVICTION
-@click.option("--to", required=True, type=ACCOUNT, help="Who votes for the sender.")
+@click.option("--to", required=True, type=ACCOUNT, help="Delegate to this account.")
 @click.argument("amount", type=AMOUNT)
 def delegate(sending: Sending, conviction: int, to: bytes, amount: int) -> None:
-    """Have another account vote with AMOUNT tokens, until undelegate."""
+    """Delegate the voting power of AMOUNT SOLV to another account."""
     args = democracy.Delegate(to, conviction, amount)
-    sending.send("democracy", args, f"the trust of {format_amount(amount)} in {to_ss58(to)}")
+    sending.send("democracy", args, f"a delegation of {format_amount(amount)} to {to_ss58(to)}")
     tell_after(sending)
 
 
 @command.command()
 @sending_options
 def undelegate(sending: Sending) -> None:
-    """Vote for oneself again."""
+    """End your delegation."""
     sending.send("democracy", democracy.EndDelegation(), "the end of the delegation")
     tell_after(sending)
 
@@ -189,6 +193,6 @@ def undelegate(sending: Sending) -> None:
 @command.command()
 @sending_options
 def unlock(sending: Sending) -> None:
-    """Free the tokens of votes that are over."""
-    sending.send("democracy", democracy.Unlock(), "the request to free what is over")
+    """Release expired voting locks."""
+    sending.send("democracy", democracy.Unlock(), "the request to release expired locks")
     tell_after(sending)

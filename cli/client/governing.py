@@ -1,4 +1,4 @@
-"""Votes in words: what is decided, how it stands, who can still do something about it, and when tokens are free."""
+"""Text output for ``solvent gov``: referenda, proposals, motions and an account's locks."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Any, TypeVar
 from rich.markup import escape
 
 from solvent.cli.client.tx import Sending
-from solvent.cli.output import fail, format_amount, say
+from solvent.cli.output import fail, format_amount, say, show_amount
 from solvent.client import Client, Outcome
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.council import Move, Speak
@@ -21,21 +21,21 @@ from solvent.runtime.pallets.governance.locks import CANDIDACY
 E = TypeVar("E")
 SPANS = ((86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second"))
 NEEDS = {
-    "approve": "the fewer vote, the larger a majority it takes",
-    "majority": "it takes more votes for it than against it",
-    "object": "it stands unless a majority is against it, which must be the larger the fewer vote",
+    "approve": "a supermajority that grows as turnout falls",
+    "majority": "a simple majority",
+    "object": "rejecting it takes a supermajority that grows as turnout falls",
 }
 
 
 class Clock:
-    """How far away heights of the chain's clock are, in words."""
+    """Converts heights of the chain's clock into durations such as "in 2 minutes"."""
 
     def __init__(self, client: Client) -> None:
         self.status = client.call("governance_status")
         if not self.status["isPossible"] and client.head().number == 0:
-            fail("this chain has no block yet, and nobody votes before the first one: try again in some seconds")
+            fail("this chain has no block yet, so governance has not started: try again in a few seconds")
         if not self.status["isPossible"]:
-            fail("this chain runs version 1 of the rules, which has no votes; solvent upgrade says when that changes")
+            fail("this chain runs runtime version 1, which has no governance; solvent upgrade shows scheduled upgrades")
         self.now, self.milliseconds = int(self.status["clock"]), self.status["blockMilliseconds"]
 
     def span(self, blocks: int) -> str:
@@ -56,7 +56,7 @@ def share(parts: int) -> str:
 
 
 def plain(text: str) -> str:
-    """What anybody may have written on the chain, so that it is printed as one line of text and steers no terminal."""
+    """Make untrusted on-chain text safe to print: one line, without control characters or markup."""
     return escape("".join(one if one.isprintable() else " " for one in text))
 
 
@@ -66,42 +66,42 @@ def summary(found: dict[str, Any]) -> str:
 
 
 def events_of(outcome: Outcome | None, kind: type[E]) -> Iterator[E]:
-    """What a call has led to; nothing where nobody waited for it, or JSON was printed."""
+    """Iterate over an outcome's events of one type. There are none with ``--no-wait`` or ``--json``."""
     return (event for _, _, event in (outcome.events if outcome else ()) if isinstance(event, kind))
 
 
 def tell_referendum(clock: Clock, vote: dict[str, Any]) -> None:
-    """A vote in a few lines."""
+    """Print a referendum's proposal, tally and deadlines."""
     say(f"Referendum {vote['number']}: {summary(vote)}")
     if vote["status"] == "voting":
-        say(f"  Everybody with tokens can vote for {clock.span(int(vote['end']) - clock.now)} more")
+        say(f"  Voting closes in {clock.span(int(vote['end']) - clock.now)}")
     else:
-        say(f"  It is {vote['status']}" + (f", and takes effect {clock.until(vote['effective'])}"
+        say(f"  Status: {vote['status']}" + (f", takes effect {clock.until(vote['effective'])}"
             if vote["status"] == "passed" else ""))  # fmt: skip
-    ayes, nays = (format_amount(int(vote[side])).removesuffix(" SOLV") for side in ("ayes", "nays"))
+    ayes, nays = (show_amount(int(vote[side])).removesuffix(" SOLV") for side in ("ayes", "nays"))
     turnout = 100 * int(vote["turnout"]) / (int(vote["electorate"]) or 1)
     if turnout:
         part = f"{turnout:.3g}%" if turnout >= 0.001 else "less than 0.001%"
-        say(f"  {ayes} votes for it, {nays} against: {share(vote['share'])} for it, by {part} of all tokens")
+        say(f"  {ayes} votes for, {nays} against: {share(vote['share'])} approval, turnout {part}")
     else:
-        say("  Nobody has voted")
+        say("  No votes yet")
     if vote["status"] == "voting":
         ending = "would pass" if vote["carried"] else "would not pass"
-        say(f"  As it stands it {ending}: it needs {share(vote['needed'])}, since {NEEDS[vote['threshold']]}")
+        say(f"  It {ending} now: it needs {share(vote['needed'])} approval ({NEEDS[vote['threshold']]})")
         say(f"  If it passes, it takes effect {clock.until(vote['effective'])}")
         if vote["decision"]["problem"]:
-            say(f"  It would change nothing as things are: {vote['decision']['problem']}")
+            say(f"  It would have no effect now: {vote['decision']['problem']}")
 
 
 def tell_proposal(clock: Clock, proposal: dict[str, Any], place: int) -> None:
-    """A proposal that waits behind so many others."""
-    order = f"waits behind {place}" if place else f"put to the vote {clock.until(clock.status['nextLaunch'])}"
-    behind = format_amount(int(proposal["total"]))
+    """Print a proposal that has ``place`` others ahead of it in the queue."""
+    order = f"queued behind {place}" if place else f"becomes a referendum {clock.until(clock.status['nextLaunch'])}"
+    behind = show_amount(int(proposal["total"]))
     say(f"Proposal {proposal['number']}, {order}, backed with {behind}: {summary(proposal)}")
 
 
 def tell_motion(client: Client, motion: dict[str, Any]) -> None:
-    """What the council decides on, and how that stands."""
+    """Print a council motion and its tally."""
     if motion["decision"]:
         what = f"{'an urgent' if motion['urgent'] else 'a'} referendum on {summary(motion)}"
     else:
@@ -111,18 +111,20 @@ def tell_motion(client: Client, motion: dict[str, Any]) -> None:
                 pay = one["pay"]
                 what += f", {format_amount(int(pay['amount']))} to {pay['to']} for: {plain(pay['purpose'])}"
     say(f"Motion {motion['number']}, ends {Clock(client).until(motion['end'])}: {what}")
-    how = f"{len(motion['ayes'])} for it, {len(motion['nays'])} against it, {motion['needed']} needed"
-    say(f"  {how}; members decide by solvent gov speak {motion['number']} yes, or no")
+    how = f"{len(motion['ayes'])} for, {len(motion['nays'])} against, {motion['needed']} needed"
+    say(f"  {how}; members vote with solvent gov speak {motion['number']} yes|no")
 
 
 def decide(sending: Sending, args: Move | Speak, what: str) -> None:
-    """Send what a member of the council says, and tell how the motion stands, or what came of it."""
+    """Send a council member's motion or vote, and print the motion's tally or result."""
     outcome = sending.send("council", args, what)
     if outcome is None:
         return
     for ended in events_of(outcome, MotionEnded):
-        result = ended.how if ended.how in ("carried", "dropped") else f"carried, and not possible: {ended.how}"
-        say(f"Motion {ended.motion} is {result}; {ended.ayes} of {ended.seats} seats are for it")
+        result = (
+            ended.how if ended.how in ("carried", "dropped") else f"carried, but could not be executed: {ended.how}"
+        )
+        say(f"Motion {ended.motion} was {result}; {ended.ayes} of {ended.seats} seats voted for it")
     number = args.motion if isinstance(args, Speak) else next(events_of(outcome, Moved)).motion
     with Client(sending.url, patience=2.0) as client:
         for begun in events_of(outcome, ReferendumBegan):
@@ -133,7 +135,7 @@ def decide(sending: Sending, args: Move | Speak, what: str) -> None:
 
 
 def tell_after(sending: Sending, referendum: int | None = None) -> None:
-    """What the sender's votes and tokens are like from now on, and the ``referendum`` that it has voted in."""
+    """Print the sender's votes and locks after a call, and the ``referendum`` that it voted in."""
     if sending.as_json or not sending.wait:
         return
     with Client(sending.url, patience=2.0) as client:
@@ -143,38 +145,39 @@ def tell_after(sending: Sending, referendum: int | None = None) -> None:
 
 
 def tell_voter(client: Client, voter: dict[str, Any]) -> None:
-    """An account's votes, and when each token is free."""
+    """Print an account's votes and when its locks expire."""
     clock = Clock(client)
-    say(f"Can vote with {format_amount(int(voter['usable']))}; locked {format_amount(int(voter['held']))}")
+    say(f"Can vote with {show_amount(int(voter['usable']), 'down')}; locked {show_amount(int(voter['held']))}")
     if pledged := int(voter.get("pledged", 0)):  # older nodes lack this field
-        say(f"  {format_amount(pledged)} of these are bonded: they back no jobs, and stay locked if they are unbonded")
+        say(f"  {show_amount(pledged)} of these are bonded: they back no jobs, and stay locked if they are unbonded")
     if voter["delegate"]:
         blocks = PERIODS[voter["conviction"]] * client.read(FIGURES).enactment_blocks
-        free = f"free {clock.span(blocks)} after" if blocks else "free with"
-        trusted = format_amount(int(voter["delegated"]))
-        say(f"  {voter['delegate']} votes with {trusted} of it: {free} solvent gov undelegate")
+        free = f"unlocks {clock.span(blocks)} after" if blocks else "unlocks with"
+        trusted = show_amount(int(voter["delegated"]))
+        say(f"  {trusted} delegated to {voter['delegate']}: {free} solvent gov undelegate")
     if int(voter["trusted"]):
-        say(f"  Votes with {format_amount(int(voter['trusted']))} of others, too")
+        say(f"  Also votes with {show_amount(int(voter['trusted']))} delegated by others")
     for vote in voter["votes"]:
-        cast = f"{format_amount(int(vote['amount']))} {'for' if vote['aye'] else 'against'}"
-        condition = " if it ends as it stands" if vote["referendum"] in clock.status["running"] else ""
-        say(f"  {cast} referendum {vote['referendum']}: free {clock.until(vote['free'])}{condition}")
+        cast = f"{show_amount(int(vote['amount']))} {'for' if vote['aye'] else 'against'}"
+        condition = " if the result does not change" if vote["referendum"] in clock.status["running"] else ""
+        say(f"  {cast} referendum {vote['referendum']}: unlocks {clock.until(vote['free'])}{condition}")
     for lock in voter["locks"]:
         if lock["until"]:
             say(
-                f"  {format_amount(int(lock['amount']))} of earlier votes or ballots: free {clock.until(lock['until'])}"
+                f"  {show_amount(int(lock['amount']))} of earlier votes or ballots: unlocks "
+                f"{clock.until(lock['until'])}"
             )
         elif lock["purpose"] == CANDIDACY:
-            say(f"  {format_amount(int(lock['amount']))} for standing for the council: free with solvent gov retire")
+            say(f"  {show_amount(int(lock['amount']))} for the council candidacy: unlocks with solvent gov retire")
     if voter["ballot"]:
-        weight, names = format_amount(int(voter["ballotAmount"])), ", ".join(voter["ballot"])
+        weight, names = show_amount(int(voter["ballotAmount"])), ", ".join(voter["ballot"])
         say(f"  {weight} for each of {names} in the council: withdraw with solvent gov elect, without names")
         if voter.get("ballotFree"):
-            total, free = format_amount(int(voter["ballotTotal"])), clock.until(voter["ballotFree"])
+            total, free = show_amount(int(voter["ballotTotal"])), clock.until(voter["ballotFree"])
             say(f"  The ballot counted in the last election: its {total} unlock {free} at the earliest")
     if int(voter["held"]):
-        say("  Locks overlap: the largest counts. solvent gov unlock frees what is over")
+        say("  Locks overlap: the largest applies. solvent gov unlock releases expired ones")
     for proposal in client.call("governance_proposals"):
         if count := proposal["backers"].count(voter["account"]):
-            deposit = format_amount(count * int(proposal["deposit"]))
-            say(f"  Besides, {deposit} behind proposal {proposal['number']}: back when it is put to the vote")
+            deposit = show_amount(count * int(proposal["deposit"]))
+            say(f"  {deposit} deposited for proposal {proposal['number']}: returned when its referendum starts")

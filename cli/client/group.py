@@ -1,4 +1,4 @@
-"""``solvent group``: lists of workers that people trust with data, and how one comes to be on them."""
+"""``solvent group``: manage groups, the on-chain allowlists of workers for private tasks."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ GROUP = click.argument("group")
 
 @click.group(name="group")
 def command() -> None:
-    """Keep a list of workers that tasks can be for, or ask to be on one.
+    """Manage groups: allowlists of workers for private tasks.
 
     \b
     solvent group create hospitals --from //Owner
@@ -32,7 +32,10 @@ def command() -> None:
 @GROUP
 @sending_options
 def create(group: str, sending: Sending) -> None:
-    """Begin GROUP, a name of small letters, digits, dots and hyphens; a deposit of 1 SOLV is held."""
+    """Create GROUP, for a deposit of 1 SOLV.
+
+    A name consists of lowercase letters, digits, dots and hyphens.
+    """
     sending.send("groups", groups.Create(group), f"the group {group!r}")
 
 
@@ -40,7 +43,7 @@ def create(group: str, sending: Sending) -> None:
 @GROUP
 @sending_options
 def ask(group: str, sending: Sending) -> None:
-    """Ask to join GROUP; a deposit of 1 SOLV is held until the answer."""
+    """Request to join GROUP. A deposit of 1 SOLV is held until the owner decides."""
     sending.send("groups", groups.Ask(group), f"the request to join {group!r}")
 
 
@@ -49,7 +52,7 @@ def ask(group: str, sending: Sending) -> None:
 @click.argument("account", type=ACCOUNT)
 @sending_options
 def admit(group: str, account: bytes, sending: Sending) -> None:
-    """Add ACCOUNT to a GROUP of your own, asked or not."""
+    """Add ACCOUNT to a GROUP that you own, with or without its request."""
     sending.send("groups", groups.Admit(group, account), f"a new member of {group!r}")
 
 
@@ -58,10 +61,10 @@ def admit(group: str, account: bytes, sending: Sending) -> None:
 @click.argument("account", type=ACCOUNT)
 @sending_options
 def remove(group: str, account: bytes, sending: Sending) -> None:
-    """Take ACCOUNT off the list of a GROUP of your own, or turn down its request.
+    """Remove ACCOUNT from a GROUP that you own, or reject its request.
 
-    Your open tasks for GROUP get other keys, but for those that ACCOUNT is auditing. Those of other submitters do when
-    these follow or submit one.
+    Your open tasks for GROUP get new keys, except those that ACCOUNT is auditing. Other submitters' tasks get new keys
+    when those submitters next follow or submit a task.
     """
     sending.send("groups", groups.Remove(group, account), f"the removal from {group!r}")
     if sending.wait:
@@ -70,26 +73,26 @@ def remove(group: str, account: bytes, sending: Sending) -> None:
 
 @command.command()
 @GROUP
-@click.option("--from", "suri", required=True, metavar="SURI", help=f"Secret of the submitter, {SURI_HELP}.")
+@click.option("--from", "suri", required=True, metavar="SURI", help=f"Sign with the submitter's secret: {SURI_HELP}.")
 @NODE_URL
 def rekey(group: str, suri: str, url: str) -> None:
-    """Change the keys of all your open tasks for GROUP that somebody can read who has left it."""
+    """Rotate the keys of your open tasks for GROUP that a former member can read."""
     if not _rekey(group, read_secret(suri), url):
-        say(f"None of your open tasks for {group!r} is to be kept from somebody who has left.")
+        say(f"None of your open tasks for {group!r} is readable by a former member.")
 
 
 def _rekey(group: str, seed: bytes, url: str, is_quiet: bool = False, spares_audits: bool = False) -> int:
-    """Returns how many tasks a leaver could read."""
+    """Rotate the keys of tasks that a former member can read, and return how many such tasks there are."""
     from solvent.ml.submitter.private import change_keys, find_exposed, is_audited_by
 
     with Client(url, patience=2.0) as client:
         found = list(find_exposed(client, group, public_key(seed)))
         for task, leavers in found:
             if spares_audits and is_audited_by(client, task, leavers):
-                told = f"keeps its keys while a leaver audits it: run `solvent group rekey {group}` when that is over"
+                told = f"keeps its keys while a former member audits it: run `solvent group rekey {group}` afterwards"
             else:
                 change_keys(client, seed, task, leavers)
-                told = "has another key, for those who stay"
+                told = "has a new key for the remaining members"
             if not is_quiet:
                 say(f"Task 0x{task.hex()} {told}.")
     return len(found)
@@ -99,16 +102,16 @@ def _rekey(group: str, seed: bytes, url: str, is_quiet: bool = False, spares_aud
 @GROUP
 @sending_options
 def leave(group: str, sending: Sending) -> None:
-    """Leave GROUP, or ask no more to join it."""
-    sending.send("groups", groups.Remove(group, sending.account), f"the goodbye to {group!r}")
+    """Leave GROUP, or withdraw your request to join it."""
+    sending.send("groups", groups.Remove(group, sending.account), f"the request to leave {group!r}")
 
 
 @command.command()
 @GROUP
 @sending_options
 def disband(group: str, sending: Sending) -> None:
-    """End a GROUP of your own, and have the deposit back."""
-    sending.send("groups", groups.Disband(group), f"the end of {group!r}")
+    """Delete a GROUP that you own, and get the deposit back."""
+    sending.send("groups", groups.Disband(group), f"the deletion of {group!r}")
 
 
 @command.command()
@@ -116,12 +119,12 @@ def disband(group: str, sending: Sending) -> None:
 @NODE_URL
 @JSON
 def show(group: str | None, url: str, as_json: bool) -> None:
-    """All groups, or who belongs to GROUP and who asks to."""
+    """List all groups, or the members and join requests of GROUP."""
     with Client(url, patience=2.0) as client:
         found = dict(client.items(groups.GROUPS))
         asking = [one for one, _ in client.items(groups.REQUESTS)]
     if group is not None and group not in found:
-        fail(f"no group is called {group!r}")
+        fail(f"there is no group {group!r}; solvent group show lists all")
     documents = [
         {
             "group": name,
@@ -136,10 +139,10 @@ def show(group: str | None, url: str, as_json: bool) -> None:
         print_json(documents)
     elif group is None:
         rows = [(one["group"], one["owner"], str(len(one["members"])), str(len(one["asking"]))) for one in documents]
-        print_table("", ("group", "owner", ">members", ">ask to join"), rows)
+        print_table("", ("group", "owner", ">members", ">requests"), rows)
     else:
         (one,) = documents
-        say(f"{group}, kept by {one['owner']}")
+        say(f"{group}, owned by {one['owner']}")
         print_table(
             "",
             ("account", ""),

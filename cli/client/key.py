@@ -1,4 +1,4 @@
-"""``solvent key``: make, look at and keep keys. They stay on this machine, encrypted under a password."""
+"""``solvent key``: generate, inspect and store keys. Stored keys stay on this machine, encrypted with a password."""
 
 from __future__ import annotations
 
@@ -25,24 +25,24 @@ LABELS = {
 
 
 BACKUP = """
-Write the mnemonic on paper now, and keep that away from this machine. It is the whole backup: nothing shows it again,
-and whoever has it has the money. `solvent key insert` then keeps the key here under a password, so that its address
-stands for it. To get tokens, give people the address."""
+Write the mnemonic on paper now, and keep it away from this machine. It is the only backup and is not shown again.
+Anyone who has it controls the account. To receive SOLV, share the address.
+`solvent key insert` stores the key here, encrypted, so that commands accept its address in place of the secret."""
 
 
 @click.group(name="key")
 def command() -> None:
-    """Make and keep keys.
+    """Generate, inspect and store keys.
 
-    A SECRET is a mnemonic (in quotes), a seed (0x and 64 hex digits), or a development key (//Alice). Hard junctions
-    (//name) derive further keys from it, a password may follow (///password), and @FILE stands for what a file holds.
+    A SECRET is a quoted mnemonic, a seed (0x and 64 hex digits), or a development key (//Alice). Append hard junctions
+    (//name) to derive further keys, and ///password for a password. @FILE reads the secret from a file.
     """
 
 
 KEYSTORE = click.option(
     "--keystore",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Folder of the key files. Default: that of `solvent --keystore`, of SOLVENT_KEYSTORE, or "
+    help="Use this keystore folder. Default: that of `solvent --keystore` or SOLVENT_KEYSTORE, or else "
     "~/.local/share/solvent/keystore.",
 )
 
@@ -57,11 +57,14 @@ def read_new_password(password_file: Path | None) -> str:
 @command.command()
 @click.option(
     "--words", default=str(DEFAULT_WORDS), show_default=True, type=click.Choice([str(n) for n in WORD_COUNTS]),
-    help="How many; 12 are as hard to guess as the key.",
+    help="Use this many mnemonic words; 12 match the strength of the key.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def generate(words: str, as_json: bool) -> None:
-    """Make a new key and print it: the mnemonic is the key, so write it down, on paper."""
+    """Generate a key and print its mnemonic, seed and address.
+
+    Nothing is stored: write the mnemonic down.
+    """
     mnemonic = generate_mnemonic(int(words))
     seed = seed_from_mnemonic(mnemonic)
     _print({"mnemonic": mnemonic, "seed": "0x" + seed.hex(), **_describe(public_key(seed))}, as_json)
@@ -71,10 +74,13 @@ def generate(words: str, as_json: bool) -> None:
 
 @command.command()
 @click.argument("secret", required=False)
-@click.option("--public", "is_public", is_flag=True, help="SECRET is none, but a public key in hex.")
+@click.option("--public", "is_public", is_flag=True, help="Treat SECRET as a public key in hex.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def inspect(secret: str | None, is_public: bool, as_json: bool) -> None:
-    """Show the address and public key of a SECRET (asked for when missing), an address, or a public key."""
+    """Show the address and public key of a SECRET, an address or a public key.
+
+    Prompts for SECRET if it is omitted.
+    """
     text = secret or ""
     if is_public:
         _print(_describe(_parse_public(text)), as_json)
@@ -85,34 +91,36 @@ def inspect(secret: str | None, is_public: bool, as_json: bool) -> None:
 
 
 @command.command()
-@click.option("--suri", metavar="SECRET", help="The key; asked for when missing, which keeps it out of the history.")
+@click.option(
+    "--suri", metavar="SECRET", help="Store this secret. Default: prompt, which keeps it out of the shell history."
+)
 @KEYSTORE
 @click.option(
     "--password-file", type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="File with the password that encrypts it; asked for when missing.",
+    help="Read the encryption password from this file. Default: prompt.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def insert(suri: str | None, keystore: Path | None, password_file: Path | None, as_json: bool) -> None:
-    """Encrypt a key under a password and keep it in a file of mode 0600."""
+    """Encrypt a key with a password and store it in the keystore (file mode 0600)."""
     seed = ask_secret(suri)
     folder = keystore or default_keystore()
     address = Keystore(folder).insert(seed, read_new_password(password_file))
     _print({**_describe(public_key(seed)), "file": str(folder / f"{address}.json")}, as_json)
     if not as_json:
-        click.echo(f"The address stands for the key, as in: solvent worker check --suri {address}")
+        click.echo(f"Use the address in place of the secret, as in: solvent worker check --suri {address}")
 
 
 @command.command(name="list")
 @KEYSTORE
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def list_(keystore: Path | None, as_json: bool) -> None:
-    """Show the addresses whose keys are kept in a folder."""
+    """List the addresses of the keys in the keystore."""
     folder = keystore or default_keystore()
     addresses = Keystore(folder).addresses()
     if as_json:
         print_json(addresses)
     elif not addresses:
-        click.echo(f"No keys in {folder}; solvent key insert keeps one there.", err=True)
+        click.echo(f"No keys in {folder}; add one with solvent key insert.", err=True)
     for address in () if as_json else addresses:
         console.print(address, soft_wrap=True)
 
@@ -123,7 +131,7 @@ def _parse_public(text: str) -> bytes:
     except ValueError:
         public = b""
     if len(public) != 32:
-        raise KeyFormatError(f"a public key has 64 hex digits, not these {len(text.removeprefix('0x'))} characters")
+        raise KeyFormatError(f"a public key has 64 hex digits; got {len(text.removeprefix('0x'))} characters")
     return public
 
 

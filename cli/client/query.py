@@ -10,7 +10,7 @@ import click
 
 from solvent import following
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import ACCOUNT, BLOCK_HASH, HEX, fail, format_amount, print_json, print_table, say
+from solvent.cli.output import ACCOUNT, BLOCK_HASH, HEX, fail, format_amount, print_json, print_table, say, show_amount
 from solvent.client import Client
 from solvent.errors import BadArgument
 from solvent.light import LightClient
@@ -23,7 +23,7 @@ from solvent.runtime.state import Map
 
 @click.group(name="query")
 def command() -> None:
-    """Read the chain."""
+    """Read balances, blocks, events and storage from a node."""
 
 
 def reading_options(function: Any) -> Any:
@@ -40,7 +40,7 @@ def connect(url: str) -> Client:
 @reading_options
 @click.argument("account", type=ACCOUNT)
 def balance(url: str, as_json: bool, account: bytes) -> None:
-    """What ACCOUNT has, free and held."""
+    """Show ACCOUNT's exact free and held balance."""
     with connect(url) as client:
         found = client.read(balances.ACCOUNTS, account) or balances.EMPTY
     if as_json:
@@ -53,7 +53,7 @@ def balance(url: str, as_json: bool, account: bytes) -> None:
 @reading_options
 @click.argument("account", type=ACCOUNT)
 def account(url: str, as_json: bool, account: bytes) -> None:
-    """ACCOUNT with its next nonce and what its holds are for."""
+    """Show ACCOUNT's exact balance, next nonce and holds."""
     with connect(url) as client:
         at = client.block_hash(client.head().number)
         found = client.read(balances.ACCOUNTS, account, at=at) or balances.EMPTY
@@ -77,7 +77,7 @@ def _reason(reason: bytes) -> str:
 @reading_options
 @click.argument("block", required=False)
 def block(url: str, as_json: bool, block: str | None) -> None:
-    """A block by number or hash, the best one without."""
+    """Show BLOCK, given by number or hash. Default: the best block."""
     with connect(url) as client:
         hash_ = find_block(client, block)
         found = client.call("chain_getBlock", hash_)
@@ -101,14 +101,14 @@ def result(receipt: dict[str, Any]) -> str:
 
 
 def fee(receipt: dict[str, Any]) -> str:
-    return format_amount(int(receipt["fee"]))
+    return show_amount(int(receipt["fee"]))
 
 
 @command.command()
 @reading_options
 @click.argument("block", required=False)
 def events(url: str, as_json: bool, block: str | None) -> None:
-    """The events of a block by number or hash, of the best one without."""
+    """List the events of BLOCK, given by number or hash. Default: the best block."""
     with connect(url) as client:
         found = client.call("chain_getBlockEvents", find_block(client, block))
     if as_json:
@@ -149,9 +149,14 @@ def find_block(client: Client, block: str | None) -> str:
 @reading_options
 @click.argument("item")
 @click.argument("key", required=False)
-@click.option("--limit", default=20, show_default=True, type=click.IntRange(1), help="Entries of a map to show.")
+@click.option(
+    "--limit", default=20, show_default=True, type=click.IntRange(1), help="Show at most this many entries of a map."
+)
 def storage(url: str, as_json: bool, item: str, key: str | None, limit: int) -> None:
-    """A storage ITEM such as balances.issuance, or balances.accounts with a KEY; raw keys as 0x hex work too."""
+    """Read a storage ITEM, such as balances.issuance, or balances.accounts with a KEY.
+
+    ITEM can also be a raw storage key in 0x hex. Values are shown as stored, so amounts are in units (10^-9 SOLV).
+    """
     with connect(url) as client:
         if item.startswith("0x"):
             raw = client.call("state_getStorage", "0x" + HEX.convert(item, None, None).hex())
@@ -168,7 +173,7 @@ def storage(url: str, as_json: bool, item: str, key: str | None, limit: int) -> 
             try:
                 values = {key: client.read(descriptor, parse_key(key))}
             except BadArgument:
-                fail(f"{key!r} is no key of {item}; without a KEY the first entries are shown, with theirs")
+                fail(f"{key!r} is not a valid key of {item}; omit KEY to list the first entries with their keys")
         else:
             values = {}
             for found, value in client.items(descriptor):
@@ -184,7 +189,7 @@ def storage(url: str, as_json: bool, item: str, key: str | None, limit: int) -> 
 
 @command.command()
 def items() -> None:
-    """All storage items by pallet."""
+    """List all storage items by pallet."""
     rows = [
         (f"{pallet.name}.{name}", "map" if isinstance(descriptor, Map) else "value")
         for pallet in registry.PALLETS
@@ -243,7 +248,7 @@ def flat(values: dict[str, Any], prefix: str = "") -> list[tuple[str, str]]:
 @command.command()
 @reading_options
 def stats(url: str, as_json: bool) -> None:
-    """The network in figures."""
+    """Show network statistics."""
     found = tell(url, as_json, "explorer_statistics")
     if found is not None:
         print_table(found["chain"], ("", ">"), flat(found))
@@ -253,20 +258,22 @@ def stats(url: str, as_json: bool) -> None:
 @reading_options
 @click.argument("text")
 def search(url: str, as_json: bool, text: str) -> None:
-    """What a number, an address, a hash or its first digits stand for."""
+    """Search for a block number, an address, or a hash or its prefix."""
     found = tell(url, as_json, "explorer_search", text)
     if found:
         print_table("", ("kind", "id"), [(match["kind"], match["id"]) for match in found])
     elif found is not None:
-        say(f"Nothing here goes by {text}: search for a block's number, an address, or four digits or more of a hash.")
+        say(f"No match for {text}. Search for a block number, an address, or at least four digits of a hash.")
 
 
 @command.command()
 @reading_options
 @click.argument("account", type=ACCOUNT)
-@click.option("--limit", default=20, show_default=True, type=click.IntRange(1, 100))
+@click.option(
+    "--limit", default=20, show_default=True, type=click.IntRange(1, 100), help="Show at most this many entries."
+)
 def history(url: str, as_json: bool, account: bytes, limit: int) -> None:
-    """What ACCOUNT signed and what named it, the newest first."""
+    """List the extrinsics and events that involve ACCOUNT, newest first."""
     found = tell(url, as_json, "explorer_accountHistory", to_ss58(account), limit)
     if found is None:
         return
@@ -283,7 +290,7 @@ def history(url: str, as_json: bool, account: bytes, limit: int) -> None:
 @reading_options
 @click.argument("dispute", type=click.IntRange(0))
 def dispute(url: str, as_json: bool, dispute: int) -> None:
-    """The dispute of that number, move by move down to the operation that decided it."""
+    """Show the moves of dispute number DISPUTE and the operation that decided it."""
     found = tell(url, as_json, "disputes_get", dispute)
     if as_json:
         return
@@ -291,12 +298,12 @@ def dispute(url: str, as_json: bool, dispute: int) -> None:
         fail(f"there is no dispute {dispute}")
     say(f"Dispute {dispute} about segment {found['segment']} of task {found['task']}: {found['status']}")
     levels = [(level["label"], str(level["width"]), str(level["leafLabel"] or "...")) for level in found["levels"]]
-    print_table("Descent", ("tree", ">leaves", "disputed"), levels)
+    print_table("Bisection", ("tree", ">leaves", "disputed"), levels)
     rows = [
         (str(move["number"]), move["mover"], move["kind"], str(int(move["block"], 16)), move["next"])
         for move in found["moves"]
     ]
-    print_table("Moves", (">#", "by", "move", ">block", "then"), rows)
+    print_table("Moves", (">#", "by", "move", ">block", "next"), rows)
     leaf = found["leaf"]
     if leaf is not None:
         claimed = f"{leaf['claimed']} ({leaf['claimedDecimal']})"
@@ -305,15 +312,15 @@ def dispute(url: str, as_json: bool, dispute: int) -> None:
         say(f"Decided by {opcode}: claimed {claimed}, the chain computed {computed}")
     for kind, name in (("slashes", "lost"), ("payments", "received")):
         for item in found[kind]:
-            say(f"{item['account']} {name} {format_amount(int(item['amount']))} ({item['role']})")
+            say(f"{item['account']} {name} {show_amount(int(item['amount']))} ({item['role']})")
 
 
 @command.command()
 @reading_options
 @click.argument("task", type=HEX)
-@click.option("--follow", is_flag=True, help="Go on until the task is over.")
+@click.option("--follow", is_flag=True, help="Keep printing new entries until the task ends.")
 def timeline(url: str, as_json: bool, task: bytes, follow: bool) -> None:
-    """All that happened to TASK, the oldest first."""
+    """List the events of TASK (its id in hex), oldest first."""
     with connect(url) as client:
         entries = following.follow_task(client, task) if follow else following.timeline(client, task)
         for entry in entries:
@@ -326,14 +333,19 @@ def timeline(url: str, as_json: bool, task: bytes, follow: bool) -> None:
 
 @command.command()
 @reading_options
-@click.option("--genesis", type=BLOCK_HASH, help="The network's genesis hash; else the node's is believed.")
-@click.option("--checkpoint", type=BLOCK_HASH, help="A recent block that you trust, on an old network.")
+@click.option("--genesis", type=BLOCK_HASH, help="Require this genesis hash. Default: trust the node's.")
+@click.option(
+    "--checkpoint",
+    type=BLOCK_HASH,
+    help="Start from this recent trusted block; needed on a network older than the unbonding period.",
+)
 @click.argument("account", type=ACCOUNT)
 def prove(url: str, as_json: bool, genesis: bytes | None, checkpoint: bytes | None, account: bytes) -> None:
-    """ACCOUNT's balance, proved rather than believed.
+    """Verify ACCOUNT's balance with a light client, without trusting the node.
 
-    The proof leads from the genesis hash to the voters, from their signatures to the newest final block, and from its
-    state root to the balance."""
+    The proof leads from the genesis hash to the validator set, from its signatures to the latest finalized block, and
+    from that block's state root to the balance.
+    """
     with connect(url) as client:
         light = LightClient(client, genesis or client.genesis_hash(), checkpoint)
         head = light.follow()
@@ -344,4 +356,4 @@ def prove(url: str, as_json: bool, genesis: bytes | None, checkpoint: bytes | No
         print_json({**document, "block": head.number, "hash": "0x" + at.hex()})
     else:
         say(f"{to_ss58(account)}  free {format_amount(found.free)}  held {format_amount(found.held)}")
-        say(f"proved under the final block {head.number} 0x{at.hex()} of the network 0x{light.genesis_hash.hex()}")
+        say(f"proved at finalized block {head.number} 0x{at.hex()} of the network 0x{light.genesis_hash.hex()}")

@@ -1,4 +1,4 @@
-"""``solvent rpc``: any method of a node by hand, and the documents that are made from the method table."""
+"""``solvent rpc``: call any JSON-RPC method, and generate the RPC reference from the method table."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from solvent.rpc.openrpc import build_document, render_markdown
 
 @click.group(name="rpc")
 def command() -> None:
-    """Ask a node by hand."""
+    """Call a node's JSON-RPC methods, or print their reference."""
 
 
 @command.command()
@@ -28,7 +28,7 @@ def command() -> None:
 @click.argument("method")
 @click.argument("params", nargs=-1)
 def call(url: str, follow: bool, method: str, params: tuple[str, ...]) -> None:
-    """Call METHOD with PARAMS: JSON each, or plain words.
+    """Call METHOD with PARAMS, each a JSON value or a plain string.
 
     \b
     solvent rpc call explorer_block 12
@@ -54,13 +54,13 @@ def parse(text: str) -> Any:
 
 
 @command.command()
-@click.option("--openrpc", is_flag=True, help="The OpenRPC document instead.")
+@click.option("--openrpc", is_flag=True, help="Print the OpenRPC document instead.")
 @click.option(
     "--write", "checkout", type=click.Path(exists=True, file_okay=False, path_type=Path),
-    help="Write the page into a checkout of Solvent instead, and the generated files of the JavaScript package.",
+    help="Write docs/rpc.md and the JavaScript package's generated files into this Solvent checkout instead.",
 )  # fmt: skip
 def document(openrpc: bool, checkout: Path | None) -> None:
-    """Print docs/rpc.md: every method that a node of this release serves."""
+    """Print the reference of all JSON-RPC methods (docs/rpc.md)."""
     if checkout is not None:
         for name, text in generated_files().items():
             (checkout / name).write_text(text, encoding="utf-8")
@@ -71,7 +71,7 @@ def document(openrpc: bool, checkout: Path | None) -> None:
 
 
 def generated_files() -> dict[str, str]:
-    """What a checkout holds that follows from the methods and the calls: path -> text."""
+    """Return the files that are generated from the RPC methods and pallet calls, as path -> text."""
     described = build_document(TABLE, VERSION)
     return {
         "docs/rpc.md": render_markdown(TABLE),

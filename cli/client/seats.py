@@ -1,4 +1,4 @@
-"""``solvent gov``: electing the council, and what its members do."""
+"""``solvent gov`` commands for the council: candidacy, elections and votes on motions."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import click
 from solvent.cli.client.governing import Clock, decide, tell_after, tell_motion
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import ACCOUNT, AMOUNT, fail, format_amount, print_json, print_table, say
+from solvent.cli.output import ACCOUNT, AMOUNT, fail, print_json, print_table, say, show_amount
 from solvent.client import Client
 from solvent.runtime.pallets import council as pallet
 
@@ -16,7 +16,7 @@ from solvent.runtime.pallets import council as pallet
 @NODE_URL
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def council(url: str, as_json: bool) -> None:
-    """The council, who stands for the next one, and what it decides on."""
+    """Show the council's members, candidates and open motions."""
     with Client(url, patience=2.0) as client:
         clock, found = Clock(client), client.call("governance_council")
     if as_json:
@@ -26,9 +26,9 @@ def council(url: str, as_json: bool) -> None:
     rows = [
         (
             one["account"],
-            format_amount(int(one["support"])),
+            show_amount(int(one["support"])),
             "member" if one["isMember"] else places.get(one["account"], ""),
-            "stands" if one["isCandidate"] else "",
+            "candidate" if one["isCandidate"] else "",
         )
         for one in found["accounts"]
     ]
@@ -36,7 +36,7 @@ def council(url: str, as_json: bool) -> None:
     if rows:
         print_table("", ("account", ">support", "", ""), rows)
     else:
-        say("Nobody is in it, or stands for it: solvent gov stand")
+        say("No members or candidates yet; become a candidate with solvent gov stand")
     with Client(url, patience=2.0) as client:
         for motion in found["motions"]:
             tell_motion(client, motion)
@@ -45,7 +45,7 @@ def council(url: str, as_json: bool) -> None:
 @click.command()
 @sending_options
 def stand(sending: Sending) -> None:
-    """Stand for the council, in every election until retire."""
+    """Become a candidate in every council election until you retire."""
     sending.send("council", pallet.Stand(), "the candidacy")
     tell_after(sending)
 
@@ -53,24 +53,24 @@ def stand(sending: Sending) -> None:
 @click.command()
 @sending_options
 def retire(sending: Sending) -> None:
-    """Stand no more, and leave the council."""
+    """Withdraw your candidacy and leave the council."""
     sending.send("council", pallet.Retire(), "the retirement")
     tell_after(sending)
 
 
 @click.command()
 @sending_options
-@click.option("--amount", type=AMOUNT, default="0", help="Tokens behind the ballot.")
+@click.option("--amount", type=AMOUNT, default="0", help="Back the ballot with this many SOLV. Required with NAMES.")
 @click.argument("names", nargs=-1, type=ACCOUNT)
 def elect(sending: Sending, amount: int, names: tuple[bytes, ...]) -> None:
-    """Say who should be in the council, up to 16 NAMES; without any, take the ballot back.
+    """Vote for up to 16 council candidates (NAMES); without any, withdraw the ballot.
 
     From runtime version 4 on, the amount is split equally among the names, and tokens that counted in an election stay
     locked for the term. Before that, each name gets the full amount.
     """
     if bool(names) != bool(amount):
-        fail("a ballot takes names and the tokens behind them, as in solvent gov elect --amount 100 //Alice //Bob")
-    what = f"a ballot for {len(names)}" if names else "the end of the ballot"
+        fail("a ballot needs both candidates and --amount, as in solvent gov elect --amount 100 //Alice //Bob")
+    what = f"a ballot for {len(names)} candidate(s)" if names else "the withdrawal of the ballot"
     sending.send("council", pallet.Elect(names, amount), what)
     tell_after(sending)
 
@@ -80,7 +80,7 @@ def elect(sending: Sending, amount: int, names: tuple[bytes, ...]) -> None:
 @click.argument("number", type=click.IntRange(0))
 @click.argument("answer", type=click.Choice(("yes", "no")))
 def speak(sending: Sending, number: int, answer: str) -> None:
-    """As a member of the council, be for or against motion NUMBER."""
+    """Vote on council motion NUMBER (members only)."""
     decide(sending, pallet.Speak(number, answer == "yes"), f"a {answer} to motion {number}")
 
 

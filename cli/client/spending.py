@@ -1,4 +1,4 @@
-"""``solvent gov``: the treasury's money, asking for it, and what the council says to that."""
+"""``solvent gov`` commands for the treasury: show it, request payments, and approve or reject them."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from solvent.cli.client.deciding import payment_of
 from solvent.cli.client.governing import Clock, decide, events_of, plain
 from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import ACCOUNT, AMOUNT, format_amount, print_json, print_table, say
+from solvent.cli.output import ACCOUNT, AMOUNT, format_amount, print_json, print_table, say, show_amount
 from solvent.client import Client
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import council, payments
@@ -20,52 +20,58 @@ NUMBER = click.argument("number", type=click.IntRange(0))
 @NODE_URL
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def treasury(url: str, as_json: bool) -> None:
-    """What the treasury has, owes and has paid, and what people ask of it."""
+    """Show the treasury's balance, obligations and payment requests."""
     with Client(url, patience=2.0) as client:
         clock, found = Clock(client), client.call("governance_treasury")
     if as_json:
         print_json(found)
         return
-    balance, owed = format_amount(int(found["balance"])), format_amount(int(found["owed"]))
-    say(f"The treasury has {balance} and owes {owed}; it pays {clock.until(found['nextPayment'])}")
+    balance, owed = show_amount(int(found["balance"])), show_amount(int(found["owed"]))
+    say(f"The treasury has {balance} and owes {owed}; next payout {clock.until(found['nextPayment'])}")
     if int(found["owed"]) > int(found["balance"]):
-        say(f"What it lacks then it pays later; after {payments.PATIENCE} days of payment a part has lapsed")
+        say(f"Any shortfall is paid later; a part lapses after {payments.PATIENCE} missed payouts")
     if found.get("councilBudget") is not None:
-        say(f"Until then the council may approve {format_amount(int(found['councilBudget']))}; more needs a referendum")
+        say(
+            f"Until then the council may approve {show_amount(int(found['councilBudget']), 'down')}; more needs a "
+            "referendum"
+        )
     say(f"Its address is {found['account']}")
     rows = [
         (
             str(one["number"]),
             one["status"],
             format_amount(int(one["pay"]["amount"])),
-            format_amount(int(one["paid"])),
+            show_amount(int(one["paid"])),
             one["pay"]["to"],
             plain(one["pay"]["purpose"]),
         )
         for one in found["payments"]
     ]
     if rows:
-        print_table("", (">number", "", ">amount", ">paid", "to", "for"), rows)
+        print_table("", (">number", "status", ">amount", ">paid", "to", "for"), rows)
 
 
 @click.command()
 @sending_options
-@click.option("--to", type=ACCOUNT, help="Who receives it; the sender if missing.")
-@click.option("--for", "purpose", required=True, help="What it is for, for people to read.")
-@click.option("--parts", default=1, type=click.IntRange(1, 12), help="Be paid in so many equal parts.")
-@click.option("--every", default=0, type=click.IntRange(0), help="Blocks between two parts.")
+@click.option("--to", type=ACCOUNT, help="Pay this account. Default: the sender.")
+@click.option("--for", "purpose", required=True, help="Record this purpose on chain.")
+@click.option("--parts", default=1, type=click.IntRange(1, 12), help="Pay in this many equal parts. Default: 1.")
+@click.option("--every", default=0, type=click.IntRange(0), help="Wait this many blocks between parts. Default: 0.")
 @click.argument("amount", type=AMOUNT)
 def ask(sending: Sending, to: bytes | None, purpose: str, parts: int, every: int, amount: int) -> None:
-    """Ask the council for AMOUNT tokens of the treasury. That binds a twentieth, lost if it says no."""
+    """Request a treasury payment of AMOUNT SOLV from the council.
+
+    This holds a bond (by default 5% of AMOUNT, with a minimum), which is lost if the council rejects the request.
+    """
     payment = payment_of(to or sending.account, purpose, amount, parts, every)
     what = f"the request for {format_amount(amount)} to {to_ss58(payment.to)}"
     for asked in events_of(sending.send("payments", payments.Ask(payment), what), payments.PaymentAsked):
-        say(f"It is payment {asked.request}; the council decides by solvent gov approve {asked.request}, or reject")
-        say(f"{format_amount(asked.bond)} are bound until then, and lost if it is rejected")
+        say(f"Created request {asked.request}; the council decides with solvent gov approve {asked.request}, or reject")
+        say(f"A bond of {show_amount(asked.bond)} is held until then, and lost if it is rejected")
         with Client(sending.url, patience=2.0) as client:
             budget = client.call("governance_treasury").get("councilBudget")
         if budget is not None and amount > int(budget):
-            say(f"The council may approve only {format_amount(int(budget))} more in this spend period")
+            say(f"The council may approve only {show_amount(int(budget), 'down')} more in this spend period")
             say(f"For a referendum instead: solvent gov withdraw {asked.request}, then solvent gov propose pay")
 
 
@@ -73,7 +79,10 @@ def ask(sending: Sending, to: bytes | None, purpose: str, parts: int, every: int
 @sending_options
 @NUMBER
 def withdraw(sending: Sending, number: int) -> None:
-    """Ask for payment NUMBER no more, and have the bond back. Not while the council votes on it."""
+    """Withdraw payment request NUMBER and get the bond back.
+
+    This is not possible while the council votes on it.
+    """
     sending.send("payments", payments.Withdraw(number), f"the withdrawal of request {number}")
 
 
@@ -81,7 +90,7 @@ def withdraw(sending: Sending, number: int) -> None:
 @sending_options
 @NUMBER
 def approve(sending: Sending, number: int) -> None:
-    """As a member of the council, move to approve payment NUMBER."""
+    """Move to approve payment request NUMBER (council members only)."""
     decide(sending, council.Move(council.ApprovePayment(number)), f"the motion to approve payment {number}")
 
 
@@ -89,7 +98,7 @@ def approve(sending: Sending, number: int) -> None:
 @sending_options
 @NUMBER
 def reject(sending: Sending, number: int) -> None:
-    """As a member of the council, move to reject payment NUMBER, and keep its bond."""
+    """Move to reject payment request NUMBER and slash its bond (council members only)."""
     decide(sending, council.Move(council.RejectPayment(number)), f"the motion to reject payment {number}")
 
 

@@ -9,7 +9,7 @@ from typing import Any, NoReturn
 import click
 
 from solvent.cli.options import NODE_URL, gather
-from solvent.cli.output import ACCOUNT, AMOUNT, describe_failure, fail, format_amount, print_json, say
+from solvent.cli.output import ACCOUNT, AMOUNT, describe_failure, fail, format_amount, print_json, say, show_amount
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.client import Client, Outcome, Submitted
 from solvent.errors import SubmissionRefused, TooPoor, WouldFail
@@ -40,7 +40,7 @@ class Sending:
 
     @cached_property
     def seed(self) -> bytes:
-        """The sender's, which may take a password."""
+        """The sender's seed. Reading it may prompt for a password."""
         return read_secret(self.suri)
 
     @property
@@ -49,9 +49,11 @@ class Sending:
         return public_key(self.seed)
 
     def send(self, pallet: str, args: Record, what: str, spent: int = 0) -> Outcome | None:
-        """Submit, wait if asked, print what became of it; exit code 1 when the call failed. One that cannot succeed is
-        not sent, where that can be told: it would cost its fee. ``spent`` is what it takes of the free balance.
-        Returns what can be told people about it: nothing where nobody waited, or where JSON is printed."""
+        """Dry-run a call, submit it, wait if asked, and print the result. Exits with 1 if the call fails.
+
+        ``what`` names the call in the output, and ``spent`` is what it takes from the free balance, in units. Returns
+        the outcome for further text output, or None with ``--no-wait`` or ``--json``.
+        """
         with Client(self.url, patience=2.0) as client:
             submitted = self._submit(client, pallet, args, spent)
             document: dict[str, Any] = {"hash": "0x" + submitted.hash.hex(), "nonce": submitted.nonce}
@@ -68,15 +70,17 @@ class Sending:
                 click.get_current_context().exit(1)
             return None
         if outcome.error is not None:
-            fail(f"{describe_failure(outcome.error)} (fee {format_amount(outcome.fee)})")
-        say(f"Sent {what} in block {outcome.block_number}, fee {format_amount(outcome.fee)}")
+            fail(f"{describe_failure(outcome.error)} (fee {show_amount(outcome.fee)})")
+        say(f"Sent {what} in block {outcome.block_number}, fee {show_amount(outcome.fee)}")
         return outcome
 
     def _submit(self, client: Client, pallet: str, args: Record, spent: int) -> Submitted:
-        """Not every node tries a call out; the balance is known by every one."""
+        """Check the balance first, because not every node does dry runs, then submit the call."""
         free = (client.read(balances.ACCOUNTS, self.account) or balances.EMPTY).free
         if spent and spent + self.tip >= free:
-            short = Failure("balances", TOO_POOR, f"{spent + self.tip} units and a fee, where {free} are free")
+            short = Failure(
+                "balances", TOO_POOR, f"{spent + self.tip} units plus a fee are needed, but {free} are free"
+            )
             self._refuse(short, self._find_shortage(client, spent))
         try:
             submitted: Submitted = send(client, self.seed, pallet, args, tip=self.tip)
@@ -85,19 +89,19 @@ class Sending:
             self._refuse(error.failure, self._find_shortage(client, spent) if error.failure.code == TOO_POOR else "")
         except SubmissionRefused as error:
             if error.reason == "unaffordable":
-                require_means(client, self.account, spent + self.tip, "this")
+                require_means(client, self.account, spent + self.tip, "this call")
             raise
 
     def _find_shortage(self, client: Client, spent: int) -> str:
-        """What is missing, and where to send it; empty where the command does not know what the call takes."""
+        """Describe the missing amount and where to send it. Empty if ``spent`` is unknown."""
         try:
-            require_means(client, self.account, spent + self.tip, "this")
+            require_means(client, self.account, spent + self.tip, "this call")
         except TooPoor as error:
             return f"balances.{TOO_POOR}: {error}" if spent else ""
         return ""
 
     def _refuse(self, refusal: Failure, words: str) -> NoReturn:
-        """End because the chain would refuse the call; in its own words, unless there are better ones."""
+        """Exit because the call would fail, printing ``words`` or else the chain's error."""
         if not self.as_json:
             if not words and refusal.code == TOO_POOR:
                 words = f"{describe_failure(refusal)}: send the rest to {to_ss58(self.account)}"
@@ -110,9 +114,14 @@ class Sending:
 sending_options = gather(
     "sending",
     Sending,
-    click.option("--from", "suri", required=True, metavar="SURI", help=f"Secret of the sender, {SURI_HELP}."),
-    click.option("--tip", type=AMOUNT, default="0", help="Tokens on top of the fee, for an earlier place."),
-    click.option("--wait/--no-wait", default=True, help="Wait until a block includes it (the default)."),
+    click.option("--from", "suri", required=True, metavar="SURI", help=f"Sign with this secret: {SURI_HELP}."),
+    click.option(
+        "--tip",
+        type=AMOUNT,
+        default="0",
+        help="Add this many SOLV to the fee, for priority in the transaction pool. Default: 0.",
+    ),
+    click.option("--wait/--no-wait", default=True, help="Wait until a block includes the transaction. Default: wait."),
     NODE_URL,
     click.option("--json", "as_json", is_flag=True, help="Print JSON."),
 )
@@ -121,21 +130,25 @@ sending_options = gather(
 
 @command.command()
 @sending_options
-@click.option("--to", "to", required=True, type=ACCOUNT, help="Address, or a development account such as //Bob.")
-@click.option("--keep-alive", is_flag=True, help="Fail rather than close the sender's account.")
+@click.option(
+    "--to", "to", required=True, type=ACCOUNT, help="Send to this address, or a development account such as //Bob."
+)
+@click.option("--keep-alive", is_flag=True, help="Fail if the sender would fall below the existential deposit.")
 @click.argument("amount", type=AMOUNT)
 def transfer(sending: Sending, to: bytes, keep_alive: bool, amount: int) -> None:
-    """Send AMOUNT tokens to an account."""
+    """Send AMOUNT SOLV to an account."""
     args = balances.TransferKeepAlive(to, amount) if keep_alive else balances.Transfer(to, amount)
     sending.send("balances", args, f"{format_amount(amount)} to {to_ss58(to)}", amount)
 
 
 @command.command(name="transfer-all")
 @sending_options
-@click.option("--to", "to", required=True, type=ACCOUNT, help="Address, or a development account such as //Bob.")
-@click.option("--keep-alive", is_flag=True, help="Leave the existential deposit, so that the account stays.")
+@click.option(
+    "--to", "to", required=True, type=ACCOUNT, help="Send to this address, or a development account such as //Bob."
+)
+@click.option("--keep-alive", is_flag=True, help="Leave the existential deposit, so that the account is not removed.")
 def transfer_all(sending: Sending, to: bytes, keep_alive: bool) -> None:
-    """Send everything that is free to an account."""
+    """Send the whole free balance to an account."""
     args = balances.TransferAll(to, keep_alive)
     sending.send("balances", args, f"everything to {to_ss58(to)}")
 
@@ -144,7 +157,7 @@ def transfer_all(sending: Sending, to: bytes, keep_alive: bool) -> None:
 @sending_options
 @click.argument("text")
 def remark(sending: Sending, text: str) -> None:
-    """Put TEXT on the chain, where it means nothing to anybody but people."""
+    """Record TEXT on chain as a remark, which has no other effect."""
     sending.send("system", system.Remark(text.encode()), "a remark")
 
 

@@ -1,4 +1,4 @@
-"""``solvent validator``: what the account behind a validator does: stake, session key, candidacy, and its status."""
+"""``solvent validator``: manage a validator's stake, session keys and candidacy, and show its status."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from solvent.cli.client.tx import Sending, sending_options
 from solvent.cli.client.validator_memory import export_command, import_command
 from solvent.cli.node.validating import ask_password
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import ACCOUNT, AMOUNT, HEX, fail, format_amount, print_json, say
+from solvent.cli.output import ACCOUNT, AMOUNT, HEX, fail, format_amount, print_json, say, show_amount
 from solvent.client import Client
 from solvent.node.keystore import PASSWORD_VARIABLE, open_key
 from solvent.runtime.crypto import to_ss58
@@ -20,9 +20,9 @@ from solvent.runtime.pallets import session, staking, system
 
 @click.group(name="validator")
 def command() -> None:
-    """Stake, announce a session key, stand for election, and see how it goes.
+    """Manage a validator's stake, session keys and candidacy.
 
-    --from is the account with the stake; the node itself only has the session key.
+    --from is the account that holds the stake; the node has only the session key.
     """
 
 
@@ -34,7 +34,7 @@ command.add_command(import_command)
 @sending_options
 @click.argument("amount", type=AMOUNT)
 def bond(sending: Sending, amount: int) -> None:
-    """Stake AMOUNT tokens, or that much more."""
+    """Stake AMOUNT SOLV, or add it to an existing stake."""
     account = sending.account
     with Client(sending.url, patience=2.0) as client:
         known = client.read(staking.LEDGERS, account)
@@ -46,25 +46,26 @@ def bond(sending: Sending, amount: int) -> None:
 @sending_options
 @click.argument("amount", type=AMOUNT)
 def unbond(sending: Sending, amount: int) -> None:
-    """Take AMOUNT tokens out of the stake; eras later they may be withdrawn."""
-    what = f"the end of a stake of {format_amount(amount)}"
+    """Unbond AMOUNT SOLV of the stake, to withdraw after the unbonding period."""
+    what = f"the unbonding of {format_amount(amount)}"
     sending.send("staking", staking.Unbond(amount), what)
 
 
 @command.command()
 @sending_options
 def withdraw(sending: Sending) -> None:
-    """Free what was unbonded long enough ago."""
+    """Withdraw stake whose unbonding period has ended."""
     sending.send("staking", staking.Withdraw(), "the withdrawal")
 
 
 @command.command(name="rotate-key")
 @sending_options
-@click.option("--node", "node_url", help="RPC address of the validator's own node, when --url is another one's.")
+@click.option("--node", "node_url", help="Generate the key on the node at this RPC URL. Default: --url.")
 def rotate_key(sending: Sending, node_url: str | None) -> None:
-    """Have the node make a session key, and announce it: it counts three sessions later, without a restart.
+    """Generate a session key on the node and register it on chain.
 
-    The node keeps the key in its keystore. It serves this to its own machine only (author_rotateKeysWithOwner).
+    The key takes effect three sessions later, without a restart. The node stores it in its keystore, and serves this
+    request (author_rotateKeysWithOwner) only to its own machine.
     """
     account = sending.account
     with Client(node_url or sending.url, patience=2.0) as client:
@@ -77,23 +78,25 @@ def rotate_key(sending: Sending, node_url: str | None) -> None:
 @command.command(name="set-key")
 @sending_options
 @click.option(
-    "--keystore", type=click.Path(file_okay=False, path_type=Path), help="A keystore that holds the new session key."
+    "--keystore", type=click.Path(file_okay=False, path_type=Path), help="Read the new session key from this keystore."
 )
-@click.option("--session-key", help="The new session key, when the keystore holds several.")
+@click.option(
+    "--session-key", help="Register the key with this address; needed with --proof, or if the keystore holds several."
+)
 @click.option(
     "--password-file", type=click.Path(exists=True, dir_okay=False, path_type=Path), envvar=PASSWORD_VARIABLE,
-    help="File with that key's password; asked for when missing.",
+    help="Read the key's password from this file. Default: prompt.",
 )  # fmt: skip
 @click.option(
     "--proof",
     type=HEX,
     metavar="0x...",
-    help="In place of the keystore: what author_rotateKeysWithOwner returned.",
+    help="Use this proof of possession, from author_rotateKeysWithOwner, instead of a keystore.",
 )
 def set_key(
     sending: Sending, keystore: Path | None, session_key: str | None, password_file: Path | None, proof: bytes | None
 ) -> None:
-    """Announce the session key that the node will make blocks and vote with, three sessions later."""
+    """Register an existing session key, which takes effect three sessions later."""
     account = sending.account
     if proof is not None and session_key is not None and keystore is None:
         key = ACCOUNT.convert(session_key, None, None)
@@ -111,14 +114,17 @@ def set_key(
 @command.command()
 @sending_options
 def start(sending: Sending) -> None:
-    """Stand for election from now on."""
+    """Become a candidate in validator elections."""
     sending.send("staking", staking.Validate(), "the candidacy")
 
 
 @command.command()
 @sending_options
 def stop(sending: Sending) -> None:
-    """Stand for election no more. A set in office is served to its end: let the node run until then."""
+    """Stop being a candidate (chill).
+
+    An active validator serves until the set changes: keep the node running until then.
+    """
     sending.send("staking", staking.Chill(), "the end of the candidacy")
 
 
@@ -127,19 +133,19 @@ def stop(sending: Sending) -> None:
 @NODE_URL
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def status(account: bytes, url: str, as_json: bool) -> None:
-    """What the chain knows of the validator ACCOUNT: stake, session keys, and whether it is in office."""
+    """Show validator ACCOUNT's stake, session keys and whether it is active."""
     with Client(url, patience=2.0) as client:
         document = describe(client, account)
     if as_json:
         print_json(document)
         return
-    say(f"Session   {document['session']} of era {document['era']}, {document['members']} validators in office")
-    say(f"Stake     {format_amount(int(document['stake']))}" + (f", slashed {format_amount(int(document['slashed']))}"
+    say(f"Session   {document['session']} of era {document['era']}, {document['members']} active validators")
+    say(f"Stake     {show_amount(int(document['stake']))}" + (f", slashed {show_amount(int(document['slashed']))}"
         if document["slashed"] != "0" else ""))  # fmt: skip
     for chunk in document["unbonding"]:
-        say(f"Unbonding {format_amount(int(chunk['amount']))}, free in era {chunk['era']}")
+        say(f"Unbonding {show_amount(int(chunk['amount']))}, withdrawable in era {chunk['era']}")
     say(f"Candidate {'yes' if document['isCandidate'] else 'no'}")
-    say(f"In office {'yes, with session key ' + document['activeKey'] if document['activeKey'] else 'no'}")
+    say(f"Active    {'yes, with session key ' + document['activeKey'] if document['activeKey'] else 'no'}")
     if document["key"]:
         is_due = document["session"] >= document["keyEffective"]
         say(f"Key       {document['key']}" + ("" if is_due else f", usable from session {document['keyEffective']}"))
@@ -152,7 +158,7 @@ def status(account: bytes, url: str, as_json: bool) -> None:
 @NODE_URL
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def earnings(account: bytes, url: str, as_json: bool) -> None:
-    """The blocks that the validator ACCOUNT has authored, and what it has earned from task and transaction fees."""
+    """Show validator ACCOUNT's authored blocks and its earnings from fees."""
     with Client(url, patience=2.0) as client:
         earned = (client.call("explorer_account", to_ss58(account))["validator"] or {}).get("earnings")
     if earned is None:
@@ -164,9 +170,9 @@ def earnings(account: bytes, url: str, as_json: bool) -> None:
         print_json(earned)
         return
     say(f"Blocks authored   {earned['blocks']:,}")
-    say(f"Task fees         {format_amount(int(earned['taskFees']))}")
-    say(f"Transaction fees  {format_amount(int(earned['transactionFees']))}")
-    pending = format_amount(int(earned["pending"]))
+    say(f"Task fees         {show_amount(int(earned['taskFees']))}")
+    say(f"Transaction fees  {show_amount(int(earned['transactionFees']))}")
+    pending = show_amount(int(earned["pending"]))
     say(f"This session      {pending} so far, paid at its end; blocks: {earned['unpaidBlocks']:,}")
 
 

@@ -1,4 +1,4 @@
-"""``solvent validator export-memory`` and ``import-memory``: what a validator has signed, from machine to machine."""
+"""``solvent validator export-memory`` and ``import-memory``: move a validator's signing history between machines."""
 
 from __future__ import annotations
 
@@ -22,9 +22,9 @@ from solvent.runtime.genesis import build_genesis
 @chain_options
 @click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
 def export_command(chain: str | None, base_path: Path | None, file: Path) -> None:
-    """Write what this machine's session keys have signed to FILE, after the node's last stop here.
+    """Export this node's signing history (slashing protection) to FILE.
 
-    The machine that gets the keys has to import it before it starts, or they may contradict themselves there.
+    Stop the node for good first. Import FILE on the new machine before its node starts, or the keys may equivocate.
     """
     with existing_chain(chain, base_path) as ledger:
         document = export_memory(ledger.store.database, ledger.genesis_hash)
@@ -38,10 +38,15 @@ def export_command(chain: str | None, base_path: Path | None, file: Path) -> Non
 
 @click.command(name="import-memory")
 @click.option("--chain", required=True, help=CHAIN_HELP)
-@click.option("--base-path", required=True, type=click.Path(file_okay=False, path_type=Path), help="Data directory.")
+@click.option(
+    "--base-path",
+    required=True,
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Import into this data directory.",
+)
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 def import_command(chain: str, base_path: Path, file: Path) -> None:
-    """Have the node in a data directory remember what FILE says that its keys have signed, before its first start."""
+    """Import a signing history from FILE, before the node's first start."""
     root = merkle.update(lambda path: None, build_genesis(load_chain(chain)).changes()).root
     try:
         document = json.loads(file.read_bytes())
@@ -50,9 +55,9 @@ def import_command(chain: str, base_path: Path, file: Path) -> None:
             batch, keys = import_memory(database, document, header_hash(genesis_header(root)))
             database.write(batch, sync=True)
     except ValueError as error:
-        fail(f"{file} is not JSON, as solvent validator export-memory writes it: {error}")
+        fail(f"{file} is not JSON from solvent validator export-memory: {error}")
     except MemoryRefused as error:
         fail(f"{file}: {error}")
     except (DatabaseError, OSError) as error:
         fail(str(error))
-    say(f"Imported. Remembers what {', '.join(sorted(map(to_ss58, keys))) or 'no key'} signed.")
+    say(f"Imported the signing history of {', '.join(sorted(map(to_ss58, keys))) or 'no key'}.")

@@ -1,1 +1,1 @@
-"""``solvent demo``: the whole story on this machine."""
+"""``solvent demo``: scenarios that run on a local development chain."""

@@ -1,4 +1,4 @@
-"""``solvent demo``: the whole story on this machine, from a submitted task to a cheat caught in one multiplication."""
+"""The ``solvent demo`` command: run a scenario on a local chain, and print it as text or JSON."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ import click
 from rich.console import Console
 
 from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_leaf, print_moves, read_disputes
-from solvent.cli.output import format_amount, print_json, print_table
+from solvent.cli.output import print_json, print_table, show_amount
 from solvent.cli.processes import INTERRUPTED, ROOT, Family, interrupt
 from solvent.cli.task.report import print_payments, task_document
 from solvent.client import Client
@@ -33,47 +33,51 @@ BATCH_SIZE = 128
 """More samples than a group has operations, so that the dispute also descends into an element's registers."""
 CHEATED, VOTED = "cheat", "governance"
 STORIES = {
-    CHEATED: "An honest task, then a solver that gets one multiplication wrong and is caught in it.",
-    "jackpot": "A verifier that must err on purpose, and a whistleblower that finds it and wins the jackpot.",
-    "lying-verifier": "A verifier that accuses an honest solver, and loses its stake to the chain's arithmetic.",
-    "withheld": "A solver that keeps its states to itself, so that nobody can check them, and loses by it.",
-    "collusion": "A solver that cheats and a verifier that covers for it, both found out by a whistleblower.",
-    "tolerance": "A task for tensor cores, whose solver hides a segment that it did not train behind rounding errors.",
-    VOTED: "No task: people lower a fee by a vote, pay somebody for work, and change the rules of their chain.",
+    CHEATED: "An honest task, then a solver that falsifies one multiplication and loses the fraud proof.",
+    "jackpot": "A verifier makes a forced error; a whistleblower finds it and wins the jackpot.",
+    "lying-verifier": "A verifier accuses an honest solver, loses the dispute and is slashed.",
+    "withheld": "A solver withholds its checkpoints from verifiers, and is slashed.",
+    "collusion": "A solver cheats and a verifier covers for it; a whistleblower exposes both.",
+    "tolerance": "A solver of a tolerant (bf16) task tries to pass off a skipped segment as rounding error.",
+    VOTED: "No task: token holders lower the fees, approve a treasury payment and enact a runtime upgrade.",
 }
 
 
 class DemoCommand(click.Command):
-    """The demo, whose help ends with its stories."""
+    """The demo command, whose help ends with the list of scenarios."""
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Name and sentence of each."""
-        with formatter.section("Stories"):
+        """List each scenario's name and summary."""
+        with formatter.section("Scenarios (--story)"):
             formatter.write_dl(list(STORIES.items()))
 
 
 @click.command(name="demo", cls=DemoCommand)
 @click.option(
     "--story", type=click.Choice(["", *STORIES]), default=CHEATED, show_default=True, metavar="NAME",
-    is_flag=False, flag_value="", help="Which story to tell; without a name, list them.",
+    is_flag=False, flag_value="", help="Run this scenario; without NAME, list the scenarios.",
 )  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print exactly one JSON object on stdout.")
-@click.option("--steps", default=300, show_default=True, type=click.IntRange(10), help="Training steps of each task.")
+@click.option(
+    "--steps", default=300, show_default=True, type=click.IntRange(10), help="Train each task for this many steps."
+)
 @click.option(
     "--output", default="demo-output", show_default=True, type=click.Path(file_okay=False, path_type=Path),
-    help="Where the two models go.",
+    help="Save the trained models in this folder.",
 )  # fmt: skip
-@click.option("--stay", is_flag=True, help="Leave the chain running at the end, for its explorer, until Ctrl-C.")
-@click.option("--keep", type=click.Path(file_okay=False, path_type=Path), help="Keep chain and logs here.")
+@click.option("--stay", is_flag=True, help="Keep the chain and its explorer running afterwards, until Ctrl-C.")
+@click.option(
+    "--keep", type=click.Path(file_okay=False, path_type=Path), help="Keep the chain and the logs in this folder."
+)
 def command(story: str, as_json: bool, steps: int, output: Path, stay: bool, keep: Path | None) -> None:
-    """Train a network on real digits, then catch a solver that gets one multiplication wrong.
+    """Train a model on MNIST, then catch a solver that falsifies one multiplication.
 
-    Starts a development chain and its workers as processes of their own, and stops them all at the end. Exit code 0
-    only if everything happened, as read from the chain. In the JSON object, dispute.moves lists every move of both
-    parties; dispute.rounds counts the challenger's among them, each of which narrows the claim down.
+    Starts a development chain and its workers as separate processes, and stops them at the end. Exits with 0 only if
+    the chain shows every step of the scenario. With --json, dispute.moves lists both parties' moves, and dispute.rounds
+    counts the challenger's, each of which narrows the claim.
     """
     if not story:
-        print_table("", ["story", "what happens"], list(STORIES.items()))
+        print_table("", ["scenario", "what happens"], list(STORIES.items()))
         return
     console = Console(stderr=as_json, highlight=False)
     INTERRUPTED.clear()
@@ -102,7 +106,7 @@ class NoOutput(SolventError):
 
 
 def require_writable(output: Path) -> None:
-    """Find out before the story begins, not at its end, that the models cannot be written."""
+    """Raise `NoOutput` before the scenario starts if the models cannot be written."""
     try:
         output.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryFile(dir=output):
@@ -123,7 +127,7 @@ def workplace(keep: Path | None) -> Iterator[Path]:
 
 
 def report_failure(console: Console, error: SolventError, as_json: bool) -> None:
-    """Say what did not happen, and show the end of the log of the process that owed it."""
+    """Print the error, and the end of the responsible process's log."""
     log = getattr(error, "log", "")
     console.print(f"[red]The demo failed:[/red] {error}", markup=True)
     if log:
@@ -135,7 +139,7 @@ def report_failure(console: Console, error: SolventError, as_json: bool) -> None
 def tell(
     console: Console, folder: Path, output: Path, story: str, steps: int, stay: bool, kept: bool
 ) -> dict[str, Any]:
-    """Run the story; returns the JSON document. Raises `SolventError` when something did not happen."""
+    """Run a scenario and return its JSON document. Raises `SolventError` if a step fails."""
     from solvent.cli.demo.stage import Stage
 
     with Family(folder / "logs") as family:
@@ -158,25 +162,27 @@ def tell(
 
 def wait_for_visitor(console: Console, url: str, place: str) -> None:
     """Keep the chain for its explorer, until Ctrl-C. ``place`` is the page to begin with."""
-    console.print(f"\nThe chain stays at {url}/ and the story at {url}/#/{place}; Ctrl-C stops everything.")
+    console.print(
+        f"\nThe explorer stays at {url}/ and shows this scenario at {url}/#/{place}; Ctrl-C stops everything."
+    )
     with contextlib.suppress(KeyboardInterrupt):
         while True:
             time.sleep(3600)
 
 
 def tell_cheat(stage: Stage, steps: int) -> tuple[dict[str, Any], str]:
-    """An honest task, and one that meets a cheat; returns the document's members and the page to look at."""
+    """Run the default scenario. Returns the JSON document's members and the explorer page to open."""
     from solvent.cli.demo.story import cheated_act, honest_act, make_terms, submit
     from solvent.cli.demo.tales import HONEST_SOLVER, HONEST_VERIFIER, WATCHER
 
     client, bundle = prepare(stage, steps, (HONEST_VERIFIER, HONEST_SOLVER, WATCHER))
-    stage.console.print("A solver, a verifier and a whistleblower are beside it.")
+    stage.console.print("A solver, a verifier and a whistleblower are running.")
     stage.console.rule("[bold]1. An honest task", align="left")
     name, spec, estimate = submit(client, bundle, make_terms(bundle, audits=3))
     stage.console.print(
-        f"{spec.steps} steps of {spec.data.batch_size} digits: {estimate.gas:,} gas, "
-        f"{format_amount(estimate.escrow)} in escrow, at most {format_amount(estimate.solver_fee)} of it for the "
-        f"solver and {format_amount(estimate.verifier_fee)} for the verifier."
+        f"{spec.steps} steps of {spec.data.batch_size} images: {estimate.gas:,} gas, "
+        f"{show_amount(estimate.escrow, 'up')} in escrow, at most {show_amount(estimate.solver_fee, 'up')} of it for "
+        f"the solver and {show_amount(estimate.verifier_fee, 'up')} for the verifier."
     )
     first = honest_act(stage, client, bundle, name)
     stage.lap("honest_task")
@@ -190,7 +196,7 @@ def tell_cheat(stage: Stage, steps: int) -> tuple[dict[str, Any], str]:
 
 
 def tell_tale(stage: Stage, story: str, steps: int) -> tuple[dict[str, Any], str]:
-    """One of the stories with a single task; returns the same."""
+    """Run a single-task scenario. Returns the JSON document's members and the explorer page to open."""
     from solvent.cli.demo.tales import TALES, node_options, play
 
     tale = TALES[story]
@@ -206,7 +212,7 @@ def tell_tale(stage: Stage, story: str, steps: int) -> tuple[dict[str, Any], str
 
 
 def tell_votes(stage: Stage) -> tuple[dict[str, Any], str]:
-    """The story in which people decide; returns the same."""
+    """Run the governance scenario. Returns the JSON document's members and the explorer page to open."""
     from solvent.cli.demo.votes import play
 
     told = play(stage)
@@ -215,10 +221,10 @@ def tell_votes(stage: Stage) -> tuple[dict[str, Any], str]:
 
 
 def prepare(stage: Stage, steps: int, cast: Sequence[Actor], options: Sequence[str] = ()) -> tuple[Client, Any]:
-    """Start the chain with these options, and those who are there from the beginning, while the model is captured."""
+    """Start the chain with ``options`` and the initial workers, while the model is compiled."""
     from solvent.ml.submitter.files import capture
 
-    status = stage.console.status("Starting a chain and its workers, capturing the model ...")
+    status = stage.console.status("Starting a chain and its workers, compiling the model ...")
     with status, ThreadPoolExecutor(1) as pool:
         captured = pool.submit(capture, EXAMPLE, stage.folder / "bundle", steps, BATCH_SIZE)
         client = stage.start_node(*options)
@@ -227,7 +233,7 @@ def prepare(stage: Stage, steps: int, cast: Sequence[Actor], options: Sequence[s
             if actor.role != "whistleblower":
                 stage.wait_for_worker(client, actor.suri, actor.role, child)
         bundle = captured.result()
-    stage.console.print(f"A development chain at {stage.url}")
+    stage.console.print(f"A development chain is running at {stage.url}")
     stage.lap("setup")
     return client, bundle
 
@@ -241,8 +247,8 @@ def show_act(stage: Stage, act: Act) -> None:
         what = f"segments {list(audit.segments)} of {NAMES[act.task.solver]}'s proof"
         stage.console.print(f"{NAMES[audit.verifier]} replayed {what}: {audit.status}.")
     for finding in findings(stage, act.name):
-        word = "all equal" if finding["confirmed"] else f"segments {finding['wrong']} differ"
-        stage.console.print(f"The whistleblower re-ran segments {finding['segments']}: {word}.")
+        word = "all match" if finding["confirmed"] else f"segments {finding['wrong']} differ"
+        stage.console.print(f"The whistleblower replayed segments {finding['segments']}: {word}.")
     print_payments(act.task, NAMES, stage.console)
     stage.console.print(
         f"Test accuracy [bold]{act.accuracy:.1%}[/bold] after {act.task.spec.steps} steps; model: {act.model}, "
@@ -251,20 +257,22 @@ def show_act(stage: Stage, act: Act) -> None:
 
 
 def show_dispute(stage: Stage, record: DisputeRecord) -> None:
-    """The descent, move by move, and the operation at its end."""
+    """Print a dispute's moves and the scalar operation that decided it."""
     from solvent.cli.demo.stage import NAMES
 
     assert record.verdict is not None
     defender, challenger = NAMES[record.dispute.defender], NAMES[record.dispute.challenger]
     sizes = " > ".join(f"{one.level} {one.leaf} of {one.width}" for one in record.verdict.trail)
-    stage.console.print(f"{challenger} says that segment {record.dispute.segment} ends in another state. The dispute:")
+    stage.console.print(
+        f"{challenger} disputes the state after segment {record.dispute.segment}. The interactive fraud proof:"
+    )
     print_moves(stage.console, record, NAMES)
-    stage.console.print(f"Descended: {sizes}")
+    stage.console.print(f"Bisection: {sizes}")
     print_leaf(stage.console, record.verdict.evidence, (defender, challenger))
     if record.loser == record.dispute.defender:
-        outcome = f"{challenger}, who receives {format_amount(record.reward)}; {defender} lost its stake"
+        outcome = f"{challenger}, who receives {show_amount(record.reward)}; {defender} lost its stake"
     else:
-        outcome = f"{defender}, who receives the bond of {format_amount(record.dispute.bond)}; the claim stands"
+        outcome = f"{defender}, who receives the bond of {show_amount(record.dispute.bond)}; the claim stands"
     stage.console.print(f"The chain decided for {outcome}, and an honest solver was paid for the task.")
 
 

@@ -1,4 +1,4 @@
-"""What every story of the demo stands on: one development chain on a real database, and processes beside it."""
+"""The demo's environment: a development chain on a real database, and its worker processes."""
 
 from __future__ import annotations
 
@@ -25,11 +25,11 @@ NAMES = {
 }
 NAMES |= {treasury.ACCOUNT: "treasury", treasury.POT: "jackpot"}
 STEP_SECONDS = 90.0
-"""How long any one thing in the story may take."""
+"""The timeout of one step of a scenario."""
 
 
 class StoryFailed(SolventError):
-    """Something that the story needs did not happen; ``log`` is the tail of the process that owed it."""
+    """A step of a scenario failed. ``log`` is the end of the responsible process's log."""
 
     def __init__(self, message: str, child: Child | None = None) -> None:
         super().__init__(message)
@@ -80,7 +80,7 @@ class Stage:
         while not happened():
             self.require_alive()
             if time.monotonic() > deadline:
-                raise StoryFailed(f"it did not happen within {STEP_SECONDS:.0f} seconds that {what}", child)
+                raise StoryFailed(f"timed out after {STEP_SECONDS:.0f} seconds waiting until {what}", child)
             time.sleep(0.1)
 
     def wait_for_worker(self, client: Client, suri: str, role: str, child: Child) -> None:
@@ -88,11 +88,11 @@ class Stage:
         self.wait(f"the {role} registers", lambda: worker_record(client, suri, role) is not None, child)
 
     def require_alive(self) -> None:
-        """Raises `StoryFailed` if a child has ended by itself, and `KeyboardInterrupt` if one got lost."""
+        """Raise `StoryFailed` if a child has exited, or `KeyboardInterrupt` if an interrupt was swallowed."""
         if INTERRUPTED.is_set():
             raise KeyboardInterrupt
         for child in self.family.dead():
-            raise StoryFailed(f"{child.name} ended by itself with exit code {child.process.returncode}", child)
+            raise StoryFailed(f"{child.name} exited unexpectedly with code {child.process.returncode}", child)
 
     def events(self, name: str, event: str) -> list[dict[str, object]]:
         """The events of one kind that a worker has logged so far."""

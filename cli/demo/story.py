@@ -1,7 +1,7 @@
-"""The demo's story: an honest task, then one that meets a cheat. What happened is always read from the chain.
+"""The demo's default scenario: an honest task, then one with a cheating solver. Results are read from the chain.
 
-The stage is one development chain on a real database, and three or four worker processes. In the second act the honest
-solver is off the market, so that the corrupt one is the only candidate; nothing else is arranged.
+It runs one development chain and three or four worker processes. For the second task the honest solver leaves the
+market, so that the corrupt one is the only candidate; nothing else is arranged.
 """
 
 from __future__ import annotations
@@ -102,7 +102,7 @@ def dispute_note(client: Client, name: bytes, snapshot: Snapshot) -> str:
 
 
 def honest_act(stage: Stage, client: Client, bundle: Bundle, name: bytes) -> Act:
-    """Act one: an honest solver, a verifier, a whistleblower who confirms."""
+    """Follow the first task: an honest solver, a verifier, and a whistleblower that confirms the proof."""
     task = watch(stage, client, name, "task 1", lambda snapshot: None)
     whistleblower = stage.family.children["whistleblower"]
     stage.wait("the whistleblower reports", lambda: bool(findings(stage, name)), whistleblower)
@@ -119,7 +119,7 @@ def findings(stage: Stage, name: bytes) -> list[dict[str, object]]:
 
 
 def cheated_act(stage: Stage, client: Client, bundle: Bundle) -> tuple[Act, DisputeRecord]:
-    """Act two: the corrupt solver gets the task, is found out, and an honest one finishes it."""
+    """Run the second task: the corrupt solver is drawn and caught, and an honest one finishes it."""
     stage.family.stop("solver")
     paused = worker_record(client, SOLVER, workers.SOLVER)
     if paused is None or paused.capacity:
@@ -129,7 +129,7 @@ def cheated_act(stage: Stage, client: Client, bundle: Bundle) -> tuple[Act, Disp
     name, spec, _ = submit(client, bundle, make_terms(bundle, audits=1024))
     stage.console.print(
         f"Task 2 asks for an audit of all {spec.audits} segments. The only solver on the market is Eve, "
-        "who gets one multiplication wrong."
+        "who falsifies one multiplication."
     )
 
     def on_change(snapshot: Snapshot) -> None:

@@ -1,8 +1,7 @@
-"""The demo's shorter stories: one task each, on which somebody tries what the market has an answer to.
+"""The demo's single-task scenarios, each with one kind of misbehaviour and the protocol's response.
 
-A *tale* names who is there from the beginning and who comes when these have their jobs, what the chain's parameters
-are, and which events must have happened in the end. All of it is read from the task's timeline, as the node's RPC gives
-it, and told line by line while it happens.
+A `Tale` lists the initial workers, those that join once these have their jobs, the chain's parameters, and the events
+that must occur. The narration is printed from the task's timeline, as the node's RPC reports it.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ from solvent.cli.demo.stage import (
     account,
 )
 from solvent.cli.demo.story import Act, finish, make_terms, submit, watch
-from solvent.cli.output import format_amount
+from solvent.cli.output import show_amount
 from solvent.client import Client
 from solvent.ml.submitter.snapshots import Snapshot
 from solvent.ml.training.bundle import Bundle
@@ -44,28 +43,28 @@ LINES = {
     "tasks.Assigned": "{solver} is drawn to train.",
     "proofs.ProofRegistered": "{solver} posts a proof of {checkpoints} checkpoints.",
     "proofs.VerifierDrawn": "{verifier} is drawn to audit it.",
-    "proofs.VerdictGiven": "{verifier} gives its verdict on segments {segments}. False: {failed}.",
-    "proofs.WitnessOpened": "{verifier} shows a witness of the states inside these segments.",
+    "proofs.VerdictGiven": "{verifier} gives its verdict on segments {segments}. Failed: {failed}.",
+    "proofs.WitnessOpened": "{verifier} reveals its witness, a state root from inside these segments.",
     "proofs.WindowOpened": "The challenge window opens.",
     "proofs.VerifierReplaced": "{verifier} is replaced: it {reason}.",
-    "proofs.ProofVoided": "The proof of {solver} is void. Out of its stake, {share} each for: {challengers}.",
-    "proofs.VerifierRefuted": "The reports of {verifier} are false. Out of its stake, {share} each for: {challengers}.",
-    "jackpot.WitnessCommitted": "{account} has found another witness, and commits to it with {bond}.",
-    "jackpot.WitnessExposed": "{verifier} opens its secret. Was its error forced? {forced}.",
-    "jackpot.WitnessRevealed": "{account} opens its commitment. Is it what the verifier stands by? {agrees}.",
-    "jackpot.WitnessStood": "The witness stands. Out of the pot, {share} each for: {winners}.",
-    "disputes.CommitmentMade": "{challenger} commits to a challenge with {bond}, and keeps it secret.",
+    "proofs.ProofVoided": "The proof of {solver} is refuted. Its stake pays {share} each to: {challengers}.",
+    "proofs.VerifierRefuted": "The reports of {verifier} are refuted. Its stake pays {share} each to: {challengers}.",
+    "jackpot.WitnessCommitted": "{account} computed a different witness, and commits to it with a bond of {bond}.",
+    "jackpot.WitnessExposed": "{verifier} reveals its secret. Was its error forced? {forced}.",
+    "jackpot.WitnessRevealed": "{account} reveals its witness. Does the verifier agree with it? {agrees}.",
+    "jackpot.WitnessStood": "The witness stands. The jackpot pool pays {share} each to: {winners}.",
+    "disputes.CommitmentMade": "{challenger} commits to a hidden challenge, with a bond of {bond}.",
     "disputes.DisputeOpened": "{challenger} disputes segment {segment} with {defender}.",
     "disputes.DisputeDecided": "The chain decides for the {winner} ({reason}).",
-    "disputes.StateDemanded": "{demander} cannot get the state before segment {segment}, and demands it.",
-    "disputes.StateWithheld": "{solver} gives it to nobody.",
-    "reports.SegmentReported": "{verifier} measures segment {segment}: {distance} off, {threshold} allowed.",
-    "reports.ReportContested": "{challenger} disputes what {verifier} says of segment {segment}.",
+    "disputes.StateDemanded": "{demander} cannot get the checkpoint before segment {segment}, and demands it.",
+    "disputes.StateWithheld": "{solver} does not provide it.",
+    "reports.SegmentReported": "{verifier} replays segment {segment}: relative error {distance}, limit {threshold}.",
+    "reports.ReportContested": "{challenger} disputes the report of {verifier} on segment {segment}.",
     "reports.AccusationStood": "Nobody has refuted {verifier}: {solver} did not train segment {segment}.",
     "workers.Slashed": "{account} loses {amount} of its stake as {role}.",
     "tasks.Settled": "The task settles: {solver} receives {solver_paid}.",
 }
-"""What is told of an event, from its fields."""
+"""Event -> its line of narration, formatted with the event's fields."""
 
 
 @dataclass(frozen=True)
@@ -80,7 +79,7 @@ class Actor:
 
 @dataclass(frozen=True)
 class Tale:
-    """One story. ``wanted`` are events with fields that they must have; ``later`` come those who settle the task."""
+    """One scenario. ``wanted`` lists the required events and fields; the ``later`` workers join to settle the task."""
 
     opening: str
     cast: tuple[Actor, ...]
@@ -88,23 +87,23 @@ class Tale:
     later: tuple[Actor, ...] = ()
     parameters: Mapping[str, Mapping[str, int]] = field(default_factory=dict)
     holder: str = ""
-    """Who keeps states for others, where the network asks for that."""
+    """The secret URI of the storage provider, if the scenario needs one."""
     precision: str = ""
-    """That of the solver's products, where the task has a tolerance."""
+    """The precision of the solver's matmuls, for a tolerant task."""
 
 
 HONEST_SOLVER, HONEST_VERIFIER = Actor("solver", "solver", SOLVER), Actor("verifier", "verifier", VERIFIER)
 WATCHER = Actor("whistleblower", "whistleblower", WHISTLEBLOWER)
 TALES = {
     "jackpot": Tale(
-        "Everybody is honest. But on this chain every verifier, not one in twenty, must show a false witness once, so "
-        "that whoever checks the checkers finds something: the pot pays for it.",
+        "Everybody is honest. But on this chain every verifier, instead of one in twenty, must post a false witness "
+        "once. This forced error gives whistleblowers something to find, and the jackpot pays for it.",
         (HONEST_SOLVER, HONEST_VERIFIER, WATCHER),
         (("jackpot.WitnessExposed", {"forced": True}), ("jackpot.WitnessStood", {"winners": [WHISTLEBLOWER]})),
         parameters={"market": {"forced_rarity": 1}},
     ),
     "lying-verifier": Tale(
-        "The solver is honest, and the only verifier on the market is not: it will say that a right segment is false.",
+        "The solver is honest, but the only verifier on the market will dispute a correct segment.",
         (HONEST_SOLVER, Actor("liar", "verifier", PARTNER, ("--strategy", "accuse"))),
         (
             ("disputes.DisputeDecided", {"winner": "defender", "challenger": PARTNER}),
@@ -113,7 +112,7 @@ TALES = {
         later=(HONEST_VERIFIER,),
     ),
     "withheld": Tale(
-        "The only solver on the market trains rightly, but shows nobody its states, so that nobody can check.",
+        "The only solver on the market trains correctly, but withholds its checkpoints, so nobody can audit it.",
         (Actor("cheat", "solver", CHEAT, ("--strategy", "withhold")), HONEST_VERIFIER),
         (("disputes.StateWithheld", {"solver": CHEAT}), ("workers.Slashed", {"account": CHEAT})),
         later=(HONEST_SOLVER,),
@@ -121,7 +120,8 @@ TALES = {
         holder="//Charlie",
     ),
     "collusion": Tale(
-        "Eve gets one multiplication wrong, and Dave, the only verifier on the market, passes whatever is hers unseen.",
+        "Eve falsifies one multiplication. Dave, the only verifier on the market, passes her proofs without "
+        "replaying them.",
         (
             Actor("cheat", "solver", CHEAT, ("--strategy", "corrupt")),
             Actor("accomplice", "verifier", PARTNER, ("--strategy", "accomplice", "--friend", CHEAT)),
@@ -136,8 +136,8 @@ TALES = {
         parameters={"disputes": {"clock_blocks": 90}},  # Dave has replayed nothing, so he cannot defend his pass
     ),
     "tolerance": Tale(
-        "This task may be trained with ordinary PyTorch kernels in bf16, and no replay will end in their bits. Eve "
-        "leaves out a segment, and hopes that nobody can tell that from rounding.",
+        "This task may be trained with ordinary PyTorch kernels in bf16, so a replay will not match bit for bit. Eve "
+        "skips a segment, and hopes that it passes for rounding error.",
         (Actor("cheat", "solver", CHEAT, ("--strategy", "skip")), HONEST_VERIFIER),
         (
             ("reports.AccusationStood", {"solver": CHEAT, "verifier": VERIFIER}),
@@ -164,14 +164,14 @@ def node_options(folder: Path, tale: Tale) -> tuple[str, ...]:
 
 
 class Chronicle:
-    """A task's timeline, told as it grows. Mutable."""
+    """Narrates a task's timeline as it grows. Mutable."""
 
     def __init__(self, stage: Stage, client: Client, task: bytes) -> None:
         self.entries: list[dict[str, Any]] = []
         self._stage, self._client, self._task = stage, client, task
 
     def go_on(self) -> None:
-        """Tell what is new."""
+        """Print the new entries."""
         for entry in self._read()[len(self.entries) :]:
             self.entries.append(entry)
             line = LINES.get(f"{entry['pallet']}.{entry['name']}")
@@ -213,7 +213,7 @@ def tell_field(name: str, value: Any) -> str:
     if name in ("distance", "threshold"):
         return f"{100 * int(value) / PARTS:.3g} %"
     if name in AMOUNTS:
-        return format_amount(int(value))
+        return show_amount(int(value))
     return known.get(str(value), str(value).replace("_", " "))
 
 
@@ -226,7 +226,7 @@ def tell_range(values: list[Any]) -> str:
 
 
 def play(stage: Stage, client: Client, bundle: Bundle, tale: Tale) -> tuple[Act, Chronicle]:
-    """Tell a tale to its end. Raises `StoryFailed` unless the chain shows all that it promises."""
+    """Run a scenario to its end. Raises `StoryFailed` unless the chain shows all of its required events."""
     stage.console.print(tale.opening)
     fill_pot(client)
     if tale.holder:
@@ -249,14 +249,14 @@ def play(stage: Stage, client: Client, bundle: Bundle, tale: Tale) -> tuple[Act,
 
 
 def fill_pot(client: Client) -> None:
-    """A new chain's pot is empty until tasks have settled."""
+    """Fund the jackpot pool, which is empty on a new chain until tasks settle."""
     outcome = client.submit_and_wait(derive_seed(SUBMITTER), "balances", balances.Transfer(treasury.POT, POT))
     if not outcome.ok:
-        raise StoryFailed(f"the pot was not filled: {outcome.error}")
+        raise StoryFailed(f"the jackpot pool was not funded: {outcome.error}")
 
 
 def is_taken(cast: Sequence[Actor], role: str, snapshot: Snapshot) -> bool:
-    """Whether those who were there first have got the job that somebody else of this role could have had."""
+    """Return whether an initial worker of this role has got its job, so that a later one cannot take it."""
     first = [account(actor.suri) for actor in cast if actor.role == role]
     if role == workers.SOLVER:
         return snapshot.task.solver in first and snapshot.task.status != "assigned"

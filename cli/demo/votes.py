@@ -1,7 +1,7 @@
-"""The demo's story about governance: people pay somebody for work, change the rules of their chain, and lower a fee.
+"""The demo's governance scenario: a treasury payment, a runtime upgrade and a referendum on fees.
 
-There is no task in it, and no worker. Votes last as many blocks as on every development chain; blocks only come faster.
-What happened is always read from the chain.
+It has no task and no worker. Votes last as many blocks as on any development chain, but blocks come faster. Results are
+read from the chain.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from typing import Any
 from rich.table import Table
 
 from solvent.cli.demo.stage import CHEAT, PARTNER, SUBMITTER, Stage, StoryFailed, account
-from solvent.cli.output import describe_failure, format_amount
+from solvent.cli.output import describe_failure, show_amount
 from solvent.client import Client, Outcome
 from solvent.node.config import development_genesis
 from solvent.runtime.codec import Record, encode
@@ -47,11 +47,11 @@ class Forum:
         self.client: Client = stage.start_node("--chain", str(path), "--block-time", str(block_seconds))
 
     def say(self, text: str) -> None:
-        """Tell what has happened by this block."""
+        """Print a line of narration with the current block's number."""
         self.add(text, f"block {self.client.head().number:>4}")
 
     def add(self, text: str, margin: str = "") -> None:
-        """Go on with that, beside the margin."""
+        """Print a line of narration with ``margin`` to its left."""
         line = Table.grid(padding=(0, 2))
         line.add_column(width=10, style="dim")
         line.add_column()
@@ -63,7 +63,7 @@ class Forum:
         return self.all_do((suri, args))[0]
 
     def all_do(self, *calls: tuple[str, Record]) -> list[Outcome]:
-        """The same for several people at the same time."""
+        """Send several calls at once. Raises `StoryFailed` if one fails."""
         sent = [self.client.submit(derive_seed(suri), pallet_of(args), args) for suri, args in calls]
         outcomes = [self.client.wait(one) for one in sent]
         for (suri, args), outcome in zip(calls, outcomes, strict=True):
@@ -92,11 +92,11 @@ def pallet_of(args: Record) -> str:
 
 
 def play(stage: Stage, block_seconds: float = BLOCK_SECONDS) -> dict[str, Any]:
-    """Tell the story to its end; returns what came of it. Raises `StoryFailed` unless the chain shows all of it."""
+    """Run the scenario and return its results. Raises `StoryFailed` unless the chain shows every step."""
     forum = Forum(stage, block_seconds)
     stage.console.print(
-        f"Whoever has tokens decides on this chain. Alice, Bob and Charlie are its first council. A block comes every "
-        f"{block_seconds:g} seconds, so that votes do not take long. {stage.url}/#/governance shows them."
+        "Token holders govern this chain. Alice, Bob and Charlie are its first council. A block comes every "
+        f"{block_seconds:g} seconds, to keep votes short. {stage.url}/#/governance shows them."
     )
     stage.lap("setup")
     with forum.client:
@@ -130,38 +130,38 @@ def transfer_fee(forum: Forum) -> int:
 
 def propose_lower_fees(forum: Forum) -> int:
     """Alice has an idea; returns what a transfer costs before it."""
-    forum.stage.console.rule("[bold]1. An idea", align="left")
+    forum.stage.console.rule("[bold]1. A proposal", align="left")
     fee, deposit = transfer_fee(forum), forum.client.read(governance.FIGURES).proposal_deposit
-    forum.say(f"A transfer costs {format_amount(fee)}. Alice proposes to halve all fees:")
+    forum.say(f"A transfer costs {show_amount(fee)}. Alice proposes to halve all fees:")
     for change in forum.client.call("governance_preview", "0x" + encode(HALF).hex())["changes"]:
         forum.add(f"{change['words']}: {change['shownBefore']} -> {change['shownAfter']}")
     forum.do(ALICE, democracy.Propose(HALF, deposit))
     forum.do(BOB, democracy.Back(0))
-    forum.say(f"Bob backs her. Each puts up {format_amount(deposit)} until everybody can vote on it.")
+    forum.say(f"Bob seconds it. Each deposits {show_amount(deposit)} until the referendum starts.")
     return fee
 
 
 def pay_for_work(forum: Forum) -> None:
     """Dave has written a course, and the council has the treasury pay him."""
-    forum.stage.console.rule("[bold]2. Somebody is paid for work", align="left")
+    forum.stage.console.rule("[bold]2. A treasury payment", align="left")
     forum.do(SUBMITTER, balances.Transfer(treasury.ACCOUNT, GIFT))
-    forum.say(f"The treasury lives on fees, and a new chain's is empty: the submitter gives it {format_amount(GIFT)}.")
+    forum.say(f"Fees fund the treasury, so a new chain's is empty: the submitter donates {show_amount(GIFT)}.")
     forum.do(PARTNER, payments.Ask(COURSE))
-    first, second = (format_amount(part.amount) for part in COURSE.parts)
-    forum.say(f"Dave asks it for {first} at once and {second} later, for {COURSE.purpose}.")
+    first, second = (show_amount(part.amount) for part in COURSE.parts)
+    forum.say(f"Dave requests {first} now and {second} later, for {COURSE.purpose}.")
     forum.do(ALICE, council.Move(council.ApprovePayment(0)))
     forum.do(BOB, council.Speak(0, True))
     forum.say("Alice and Bob approve: three fifths of the council are enough.")
-    forum.until("the treasury's next day of payment", lambda: int(forum.payment()["paid"]))
-    forum.say(f"The treasury has paid Dave {format_amount(int(forum.payment()['paid']))}.")
+    forum.until("the treasury pays out", lambda: int(forum.payment()["paid"]))
+    forum.say(f"The treasury has paid Dave {show_amount(int(forum.payment()['paid']))}.")
 
 
 def vote_on_fees(forum: Forum) -> int:
     """Everybody says yes or no to the idea; returns the number of the referendum."""
-    forum.stage.console.rule("[bold]3. Everybody votes", align="left")
+    forum.stage.console.rule("[bold]3. A referendum", align="left")
     forum.until("the proposal is put to the vote", lambda: forum.client.read(democracy.RUNNING))
     number: int = forum.client.read(democracy.RUNNING)[0]
-    forum.say(f"Alice's proposal is referendum {number}. Votes count what they lock, and more for a longer lock.")
+    forum.say(f"Alice's proposal is referendum {number}. A vote weighs the SOLV it locks, times its conviction.")
     forum.all_do(
         (ALICE, democracy.Vote(number, True, 2, 400_000 * TOKEN)),
         (CHARLIE, democracy.Vote(number, True, 1, 300_000 * TOKEN)),
@@ -185,26 +185,26 @@ def draw_bar(vote: dict[str, Any]) -> str:
             (vote["turnout"], int(vote["electorate"])),
         )
     )
-    return f"{''.join(letters)}  {share} yes\n{needed} carry it while {turnout} of all tokens vote."
+    return f"{''.join(letters)}  {share} yes\n{needed} is needed at a turnout of {turnout}."
 
 
 def change_rules(forum: Forum) -> dict[str, int]:
-    """The council has a short vote held on the version of the rules that is there to rehearse that."""
-    forum.stage.console.rule("[bold]4. Other rules", align="left")
+    """Fast-track a referendum on the rehearsal runtime version, and wait for the upgrade."""
+    forum.stage.console.rule("[bold]4. A runtime upgrade", align="left")
     before, number = forum.client.read(system.RUNTIME_VERSION), forum.client.call("governance_status")["referenda"]
     decision = democracy.ScheduleRules(system.REHEARSAL, 0)
     forum.do(ALICE, council.Move(council.PutToVote(decision, True)))
     forum.do(CHARLIE, council.Speak(1, True))
     forum.do(BOB, democracy.Vote(number, True, 1, 500_000 * TOKEN))
     forum.say(
-        f"Two thirds of the council call a vote on version {system.REHEARSAL} of the rules urgent. It changes nothing: "
-        "test networks know it, to rehearse a change."
+        f"Two thirds of the council fast-track a referendum on runtime version {system.REHEARSAL}. It changes "
+        "nothing: test networks use it to rehearse an upgrade."
     )
     forum.until(
         "the vote ends and takes effect", lambda: forum.referendum(number)["status"] not in ("voting", "passed")
     )
     height = forum.client.read(system.UPGRADE).height
-    forum.say(f"It is carried: the upgrade happens in block {height}. Until then nodes can install a release.")
+    forum.say(f"It passes: the upgrade happens in block {height}. Until then, node operators can install the release.")
     forum.until(f"block {height}", lambda: not forum.client.call("system_rules")["upgrades"])
     forum.say("The rehearsed upgrade is enacted, and the chain continues.")
     return {"before": before, "after": forum.client.read(system.RUNTIME_VERSION)}
@@ -212,16 +212,16 @@ def change_rules(forum: Forum) -> dict[str, int]:
 
 def see_fees_fall(forum: Forum, number: int, before: int) -> int:
     """The vote ends, its result takes effect, and a transfer costs half; returns what it costs."""
-    forum.stage.console.rule("[bold]5. The idea takes effect", align="left")
+    forum.stage.console.rule("[bold]5. The lower fees take effect", align="left")
     forum.until(f"the vote in referendum {number} ends", lambda: forum.referendum(number)["status"] != "voting")
     if not forum.referendum(number)["carried"]:
         raise StoryFailed(f"referendum {number} was not carried")
-    forum.say("It is carried. Whoever does not like that has time to leave before it takes effect.")
+    forum.say(f"Referendum {number} passes. The enactment delay gives opponents time to leave before it takes effect.")
     forum.until("it takes effect", lambda: forum.referendum(number)["status"] != "passed")
     after = transfer_fee(forum)
     if forum.referendum(number)["status"] != "enacted" or 10 * after > 6 * before:
-        raise StoryFailed(f"a transfer costs {format_amount(after)} after the vote, and {format_amount(before)} before")
-    forum.say(f"A transfer costs {format_amount(after)} instead of {format_amount(before)}.")
+        raise StoryFailed(f"a transfer costs {show_amount(after)} after the vote, and {show_amount(before)} before")
+    forum.say(f"A transfer costs {show_amount(after)} instead of {show_amount(before)}.")
     forum.until("the treasury has paid the rest", lambda: forum.payment()["status"] == "paid")
-    forum.say(f"Dave has all of his {format_amount(int(forum.payment()['paid']))}.")
+    forum.say(f"Dave has received all {show_amount(int(forum.payment()['paid']))}.")
     return after

@@ -1,1 +1,1 @@
-"""Commands that run nodes, and the options that these share."""
+"""Commands that run nodes, and their shared options."""

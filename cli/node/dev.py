@@ -1,4 +1,4 @@
-"""``solvent dev``: one node, all roles, blocks as soon as there is something to put in them."""
+"""``solvent dev``: a single-node development chain that makes a block as soon as a transaction arrives."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from solvent.cli.chains import load_chain
 from solvent.cli.node.logs import configure_logging
 from solvent.cli.node.serving import Serving, serving_options
 from solvent.cli.node.workers import WORKERS, require_workers, worker_arguments
-from solvent.cli.output import console, fail, format_amount
+from solvent.cli.output import console, fail, show_amount
 from solvent.cli.paths import default_base_path
 from solvent.cli.processes import Family
 from solvent.node.config import DEVELOPMENT_ACCOUNTS, DEVELOPMENT_BALANCE, require_development_genesis
@@ -33,7 +33,7 @@ BLOCK_SECONDS = 1.0
 def base_path_of(base_path: Path | None, temporary: bool, chain_id: str) -> Iterator[Path]:
     """The data directory; a temporary one is removed at the end."""
     if temporary and base_path is not None:
-        raise click.UsageError("--tmp chooses a directory by itself; leave out --base-path")
+        raise click.UsageError("--tmp and --base-path cannot be combined")
     if not temporary:
         yield base_path or default_base_path(chain_id)
         return
@@ -45,52 +45,60 @@ def print_report(report: BlockReport) -> None:
     """The status line of a block."""
     content = f"{report.extrinsics} extrinsic{'' if report.extrinsics == 1 else 's'}" if report.extrinsics else "empty"
     failed = f", {report.failed} failed" if report.failed else ""
-    waiting = f", {report.pool} waiting" if report.pool else ""
+    waiting = f", {report.pool} in the pool" if report.pool else ""
     milliseconds = round(report.seconds * 1000)
     console.print(f"#{report.number:<6} 0x{report.hash.hex()[:8]}  {content}{failed}{waiting}  ({milliseconds} ms)")
 
 
 def print_welcome(node: Node, base_path: Path) -> None:
-    """What a newcomer needs to know of the node that just started."""
+    """Print the startup summary: RPC URL, data directory, runtime version and accounts."""
     console.print(
         f"[bold]{node.chain_name}[/bold]  solvent {node.version}, genesis 0x{node.ledger.genesis_hash.hex()[:16]}"
     )
     console.print(f"RPC      http://{node.config.rpc_host}:{node.rpc_port}")
     console.print(f"Data     {base_path}")
-    console.print(f"Rules    {describe_rules(node.ledger)}")
+    console.print(f"Runtime  {describe_rules(node.ledger)}")
     if node.ledger.head_number:
         console.print(f"Resumes  at block {node.ledger.head_number}")
     else:
-        console.print(f"Accounts {format_amount(DEVELOPMENT_BALANCE)} each, keys known to everybody:")
+        console.print(f"Accounts {show_amount(DEVELOPMENT_BALANCE)} each, with publicly known keys:")
         for name in DEVELOPMENT_ACCOUNTS:
             console.print(f"         //{name:<14} {to_ss58(development_signer(name).public)}")
     console.print("Ctrl-C stops the node.\n")
 
 
 @click.command(name="dev")
-@click.option("--base-path", type=click.Path(file_okay=False, path_type=Path), help="Data directory.")
-@click.option("--tmp", "temporary", is_flag=True, help="Use a data directory that is removed at the end.")
-@click.option("--chain", default="dev", help="A genesis file of the dev preset, as solvent build-spec prints it.")
+@click.option(
+    "--base-path",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Use this data directory. Default: ~/.local/share/solvent/dev.",
+)
+@click.option("--tmp", "temporary", is_flag=True, help="Use a temporary data directory, removed on exit.")
+@click.option(
+    "--chain",
+    default="dev",
+    help="Use this genesis file of the dev preset, as solvent build-spec prints it. Default: dev.",
+)
 @serving_options
-@click.option("--workers", is_flag=True, help="Run a solver, a verifier and a whistleblower as well.")
-@click.option("--quiet", is_flag=True, help="No line for each block; so it is with --workers.")
+@click.option("--workers", is_flag=True, help="Also run a solver, a verifier and a whistleblower.")
+@click.option("--quiet", is_flag=True, help="Do not print a line per block. Implied by --workers.")
 @click.option(
     "--block-time",
     type=click.FloatRange(0.05, 60),
     default=BLOCK_SECONDS,
     show_default=True,
-    help="Seconds until a block without transactions. Less ends waiting sooner, and leaves workers less time.",
+    help="Make an empty block after this many idle seconds. Less shortens waits, and also workers' deadlines.",
 )
 def command(
     base_path: Path | None, temporary: bool, chain: str, workers: bool, quiet: bool, block_time: float, serving: Serving
 ) -> None:
-    """Run a development chain: one node, blocks at once.
+    """Run a single-node development chain.
 
-    One author makes a block when a transaction arrives and every second otherwise (--block-time), and each block is
-    final at once. Nothing here is secret or secure: everybody knows the keys.
+    The node makes a block when a transaction arrives, and otherwise every second (--block-time). Blocks are final
+    immediately. The chain is not secure: its keys are publicly known.
 
     \b
-    solvent dev --tmp --workers              have a model trained on this machine, leave nothing behind
+    solvent dev --tmp --workers              run a temporary chain that can train models
     solvent dev --base-path DIR              keep the chain; the same command resumes it
     solvent purge-chain --base-path DIR      start over
 
@@ -100,7 +108,7 @@ def command(
 
 
 def start_workers(family: Family, folder: Path, rpc_port: int, log_format: str) -> None:
-    """Start one worker of each role. They work one after the other, so that each may have all cores."""
+    """Start one worker of each role. They work one after another, so each may use all cores."""
     shared = ["--threads", str(min(os.cpu_count() or 1, 256)), "--log-format", log_format]
     for role in WORKERS:
         family.start(role, *worker_arguments(folder, role, f"http://127.0.0.1:{rpc_port}"), *shared)
@@ -133,4 +141,4 @@ def run_development(
             run_node(node, start, family.stop_all)
         except (SolventError, OSError) as error:
             fail(str(error))
-        console.print("Stopped; everything final is on disk." if not temporary else "Stopped.")
+        console.print("Stopped; all finalized blocks are on disk." if not temporary else "Stopped.")

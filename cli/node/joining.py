@@ -1,4 +1,4 @@
-"""How a node takes part in a network, as options: one decorator, one value."""
+"""Options for joining a network: boot nodes and ports, combined with the validator, serving and sync options."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from solvent.p2p.interface import Limits
 
 @dataclass(frozen=True, slots=True)
 class Joining:
-    """The options as given: with which keys, what it serves, how it gets the chain, and where it meets others."""
+    """The parsed options of a network node."""
 
     validating: Validating
     serving: Serving
@@ -29,7 +29,7 @@ class Joining:
     connections_per_address: int
 
     def configure(self, folder: Path, genesis: dict[str, Any]) -> NetworkConfig:
-        """What a node is started with that keeps its data in ``folder``. Only full nodes index by themselves."""
+        """Build the configuration of a node with its data in ``folder``. Only full nodes index by default."""
         keys = self.validating.open_keys(folder)
         config = self.serving.configure(folder, genesis, index=keys is None)
         return NetworkConfig(
@@ -49,15 +49,30 @@ joining_options = gather(
     "joining",
     Joining,
     validating_options,
-    click.option("--bootnodes", multiple=True, metavar="ADDRESS", help="Where to enter the network; may be repeated."),
-    click.option("--port", default=30333, show_default=True, type=click.IntRange(0, 65535), help="For other nodes."),
-    click.option("--listen-addr", metavar="ADDRESS", help="For other nodes, as in /ip4/192.0.2.1/tcp/30333."),
+    click.option(
+        "--bootnodes",
+        multiple=True,
+        metavar="ADDRESS",
+        help="Connect to the boot node at this multiaddress. Repeatable.",
+    ),
+    click.option(
+        "--port",
+        default=30333,
+        show_default=True,
+        type=click.IntRange(0, 65535),
+        help="Listen for peers on this TCP port.",
+    ),
+    click.option(
+        "--listen-addr",
+        metavar="ADDRESS",
+        help="Listen for peers on this multiaddress, such as /ip4/192.0.2.1/tcp/30333. Overrides --port.",
+    ),
     click.option(
         "--connections-per-address",
         default=Limits().connections_per_address,
         show_default=True,
         type=click.IntRange(1),
-        help="Most nodes that may connect from one address; more for a network behind one, as in containers.",
+        help="Accept at most this many peers per IP address. Raise it for nodes behind one NAT, as in containers.",
     ),
     serving_options,
     syncing_options,

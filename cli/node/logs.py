@@ -1,4 +1,4 @@
-"""Where a node's log goes: to stderr, as lines for people or as JSON objects for programs."""
+"""Logging setup for a node: to stderr, as text or as JSON lines."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class JsonFormatter(logging.Formatter):
 
 
 def configure_logging(form: str, level: str = "warning") -> None:
-    """``form`` is text or json; ``level`` is that of Solvent's own loggers, libraries only warn."""
+    """Log to stderr in ``form`` (text or json). ``level`` applies to Solvent's loggers; libraries log warnings."""
     handler = logging.StreamHandler()
     if form == "json":
         formatter: logging.Formatter = JsonFormatter()

@@ -1,4 +1,4 @@
-"""``solvent node``: one node of a network with several validators."""
+"""``solvent node``: run a full node or a validator, or check that one can run."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ STATUS_SECONDS = 5.0
 
 
 class StatusLines:
-    """A line on the terminal now and then: how high the chain is, and how much of it is final. Mutable."""
+    """Prints the best and finalized heights, at most every `STATUS_SECONDS`. Mutable."""
 
     def __init__(self) -> None:
         self._next = 0.0
@@ -44,12 +44,26 @@ class StatusLines:
 
 _node_options = combine(
     click.option("--chain", help=CHAIN_HELP),
-    click.option("--dev", is_flag=True, help="The development chain, as with solvent dev: --chain dev, and --tmp."),
-    click.option("--base-path", type=click.Path(file_okay=False, path_type=Path), help="Data directory."),
-    click.option("--tmp", "temporary", is_flag=True, help="Use a data directory that is removed at the end."),
-    click.option("--name", help="What to call this node on the terminal."),
+    click.option(
+        "--dev",
+        is_flag=True,
+        help="Run a development chain, like solvent dev. Implies --tmp unless --base-path is given.",
+    ),
+    click.option(
+        "--base-path",
+        type=click.Path(file_okay=False, path_type=Path),
+        help="Use this data directory. Default: ~/.local/share/solvent/<chain id>.",
+    ),
+    click.option("--tmp", "temporary", is_flag=True, help="Use a temporary data directory, removed on exit."),
+    click.option("--name", help="Show this name in the startup summary."),
     joining_options,
-    click.option("--log-level", default="warning", type=click.Choice(["debug", "info", "warning"]), show_default=True),
+    click.option(
+        "--log-level",
+        default="warning",
+        type=click.Choice(["debug", "info", "warning"]),
+        show_default=True,
+        help="Log messages of this level and above.",
+    ),
 )
 
 
@@ -59,28 +73,28 @@ def command(
     chain: str | None, dev: bool, base_path: Path | None, temporary: bool, log_level: str, name: str | None,
     joining: Joining,
 ) -> None:  # fmt: skip
-    """Run one node of a network with several validators.
+    """Run a full node or a validator.
 
-    Without --validator it follows the chain, answers RPC and passes on what it hears. Never run two nodes on one
-    validator's key: they would contradict each other, and the stake is slashed.
+    Without --validator the node syncs the chain, serves RPC, and relays blocks and transactions. Never run two nodes
+    with the same session key: they would equivocate, and the stake would be slashed.
 
     \b
-    solvent node --chain genesis.json --bootnodes ADDRESS              follow a network
-    solvent node --chain genesis.json --bootnodes ADDRESS --validator  make and finalize its blocks
-    solvent node --chain genesis.json --bootnodes ADDRESS --sync warp  join a long chain in seconds
-    solvent node --chain genesis.json --bootnodes ADDRESS --holder @KEY  keep tasks' blobs for pay
-    solvent node --chain local --alice --tmp                           one of four validators to try things out
-    solvent node --dev                                                 a chain of one's own, blocks at once
-    solvent node check --chain genesis.json --bootnodes ADDRESS ...    whether all is ready for that
+    solvent node --chain genesis.json --bootnodes ADDRESS                run a full node
+    solvent node --chain genesis.json --bootnodes ADDRESS --validator    author and finalize blocks
+    solvent node --chain genesis.json --bootnodes ADDRESS --sync warp    warp sync to the finalized head
+    solvent node --chain genesis.json --bootnodes ADDRESS --holder @KEY  store tasks' blobs for pay
+    solvent node --chain local --alice --tmp                             run one of four test validators
+    solvent node --dev                                                   run a development chain
+    solvent node check --chain genesis.json --bootnodes ADDRESS ...      check the setup first
 
     Without --base-path the chain is kept in $XDG_DATA_HOME/solvent/<chain id> (~/.local/share/solvent/<chain id>).
     """
     if click.get_current_context().invoked_subcommand is not None:
         return
     if chain is None and not dev:
-        raise click.UsageError("say which network with --chain, or --dev for a development chain")
+        raise click.UsageError("specify the network with --chain, or --dev for a development chain")
     if dev and chain not in (None, "dev"):
-        raise click.UsageError("--dev is the development chain; leave out --chain")
+        raise click.UsageError("--dev cannot be combined with another --chain")
     chosen, known, serving = chain or "dev", joining.validating.known, joining.serving
     genesis = load_chain(chosen)
     if has_one_author(genesis):
@@ -96,26 +110,25 @@ def command(
             _run(joining.configure(folder, genesis), name or known or folder.name)
         except (SolventError, OSError) as error:
             fail(str(error))
-    say("Stopped; everything final is on disk." if not temporary else "Stopped.")
+    say("Stopped; all finalized blocks are on disk." if not temporary else "Stopped.")
 
 
 @command.command()
 @_node_options
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def check(chain: str | None, base_path: Path | None, joining: Joining, as_json: bool, **_: Any) -> None:
-    """Whether a node could do its work here: its keys, disk and ports, whether it finds peers, whether they reach it,
-    and whether the clock is right.
+    """Check that a node can run here: keys, disk, ports, peers and clock.
 
-    It takes what `solvent node` takes, changes nothing, and takes some seconds. The node may run meanwhile. Exit code 1
-    where something is wrong.
+    Takes the same options as `solvent node`. The check lasts a few seconds, changes nothing, and works while the node
+    runs. Exits with 1 if it finds a problem.
     """
     from solvent.cli.node.readiness import check_node
 
     if chain is None:
-        raise click.UsageError("say which network with --chain")
+        raise click.UsageError("specify the network with --chain")
     genesis = load_chain(chain)
     if has_one_author(genesis):
-        raise click.UsageError("a development chain has no network: nothing has to be ready for it")
+        raise click.UsageError("a development chain has no network, so there is nothing to check")
     folder = base_path or default_base_path(str(genesis["id"]))
     tell(check_node(joining, genesis, folder), "solvent node", as_json)
 
@@ -133,16 +146,16 @@ def _run(config: NetworkConfig, name: str) -> None:
         for signer in config.keys.signers if config.keys else ():
             say(f"Key      {to_ss58(signer.public)}")
         if config.keys is not None and not config.keys.signers:
-            say("Key      none yet: make and announce one with solvent validator rotate-key")
+            say("Key      none yet: generate and register one with solvent validator rotate-key")
         say(f"RPC      http://{config.node.rpc_host}:{node.rpc_port}")
         for address in node.host.addresses():
             say(f"Network  {address}")
         say(f"Data     {config.node.base_path}")
-        say(f"Rules    {describe_rules(node.ledger, node.rules_heard() or None)}")
+        say(f"Runtime  {describe_rules(node.ledger, node.rules_heard() or None)}")
         say(f"Block    {node.ledger.head_number}, of which {node.ledger.finalized_number} are final\n")
         if node.chain.is_quiet and config.keys and config.keys.signers:
-            say("Listening for some slots, once there are peers, whether another machine signs with the same key.")
+            say("Before signing, listening to peers for a few slots in case another machine uses the same key.")
         if node.chain.is_warping:
-            say("Warping: no blocks are executed until the state of a final one is here.")
+            say("Warp sync: no blocks are executed until a finalized state is downloaded.")
 
     run_node(node, welcome)

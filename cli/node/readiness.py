@@ -1,4 +1,4 @@
-"""Whether a node with these options could do its work here: keys, disk, ports, peers and clock."""
+"""The checks of ``solvent node check``: keys, disk, ports, peers and clock."""
 
 from __future__ import annotations
 
@@ -26,11 +26,11 @@ from solvent.runtime.genesis import build_genesis
 from solvent.runtime.pallets import session, system
 
 LEAST_DISK = 5 * 2**30
-"""What a node's chain and index may take in their first months, besides the blobs."""
+"""Bytes that a node's chain and index may need in their first months, excluding blobs."""
 
 
 def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Iterator[Check]:
-    """Look at all that a node with these options needs. Nothing is written, and a node that runs is left alone."""
+    """Check everything that a node with these options needs. Writes nothing, and does not disturb a running node."""
     state = build_genesis(genesis)
     hash_ = header_hash(genesis_header(merkle.update(lambda path: None, state.changes()).root))
     slots = SlotClock(system.parameters(state).block.slot_milliseconds)
@@ -47,12 +47,12 @@ def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Itera
         return
     if heard.is_taken and running is None:
         port = parse_address(listen).port
-        yield Check("port", f"another program listens at port {port}", "stop it, or choose another with --port")
+        yield Check("port", f"port {port} is in use by another program", "stop it, or choose another with --port")
     yield from judge(heard, parse_address(listen).port, bool(joining.bootnodes))
 
 
 def _find_running(port: int, genesis: bytes) -> Client | None:
-    """A line to the node of this chain that runs here, if one does."""
+    """Return a client for the local node of this chain, if one is running."""
     client = Client(f"http://127.0.0.1:{port}", timeout=5.0, patience=0.0)
     with suppress(ClientError):
         if client.block_hash(0) == genesis:
@@ -67,69 +67,69 @@ def _check_keys(joining: Joining, folder: Path, running: Client | None) -> Check
     try:
         keys = joining.validating.open_keys(folder)
     except SolventError as error:
-        return refused("keys", error, "name the file with their password by --password-file")
+        return refused("keys", error, "pass the password file with --password-file")
     signers = keys.signers if keys else []
     if not signers:
-        advice = "start the node, and `solvent validator rotate-key --from ACCOUNT` makes and announces one"
+        advice = "start the node, then run `solvent validator rotate-key --from ACCOUNT`"
         return Check("keys", f"no session key in {folder / 'keystore'}", advice)
     names = ", ".join(to_ss58(one.public) for one in signers)
     if running is None:
         return Check("keys", f"{names} can be opened")
     office = {member.key for member in running.read(session.MEMBERS)}
     if office.isdisjoint(one.public for one in signers):
-        return Check("keys", f"{names} is not in office", "`solvent validator status ACCOUNT` says since when, and why")
-    return Check("keys", f"{names}: in office")
+        return Check("keys", f"{names} is not in the active validator set", "see `solvent validator status ACCOUNT`")
+    return Check("keys", f"{names} is in the active validator set")
 
 
 def _check_disk(folder: Path, blobs: int) -> Check:
     there = find_disk(folder)
     if not os.access(there, os.W_OK | os.X_OK):
-        return Check("disk", f"{there} cannot be written to", "make it this user's, or choose another with --base-path")
+        return Check("disk", f"{there} is not writable", "fix its permissions, or choose another with --base-path")
     free, used = shutil.disk_usage(there).free, size_of(folder / "blobs")
     needed, gib = LEAST_DISK + max(blobs - used, 0), 2**30
-    found = f"{free / gib:,.0f} GiB are free at {there}, and the node may take {needed / gib:,.0f}"
+    found = f"{free / gib:,.0f} GiB are free at {there}, and the node may use {needed / gib:,.0f} GiB"
     if free >= needed:
         return Check("disk", found)
     if free > LEAST_DISK + gib:
-        return Check(
-            "disk", found, f"--blob-capacity {(free + used - LEAST_DISK) // gib}GiB keeps fewer blobs for others"
-        )
-    return Check("disk", found, "make room, or choose another disk with --base-path")
+        return Check("disk", found, f"limit blob storage with --blob-capacity {(free + used - LEAST_DISK) // gib}GiB")
+    return Check("disk", found, "free some space, or choose another disk with --base-path")
 
 
 def _check_rpc(joining: Joining, running: Client | None) -> Check:
     port = joining.serving.rpc_port
     if running is not None:
-        return Check("rpc", f"a node of this chain runs and answers at {running.url}")
+        return Check("rpc", f"a node of this chain is running at {running.url}")
     with socket.socket() as trial:
         trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         try:
             trial.bind(("0.0.0.0" if joining.serving.rpc_external else "127.0.0.1", port))
         except OSError as error:
-            return Check("rpc", f"port {port} cannot be had ({error.strerror})", "choose another with --rpc-port")
+            return Check("rpc", f"cannot bind port {port} ({error.strerror})", "choose another with --rpc-port")
     return Check("rpc", f"port {port} is free")
 
 
 def judge(heard: Heard, port: int, has_bootnodes: bool) -> Iterator[Check]:
-    """What a visit to the network says about peers, clock and port."""
+    """Turn the result of a test connection to the network into checks of peers, clock and port."""
     if heard.foreign:
         found = f"{', '.join(sorted(heard.foreign))} of --bootnodes is on another chain"
-        yield Check("chain", found, "give --chain the genesis file of that network, or name other boot nodes")
+        yield Check("chain", found, "pass that network's genesis file to --chain, or use other boot nodes")
         if not heard.blocks:
             return
     if not heard.peers:
-        advice = "are they right, and is anything in the way?" if has_bootnodes else "name some node with --bootnodes"
+        advice = (
+            "check the --bootnodes addresses and the firewall" if has_bootnodes else "specify a node with --bootnodes"
+        )
         yield Check("peers", "no node of this network answers", advice)
         return
     yield Check("peers", f"{heard.peers} answered")
     if heard.blocks:
         found, _, advice = heard.clock.partition(": ")
-        yield Check("clock", found or "as those of its peers", advice)
+        yield Check("clock", found or "in sync with its peers", advice)
     else:
-        yield Check("clock", "no peer announced a block, by which to judge it", is_known=False)
+        yield Check("clock", "no peer announced a block to compare it with", is_known=False)
     if True in heard.reached:
-        yield Check("port", f"others can reach port {port}")
+        yield Check("port", f"peers can reach port {port}")
     elif heard.reached:
-        yield Check("port", f"others cannot reach port {port}", "open it in the firewall, and forward it in the router")
+        yield Check("port", f"peers cannot reach port {port}", "open it in the firewall, and forward it in the router")
     else:
-        yield Check("port", f"no peer could say whether it reaches port {port}", is_known=False)
+        yield Check("port", f"no peer could test whether port {port} is reachable", is_known=False)

@@ -1,4 +1,4 @@
-"""What a node serves and keeps for others, as options of the commands that run one: one decorator, one value."""
+"""Options for what a node serves: RPC, metrics, the index and blob storage."""
 
 from __future__ import annotations
 
@@ -23,8 +23,11 @@ MIB = 1024 * 1024
 
 @dataclass(frozen=True, slots=True)
 class Serving:
-    """The options as given. ``index`` is None where the kind of node decides, ``prometheus_port`` where none is
-    served; ``holder`` is the secret of an account."""
+    """The parsed serving options.
+
+    ``index`` is None for the node type's default. ``prometheus_port`` is None if metrics are off. ``holder`` is a
+    secret URI.
+    """
 
     rpc_port: int
     rpc_external: bool
@@ -40,7 +43,7 @@ class Serving:
     log_format: str
 
     def configure(self, folder: Path, genesis: dict[str, Any], index: bool) -> NodeConfig:
-        """What a node is started with that keeps its data in ``folder``, and an ``index`` unless told otherwise."""
+        """Build the configuration of a node with its data in ``folder``. ``index`` is the default of ``--index``."""
         return NodeConfig(
             folder,
             genesis=genesis,
@@ -71,19 +74,31 @@ def _split(_: click.Context, __: click.Parameter, value: str | None) -> tuple[st
 
 
 _OPTIONS = combine(
-    click.option("--rpc-port", default=9944, show_default=True, type=click.IntRange(0, 65535), help="0 takes any."),
-    click.option("--rpc-external", is_flag=True, help="Serve RPC on all interfaces, not only on this machine."),
     click.option(
-        "--blob-capacity", default="20GiB", show_default=True, type=SizeType(), help="Most disk space for blobs."
+        "--rpc-port",
+        default=9944,
+        show_default=True,
+        type=click.IntRange(0, 65535),
+        help="Serve RPC and the explorer on this port; 0 picks a free one.",
+    ),
+    click.option("--rpc-external", is_flag=True, help="Serve RPC on all interfaces, not only on localhost."),
+    click.option(
+        "--blob-capacity",
+        default="20GiB",
+        show_default=True,
+        type=SizeType(),
+        help="Use at most this much disk space for blobs.",
     ),
     click.option(
         "--holder",
         metavar="SECRET",
-        help=f"Account that keeps tasks' blobs for others, and earns by it: {SURI_HELP}.",
+        help=f"Earn as a holder (storage provider) of tasks' blobs, with this account's secret: {SURI_HELP}.",
     ),
-    click.option("--holder-bond", default="1000", show_default=True, type=AMOUNT, help="Tokens to stake as a holder."),
     click.option(
-        "--index/--no-index", default=None, help="Keep an index for the explorer: the default but for validators."
+        "--holder-bond", default="1000", show_default=True, type=AMOUNT, help="Bond this many SOLV as a holder."
+    ),
+    click.option(
+        "--index/--no-index", default=None, help="Keep an index for the explorer. Default: on, except for validators."
     ),
     click.option(
         "--rpc-methods",
@@ -91,50 +106,71 @@ _OPTIONS = combine(
         type=click.Choice(["auto", "safe", "unsafe"]),
         default="auto",
         show_default=True,
-        help="Serve unsafe methods: auto does unless --rpc-external.",
+        help="Choose whether to serve unsafe RPC methods; auto serves them unless --rpc-external is set.",
     ),
     click.option(
         "--rpc-cors",
         "cors",
         callback=_split,
         metavar="ORIGINS",
-        help="Web pages that may ask, by comma, or all; pages of this machine always may.",
+        help="Allow these browser origins (comma-separated, or `all`). Localhost is always allowed.",
     ),
-    click.option("--rpc-max-connections", default=DEFAULTS.connections, show_default=True, type=click.IntRange(1)),
+    click.option(
+        "--rpc-max-connections",
+        default=DEFAULTS.connections,
+        show_default=True,
+        type=click.IntRange(1),
+        help="Accept at most this many RPC connections.",
+    ),
     click.option(
         "--rpc-max-subscriptions-per-connection",
         default=DEFAULTS.subscriptions,
         show_default=True,
         type=click.IntRange(0),
+        help="Allow at most this many subscriptions per connection.",
     ),
     click.option(
         "--rpc-max-request-size",
         default=DEFAULTS.message_bytes // MIB,
         show_default=True,
         type=click.IntRange(1, 64),
-        help="In MiB.",
+        help="Limit a request to this many MiB.",
     ),
     click.option(
-        "--rpc-max-batch", default=DEFAULTS.batch, show_default=True, type=click.IntRange(1), help="Calls in a message."
+        "--rpc-max-batch",
+        default=DEFAULTS.batch,
+        show_default=True,
+        type=click.IntRange(1),
+        help="Limit a batch to this many calls.",
     ),
     click.option(
         "--rpc-max-held",
         default=DEFAULTS.held_bytes // MIB,
         show_default=True,
         type=click.IntRange(1),
-        help="MiB of requests and answers that all connections together may make the node hold.",
+        help="Buffer at most this many MiB of requests and responses, over all connections.",
     ),
-    click.option("--rpc-rate-limit", type=click.IntRange(1), help="Calls a minute from one address; no limit without."),
+    click.option(
+        "--rpc-rate-limit",
+        type=click.IntRange(1),
+        help="Limit each IP address to this many calls per minute. Default: no limit.",
+    ),
     click.option(
         "--prometheus-port",
         default=9615,
         show_default=True,
         type=click.IntRange(0, 65535),
-        help="Metrics are at /metrics of it; 0 takes any.",
+        help="Serve Prometheus metrics at /metrics on this port; 0 picks a free one.",
     ),
     click.option("--prometheus-external", is_flag=True, help="Serve metrics on all interfaces."),
-    click.option("--no-prometheus", is_flag=True, help="Serve no metrics."),
-    click.option("--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True),
+    click.option("--no-prometheus", is_flag=True, help="Do not serve metrics."),
+    click.option(
+        "--log-format",
+        type=click.Choice(["text", "json"]),
+        default="text",
+        show_default=True,
+        help="Write logs as text or as JSON lines.",
+    ),
 )
 
 

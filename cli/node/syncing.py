@@ -1,4 +1,4 @@
-"""How a node gets the chain and how much of it it keeps, as options: one decorator, one value."""
+"""Options for a node's sync mode and pruning."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ class Window(click.ParamType[int | str]):
         if value == ARCHIVE or (isinstance(value, int) and value >= LEAST_WINDOW):
             return value  # type: ignore[no-any-return]
         if not str(value).isdecimal() or int(value) < LEAST_WINDOW:
-            self.fail(f"{value!r} is neither {ARCHIVE} nor a number of blocks from {LEAST_WINDOW} on", param, ctx)
+            self.fail(f"{value!r} is neither {ARCHIVE} nor a number of blocks of at least {LEAST_WINDOW}", param, ctx)
         return int(value)
 
 
@@ -46,21 +46,30 @@ def syncing_options(function: Callable[..., Any]) -> Callable[..., Any]:
         type=click.Choice(["full", "warp"]),
         default="full",
         show_default=True,
-        help="Execute every block, or begin with the state of a final one and check only who voted.",
+        help="Choose the sync mode: full executes every block; warp verifies only finality proofs, then "
+        "downloads a finalized state.",
     )
-    @click.option("--checkpoint", type=BLOCK_HASH, help="A recent block that you trust, where a warp needs one.")
+    @click.option("--checkpoint", type=BLOCK_HASH, help="With --sync warp: start from this recent trusted block.")
     @click.option(
-        "--state-pruning", type=Window(), default=4096, show_default=True, help="Past blocks whose state is kept."
+        "--state-pruning",
+        type=Window(),
+        default=4096,
+        show_default=True,
+        help="Keep the state of this many past blocks, or of all (archive).",
     )
     @click.option(
-        "--blocks-pruning", type=Window(), default=ARCHIVE, show_default=True, help="Final blocks that are kept."
+        "--blocks-pruning",
+        type=Window(),
+        default=ARCHIVE,
+        show_default=True,
+        help="Keep this many finalized blocks, or all (archive).",
     )
     @wraps(function)
     def command(
         sync: str, checkpoint: bytes | None, state_pruning: int | str, blocks_pruning: int | str, **others: Any
     ) -> Any:
         if checkpoint is not None and sync != "warp":
-            raise click.UsageError("--checkpoint is for --sync warp; a full sync checks every block by itself")
+            raise click.UsageError("--checkpoint requires --sync warp; a full sync verifies every block itself")
         state, blocks = (None if window == ARCHIVE else int(window) for window in (state_pruning, blocks_pruning))
         return function(syncing=Syncing(sync == "warp", checkpoint, state, blocks), **others)
 

@@ -1,4 +1,4 @@
-"""``solvent testnet``: a network of one's own: keys, genesis and commands for each node, and all of them at once."""
+"""``solvent testnet``: generate a test network's keys, genesis file and node commands, and run it locally."""
 
 from __future__ import annotations
 
@@ -109,9 +109,9 @@ def read_network(folder: Path) -> list[Member]:
         commands = [shlex.split(line)[2:] for line in lines if line.startswith("solvent node ")]
         members = [_read_member(folder, dict(pairwise(one))) for one in commands]
     except (OSError, ValueError, KeyError, IndexError) as error:
-        raise NoNetwork(f"{folder} holds no network that can be started again: {error!r}") from None
+        raise NoNetwork(f"{folder} holds no network that can be resumed: {error!r}") from None
     if not members or not (folder / "genesis.json").is_file():
-        raise NoNetwork(f"{folder} holds no network that can be started again")
+        raise NoNetwork(f"{folder} holds no network that can be resumed")
     return members
 
 
@@ -171,18 +171,33 @@ def arguments_of(folder: Path, member: Member, members: list[Member]) -> list[st
 @click.option(
     "--out",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Folder to write to. With --run, a network that is there goes on.",
+    help="Write the network to this folder. With --run, resume a network that is already there.",
 )
 @click.option("--run", "start", is_flag=True, help="Run all nodes on this machine until Ctrl-C.")
 @click.option(
     "--keystore-password-file",
     type=click.Path(exists=True, dir_okay=False, path_type=Path),
-    help="File with the password for all keys; else each validator gets one of its own, written into its folder.",
+    help="Encrypt all keys with the password in this file. Default: a random one per validator, saved in its folder.",
 )
-@click.option("--workers", is_flag=True, help="With --run: a solver, a verifier and a whistleblower as well.")
-@click.option("--port", default=30333, show_default=True, help="Of the full node; validators have the next ones.")
-@click.option("--rpc-port", default=9944, show_default=True, help="Of the full node; validators have the next ones.")
-@click.option("--prometheus-port", default=9615, show_default=True, help="The same for metrics.")
+@click.option("--workers", is_flag=True, help="With --run: also run a solver, a verifier and a whistleblower.")
+@click.option(
+    "--port",
+    default=30333,
+    show_default=True,
+    help="Use this peer-to-peer port for the full node, and the next ones for validators.",
+)
+@click.option(
+    "--rpc-port",
+    default=9944,
+    show_default=True,
+    help="Use this RPC port for the full node, and the next ones for validators.",
+)
+@click.option(
+    "--prometheus-port",
+    default=9615,
+    show_default=True,
+    help="Use this metrics port for the full node, and the next ones for validators.",
+)
 def command(
     validators: int | None,
     out: Path | None,
@@ -191,26 +206,24 @@ def command(
     workers: bool,
     **first: int,
 ) -> None:
-    """Make a network of VALIDATORS validators and one full node: keys, genesis, and the command for each node.
+    """Create a test network of VALIDATORS validators and one full node.
 
-    Development accounts such as //Alice have tokens on it, which are worth nothing. With --run it runs at once; with
-    --run and without --out it leaves nothing behind.
+    Writes keys, a genesis file and each node's command. Development accounts such as //Alice are funded with test
+    tokens. --run also starts the network; without --out it is deleted on exit.
 
     \b
-    solvent testnet 4 --run              a network for as long as the command runs
-    solvent testnet 4 --out net --run    one that stays: the same command goes on with it
+    solvent testnet 4 --run              run a temporary network
+    solvent testnet 4 --out net --run    keep it; the same command resumes it
     """
     if out is None and not start:
-        raise click.UsageError(
-            "say where to write with --out DIR, or add --run for a network that leaves nothing behind"
-        )
+        raise click.UsageError("specify a folder with --out DIR, or add --run for a temporary network")
     if workers and not start:
-        raise click.UsageError("--workers starts processes: add --run")
+        raise click.UsageError("--workers requires --run")
     if workers:
         require_workers()
     is_there = out is not None and out.exists() and any(out.iterdir())
     if validators is None and not is_there:
-        raise click.UsageError("say how many validators, as in: solvent testnet 4 --run")
+        raise click.UsageError("specify how many validators, as in: solvent testnet 4 --run")
     if is_there and not start:
         made = f", or add --run to start {out} again" if out and (out / "commands.sh").exists() else ""
         fail(f"{out} is not empty; choose a new folder{made}")
@@ -220,7 +233,7 @@ def command(
             if is_there:
                 members = _take_up(folder, validators)
             else:
-                say(f"Making keys for {validators} validators ...")
+                say(f"Generating keys for {validators} validators ...")
                 order = [*range(1, (validators or 0) + 1), 0]
                 ports = [(first["port"] + number, first["rpc_port"] + number) for number in order]
                 metrics_ports = [first["prometheus_port"] + number for number in order]
@@ -234,17 +247,17 @@ def command(
 
 
 def _take_up(folder: Path, validators: int | None) -> list[Member]:
-    """The network that is in a folder, if it is the one that is meant. Its nodes keep their ports."""
+    """Load the network in a folder, checking its number of validators. Its nodes keep their ports."""
     members = read_network(folder)
     count = sum(member.is_validator for member in members)
     if validators not in (None, count):
         raise NoNetwork(f"{folder} holds a network of {count} validators, not of {validators}: choose a new folder")
-    say(f"Going on with the network in {folder}, of {count} validators.")
+    say(f"Resuming the network in {folder}, with {count} validators.")
     return members
 
 
 def run_network(folder: Path, members: list[Member], workers: bool) -> None:
-    """Run all members as processes and tell how they do, until Ctrl-C or until one of them ends."""
+    """Run all members as processes and print their status, until Ctrl-C or until one exits."""
     previous = signal.signal(signal.SIGTERM, interrupt)
     clients = {member.name: Client(member.url, patience=0.0) for member in members}
     try:
@@ -271,13 +284,13 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
 
 
 def _welcome(full: Member, workers: bool) -> None:
-    """What somebody who just started a network may do with it."""
+    """Print example commands for the network that has just started."""
     say(f"RPC      {full.url} (full node; validators have the ports after it)")
     say(f"Try      solvent tx transfer --from //Alice --to //Bob 5 --url {full.url}")
     if workers:
-        say(f"Workers  {', '.join(f'{role} as {suri}' for role, suri in WORKERS.items())}, each at another node")
+        say(f"Workers  {', '.join(f'{role} as {suri}' for role, suri in WORKERS.items())}, each on a different node")
     else:
-        say(f"Earn     solvent worker check solver --url {full.url}, which says what comes next")
+        say(f"Earn     solvent worker check solver --url {full.url}")
         say(f"Audit    solvent worker verifier --suri //Verifier --url {full.url}")
     say(f"Submit   solvent task submit {shlex.quote(str(EXAMPLE.resolve()))} --suri //Submitter --url {full.url}")
     say("Ctrl-C stops everything.\n")
@@ -286,7 +299,7 @@ def _welcome(full: Member, workers: bool) -> None:
 def _fail_if_any_died(family: Family) -> None:
     for child in family.dead():
         family.stop_all()
-        fail(f"{child.name} ended by itself:\n{child.tail()}")
+        fail(f"{child.name} exited unexpectedly:\n{child.tail()}")
 
 
 def _wait_until_all_answer(clients: dict[str, Client], family: Family) -> None:
@@ -305,10 +318,10 @@ def _wait_until_all_answer(clients: dict[str, Client], family: Family) -> None:
 
 
 def _require_own(clients: dict[str, Client], members: list[Member]) -> None:
-    """End where another network has the ports: its nodes answer, too."""
+    """Exit if another network's nodes answer on the members' ports."""
     for member in members:
         if clients[member.name].call("system_localPeerId") != member.peer:
-            fail(f"another node answers at {member.url}: stop it, or write this network anew with another --rpc-port")
+            fail(f"another node answers at {member.url}: stop it, or create this network again with another --rpc-port")
 
 
 def describe(clients: dict[str, Client]) -> str:
@@ -324,5 +337,5 @@ def describe(clients: dict[str, Client]) -> str:
     best, final = max(best for best, _ in heights.values()), max(final for _, final in heights.values())
     late = [f"{name} at #{own} (final #{done})" for name, (own, done) in heights.items() if best - own > 2]
     silent = [f"{name} does not answer" for name in clients if name not in heights]
-    together = [] if late or silent else ["all nodes together"]
+    together = [] if late or silent else ["all nodes in sync"]
     return "; ".join([f"best #{best}, final #{final}", *late, *silent, *together])

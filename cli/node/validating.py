@@ -1,4 +1,4 @@
-"""With which keys a node makes blocks and votes, as options: one decorator, one value."""
+"""Options for a validator's session keys."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from solvent.node.session_keys import SessionKeys, open_session_keys
 
 @dataclass(frozen=True, slots=True)
 class Validating:
-    """The options as given. ``known`` is a validator whose keys everybody has, on networks to try things out."""
+    """The parsed validator options. ``known`` names a test validator with public keys, such as Alice."""
 
     validator: bool
     session_key: str | None
@@ -52,15 +52,19 @@ def _known_options(function: Callable[..., Any]) -> Callable[..., Any]:
     def command(**given: Any) -> Any:
         chosen = [name for name in KNOWN_VALIDATORS if given.pop(name.lower())]
         if len(chosen) > 1:
-            raise click.UsageError(f"a node is one validator, not {' and '.join(chosen)}: start one for each")
+            raise click.UsageError(
+                f"a node can be only one validator, not {' and '.join(chosen)}: start one node for each"
+            )
         return function(known=chosen[0] if chosen else None, **given)
 
-    texts = {
-        "Alice": "Be this validator of --chain local or testnet; everybody knows its key.",
-        "Eve": "The same; on --chain local it first has to bond and stand for election.",
-    }
+    late = " On --chain local, bond and start its candidacy first."
     flags = [
-        click.option(f"--{name.lower()}", flag_value=name, help=texts.get(name, "The same."))
+        click.option(
+            f"--{name.lower()}",
+            flag_value=name,
+            help=f"Validate --chain local or testnet with {name}'s publicly known key."
+            + (late if name in ("Eve", "Ferdie") else ""),
+        )
         for name in KNOWN_VALIDATORS
     ]
     return combine(*flags)(command)
@@ -69,19 +73,21 @@ def _known_options(function: Callable[..., Any]) -> Callable[..., Any]:
 validating_options = gather(
     "validating",
     Validating,
-    click.option("--validator", is_flag=True, help="Make blocks and vote, with the keys in <base path>/keystore."),
-    click.option("--session-key", help="Address of the one to use; else each while it is in office."),
+    click.option(
+        "--validator", is_flag=True, help="Author and finalize blocks, with the session keys in <base path>/keystore."
+    ),
+    click.option("--session-key", help="Use only the session key with this address. Default: whichever key is active."),
     click.option(
         "--password-file",
         type=click.Path(exists=True, dir_okay=False, path_type=Path),
         envvar=PASSWORD_VARIABLE,
-        help="File with the key's password; asked for when missing.",
+        help="Read the session key's password from this file. Default: prompt.",
     ),
     click.option(
         "--quiet-slots",
         type=click.IntRange(0),
-        help="Listen for so many slots before signing, and do not sign if another machine uses the key. By default "
-        f"{QUIET_SLOTS} where this data directory has signed nothing yet.",
+        help="Listen for this many slots before signing, and do not sign if another machine uses the key. Default: "
+        f"{QUIET_SLOTS} if this data directory has signed nothing yet.",
     ),
     _known_options,
 )

@@ -1,4 +1,4 @@
-"""What ``--workers`` starts beside a node of one's own: a solver, a verifier and a whistleblower."""
+"""The solver, verifier and whistleblower that ``--workers`` starts next to a local node."""
 
 from __future__ import annotations
 
@@ -13,9 +13,9 @@ WORKERS = {"solver": "//Solver", "verifier": "//Verifier", "whistleblower": "//W
 
 
 def require_workers() -> None:
-    """End with what to install where workers cannot run."""
+    """Exit with installation advice if the ML dependencies are missing."""
     if find_spec("numpy") is None:
-        fail("workers need the machine-learning part of Solvent: run `pip install '.[ml]'` in a clone of it")
+        fail("workers need Solvent's ML dependencies: run `pip install '.[ml]'` in a clone")
 
 
 def worker_arguments(folder: Path, role: str, url: str) -> list[str]:

@@ -1,1 +1,1 @@
-"""``solvent worker``: running one of the three roles, and what it earned."""
+"""``solvent worker``: run a solver, verifier or whistleblower, and report its status and earnings."""

@@ -13,10 +13,10 @@ from solvent.cli.checks import tell
 
 
 class SolverFirst(click.Group):
-    """A group in which the solver is meant where no role is named."""
+    """A command group whose default subcommand is ``solver``."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Put the role in its place."""
+        """Insert ``solver`` if no role is given."""
         is_named = bool(args) and (args[0] in self.commands or args[0] == "--help")
         return super().parse_args(ctx, args if is_named else ["solver", *args])
 
@@ -26,11 +26,11 @@ def build_check(roles: Iterable[click.Command], work_dir: Callable[[], Path]) ->
 
     @click.group(cls=SolverFirst)
     def check() -> None:
-        """Whether a worker could earn here: its key and money, the price it asks, the node, the clock, disk and memory,
-        and whether this machine computes the right bits fast enough.
+        """Check that a worker can earn here, before it pays anything.
 
-        It takes what the worker itself takes, as in `solvent worker check verifier --config verifier.toml`. Nothing is
-        paid and nothing is changed. Exit code 1 where something is wrong.
+        Checks the key, balance, price, node, clock, disk and memory, and that the kernels are bit-exact and fast
+        enough. Takes the worker's own options, as in `solvent worker check verifier --config verifier.toml`; the
+        default role is solver. Changes nothing. Exits with 1 if it finds a problem.
         """
 
     for role in roles:
@@ -51,4 +51,4 @@ def _check_of(role: click.Command, work_dir: Callable[[], Path]) -> click.Comman
     for one in params:
         one.required = False
     as_json = click.Option(["--json", "as_json"], is_flag=True, help="Print JSON.")
-    return click.Command(role.name, callback=look, params=[*params, as_json], help=f"Whether a {role.name} could earn.")
+    return click.Command(role.name, callback=look, params=[*params, as_json], help=f"Check a {role.name}'s setup.")

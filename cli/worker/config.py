@@ -1,11 +1,11 @@
-"""A worker's options from a TOML file: the same names as on the command line, which has the last word.
+"""Read a worker's options from a TOML file. Keys are the options' names; the command line overrides the file.
 
 ::
 
     url = "http://127.0.0.1:9944"
     suri = "@/etc/solvent/solver.key"
     max-memory = "12GiB"
-    metric-port = 9616   # Error: worker.toml: metric-port is no option ...; did you mean metrics-port?
+    metric-port = 9616   # Error: worker.toml: metric-port is not an option ...; did you mean metrics-port?
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ def read_config(ctx: click.Context, _: click.Parameter, path: Path | None) -> Pa
     for key, value in found.items():
         if key not in options:
             raise click.UsageError(
-                f"{path}: {key} is no option of solvent worker {ctx.command.name}{_advice(key, options)}"
+                f"{path}: {key} is not an option of solvent worker {ctx.command.name}{_advice(key, options)}"
             )
         ctx.default_map[str(options[key].name)] = _convert(ctx, path, key, options[key], value)
     return path
@@ -46,7 +46,7 @@ def long_name(option: click.Parameter) -> str:
 
 def _advice(key: str, options: dict[str, click.Parameter]) -> str:
     near = difflib.get_close_matches(key.replace("_", "-").lower(), options, n=1)
-    return f"; did you mean {near[0]}?" if near else f"; there are {', '.join(sorted(options))}"
+    return f"; did you mean {near[0]}?" if near else f"; valid options are {', '.join(sorted(options))}"
 
 
 def _convert(ctx: click.Context, path: Path, key: str, option: click.Parameter, value: Any) -> Any:
@@ -57,7 +57,9 @@ def _convert(ctx: click.Context, path: Path, key: str, option: click.Parameter, 
         _cast(ctx, path, key, option, given)
         return given
     if isinstance(option, click.Option) and option.is_flag != isinstance(value, bool):
-        raise click.UsageError(f"{path}: {key} is {'true or false' if option.is_flag else 'no switch'}, not {value!r}")
+        raise click.UsageError(
+            f"{path}: {key} must be {'true or false' if option.is_flag else 'a number or a string'}, not {value!r}"
+        )
     plain = _require_plain(path, key, value)
     _cast(ctx, path, key, option, plain)
     return plain

@@ -1,4 +1,4 @@
-"""What a worker earned: by task and by role, less fees and penalties, as the node's index tells of its account."""
+"""``solvent worker earnings``: an account's earnings by task and role, net of fees and penalties, from the index."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from datetime import datetime
 from typing import Any
 
-from solvent.cli.output import format_amount, print_table, say
+from solvent.cli.output import print_table, say, show_amount
 from solvent.client import Client
 from solvent.rpc.index.earnings import STORAGE
 from solvent.runtime.crypto import to_ss58
@@ -87,9 +87,9 @@ class Earnings:
                 one.date,
                 task,
                 ", ".join(sorted(one.earned)),
-                format_amount(one.earned.total()),
-                format_amount(one.penalties),
-                format_amount(one.earned.total() - one.penalties),
+                show_amount(one.earned.total()),
+                show_amount(one.penalties),
+                show_amount(one.earned.total() - one.penalties),
             ]
             for task, one in self._newest_first()
         ]
@@ -158,12 +158,14 @@ def _task(report: Earnings, task: str, at: tuple[int, int]) -> TaskEarnings:
 def print_earnings(report: Earnings) -> None:
     """Tables for people."""
     if report.tasks:
-        print_table("Tasks, the newest first", ["last paid", "task", "as", ">earned", ">lost", ">kept"], report.rows())
+        print_table(
+            "Tasks, newest first", ["last paid", "task", "role", ">earned", ">penalties", ">net"], report.rows()
+        )
         say("")
     else:
         say("No task has paid or cost this account anything yet.\n")
-    rows = [[f"earned as {role}", format_amount(amount)] for role, amount in sorted(report.roles.items())]
-    rows += [[f"fees of {call}", format_amount(-amount)] for call, amount in sorted(report.fees.items())]
-    rows += [["penalties", format_amount(-report.penalties)], ["net", format_amount(report.net)]]
-    say(f"In all, of {to_ss58(report.account)}:")
+    rows = [[f"earned as {role}", show_amount(amount)] for role, amount in sorted(report.roles.items())]
+    rows += [[f"fees of {call}", show_amount(-amount)] for call, amount in sorted(report.fees.items())]
+    rows += [["penalties", show_amount(-report.penalties)], ["net", show_amount(report.net)]]
+    say(f"Total for {to_ss58(report.account)}:")
     print_table("", ["", ">amount"], rows)

@@ -1,10 +1,10 @@
-"""The way out for a worker: no more tasks, then the bond, and what remains until then."""
+"""``solvent worker leave``: stop taking tasks, unbond, and withdraw the bond."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator
 
-from solvent.cli.output import format_amount
+from solvent.cli.output import show_amount
 from solvent.cli.worker.status import free_at, read_standings
 from solvent.client import Client
 from solvent.runtime.codec import Record
@@ -18,26 +18,31 @@ class LeavingFailed(SolventError):
 
 
 def leave(client: Client, seed: bytes, account: bytes) -> Iterator[str]:
-    """Take the account out of every role as far as that is possible now; tells each step, and what remains. To be
-    called again later does the rest."""
+    """Take the account out of every role as far as possible now, yielding each step and what remains.
+
+    Call it again later to finish.
+    """
     for one in read_standings(client, account):
         worker, role = one.worker, one.worker.role
         if any(chunk.release <= one.clock for chunk in one.leaving):
-            yield from _call(client, seed, workers.Withdraw(role), f"withdrew what was free of the {role}'s bond")
+            yield from _call(client, seed, workers.Withdraw(role), f"withdrew the unbonded part of the {role}'s bond")
         if worker.bond and (worker.capacity or one.is_paused):
-            yield from _call(client, seed, workers.SetAsk(role, worker.price, 0), f"the {role} asks for no more tasks")
+            yield from _call(client, seed, workers.SetAsk(role, worker.price, 0), f"the {role} takes no more tasks")
         if worker.jobs:
             count = len(worker.jobs)
             yield (
-                f"the {role} is still on {count} task{'s' if count > 1 else ''}: keep it running, or start it with "
-                "--capacity 0; it ends when they are over, then leave again"
+                f"the {role} still has {count} task{'s' if count > 1 else ''}: keep it running, or start it with "
+                "--capacity 0, which exits when they end; then run `solvent worker leave` again"
             )
         elif worker.bond:
-            yield from _call(client, seed, workers.Unbond(role, worker.bond), f"took out the {role}'s bond")
+            yield from _call(client, seed, workers.Unbond(role, worker.bond), f"unbonded the {role}'s bond")
     for one in read_standings(client, account):
         for chunk in one.leaving:
             if chunk.release > one.clock:
-                yield f"{format_amount(chunk.amount)} can be withdrawn from {free_at(one, chunk)} on: leave again then"
+                yield (
+                    f"{show_amount(chunk.amount)} can be withdrawn from {free_at(one, chunk)}: run `solvent worker "
+                    "leave` again then"
+                )
 
 
 def _call(client: Client, seed: bytes, args: Record, done: str) -> Iterator[str]:

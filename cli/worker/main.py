@@ -1,4 +1,4 @@
-"""``solvent worker``: run one of the three worker roles against a node, until Ctrl-C or SIGTERM; see what it earned."""
+"""The ``solvent worker`` command group: its options, and the process that runs a role until Ctrl-C or SIGTERM."""
 
 from __future__ import annotations
 
@@ -33,26 +33,26 @@ def default_work_dir() -> Path:
 
 @click.group(name="worker")
 def command() -> None:
-    """Earn by training (solver), by checking (verifier), or by checking the checkers (whistleblower).
+    """Run a solver (trains), a verifier (audits) or a whistleblower (rechecks audits).
 
     \b
-    solvent worker check --suri @solver.key               whether all is ready for that, before anything is paid
-    solvent worker solver --suri @solver.key              with the mnemonic in solver.key
-    solvent worker verifier --config verifier.toml        every option may stand in a TOML file
-    solvent worker status 5F...                           whether it gets work, why not, and what it kept
-    solvent worker earnings 5F...                         what every task brought, fees, and penalties
-    solvent worker leave --suri @solver.key               no more tasks, and the bond back
+    solvent worker check --suri @solver.key          check the setup, paying nothing
+    solvent worker solver --suri @solver.key         run with the mnemonic in solver.key
+    solvent worker verifier --config verifier.toml   read options from a TOML file
+    solvent worker status 5F...                      show whether it gets work, or why not
+    solvent worker earnings 5F...                    show earnings, fees and penalties
+    solvent worker leave --suri @solver.key          stop taking tasks and unbond
 
-    A worker needs a node to talk to (--url), a key of its own with a few tokens for its bond and fees (--suri), and a
-    folder that survives a restart (--work-dir). It may be killed at any moment: started again with the same key and
-    folder, it goes on where it was. docs/running-a-worker.md tells the whole story.
+    A worker needs a node (--url), its own key with enough SOLV for the bond and fees (--suri), and a persistent folder
+    (--work-dir). It can be killed at any time, and resumes when restarted with the same key and folder. See
+    docs/running-a-worker.md.
     """
 
 
 _password_file = click.option(
     "--password-file",
     type=click.Path(dir_okay=False, path_type=Path),
-    help="File with the password of a key in the keystore; asked for when missing.",
+    help="Read the password of a keystore key from this file. Default: prompt.",
 )
 
 
@@ -64,50 +64,62 @@ _options = combine(
         callback=read_config,
         is_eager=True,
         expose_value=False,
-        help="TOML file with any of these options under the same names; those given here win.",
+        help="Read options from this TOML file, under the same names. The command line overrides it.",
     ),
     NODE_URL,
-    click.option("--suri", required=True, help=f"Secret of the worker's account, {SURI_HELP}."),
+    click.option("--suri", required=True, help=f"Sign with the worker's secret: {SURI_HELP}."),
     _password_file,
     click.option(
         "--device",
         default="cpu",
         show_default=True,
         type=click.Choice(["cpu", "cuda"]),
-        help="What computes; exact results are the same bits on every device.",
+        help="Compute on the CPU or on an NVIDIA GPU. Exact tasks give the same bits on both.",
     ),
-    click.option("--threads", default=1, show_default=True, type=click.IntRange(1, 256), help="Cores for each job."),
+    click.option(
+        "--threads", default=1, show_default=True, type=click.IntRange(1, 256), help="Use this many CPU cores per job."
+    ),
     click.option(
         "--jobs",
         type=click.IntRange(1, 256),
-        help="Trainings or replays at a time; the others wait. Default: cores / --threads.",
+        help="Run at most this many trainings or replays at once; others wait. Default: cores / --threads.",
     ),
     click.option(
         "--max-memory",
         type=SizeType(),
-        help="Most memory for all tasks together, as in 12GiB. It is not drawn for a task that may need more. "
-        "Default: three quarters of the machine's.",
+        help="Use at most this much memory for all tasks together, such as 12GiB. The worker is not drawn for a task "
+        "that may need more. Default: three quarters of the machine's memory.",
     ),
     click.option(
         "--max-disk",
         default="64GiB",
         show_default=True,
         type=SizeType(),
-        help="Most disk space for data and checkpoints, if the disk has that much; what is left of settled tasks goes "
-        "first. It is not drawn for a task that may need more.",
+        help="Use at most this much disk space for data and checkpoints; files of settled tasks are evicted first. "
+        "The worker is not drawn for a task that may need more.",
     ),
     click.option(
         "--work-dir",
         type=click.Path(file_okay=False, path_type=Path),
-        help="Downloads and checkpoints. Default: ~/.local/share/solvent/workers.",
+        help="Keep downloads and checkpoints in this folder. Default: ~/.local/share/solvent/workers.",
     ),
-    click.option("--no-urls", is_flag=True, help="Take data from nodes only, whatever URLs tasks name."),
-    click.option("--metrics-port", type=click.IntRange(0, 65535), help="Serve Prometheus metrics at 127.0.0.1."),
-    click.option("--log-format", type=click.Choice(["text", "json"]), default="text", show_default=True),
+    click.option("--no-urls", is_flag=True, help="Download data only from nodes, ignoring tasks' URLs."),
+    click.option(
+        "--metrics-port",
+        type=click.IntRange(0, 65535),
+        help="Serve Prometheus metrics on this port of 127.0.0.1; 0 picks a free one. Default: off.",
+    ),
+    click.option(
+        "--log-format",
+        type=click.Choice(["text", "json"]),
+        default="text",
+        show_default=True,
+        help="Write logs as text or as JSON lines.",
+    ),
     click.option(
         "--patience",
         type=click.FloatRange(0),
-        help="Seconds after which a node that stays away ends the worker; without, it waits for ever.",
+        help="Exit if the node is unreachable for this many seconds. Default: wait indefinitely.",
     ),
 )
 
@@ -118,32 +130,33 @@ _offer_options = combine(
         default=1,
         show_default=True,
         type=click.IntRange(1),
-        help="Units (10^-9 SOLV) for a unit of gas, which is a thousand scalar operations.",
+        help="Ask this price, in units (10^-9 SOLV) per gas. One gas is a thousand scalar operations.",
     ),
     click.option(
         "--bond",
         default="1000",
         show_default=True,
         type=AMOUNT,
-        help="Tokens to stake: they weigh in draws, back the jobs at hand, and pay for wrong or missing work.",
+        help="Bond this many SOLV. The bond weights the draws, covers the stakes of open jobs, and is slashed for "
+        "wrong or missing work.",
     ),
     click.option(
         "--capacity",
         default=4,
         show_default=True,
         type=click.IntRange(0, 64),
-        help="Tasks held at a time, from the draw to the settlement. 0 finishes those at hand, and ends.",
+        help="Hold at most this many tasks at once, from draw to settlement. 0 finishes the open ones and exits.",
     ),
     click.option(
         "--max-stake",
         type=AMOUNT,
-        help="Most tokens to stake on one job; larger jobs go to others. Default: whatever the bond covers.",
+        help="Stake at most this many SOLV on one job; larger jobs go to others. Default: whatever the bond covers.",
     ),
     click.option(
         "--private-tasks/--no-private-tasks",
         default=True,
         show_default=True,
-        help="Whether to take private tasks that name this worker.",
+        help="Accept private tasks whose allowlist includes this worker.",
     ),
 )
 
@@ -158,21 +171,21 @@ class WorkerCommand(click.Command):
     """A role, whose help ends with the table of its strategies."""
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        """Name and sentence of each."""
+        """List the strategies and the stages of ``--silent-at``."""
         with formatter.section("Strategies"):
             formatter.write_dl(list(SENTENCES[str(self.name)].items()))
-        with formatter.section("Stages at which an adversary may fall silent"):
+        with formatter.section("Stages for --silent-at"):
             formatter.write_text(", ".join(STAGES[str(self.name)]))
 
 
 def _strategy_options(role: str) -> Callable[[Any], Any]:
-    """What makes an adversary of a worker, to test a market with."""
+    """Build the options that make a worker adversarial, for testing a market."""
     names, stages = list(SENTENCES[role]), list(STAGES[role])
 
     def decorate(function: Any) -> Any:
-        silence = f"Fall silent there, whatever the strategy; `{SILENT}` does so at {stages[0]} unless told otherwise."
+        silence = f"For testing: stop responding at this stage, with any strategy. Default for `{SILENT}`: {stages[0]}."
         function = click.option("--silent-at", type=click.Choice(stages), metavar="STAGE", help=silence)(function)
-        choice = "An adversary to test a market with: one of those below."
+        choice = "For testing a market: play one of the strategies listed below."
         return click.option(
             "--strategy", type=click.Choice(names), default=HONEST, show_default=True, metavar="NAME", help=choice
         )(function)
@@ -187,17 +200,26 @@ def _strategy_options(role: str) -> Callable[[Any], Any]:
 @click.option(
     "--states-url",
     default="",
-    help="Where you serve this worker's folder (the one it names when it starts). Verifiers then fetch checkpoints "
-    "from there, and only models are uploaded.",
+    help="Announce that you serve this worker's folder (logged at startup) at this URL. Verifiers then fetch "
+    "checkpoints from it, and only models are uploaded.",
 )
-@click.option("--corrupt-step", type=click.IntRange(0), default=None, help="Step to break; default: past the middle.")
-@click.option("--corrupt-value", type=click.IntRange(0), default=None, help="Value to break; default: the first "
-              "layer's weight gradient.")  # fmt: skip
+@click.option(
+    "--corrupt-step",
+    type=click.IntRange(0),
+    default=None,
+    help="For testing: corrupt this training step. Default: a step past the middle.",
+)
+@click.option(
+    "--corrupt-value",
+    type=click.IntRange(0),
+    default=None,
+    help="For testing: corrupt the value with this index. Default: the first layer's weight gradient.",
+)
 def solver(states_url: str, corrupt_step: int | None, corrupt_value: int | None, **options: Any) -> None:
-    """Accept tasks, train them, register proofs and defend them.
+    """Run a solver: accept tasks, train them, post proofs and defend them.
 
-    A task that is drawn for this worker must be accepted and proved in time, else part of its bond is lost. Checkpoints
-    stay in --work-dir until the task is over, because any segment may be disputed until then.
+    The solver must accept and prove each task it is drawn for in time, or part of its bond is slashed. Checkpoints stay
+    in --work-dir until the task ends, because any segment can be disputed until then.
     """
     from solvent.ml.adversaries.cheats import solver_strategy
     from solvent.ml.workers.solver import Solver
@@ -210,17 +232,19 @@ def solver(states_url: str, corrupt_step: int | None, corrupt_value: int | None,
 @_options
 @_offer_options
 @_strategy_options("verifier")
-@click.option("--friend", type=ACCOUNT, help="The solver whose proofs an `accomplice` passes unseen.")
+@click.option(
+    "--friend", type=ACCOUNT, help="With --strategy accomplice: pass this solver's proofs without replaying them."
+)
 def verifier(friend: bytes | None, **options: Any) -> None:
-    """Replay randomly drawn segments of other people's work, and dispute what differs.
+    """Run a verifier: replay random segments of proofs, and dispute mismatches.
 
-    A verdict that comes too late costs part of the bond, and so does one that is wrong.
+    A late or wrong verdict costs part of the bond.
     """
     from solvent.ml.adversaries.verifiers import verifier_strategy
     from solvent.ml.workers.verifier import Verifier
 
     if (options["strategy"] == "accomplice") != (friend is not None):
-        raise click.UsageError("--strategy accomplice and --friend go together")
+        raise click.UsageError("--strategy accomplice and --friend must be used together")
     offer, strategy = _read_offer(options), verifier_strategy(options["strategy"], friend or b"")
     _serve("verifier", options, lambda session: Verifier(session, offer, strategy))
 
@@ -233,20 +257,20 @@ def verifier(friend: bytes | None, **options: Any) -> None:
     default=1,
     show_default=True,
     type=click.IntRange(0),
-    help="Unaudited segments to re-run as well.",
+    help="Also replay this many unaudited segments per proof.",
 )
 @click.option(
     "--price",
     default=1,
     show_default=True,
     type=click.IntRange(0),
-    help="What a unit of gas costs you, in units (10^-9 SOLV): proofs are left alone whose check is not expected to "
-    "bring more, by how many have proved false on this chain. 0 checks everything.",
+    help="Assume this compute cost, in units (10^-9 SOLV) per gas, and skip proofs whose expected reward is lower, "
+    "given the chain's rate of refuted proofs. 0 checks every proof.",
 )
 def whistleblower(extra_segments: int, price: int, **options: Any) -> None:
-    """Re-run what verifiers passed, and challenge what they should not have.
+    """Run a whistleblower: recheck passed proofs, and challenge wrong ones.
 
-    It registers for nothing: the bond of a dispute is all that it stakes, and half of the solver's lock what it wins.
+    It does not register. It risks only the bond of each dispute, and can win half of the solver's stake.
     """
     from solvent.ml.adversaries.whistleblowers import whistleblower_strategy
     from solvent.ml.workers.whistleblower import Whistleblower
@@ -258,9 +282,9 @@ def whistleblower(extra_segments: int, price: int, **options: Any) -> None:
 @command.command()
 @click.argument("account", type=ACCOUNT)
 @NODE_URL
-@click.option("--json", "as_json", is_flag=True, help="One JSON document instead of tables.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def earnings(account: bytes, url: str, as_json: bool) -> None:
-    """What ACCOUNT earned by task and by role, paid in fees, lost in penalties, and kept.
+    """Show ACCOUNT's earnings by task and role, with fees and penalties.
 
     ACCOUNT is an address or a development account such as //Solver. The node must keep an index, as `solvent dev` and
     full nodes do.
@@ -279,11 +303,12 @@ def earnings(account: bytes, url: str, as_json: bool) -> None:
 @command.command()
 @click.argument("account", type=ACCOUNT)
 @NODE_URL
-@click.option("--json", "as_json", is_flag=True, help="One JSON document instead of text.")
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
 def status(account: bytes, url: str, as_json: bool) -> None:
-    """Whether ACCOUNT can be drawn for work, why not, and what it kept.
+    """Show whether ACCOUNT can be drawn for work, and why not.
 
-    It also says why the latest tasks are not its own, what the account is on, and when bonded money is free.
+    Also shows its net earnings, its open tasks, why it was not drawn for recent tasks, and when unbonded SOLV can be
+    withdrawn.
     """
     from solvent.cli.worker.status import print_status, status_document
     from solvent.client import Client
@@ -297,13 +322,13 @@ def status(account: bytes, url: str, as_json: bool) -> None:
 
 
 @command.command()
-@click.option("--suri", required=True, help=f"Secret of the worker's account, {SURI_HELP}.")
+@click.option("--suri", required=True, help=f"Sign with the worker's secret: {SURI_HELP}.")
 @_password_file
 @NODE_URL
 def leave(suri: str, password_file: Path | None, url: str) -> None:
-    """Stop working for good: take no more tasks, and take the bond out.
+    """Stop taking tasks, and withdraw the bond.
 
-    It does what is possible now, and says what remains and when: call it again then.
+    Does what is possible now, and prints what remains and when to run it again.
     """
     from solvent.cli.worker.leaving import leave as take_out
     from solvent.client import Client
@@ -315,14 +340,14 @@ def leave(suri: str, password_file: Path | None, url: str) -> None:
             say(f"{step[0].upper()}{step[1:]}.")
             steps += 1
         if not steps:
-            say("This account is registered for nothing, and no bond of it is held.")
+            say("This account is not registered as a worker, and has no bond.")
 
 
 command.add_command(build_check((solver, verifier, whistleblower), default_work_dir))
 
 
 def _serve(role: str, options: dict[str, Any], build: Any) -> None:
-    """Run a worker until it is told to stop; a clear message and exit code 1 when it cannot go on."""
+    """Run a worker until it is stopped. Logs the error and exits with 1 if it cannot continue."""
     from solvent.client import Client, NodeUnreachable
     from solvent.ml.adversaries.silence import with_silence
     from solvent.ml.exact.devices import open_backend
@@ -355,7 +380,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
             )  # fmt: skip
             journal.event("started", account=account, url=options["url"], folder=str(folder), jobs=jobs.limit)
             if limits.disk < options["max_disk"]:
-                journal.event("disk_limited", bytes=limits.disk, reason="the disk has less room than --max-disk")
+                journal.event("disk_limited", bytes=limits.disk, reason="the disk has less free space than --max-disk")
             worker = build(with_silence(session, role, options["strategy"], options["silent_at"] or ""))
             if options["metrics_port"] is not None:
                 from solvent.cli.worker.metrics import serve_metrics
@@ -373,7 +398,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
 
 
 def _heed_signals() -> Callable[[], bool]:
-    """What says from now on whether this process was told to stop, by Ctrl-C or SIGTERM."""
+    """Handle Ctrl-C and SIGTERM, and return a function that reports whether one has arrived."""
     told: list[int] = []
 
     def stop(number: int, frame: FrameType | None) -> None:

@@ -1,6 +1,6 @@
-"""A worker's ``/metrics`` for Prometheus: its tasks and how far they are, its money, and what it takes of the machine.
+"""A worker's Prometheus metrics: tasks, training progress, earnings and resource use.
 
-Everything is read when it is asked for, on the thread of the small server that `prometheus_client` brings.
+Values are read at scrape time, on the thread of `prometheus_client`'s HTTP server.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ class MetricsPortTaken(SolventError):
 
 
 class WorkerCollector:
-    """Reads a worker's figures when Prometheus asks."""
+    """Collects a worker's metrics at each scrape."""
 
     def __init__(self, session: Session, role: str) -> None:
         self._session, self._role = session, role
@@ -29,34 +29,34 @@ class WorkerCollector:
     def collect(self) -> Iterator[Metric]:
         """Every metric with its present value; the account and role are labels of ``solvent_worker_info``."""
         session, figures = self._session, self._session.figures
-        info = GaugeMetricFamily(PREFIX + "info", "Who this is", labels=["role", "account"])
+        info = GaugeMetricFamily(PREFIX + "info", "The worker's role and account", labels=["role", "account"])
         info.add_metric([self._role, session.address], 1)
         yield info
-        yield _gauge("node_is_away", "Whether the node does not answer", figures.node_is_away)
+        yield _gauge("node_is_away", "1 if the node is unreachable", figures.node_is_away)
         yield from self._money()
         yield from self._tasks()
         room = session.room
-        yield _gauge("disk_bytes", "Data and checkpoints on the disk", room.used_disk())
+        yield _gauge("disk_bytes", "Disk space used by data and checkpoints", room.used_disk())
         yield _gauge("disk_limit_bytes", "The limit of --max-disk", room.limits.disk)
-        yield _gauge("memory_reserved_bytes", "What the tasks at hand may need", room.reserved_memory())
+        yield _gauge("memory_reserved_bytes", "Memory reserved for open tasks", room.reserved_memory())
         yield _gauge("memory_limit_bytes", "The limit of --max-memory", room.limits.memory)
 
     def _money(self) -> Iterator[Metric]:
         figures = self._session.figures
-        yield CounterMetricFamily(PREFIX + "earned_units", "Paid by tasks that ended", figures.earned)
-        yield CounterMetricFamily(PREFIX + "penalty_units", "Slashed by tasks that ended", figures.slashed)
-        yield CounterMetricFamily(PREFIX + "fee_units", "Fees of calls whose block was awaited", figures.fees)
+        yield CounterMetricFamily(PREFIX + "earned_units", "Earnings from ended tasks, in units", figures.earned)
+        yield CounterMetricFamily(PREFIX + "penalty_units", "Penalties from ended tasks, in units", figures.slashed)
+        yield CounterMetricFamily(PREFIX + "fee_units", "Transaction fees of awaited calls, in units", figures.fees)
         if figures.record is not None:
-            yield _gauge("bond_units", "The bond", figures.record.bond)
-            yield _gauge("locked_units", "The part of the bond that tasks lock", figures.record.locked)
-            yield _gauge("slashed_units", "All that was ever slashed of the bond", figures.record.slashed)
+            yield _gauge("bond_units", "The bond, in units", figures.record.bond)
+            yield _gauge("locked_units", "The part of the bond locked by tasks, in units", figures.record.locked)
+            yield _gauge("slashed_units", "Total slashed from the bond, in units", figures.record.slashed)
 
     def _tasks(self) -> Iterator[Metric]:
         figures = self._session.figures
         held = len(figures.record.jobs) if figures.record else 0
-        yield _gauge("tasks", "Tasks at hand", held)
-        yield _gauge("jobs_running", "Trainings and replays that run now", self._session.jobs.heavy)
-        ended = CounterMetricFamily(PREFIX + "tasks_ended", "Tasks that are over", labels=["status"])
+        yield _gauge("tasks", "Open tasks", held)
+        yield _gauge("jobs_running", "Running trainings and replays", self._session.jobs.heavy)
+        ended = CounterMetricFamily(PREFIX + "tasks_ended", "Ended tasks", labels=["status"])
         for status, count in sorted(figures.ended.items()):
             ended.add_metric([status], count)
         yield ended
@@ -65,9 +65,9 @@ class WorkerCollector:
             calls.add_metric([call, str(ok).lower()], count)
         yield calls
         steps = GaugeMetricFamily(
-            PREFIX + "task_steps", "Steps of the training, by what is done", labels=["task", "is"]
+            PREFIX + "task_steps", "Training steps of a task, completed (done) and total (all)", labels=["task", "is"]
         )
-        loss = GaugeMetricFamily(PREFIX + "task_loss", "The last loss of the training", labels=["task"])
+        loss = GaugeMetricFamily(PREFIX + "task_loss", "Latest training loss of a task", labels=["task"])
         for task, progress in sorted(figures.progress.items()):
             steps.add_metric([task.hex(), "done"], progress.step)
             steps.add_metric([task.hex(), "all"], progress.steps)

@@ -1,4 +1,4 @@
-"""Whether a worker with these options could earn here, before it begins to pay fees."""
+"""The checks of ``solvent worker check``: key, balance, market, node, clock, disk, memory and kernels."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from solvent.cli.checks import Check, find_disk, refused, size_of
-from solvent.cli.output import format_amount
+from solvent.cli.output import format_amount, show_amount
 from solvent.cli.paths import default_keystore
 from solvent.cli.suri import is_address, read_secret
 from solvent.client import Client, ClientError, NodeUnreachable
@@ -30,17 +30,17 @@ LATEST_TASKS = 20
 LEAST_DISK = GIB
 """A task's data and checkpoints are seldom less."""
 OLDEST_SECONDS = 60.0
-"""A best block older than that speaks for a wrong clock, or a network that stands still."""
+"""A best block older than this suggests a wrong clock or a stalled network."""
 
 
 def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[Check]:
-    """Look at all that a worker with these options needs: its machine, its money and its market."""
+    """Check everything that a worker with these options needs: its machine, its balance and the market."""
     account: bytes | None = None
     try:
         account = _account_of(options["suri"], options["password_file"])
         yield Check("key", f"{to_ss58(account)} can be opened")
     except SolventError as error:
-        yield refused("key", error, "name another by --suri")
+        yield refused("key", error, "specify another with --suri")
     gas_per_second = 0.0
     with Client(options["url"], patience=0.0) as client:
         try:
@@ -53,16 +53,18 @@ def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[C
                 yield from _check_place(client, role, account, options)
                 yield from _check_price(client, options["price"])
         except NodeUnreachable:
-            yield Check("node", f"no node answers at {client.url}", "start one (`solvent node`), or name one by --url")
+            yield Check(
+                "node", f"no node answers at {client.url}", "start one (`solvent node`), or specify one with --url"
+            )
     yield _check_disk(folder, options["max_disk"])
     yield _check_memory(options["max_memory"])
     yield from _check_computing(options["device"], options["threads"], gas_per_second)
 
 
 def _account_of(suri: str | None, password_file: Path | None) -> bytes:
-    """Whose key it is; that of an address needs no password, which nobody may be there to type."""
+    """Return the key's account. An address is resolved without its password, so that nothing prompts."""
     if suri is None:
-        raise TooPoor("no account is named: `solvent key generate` makes one, and --suri names it")
+        raise TooPoor("no account was given: create one with `solvent key generate`, and pass it with --suri")
     if is_address(suri) and password_file is None and PASSWORD_VARIABLE not in os.environ:
         Keystore(default_keystore()).require(suri)
         return from_ss58(suri)
@@ -70,36 +72,40 @@ def _account_of(suri: str | None, password_file: Path | None) -> bytes:
 
 
 def _check_chain(client: Client) -> Iterator[Check]:
-    """The node, the rules of its chain, and this machine's clock beside the chain's."""
+    """Check the node, its runtime version, and this machine's clock against the chain's."""
     slot = client.read(system.PARAMETERS).block.slot_milliseconds / 1000
     offset = client.call("explorer_statistics").get("clockOffset", 0)
     if abs(offset) > slot:  # its latest block then says nothing about the time
-        found = f"the node's is {abs(offset):.0f} seconds {'ahead of' if offset > 0 else 'behind'} those of its peers"
-        yield Check("clock", found, "have NTP set it, or name another node by --url")
+        found = f"the node's clock is {abs(offset):.0f} seconds {'ahead of' if offset > 0 else 'behind'} its peers'"
+        yield Check("clock", found, "synchronize it with NTP, or use another node with --url")
         return
     if client.call("system_health")["isSyncing"]:
         yield Check(
             "node",
-            f"{client.url} is catching up with its network",
-            "wait until it has, `solvent rpc call system_syncState` says how far it is",
+            f"{client.url} is still syncing",
+            "wait; `solvent rpc call system_syncState` shows the progress",
         )
         return
     version = client.read(system.RUNTIME_VERSION)
     if not is_released(version) and version != draft_version():
         yield Check("node", f"its chain runs runtime {describe_version(version)}", advise(version))
     else:
-        yield Check("node", f"{client.url} answers, and its chain runs rules that this release knows")
+        yield Check("node", f"{client.url} answers, and this release supports its runtime version")
     latest = client.read(timestamp.NOW)
     age = time.time() - latest / 1000
     if not latest:
-        yield Check("clock", "the chain has no block yet, by which to judge it", is_known=False)
+        yield Check("clock", "the chain has no block yet to compare it with", is_known=False)
     elif age < -slot:
-        yield Check("clock", f"this machine's is {-age:.0f} seconds behind the chain's", "have NTP set it")
+        yield Check(
+            "clock", f"this machine's clock is {-age:.0f} seconds behind the chain's", "synchronize it with NTP"
+        )
     elif age > max(OLDEST_SECONDS, 30 * slot):
-        found = f"the chain's last block is {age:.0f} seconds old by this machine's"
-        yield Check("clock", found, "have NTP set it, or else ask the network's operators why it stands still")
+        found = f"the chain's latest block is {age:.0f} seconds old by this machine's clock"
+        yield Check(
+            "clock", found, "synchronize the clock with NTP, or ask the network's operators why the chain has stalled"
+        )
     else:
-        yield Check("clock", "as the chain's")
+        yield Check("clock", "in sync with the chain")
 
 
 def _check_money(client: Client, role: str, account: bytes, bond: int) -> Check:
@@ -111,14 +117,14 @@ def _check_money(client: Client, role: str, account: bytes, bond: int) -> Check:
         what = "the bond"
         known = client.read(workers.WORKERS, (account, role))
         if not (known and known.bond) and bond < network.market.minimum_bond:
-            least = format_amount(network.market.minimum_bond)
-            return Check("money", f"a bond of {format_amount(bond)} is too small here", f"--bond takes {least} or more")
+            least = show_amount(network.market.minimum_bond, "up")
+            return Check("money", f"a bond of {format_amount(bond)} is too small", f"set --bond to {least} or more")
         bond = max(bond - known.bond, 0) if known else bond
     try:
         require_means(client, account, bond, what)
     except TooPoor as error:
         return refused("money", error)
-    return Check("money", f"there is enough for {what} and for fees")
+    return Check("money", f"the balance covers {what} and fees")
 
 
 def _check_place(client: Client, role: str, account: bytes | None, options: dict[str, Any]) -> Iterator[Check]:
@@ -132,7 +138,7 @@ def _check_place(client: Client, role: str, account: bytes | None, options: dict
         yield refused("role", error)
     (other,) = set(workers.ROLES) - {role}
     if not set(client.read(workers.ROSTER, other) or ()) - {account}:
-        found = f"tasks need a {other}, too, and there is none: `solvent worker {other}`, with another key"
+        found = f"tasks also need a {other}, and there is none: run `solvent worker {other}` with another key"
         yield Check("market", found, is_known=False)
 
 
@@ -145,42 +151,42 @@ def _check_price(client: Client, price: int) -> Iterator[Check]:
         if not limits:
             yield Check(
                 "price",
-                "nobody has submitted a task yet: `solvent task submit` does, if the network is your own",
+                "no task has been submitted yet: on your own network, use `solvent task submit`",
                 is_known=False,
             )
         elif able:
-            yield Check("price", f"{able} of the latest {len(limits)} tasks pay {price:,} for a unit of gas, or more")
+            yield Check("price", f"{able} of the latest {len(limits)} tasks pay at least {price:,} per gas")
         else:
             yield Check(
                 "price",
-                f"the latest {len(limits)} tasks pay {limits[0]:,} at most",
-                f"ask that by --price, not {price:,}",
+                f"the latest {len(limits)} tasks pay at most {limits[0]:,} per gas",
+                f"lower --price from {price:,} to {limits[0]}",
             )
 
 
 def _check_disk(folder: Path, limit: int) -> Check:
     there = find_disk(folder)
     if not os.access(there, os.W_OK | os.X_OK):
-        return Check("disk", f"{there} cannot be written to", "make it this user's, or name another by --work-dir")
+        return Check("disk", f"{there} is not writable", "fix its permissions, or choose another with --work-dir")
     free = shutil.disk_usage(there).free + size_of(folder)
     found = f"{free / GIB:,.0f} GiB are free at {there}"
     if limit < LEAST_DISK:
         return Check("disk", f"{found}, but few tasks fit into --max-disk {limit / 2**20:,.0f}MiB", is_known=False)
     if free >= limit:
         return Check("disk", found)
-    found += f", and the worker may take {limit / GIB:,.0f}"
+    found += f", and the worker may use {limit / GIB:,.0f} GiB"
     if free < 2 * LEAST_DISK:
-        return Check("disk", found, "make room, or name another disk by --work-dir")
-    return Check("disk", f"{found}: it stands for tasks that fit into what is free when it starts")
+        return Check("disk", found, "free some space, or choose another disk with --work-dir")
+    return Check("disk", f"{found}: it takes only tasks that fit into the space that is free at startup")
 
 
 def _check_memory(limit: int | None) -> Check:
-    """What is free, beside the limit; by default that is three quarters of what there is."""
+    """Compare free memory with the limit, which defaults to three quarters of the total."""
     free = _available_memory()
     wanted = limit or os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") // 4 * 3
-    found = f"{free / GIB:,.1f} GiB are free, and the worker may take {wanted / GIB:,.1f}"
+    found = f"{free / GIB:,.1f} GiB are free, and the worker may use {wanted / GIB:,.1f} GiB"
     least = f"--max-memory {max(free * 3 // 4 // 2**20, 1)}MiB"
-    return Check("memory", found, "" if free >= wanted else f"{least} lets it refuse what does not fit")
+    return Check("memory", found, "" if free >= wanted else f"set {least}, so that it declines tasks that do not fit")
 
 
 def _available_memory() -> int:
@@ -195,7 +201,7 @@ def _available_memory() -> int:
 
 
 def _check_computing(device: str, threads: int, gas_per_second: float) -> Iterator[Check]:
-    """Whether the kernels compute the defined bits, and as fast as deadlines suppose."""
+    """Check that the kernels are bit-exact, and fast enough for the deadlines."""
     from solvent.ml.exact.devices import SLOWER, open_backend
     from solvent.ml.exact.numpy.backend import NumpyBackend
     from solvent.ml.exact.speed import measure_speed
@@ -207,22 +213,24 @@ def _check_computing(device: str, threads: int, gas_per_second: float) -> Iterat
             backend = open_backend(device, threads)
         speed = measure_speed(backend)
     except SolventError as error:
-        advice = "install what is missing, or leave out --device" if device == "cuda" else "install Solvent again"
+        advice = "install what is missing, or leave out --device" if device == "cuda" else "reinstall Solvent"
         yield Check(name, str(error), advice)
         return
     if isinstance(backend, NumpyBackend):
         yield Check(
-            name, f"there are no compiled ones, and NumPy computes {SLOWER}", "install a C compiler, then Solvent again"
+            name,
+            f"there are no compiled kernels, and NumPy computes {SLOWER}",
+            "install a C compiler, then reinstall Solvent",
         )
     else:
-        yield Check(name, f"{backend.name} computes the defined bits")
-    found = f"{speed / 1e9:,.1f} billion operations a second"
+        yield Check(name, f"{backend.name} is bit-exact")
+    found = f"{speed / 1e9:,.1f} billion operations per second"
     if gas_per_second and speed < gas_per_second:
-        needed = f"{found}, and deadlines suppose {gas_per_second / 1e9:,.1f}"
+        needed = f"{found}, and deadlines assume {gas_per_second / 1e9:,.1f}"
         yield Check(
-            "speed", needed, "raise --threads, end other programs, or take another machine: late work costs money"
+            "speed", needed, "raise --threads, stop other programs, or use a faster machine: missed deadlines are fined"
         )
     elif gas_per_second:
-        yield Check("speed", f"{found}, {speed / gas_per_second:,.0f} times what deadlines suppose")
+        yield Check("speed", f"{found}, {speed / gas_per_second:,.0f} times what deadlines assume")
     else:
         yield Check("speed", found)

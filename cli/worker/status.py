@@ -1,4 +1,4 @@
-"""How a worker stands: whether it can be drawn for work, why not, what it is on, and when its money is free."""
+"""``solvent worker status``: whether a worker can be drawn, its open tasks, and when its bond can be withdrawn."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import time
 from datetime import datetime
 from typing import Any
 
-from solvent.cli.output import format_amount, print_table, say
+from solvent.cli.output import format_amount, print_table, say, show_amount
 from solvent.client import Client
 from solvent.errors import RpcFailed, TooPoor
 from solvent.means import require_means
@@ -54,14 +54,14 @@ def _find_shortage(client: Client, account: bytes, standings: list[Standing]) ->
         if standings:
             require_means(client, account)
         else:
-            require_means(client, account, client.read(system.PARAMETERS).market.minimum_bond, "the least --bond")
+            require_means(client, account, client.read(system.PARAMETERS).market.minimum_bond, "the minimum --bond")
     except TooPoor as error:
         return str(error)
     return None
 
 
 def status_document(client: Client, account: bytes) -> dict[str, Any]:
-    """All of it, for programs."""
+    """Return a worker's status as JSON."""
     free = (client.read(balances.ACCOUNTS, account) or balances.EMPTY).free
     told, standings = _ask_node(client, account), read_standings(client, account)
     reasons = {role["role"]: {one["reason"]: one["tasks"] for one in role["passedBy"]} for role in told["roles"]}
@@ -92,31 +92,31 @@ def status_document(client: Client, account: bytes) -> dict[str, Any]:
 
 
 def print_status(document: dict[str, Any]) -> None:
-    """The same for people."""
+    """Print the result of `status_document` as text."""
     free = int(document["free"])
-    say(document["shortage"] or f"{document['account']} has {format_amount(free)} free.")
+    say(document["shortage"] or f"{document['account']} has {show_amount(free, 'down')} free.")
     today, week = document["earned"]["today"], document["earned"]["week"]
     if today is None:
-        say("This node cannot tell what it kept, or why tasks passed it by: name a full node with an index by --url.")
+        say("This node cannot report earnings or missed draws: use --url with a full node that keeps an index.")
     else:
-        say(f"Kept today (since midnight UTC), after fees and penalties: {format_amount(int(today))}.")
-        say(f"Kept this week (with the six days before): {format_amount(int(week))}.")
+        say(f"Net earnings today (since midnight UTC): {show_amount(int(today))}.")
+        say(f"Net earnings in the last seven days: {show_amount(int(week))}.")
     if not document["roles"]:
-        say("It is registered for nothing: `solvent worker solver` or `verifier` does that when it starts.")
+        say("It is not registered: `solvent worker solver` or `verifier` registers it at startup.")
     for role in document["roles"]:
         say("")
-        bond = f"{format_amount(int(role['bond']))}, of which {format_amount(int(role['locked']))} back tasks"
-        say(f"As a {role['role']} it asks {role['price']} for a unit of gas, with a bond of {bond}.")
+        bond = f"{show_amount(int(role['bond']))}, of which {show_amount(int(role['locked']))} is locked by tasks"
+        say(f"As a {role['role']} it asks {role['price']} per gas, with a bond of {bond}.")
         if role["maxStake"] is not None:
             say(f"It stakes at most {format_amount(int(role['maxStake']))} on one job.")
         if not role["privateTasks"]:
             say("It is not drawn for private tasks.")
-        say(f"It gets no work: {role['obstacle']}." if role["obstacle"] else "It stands for draws.")
+        say(f"It gets no work: {role['obstacle']}." if role["obstacle"] else "It can be drawn for tasks.")
         for job in role["jobs"]:
-            say(f"On task {job}.")
+            say(f"Working on task {job}.")
         rows = [[str(count), reason] for reason, count in role["passedBy"].items()]
         if rows and not role["obstacle"]:
-            print_table("", [">tasks", "not its own, because"], rows)
+            print_table("", [">tasks", "not drawn because"], rows)
         for chunk in role["leaving"]:
-            amount = format_amount(int(chunk["amount"]))
-            say(f"{amount} of its bond is free from {chunk['free']} on: `solvent worker leave` then.")
+            amount = show_amount(int(chunk["amount"]))
+            say(f"{amount} of its bond can be withdrawn from {chunk['free']}: run `solvent worker leave` then.")

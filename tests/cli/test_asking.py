@@ -28,7 +28,7 @@ def test_an_answer_counts_wherever_it_comes_from(typed: str, said: str) -> None:
 def test_a_question_without_an_answer_names_the_option_that_spares_it(tmp_path: Path) -> None:
     asked = CliRunner().invoke(deciding, input="")
     assert isinstance(asked.exception, asking.Unanswered)
-    assert str(asked.exception) == "nobody can answer that here: --yes does not ask"
+    assert str(asked.exception).endswith(": --yes does not ask")
     for arguments, instead in (([], "@FILE"), (["--suri", "//Alice"], "--password-file")):
         secret = CliRunner().invoke(key, ["insert", "--keystore", str(tmp_path), *arguments], input="")
         assert isinstance(secret.exception, asking.Unanswered)

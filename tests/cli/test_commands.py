@@ -66,7 +66,7 @@ def test_a_transfer_that_fails_ends_with_1_and_the_reason(url: str) -> None:
     done = solvent("tx", "transfer", "--from", "//Alice", "--to", "//Bob", "5000000", "--url", url)
     assert done.returncode == 1
     assert "balances.InsufficientBalance" in done.stderr
-    assert "this takes 5,000,000 SOLV besides fees: send it" in done.stderr
+    assert "needs 5,000,000 SOLV plus fees" in done.stderr
 
 
 @pytest.mark.extended
@@ -100,7 +100,7 @@ def test_what_is_missing_is_said_in_tokens_also_where_no_node_tries_calls_out(
         (("query", "block", "0x12"), 2, "neither"),
         (("query", "dispute", "seven"), 2, "'seven' is not a valid integer."),
         (("query", "storage", "no.such"), 1, "no storage item"),
-        (("query", "storage", "balances.accounts", "12"), 1, "'12' is no key of balances.accounts"),
+        (("query", "storage", "balances.accounts", "12"), 1, "'12' is not a valid key of balances.accounts"),
     ],
 )
 def test_errors_are_one_line(url: str, arguments: tuple[str, ...], code: int, message: str) -> None:
@@ -206,7 +206,7 @@ def test_a_misspelt_family_is_recognised() -> None:
 @pytest.mark.extended
 def test_what_is_not_there_to_be_found_is_said(url: str) -> None:
     done = solvent("query", "search", "zz", "--url", url)
-    assert (done.returncode, done.stdout.startswith("Nothing here goes by zz")) == (0, True), done.stderr
+    assert (done.returncode, done.stdout.startswith("No match for zz")) == (0, True), done.stderr
     assert run_json("query", "search", "zz", "--url", url) == []
 
 

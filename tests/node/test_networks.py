@@ -160,7 +160,7 @@ def test_a_founder_fills_in_a_template(tmp_path: Path) -> None:
     [
         (("node",), 2, "--chain"),
         (("node", "--dev", "--bob"), 2, "one author"),
-        (("node", "--dev", "--chain", "local"), 2, "leave out --chain"),
+        (("node", "--dev", "--chain", "local"), 2, "another --chain"),
         (("node", "--chain", "nowhere"), 2, "neither a genesis file"),
         (("dev", "--chain", "testnet", "--tmp"), 1, "solvent node"),
         (("build-spec", "--chain", "canary", "--raw"), 1, "template"),

@@ -32,8 +32,8 @@ def test_a_worker_that_is_to_leave_finishes_its_task_and_ends_by_itself(tmp_path
     name = market.submit(tiny_task(audits=1))
     market.run_until(name, "training")
     asked, kept = say_goodbye(market)
-    assert asked == "the solver asks for no more tasks"
-    assert "still on 1 task: keep it running, or start it with --capacity 0" in kept
+    assert asked == "the solver takes no more tasks"
+    assert "still has 1 task: keep it running, or start it with --capacity 0" in kept
 
     stopped = market.workers.pop(SOLVER)  # killed: it finds its way back
     solver = Solver(market.session(SOLVER, "solver"), Offer(10, 2 * BOND, 0))
@@ -46,7 +46,7 @@ def test_a_worker_that_is_to_leave_finishes_its_task_and_ends_by_itself(tmp_path
     assert solver.session.journal.names()[-1] == "left_the_market"
 
     took, remains = say_goodbye(market)
-    assert took == "took out the solver's bond"
+    assert took == "unbonded the solver's bond"
     assert remains.startswith("10,000 SOLV can be withdrawn from 20")
     with pytest.raises(HasLeft):
         solver.turn()

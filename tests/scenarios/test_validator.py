@@ -102,7 +102,7 @@ def test_the_guide_for_validators_holds(tmp_path: Path) -> None:
             operator.wait_until_at_work(second)
             network.family.stop("DATA")
             purged = operator.run("purge-chain", "--base-path", str(operator.data), "-y")
-            assert "what this validator has signed" in purged
+            assert "signing history" in purged
         with operator.start_node(operator.data):
             network.until(lambda: operator.makes_blocks_with(second), "it makes blocks again")
             with operator.start_node(tmp_path / "NEW") as new:

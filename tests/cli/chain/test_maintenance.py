@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from solvent.cli.chain.check_block import command as check_block
 from solvent.cli.chain.export_blocks import command as export_blocks
 from solvent.cli.chain.import_blocks import command as import_blocks
-from solvent.cli.output import format_amount
+from solvent.cli.output import show_amount
 from solvent.client import Client
 from solvent.runtime.crypto import derive_seed
 from tests.support import probe
@@ -72,7 +72,7 @@ def test_a_chain_moves_to_another_machine_in_a_file(chain: Path, tmp_path: Path,
     first = run("import-blocks", "--chain", "dev", "--base-path", str(other), str(part))
     assert "Imported 2 blocks: best #2, final #2" in first.stdout, first.stderr
     rest = run("import-blocks", "--base-path", str(other), str(file))
-    assert "Continued after block 2" in rest.stdout, rest.stderr
+    assert "after block 2" in rest.stdout, rest.stderr
     height = int(rest.stdout.rpartition("#")[2])
     checked = json_of("check-block", "--base-path", str(other), f"1..{height}")
     again = json_of("check-block", "--base-path", str(chain), f"1..{height}")
@@ -88,13 +88,13 @@ def test_the_state_after_every_block_can_be_held_against_all_invariants(chain: P
     blocks = json_of("check-block", "--base-path", str(chain), "1..3", "--invariants")
     (issued,) = {block["issuance"] for block in blocks}
     shown = run("check-block", "--base-path", str(chain), "1..3", "--invariants").stdout
-    assert f"Every pallet's invariants hold; {format_amount(int(str(issued)))} exist" in shown
+    assert f"issuance {show_amount(int(str(issued)))}" in shown
 
 
 @pytest.mark.extended
 def test_a_block_is_checked_by_height_and_by_hash(chain: Path) -> None:
     by_height = run("check-block", "--base-path", str(chain), "2")
-    assert "the same root" in by_height.stdout, by_height.stderr
+    assert "state root matches" in by_height.stdout, by_height.stderr
     hash_ = by_height.stdout.split()[2].rstrip(":")
     assert by_height.stdout.split()[:3] == run("check-block", "--base-path", str(chain), hash_).stdout.split()[:3]
 
@@ -109,7 +109,7 @@ def test_a_block_is_checked_by_height_and_by_hash(chain: Path) -> None:
         (("check-block", "0x" + "00" * 32), 1, "not known here"),
         (("revert", "1"), 1, "is final"),
         (("revert", "0"), 2, "0"),
-        (("export-blocks", "--from", "5000", "out"), 1, "cannot be exported: there are blocks 1 to"),
+        (("export-blocks", "--from", "5000", "out"), 1, "has blocks 1 to"),
         (("import-blocks", "pyproject.toml"), 1, "pyproject.toml: this is no file of solvent export-blocks"),
     ],
 )
@@ -186,7 +186,7 @@ def test_a_damaged_database_is_refused_by_every_command_but_purge(chain: Path, t
         assert "solvent purge-chain and sync again" in done.stderr
     purged = run("purge-chain", *base, "-y")
     assert purged.returncode == 0, purged.stderr
-    assert "Give it a new session key" in purged.stdout
+    assert "new session key" in purged.stdout
     with dev_process(*base, "--quiet") as (_, url), Client(url) as client:
         assert client.genesis_hash()
 

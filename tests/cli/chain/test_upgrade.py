@@ -44,7 +44,7 @@ def test_rules_that_change_nothing_are_said_to(folder: Path) -> None:
     assert done.exit_code == 0, done.output
     changed = done.output.split("The upgrade itself changes ")[1].splitlines()[0].split(", ")
     assert {"system.parameters (1)", "system.spec_version (1)"} <= set(changed)
-    assert "Blocks 1 to 3: 3 extrinsics, all would end as they did" in done.output
+    assert "Blocks 1 to 3: 3 extrinsics, all would have the same result" in done.output
     assert "unchanged" in done.output
     assert {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()} == before
 
@@ -56,7 +56,7 @@ def test_what_would_end_otherwise_is_named(folder: Path, monkeypatch: pytest.Mon
     calls = registry.BY_NAME["balances"].calls
     monkeypatch.setitem(calls, "transfer", replace(calls["transfer"], handler=refuse, weight=9_000_000))
     done = run("--try", "--base-path", str(folder), "--blocks", "2")
-    assert "Blocks 2 to 3: 2 extrinsics, 2 would end otherwise" in done.output
+    assert "Blocks 2 to 3: 2 extrinsics, 2 would have a different" in done.output
     assert "block 2, balances.transfer: ok would be balances.InsufficientBalance" in done.output
     trial: dict[str, Any] = json.loads(run("--try", "--base-path", str(folder), "--json").stdout)
     assert len(trial["differences"]) == 2
@@ -79,7 +79,7 @@ def test_a_running_node_tells_of_its_rules_and_can_be_tried_on(tmp_path: Path) -
     with running_node(tmp_path / "data", seal_seconds=3600.0) as (_, client):
         client.submit_and_wait(ALICE, "balances", balances.Transfer(account("//Bob"), 5))
         done = run("--url", client.url)
-        assert f"Rules    draft {draft_version()} (for throw-away chains)" in done.output
+        assert f"Runtime  draft {draft_version()} (for throw-away chains)" in done.output
         tried = run("--try", "--base-path", str(tmp_path / "data"))
         assert tried.exit_code == 1
         assert "this release has no newer ones to try" in tried.output
@@ -87,7 +87,7 @@ def test_a_running_node_tells_of_its_rules_and_can_be_tried_on(tmp_path: Path) -
 
 def test_what_cannot_be_tried_is_said(tmp_path: Path) -> None:
     assert "there is no chain in" in run("--try", "--base-path", str(tmp_path)).output
-    assert "--keep goes with --try" in run("--keep", str(tmp_path / "new")).output
+    assert "--keep requires --try" in run("--keep", str(tmp_path / "new")).output
 
 
 @pytest.mark.usefixtures("sealed_only")

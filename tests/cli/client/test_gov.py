@@ -54,16 +54,16 @@ def test_a_newcomer_lowers_a_fee_and_has_the_tokens_back(url: str) -> None:
     told = gov(url, "propose", "set", "fees.base=0.00005", *ALICE)
     assert "fees.base (what every extrinsic costs): 0.0001 SOLV -> 0.00005 SOLV" in told
     until(url, "voting")
-    assert "100 SOLV for referendum 0: free in" in gov(url, "vote", "0", "yes", "100", "--from", "//Bob")
-    assert "As it stands it would pass" in gov(url, "show", "0")
+    assert "100 SOLV for referendum 0: unlocks in" in gov(url, "vote", "0", "yes", "100", "--from", "//Bob")
+    assert "would pass" in gov(url, "show", "0")
     until(url, "enacted")
     assert re.search(r"fees\.base +0\.00005 SOLV", gov(url, "parameters"))
-    assert "It is enacted" in gov(url, "show", "0")
+    assert "enacted" in gov(url, "show", "0")
 
 
 @pytest.mark.extended
 def test_the_council_and_the_treasury_are_shown(url: str) -> None:
-    assert "10 SOLV for standing for the council: free with solvent gov retire" in gov(url, "stand", *ALICE)
+    assert "10 SOLV for the council candidacy" in gov(url, "stand", *ALICE)
     gov(url, "elect", "--amount", "5", "//Alice", *ALICE)
     assert "5 SOLV" in gov(url, "council")
     told = gov(url, "propose", "pay", "50", "--to", "//Bob", "--for", "[/work]", *ALICE)
@@ -72,7 +72,7 @@ def test_the_council_and_the_treasury_are_shown(url: str) -> None:
     assert "for: [/work]" in gov(url, "status")
     asked = gov(url, "ask", "50", "--for", "a [/faster]\x1b\nkernel", "--parts", "3", *ALICE)
     assert "solvent gov approve 0" in asked
-    assert "2.5 SOLV are bound" in asked
+    assert "bond of 2.5 SOLV" in asked
     assert "For a referendum instead: solvent gov withdraw 0" in asked
     assert "a [/faster]  kernel" in gov(url, "treasury"), "what people write stays one line of text"
     parts = read(url, "treasury")["payments"][0]["pay"]["parts"]
@@ -88,10 +88,10 @@ def test_motions_and_locks_are_told_in_words(tmp_path: Path, capsys: pytest.Capt
     tell_voter(client, client.call("governance_voter", to_ss58(account("//Solver"))))
     told = capsys.readouterr().out
     assert re.search(rf"to reject payment {payment['number']}, \d+ SOLV to \w+ for: {payment['pay']['purpose']}", told)
-    assert re.search(r"free \d+ \w+ after solvent gov undelegate", told)
+    assert re.search(r"unlocks \d+ \w+ after solvent gov undelegate", told)
 
 
-@pytest.mark.parametrize(("height", "words"), [(0, "has no block yet"), (1, "runs version 1 of the rules")])
+@pytest.mark.parametrize(("height", "words"), [(0, "has no block yet"), (1, "runtime version 1")])
 def test_a_chain_without_votes_says_why(height: int, words: str, capsys: pytest.CaptureFixture[str]) -> None:
     client = Mock()
     client.call.return_value = {"isPossible": False}
@@ -105,10 +105,10 @@ def test_a_chain_without_votes_says_why(height: int, words: str, capsys: pytest.
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (("propose", "set", "fees.base=50", *ALICE), "fees.base = 50: a vote may choose from 0.000001 to 0.1"),
-        (("propose", "set", "block.weight_limit=0", *ALICE), "no vote may change 'block.weight_limit'"),
-        (("propose", "set", "governance.seats=many", *ALICE), "is a whole number, not 'many'"),
-        (("propose", "set", "governance.seats=5", "fees.base=0.00002", *ALICE), "one proposal changes one group"),
+        (("propose", "set", "fees.base=50", *ALICE), "0.000001 to 0.1"),
+        (("propose", "set", "block.weight_limit=0", *ALICE), "cannot change 'block.weight_limit'"),
+        (("propose", "set", "governance.seats=many", *ALICE), "integer, not 'many'"),
+        (("propose", "set", "governance.seats=5", "fees.base=0.00002", *ALICE), "not fees and governance"),
         (("propose", "rules", "9", *ALICE), f"version {draft_version() + 1} is next"),
         (("propose", "cancel", "99", *ALICE), "referendum 99 is unknown"),
         (("elect", "//Bob", *ALICE), "solvent gov elect --amount 100"),

@@ -72,7 +72,7 @@ def test_a_mnemonic_goes_into_the_keystore_encrypted(tmp_path: Path) -> None:
         (("key", "inspect", "@/nowhere/at/all"), 1, "/nowhere/at/all"),
         (("key", "generate", "--words", "13"), 2, "12"),
         (("tx", "remark", "--from", "hunter2 " * 12, "x"), 1, "word"),
-        (("tx", "transfer", "--from", "//Alice", "--to", "hunter2 " * 12, "1"), 2, "no address"),
+        (("tx", "transfer", "--from", "//Alice", "--to", "hunter2 " * 12, "1"), 2, "looks like a mnemonic"),
     ],
 )
 def test_a_wrong_secret_is_refused_in_one_line_that_does_not_repeat_it(

@@ -37,4 +37,4 @@ def test_a_votes_bar_shows_its_share_and_what_it_needs() -> None:
     vote = {"share": 500_000_000, "needed": 750_000_000, "turnout": "10", "electorate": "100"}
     bar, _, words = draw_bar(vote).partition("  ")
     assert bar == "\u2588" * 20 + "\u2591" * 10 + "\u2503" + "\u2591" * 9
-    assert words == "50.0% yes\n75.0% carry it while 10.0% of all tokens vote."
+    assert words == "50.0% yes\n75.0% is needed at a turnout of 10.0%."

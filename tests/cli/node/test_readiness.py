@@ -31,7 +31,7 @@ def test_a_node_is_told_what_it_lacks_before_it_starts(tmp_path: Path) -> None:
     assert code == 1
     assert "solvent validator rotate-key" in lines["keys"]
     assert "choose another with --rpc-port" in lines["rpc"]
-    assert "no node of this network answers: name some node with --bootnodes" in lines["peers"]
+    assert "specify a node with --bootnodes" in lines["peers"]
     assert not data.exists(), "nothing is written"
 
 
@@ -55,4 +55,4 @@ def test_what_peers_say_decides_about_clock_and_port(heard: Heard, verdicts: dic
 def test_a_node_is_one_validator() -> None:
     done = CliRunner().invoke(command, ["--chain", "local", "--alice", "--bob"])
     assert done.exit_code == 2
-    assert "a node is one validator, not Alice and Bob" in done.output
+    assert "not Alice and Bob" in done.output

@@ -47,7 +47,7 @@ def test_a_task_is_submitted_for_the_members_of_a_group(tmp_path: Path, monkeypa
         for who in (bob, dave):
             assert "Sent" in ask(group, "admit", "friends", who, "--from", "//Alice", *url)
         assert "member" in ask(group, "show", "friends", *url)
-        assert "no group is called 'others'" in ask(group, "show", "others", *url)
+        assert "no group 'others'" in ask(group, "show", "others", *url)
 
         assert "Everybody will be able to read the data, and the trained model." in ask(task, "estimate", file, *url)
         told = ask(task, "estimate", file, "--for", "friends", *url)
@@ -90,7 +90,7 @@ def test_keys_change_when_somebody_is_removed_or_has_left(
             ask(group, "admit", "friends", who, *owner)
         terms = ("--for", "friends", "--suri", "//Alice", "--yes", "--json", *url)
         name = json.loads(ask(task, "submit", str(tmp_path / "model.py"), *terms))["task"]
-        assert "has another key" in ask(group, "remove", "friends", "//Dave", *owner)
+        assert "has a new key" in ask(group, "remove", "friends", "//Dave", *owner)
         assert client.call("tasks_get", name)["readers"]["accounts"] == members[:3]
         ask(group, "leave", "friends", "--from", "//Eve", *url)
         ask(task, "watch", name, "--timeout", "0.01", *url)
@@ -99,7 +99,7 @@ def test_keys_change_when_somebody_is_removed_or_has_left(
         assert client.call("tasks_get", name)["readers"]["accounts"] == members[:2]
         assert "None of your open tasks" in ask(group, "rekey", "friends", *owner)
         ask(group, "leave", "friends", "--from", "//Charlie", *url)
-        assert "has another key" in ask(group, "rekey", "friends", *owner)
+        assert "has a new key" in ask(group, "rekey", "friends", *owner)
         assert client.call("tasks_get", name)["readers"]["accounts"] == members[:1]
         assert len((keys_folder() / name[2:]).read_text().split()) == 4
         before = client.read(balances.ACCOUNTS, account("//Bob"))
@@ -126,6 +126,6 @@ def test_a_verifier_that_is_removed_keeps_its_key_to_a_task_that_it_is_at_work_o
         for _ in range(3):  # blocks for the draw of who profiles it
             client.submit_and_wait(seed("//Eve"), "system", system.Remark(b""))
         assert client.read(workers.LOCKS, (account("//Bob"), bytes.fromhex(name[2:]))) is not None
-        assert "run `solvent group rekey friends` when that is over" in ask(group, "remove", "friends", "//Bob", *owner)
+        assert "solvent group rekey friends" in ask(group, "remove", "friends", "//Bob", *owner)
         assert len(client.call("tasks_get", name)["readers"]["accounts"]) == 2
-        assert "has another key" in ask(group, "rekey", "friends", *owner)
+        assert "has a new key" in ask(group, "rekey", "friends", *owner)

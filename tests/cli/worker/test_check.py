@@ -31,9 +31,9 @@ def test_a_machine_that_is_ready_is_told_so(url: str, tmp_path: Path) -> None:
     code, found = look("--suri", "//Solver", "--url", url, "--work-dir", str(tmp_path / "work"))
     assert {name for name, one in found.items() if one["ok"] is False} == set()
     assert code == 0
-    assert "tasks need a verifier, too" in found["market"]["found"]
-    assert found["kernels"]["found"].endswith("computes the defined bits")
-    assert "times what deadlines suppose" in found["speed"]["found"]
+    assert "solvent worker verifier" in found["market"]["found"]
+    assert found["kernels"]["found"].endswith("is bit-exact")
+    assert "times what deadlines" in found["speed"]["found"]
     assert not (tmp_path / "work").exists(), "nothing is written"
 
 
@@ -43,9 +43,9 @@ def test_what_is_missing_has_a_line_that_says_what_to_do(url: str, tmp_path: Pat
     config.write_text(f'suri = "//Nobody"\nurl = "{url}"\nbond = 500\n')
     code, found = look("verifier", "--config", str(config))
     assert code == 1
-    assert found["money"]["do"].startswith("send it 500.05 SOLV or more (solvent tx transfer --from //Alice --to 5")
+    assert found["money"]["do"].startswith("send it 500.1 SOLV or more (solvent tx transfer --from //Alice --to 5")
     _, found = look("--suri", "//Solver", "--url", url, "--bond", "1")
-    assert found["money"]["do"] == "--bond takes 10 SOLV or more"
+    assert found["money"]["do"] == "set --bond to 10 SOLV or more"
     _, found = look("--url", "http://127.0.0.1:1")
     assert found["key"]["do"].startswith("`solvent key generate`")
     assert found["node"]["found"] == "no node answers at http://127.0.0.1:1"

@@ -31,7 +31,7 @@ def status(client: Client) -> dict[str, object]:
 @pytest.mark.extended
 def test_a_worker_is_told_why_it_gets_no_work_and_when_its_money_is_free(client: Client) -> None:
     empty = solvent("worker", "status", "//Solver", "--url", client.url)
-    assert "It is registered for nothing" in empty.stdout
+    assert "not registered" in empty.stdout
     assert "send it 10.05 SOLV" in status_document(client, bytes(32))["shortage"]
     seed, tiny = derive_seed("//Solver"), tiny_task()
     dear = workers.Register("solver", 1000 * TOKEN, tiny.spec.price_limit + 1, 4)
@@ -44,7 +44,7 @@ def test_a_worker_is_told_why_it_gets_no_work_and_when_its_money_is_free(client:
     assert found["passedBy"] == {f"it asks {limit + 1} for a unit of gas, and the limit was {limit}": 1}
     left = solvent("worker", "leave", "--suri", "//Solver", "--url", client.url)
     assert (
-        "The solver asks for no more tasks.\nTook out the solver's bond.\n1,000 SOLV can be withdrawn from 20"
+        "The solver takes no more tasks.\nUnbonded the solver's bond.\n1,000 SOLV can be withdrawn from 20"
         in left.stdout
     )
     assert "its bond is taken out" in str(status(client)["obstacle"])

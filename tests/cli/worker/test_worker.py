@@ -52,16 +52,19 @@ def test_a_file_may_hold_any_option_and_the_command_line_has_the_last_word(tmp_p
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("prize = 7", "worker.toml: prize is no option of solvent worker solver; did you mean price?"),
-        ("max_disk = '1GiB'", "worker.toml: max_disk is no option of solvent worker solver; did you mean max-disk?"),
-        ("extra-segments = 1", "worker.toml: extra-segments is no option of solvent worker solver"),
+        ("prize = 7", "worker.toml: prize is not an option of solvent worker solver; did you mean price?"),
+        (
+            "max_disk = '1GiB'",
+            "worker.toml: max_disk is not an option of solvent worker solver; did you mean max-disk?",
+        ),
+        ("extra-segments = 1", "worker.toml: extra-segments is not an option of solvent worker solver"),
         ("price = 0", "worker.toml: price: 0 is not in the range x>=1"),
         ("price = 'cheap'", "worker.toml: price: 'cheap' is not a valid integer"),
         ("max-memory = '2GB'", "worker.toml: max-memory: '2GB' is not a size such as 20GiB or 500MiB"),
         ("device = 'tpu'", "worker.toml: device: 'tpu' is not one of 'cpu', 'cuda'"),
-        ("price = true", "worker.toml: price is no switch, not True"),
+        ("price = true", "worker.toml: price must be a number or a string, not True"),
         ("price = [1]", "worker.toml: price takes one value, not [1]"),
-        ("[solver]\nprice = 1", "worker.toml: solver is no option"),
+        ("[solver]\nprice = 1", "worker.toml: solver is not an option"),
         ("price = ", "worker.toml is not TOML"),
     ],
 )
