@@ -35,7 +35,7 @@ plugins:
       handlers:
         python:
           options:
-            docstring_style: google
+            docstring_style: sphinx
             docstring_section_style: list
             filters: ["!^_", "^__init__$"]
             heading_level: 3

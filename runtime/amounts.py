@@ -23,10 +23,9 @@ def format_amount(units: int) -> str:
 def show_amount(units: int, rounding: Literal["nearest", "up", "down"] = "nearest") -> str:
     """Return an amount in SOLV with at most four significant digits: ``1_234_567_890`` units are ``"1.235 SOLV"``.
 
-    Args:
-        units: The amount, in units (10⁹ per SOLV).
-        rounding: How to round the magnitude. Use ``"up"`` for a maximum cost or a required minimum, so that the amount
-            shown is enough, and ``"down"`` for what is available, so that the amount shown can be spent.
+    :param units: The amount, in units (10⁹ per SOLV).
+    :param rounding: How to round the magnitude. Use ``"up"`` for a maximum cost or a required minimum, so that the
+        amount shown is enough, and ``"down"`` for what is available, so that the amount shown can be spent.
     """
     step = 10 ** max(len(str(abs(units))) - SIGNIFICANT_DIGITS, 0)
     rounded = (abs(units) + {"nearest": step // 2, "up": step - 1, "down": 0}[rounding]) // step * step

@@ -22,12 +22,9 @@ _PLACE = re.compile(r" - at `\$\[(\d+)\].*")
 def build_call(pallet: str, args: Record) -> Call:
     """Encode a call of a pallet.
 
-    Args:
-        pallet: The pallet's name, such as ``"balances"``.
-        args: The call's argument record, such as ``balances.Transfer(to, amount)``. Its type selects the call.
-
-    Raises:
-        BadArgument: The pallet does not exist or has no such call, or a field has the wrong type.
+    :param pallet: The pallet's name, such as ``"balances"``.
+    :param args: The call's argument record, such as ``balances.Transfer(to, amount)``. Its type selects the call.
+    :raises BadArgument: The pallet does not exist or has no such call, or a field has the wrong type.
     """
     if pallet not in registry.BY_NAME:
         raise BadArgument(f"there is no pallet {pallet}; choose one of {', '.join(registry.BY_NAME)}")

@@ -86,13 +86,12 @@ _KNOWN_ALREADY = {1013, 1014}
 class Submitted:
     """An extrinsic that the transaction pool has accepted. Pass it to `Client.wait`.
 
-    Attributes:
-        hash: The extrinsic's hash.
-        raw: The signed, encoded extrinsic.
-        nonce: The account nonce that it uses.
-        block_number: The height of ``anchor``.
-        death: The first height at which it can no longer be included.
-        anchor: The hash of the block that it was signed for. Only descendants of that block can include it.
+    :ivar hash: The extrinsic's hash.
+    :ivar raw: The signed, encoded extrinsic.
+    :ivar nonce: The account nonce that it uses.
+    :ivar block_number: The height of ``anchor``.
+    :ivar death: The first height at which it can no longer be included.
+    :ivar anchor: The hash of the block that it was signed for. Only descendants of that block can include it.
     """
 
     hash: bytes
@@ -116,13 +115,10 @@ class Client:
     `NodeUnreachable`, `RpcFailed` (the node returned an error) or `BadAnswer` (the response is malformed). All of them
     derive from `ClientError`.
 
-    Args:
-        url: The node's RPC URL, ``http://`` or ``https://``.
-        timeout: The timeout of one request, in seconds.
-        patience: How long to retry an unreachable node, in seconds.
-
-    Raises:
-        BadAddress: ``url`` is not an HTTP URL.
+    :param url: The node's RPC URL, ``http://`` or ``https://``.
+    :param timeout: The timeout of one request, in seconds.
+    :param patience: How long to retry an unreachable node, in seconds.
+    :raises BadAddress: ``url`` is not an HTTP URL.
     """
 
     def __init__(self, url: str = "http://127.0.0.1:9944", timeout: float = 30.0, patience: float = 5.0) -> None:
@@ -150,49 +146,34 @@ class Client:
     def call(self, method: str, *params: Any) -> Any:
         """Call a JSON-RPC method.
 
-        Args:
-            method: The method's name, such as ``"system_health"``.
-            *params: Its positional parameters, as JSON values.
-
-        Returns:
-            The decoded JSON result.
-
-        Raises:
-            RpcFailed: The node returned an error.
-            NodeUnreachable: The node did not respond within ``patience``.
+        :param method: The method's name, such as ``"system_health"``.
+        :param params: Its positional parameters, as JSON values.
+        :returns: The decoded JSON result.
+        :raises RpcFailed: The node returned an error.
+        :raises NodeUnreachable: The node did not respond within ``patience``.
         """
         return self._transport.call(method, *params)
 
     def batch(self, calls: list[tuple[str, list[Any]]]) -> list[Any]:
         """Call several JSON-RPC methods in one request.
 
-        Args:
-            calls: Pairs of a method's name and its parameters.
-
-        Returns:
-            The results, in the order of ``calls``.
-
-        Raises:
-            RpcFailed: A call returned an error. The first such error is raised.
+        :param calls: Pairs of a method's name and its parameters.
+        :returns: The results, in the order of ``calls``.
+        :raises RpcFailed: A call returned an error. The first such error is raised.
         """
         return self._transport.batch(calls)
 
     def subscribe(self, method: str, *params: Any, reconnect: bool = False) -> Subscription:
         """Open a subscription on its own WebSocket.
 
-        Args:
-            method: The subscription method, such as ``"chain_subscribeNewHeads"``.
-            *params: Its positional parameters, as JSON values.
-            reconnect: Resubscribe if the connection is lost, retrying for ``patience`` seconds each time.
-                `Subscription.missed` then reports the gap.
-
-        Returns:
-            An iterable of notifications. Close it, or use it as a context manager.
-
-        Raises:
-            RpcFailed: The node rejected the subscription.
-            NodeUnreachable: The WebSocket could not be opened.
-            WaitTimedOut: The node did not confirm the subscription within ``timeout``.
+        :param method: The subscription method, such as ``"chain_subscribeNewHeads"``.
+        :param params: Its positional parameters, as JSON values.
+        :param reconnect: Resubscribe if the connection is lost, retrying for ``patience`` seconds each time.
+            `Subscription.missed` then reports the gap.
+        :returns: An iterable of notifications. Close it, or use it as a context manager.
+        :raises RpcFailed: The node rejected the subscription.
+        :raises NodeUnreachable: The WebSocket could not be opened.
+        :raises WaitTimedOut: The node did not confirm the subscription within ``timeout``.
         """
         return Subscription(self.url, method, params, self._timeout, self._transport.patience if reconnect else None)
 
@@ -203,11 +184,8 @@ class Client:
     def header(self, hash_: bytes | None = None) -> Header:
         """Return a block header.
 
-        Args:
-            hash_: The block's hash, against which the header is verified. Default: the best block.
-
-        Raises:
-            BadAnswer: The node does not know the block, or returned a different header.
+        :param hash_: The block's hash, against which the header is verified. Default: the best block.
+        :raises BadAnswer: The node does not know the block, or returned a different header.
         """
         answer = self.call("chain_getHeader", _hex(hash_) if hash_ else None)
         if answer is None:
@@ -237,18 +215,13 @@ class Client:
     def read(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY, at: bytes | None = None) -> Any:
         """Read a storage value or one entry of a storage map, trusting the node.
 
-        Args:
-            descriptor: A pallet's storage item, such as ``balances.ACCOUNTS``.
-            key: The entry's key, for a map. Omit it for a single value.
-            at: The hash of the block whose state to read. Default: the best block.
-
-        Returns:
-            The decoded value. If nothing is stored, a single value's default, or None for a map entry.
-
-        Raises:
-            TypeError: ``key`` is missing for a map, or given for a single value.
-            BadArgument: ``key`` has the wrong type.
-            RpcFailed: The block is unknown, or its state was pruned.
+        :param descriptor: A pallet's storage item, such as ``balances.ACCOUNTS``.
+        :param key: The entry's key, for a map. Omit it for a single value.
+        :param at: The hash of the block whose state to read. Default: the best block.
+        :returns: The decoded value. If nothing is stored, a single value's default, or None for a map entry.
+        :raises TypeError: ``key`` is missing for a map, or given for a single value.
+        :raises BadArgument: ``key`` has the wrong type.
+        :raises RpcFailed: The block is unknown, or its state was pruned.
         """
         place = storage_key(descriptor, key)
         answer = self.call("state_getStorage", _hex(place), _hex(at) if at else None)
@@ -257,12 +230,9 @@ class Client:
     def items(self, descriptor: Map[Any, Any], at: bytes | None = None) -> Iterator[tuple[Any, Any]]:
         """Iterate over all entries of a storage map, in storage order.
 
-        Args:
-            descriptor: A pallet's storage map, such as ``balances.ACCOUNTS``.
-            at: The hash of the block whose state to read. Default: the best block when the iteration starts.
-
-        Yields:
-            Pairs of a decoded key and its value.
+        :param descriptor: A pallet's storage map, such as ``balances.ACCOUNTS``.
+        :param at: The hash of the block whose state to read. Default: the best block when the iteration starts.
+        :returns: An iterator over pairs of a decoded key and its value.
         """
         pinned = _hex(at) if at else self.call("chain_getBlockHash")
         start: str | None = None
@@ -279,18 +249,13 @@ class Client:
     def verify_storage(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY, *, at: bytes) -> Any:
         """Read a storage item like `read`, and verify the node's Merkle proof of its value or absence.
 
-        Args:
-            descriptor: A pallet's storage item, such as ``balances.ACCOUNTS``.
-            key: The entry's key, for a map. Omit it for a single value.
-            at: The hash of a trusted block. `solvent.light.LightClient` finds one.
-
-        Returns:
-            The decoded value. If nothing is stored, a single value's default, or None for a map entry.
-
-        Raises:
-            BadAnswer: The proof does not match the block's state root.
-            TypeError: ``key`` is missing for a map, or given for a single value.
-            BadArgument: ``key`` has the wrong type.
+        :param descriptor: A pallet's storage item, such as ``balances.ACCOUNTS``.
+        :param key: The entry's key, for a map. Omit it for a single value.
+        :param at: The hash of a trusted block. `solvent.light.LightClient` finds one.
+        :returns: The decoded value. If nothing is stored, a single value's default, or None for a map entry.
+        :raises BadAnswer: The proof does not match the block's state root.
+        :raises TypeError: ``key`` is missing for a map, or given for a single value.
+        :raises BadArgument: ``key`` has the wrong type.
         """
         place = storage_key(descriptor, key)
         value, answer = self.batch(
@@ -310,20 +275,15 @@ class Client:
     def submit(self, seed: bytes, pallet: str, args: Record, tip: int = 0, anchor: Header | None = None) -> Submitted:
         """Sign a call with the account's next nonce and submit it, without waiting for a block.
 
-        Args:
-            seed: The account's 32-byte seed, as `solvent.keys.seed_of` returns it.
-            pallet: The pallet's name, such as ``"balances"``.
-            args: The call's argument record, such as ``balances.Transfer(to, amount)``.
-            tip: An extra fee for priority in the pool, in units.
-            anchor: Make the extrinsic valid only in descendants of this block. Use it if the call would be wrong on
-                another fork. By default the extrinsic survives a reorganization.
-
-        Returns:
-            The submitted extrinsic, to pass to `wait`.
-
-        Raises:
-            BadArgument: The seed, pallet or arguments are invalid. Nothing was sent.
-            SubmissionRefused: The pool rejected the extrinsic, for example because the account cannot pay the fee.
+        :param seed: The account's 32-byte seed, as `solvent.keys.seed_of` returns it.
+        :param pallet: The pallet's name, such as ``"balances"``.
+        :param args: The call's argument record, such as ``balances.Transfer(to, amount)``.
+        :param tip: An extra fee for priority in the pool, in units.
+        :param anchor: Make the extrinsic valid only in descendants of this block. Use it if the call would be wrong on
+            another fork. By default the extrinsic survives a reorganization.
+        :returns: The submitted extrinsic, to pass to `wait`.
+        :raises BadArgument: The seed, pallet or arguments are invalid. Nothing was sent.
+        :raises SubmissionRefused: The pool rejected the extrinsic, for example because the account cannot pay the fee.
         """
         for attempt in range(5):
             try:
@@ -396,22 +356,17 @@ class Client:
     ) -> Outcome:
         """Submit a call and wait until a block includes it.
 
-        Args:
-            seed: The account's 32-byte seed.
-            pallet: The pallet's name, such as ``"balances"``.
-            args: The call's argument record, such as ``balances.Transfer(to, amount)``.
-            tip: An extra fee for priority in the pool, in units.
-            timeout: How long to wait for inclusion, in seconds.
-            anchor: Make the extrinsic valid only in descendants of this block; see `submit`.
-
-        Returns:
-            The outcome. A call that fails on chain raises nothing, so check ``ok``.
-
-        Raises:
-            BadArgument: The seed, pallet or arguments are invalid. Nothing was sent.
-            SubmissionRefused: The pool rejected the extrinsic.
-            ExtrinsicExpired: The extrinsic can no longer be included.
-            WaitTimedOut: The timeout passed. The extrinsic may still be included.
+        :param seed: The account's 32-byte seed.
+        :param pallet: The pallet's name, such as ``"balances"``.
+        :param args: The call's argument record, such as ``balances.Transfer(to, amount)``.
+        :param tip: An extra fee for priority in the pool, in units.
+        :param timeout: How long to wait for inclusion, in seconds.
+        :param anchor: Make the extrinsic valid only in descendants of this block; see `submit`.
+        :returns: The outcome. A call that fails on chain raises nothing, so check ``ok``.
+        :raises BadArgument: The seed, pallet or arguments are invalid. Nothing was sent.
+        :raises SubmissionRefused: The pool rejected the extrinsic.
+        :raises ExtrinsicExpired: The extrinsic can no longer be included.
+        :raises WaitTimedOut: The timeout passed. The extrinsic may still be included.
         """
         return self.wait(self.submit(seed, pallet, args, tip, anchor), timeout)
 
@@ -420,17 +375,12 @@ class Client:
 
         The block may not be finalized yet; `solvent.following.wait_until_final` waits for that.
 
-        Args:
-            submitted: The result of `submit`.
-            timeout: How long to wait, in seconds.
-
-        Returns:
-            The outcome. A call that fails on chain raises nothing, so check ``ok``.
-
-        Raises:
-            ExtrinsicExpired: The extrinsic's era ended, or its anchor left the best chain.
-            WaitTimedOut: The timeout passed. The extrinsic may still be included.
-            SubmissionRefused: The pool dropped the extrinsic and rejected its resubmission.
+        :param submitted: The result of `submit`.
+        :param timeout: How long to wait, in seconds.
+        :returns: The outcome. A call that fails on chain raises nothing, so check ``ok``.
+        :raises ExtrinsicExpired: The extrinsic's era ended, or its anchor left the best chain.
+        :raises WaitTimedOut: The timeout passed. The extrinsic may still be included.
+        :raises SubmissionRefused: The pool dropped the extrinsic and rejected its resubmission.
         """
         deadline = time.monotonic() + timeout
         resubmit_at = time.monotonic() + RESUBMIT_SECONDS
@@ -499,17 +449,12 @@ class Client:
     def estimate_fee(self, seed: bytes, pallet: str, args: Record, tip: int = 0) -> int:
         """Estimate a call's transaction fee, without submitting it.
 
-        Args:
-            seed: The account's 32-byte seed. The node sees the signed extrinsic.
-            pallet: The pallet's name.
-            args: The call's argument record.
-            tip: An extra fee for priority in the pool, in units.
-
-        Returns:
-            The current fee in units, including the tip.
-
-        Raises:
-            BadArgument: The seed, pallet or arguments are invalid.
+        :param seed: The account's 32-byte seed. The node sees the signed extrinsic.
+        :param pallet: The pallet's name.
+        :param args: The call's argument record.
+        :param tip: An extra fee for priority in the pool, in units.
+        :returns: The current fee in units, including the tip.
+        :raises BadArgument: The seed, pallet or arguments are invalid.
         """
         submitted = self._sign(seed, pallet, args, tip)
         return int(self.call("payment_queryInfo", _hex(submitted.raw))["partialFee"])
@@ -519,19 +464,14 @@ class Client:
     ) -> Failure | None:
         """Dry-run a call on the node, without submitting it or paying a fee.
 
-        Args:
-            seed: The account's 32-byte seed.
-            pallet: The pallet's name.
-            args: The call's argument record.
-            tip: An extra fee for priority in the pool, in units.
-            anchor: The anchor that you would pass to `submit`. It matters here because the node sees the signed
-                extrinsic.
-
-        Returns:
-            The error with which the call would fail now. None if it would succeed, or if the node did not run it.
-
-        Raises:
-            BadArgument: The seed, pallet or arguments are invalid.
+        :param seed: The account's 32-byte seed.
+        :param pallet: The pallet's name.
+        :param args: The call's argument record.
+        :param tip: An extra fee for priority in the pool, in units.
+        :param anchor: The anchor that you would pass to `submit`. It matters here because the node sees the signed
+            extrinsic.
+        :returns: The error with which the call would fail now. None if it would succeed, or if the node did not run it.
+        :raises BadArgument: The seed, pallet or arguments are invalid.
         """
         return foresee_failure(self.call, self._sign(seed, pallet, args, tip, anchor).raw)
 
@@ -540,56 +480,42 @@ class Client:
     def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = None) -> bytes:
         """Upload a blob to the node. An interrupted upload is resumed.
 
-        Args:
-            data: The bytes, or the path of a file.
-            seed: The 32-byte seed of an account on the chain, which signs the upload.
-            root: The blob's root, if already known; it is computed otherwise.
-
-        Returns:
-            The blob's Merkle root, by which it is downloaded.
-
-        Raises:
-            BlobFailed: The node rejected the upload, for example because the account's quota is used up.
-            OSError: The file cannot be read.
+        :param data: The bytes, or the path of a file.
+        :param seed: The 32-byte seed of an account on the chain, which signs the upload.
+        :param root: The blob's root, if already known; it is computed otherwise.
+        :returns: The blob's Merkle root, by which it is downloaded.
+        :raises BlobFailed: The node rejected the upload, for example because the account's quota is used up.
+        :raises OSError: The file cannot be read.
         """
         return put_blob(self._transport, self.genesis_hash(), data, seed, root)
 
     def get_blob(self, root: bytes, max_bytes: int = MAX_BLOB_BYTES) -> bytes:
         """Download a blob into memory and verify it.
 
-        Args:
-            root: The blob's Merkle root.
-            max_bytes: The maximum size to accept. Default: 16 GiB.
-
-        Returns:
-            The blob's bytes.
-
-        Raises:
-            BlobFailed: The node does not serve the blob, or it is larger than ``max_bytes``.
-            BadAnswer: The bytes do not match ``root``.
+        :param root: The blob's Merkle root.
+        :param max_bytes: The maximum size to accept. Default: 16 GiB.
+        :returns: The blob's bytes.
+        :raises BlobFailed: The node does not serve the blob, or it is larger than ``max_bytes``.
+        :raises BadAnswer: The bytes do not match ``root``.
         """
         return get_blob(self._transport, root, max_bytes)
 
     def save_blob(self, root: bytes, path: Path, max_bytes: int = MAX_BLOB_BYTES) -> None:
         """Download a blob to a file and verify it, without holding it in memory.
 
-        Args:
-            root: The blob's Merkle root.
-            path: The file to write. It is created or replaced only once the blob is verified.
-            max_bytes: The maximum size to accept. Default: 16 GiB.
-
-        Raises:
-            BlobFailed: The node does not serve the blob, or it is larger than ``max_bytes``.
-            BadAnswer: The bytes do not match ``root``.
-            OSError: The file cannot be written.
+        :param root: The blob's Merkle root.
+        :param path: The file to write. It is created or replaced only once the blob is verified.
+        :param max_bytes: The maximum size to accept. Default: 16 GiB.
+        :raises BlobFailed: The node does not serve the blob, or it is larger than ``max_bytes``.
+        :raises BadAnswer: The bytes do not match ``root``.
+        :raises OSError: The file cannot be written.
         """
         save_blob(self._transport, root, path, max_bytes)
 
     def wanted_blobs(self, roots: Collection[bytes]) -> set[bytes]:
         """Return those of ``roots`` that were requested from the node and that it does not have.
 
-        Raises:
-            RpcFailed: The node runs release 0.1.0, which lacks this method.
+        :raises RpcFailed: The node runs release 0.1.0, which lacks this method.
         """
         listed = [_hex(root) for root in roots]
         pages = [listed[start : start + MOST_ROOTS] for start in range(0, max(len(listed), 1), MOST_ROOTS)]

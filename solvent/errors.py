@@ -52,10 +52,12 @@ class NodeUnreachable(ClientError):
 class RpcFailed(ClientError):
     """The node returned a JSON-RPC error.
 
-    Attributes:
-        code (int): The error code.
-        message (str): The node's description of the error.
-        data (Any): The error's ``data`` member, or None.
+    :ivar code: The error code.
+    :vartype code: int
+    :ivar message: The node's description of the error.
+    :vartype message: str
+    :ivar data: The error's ``data`` member, or None.
+    :vartype data: Any
     """
 
     def __init__(self, code: int, message: str, data: Any = None) -> None:
@@ -79,8 +81,8 @@ class TooPoor(ClientError):
 class WouldFail(ClientError):
     """A dry run on the node showed that the call would fail. Nothing was sent.
 
-    Attributes:
-        failure (Failure): The pallet, code and message of the error.
+    :ivar failure: The pallet, code and message of the error.
+    :vartype failure: Failure
     """
 
     def __init__(self, failure: Failure, message: str) -> None:
@@ -118,8 +120,8 @@ class SubscriptionEnded(ClientError):
 class BlobFailed(ClientError):
     """A blob upload or download failed.
 
-    Attributes:
-        status (int): The HTTP status, such as 404 for a missing blob or 413 for one that is too large.
+    :ivar status: The HTTP status, such as 404 for a missing blob or 413 for one that is too large.
+    :vartype status: int
     """
 
     def __init__(self, status: int, message: str) -> None:

@@ -20,11 +20,10 @@ RECONNECT_SECONDS = 0.5
 class Heartbeat:
     """One point of a task's loss curve.
 
-    Attributes:
-        attempt: The task's attempt. A new one starts when the solver is replaced.
-        step: The training step.
-        loss: The loss that the solver reported. NaN or infinite if training diverged.
-        block: The height of the block that recorded it.
+    :ivar attempt: The task's attempt. A new one starts when the solver is replaced.
+    :ivar step: The training step.
+    :ivar loss: The loss that the solver reported. NaN or infinite if training diverged.
+    :ivar block: The height of the block that recorded it.
     """
 
     attempt: int
@@ -36,18 +35,13 @@ class Heartbeat:
 def wait_until_final(client: Client, submitted: Submitted, timeout: float = 120.0) -> Outcome:
     """Wait until a finalized block includes an extrinsic, following reorganizations.
 
-    Args:
-        client: The connection to a node.
-        submitted: The result of `Client.submit`.
-        timeout: How long to wait, in seconds.
-
-    Returns:
-        The outcome in the finalized block. A call that fails on chain raises nothing, so check ``ok``.
-
-    Raises:
-        ExtrinsicExpired: The extrinsic can no longer be included.
-        WaitTimedOut: The timeout passed. The extrinsic may still be finalized.
-        NodeUnreachable: The node was down for longer than the client's ``patience``.
+    :param client: The connection to a node.
+    :param submitted: The result of `Client.submit`.
+    :param timeout: How long to wait, in seconds.
+    :returns: The outcome in the finalized block. A call that fails on chain raises nothing, so check ``ok``.
+    :raises ExtrinsicExpired: The extrinsic can no longer be included.
+    :raises WaitTimedOut: The timeout passed. The extrinsic may still be finalized.
+    :raises NodeUnreachable: The node was down for longer than the client's ``patience``.
     """
     deadline = time.monotonic() + timeout
     outcome = client.wait(submitted, timeout)
@@ -72,15 +66,10 @@ def name_of(task: bytes | str) -> str:
 def timeline(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:
     """Iterate over a task's timeline so far, oldest entry first.
 
-    Args:
-        client: The connection to a node that keeps an index.
-        task: The task id, as bytes or in hex.
-
-    Yields:
-        Entries as the RPC method ``tasks_timeline`` returns them.
-
-    Raises:
-        RpcFailed: The node keeps no index, or the id is malformed.
+    :param client: The connection to a node that keeps an index.
+    :param task: The task id, as bytes or in hex.
+    :returns: An iterator over entries as the RPC method ``tasks_timeline`` returns them.
+    :raises RpcFailed: The node keeps no index, or the id is malformed.
     """
     cursor = None
     while True:
@@ -96,17 +85,12 @@ def follow_task(client: Client, task: bytes | str) -> Iterator[dict[str, Any]]:
 
     If the node restarts, the iteration resumes without repeating an entry.
 
-    Args:
-        client: The connection to a node that keeps an index.
-        task: The task id, as bytes or in hex.
-
-    Yields:
-        Entries as the RPC method ``tasks_timeline`` returns them.
-
-    Raises:
-        UnknownTask: The chain has no such task.
-        RpcFailed: The node keeps no index, or the id is malformed.
-        NodeUnreachable: The node was down for longer than the client's ``patience``.
+    :param client: The connection to a node that keeps an index.
+    :param task: The task id, as bytes or in hex.
+    :returns: An iterator over entries as the RPC method ``tasks_timeline`` returns them.
+    :raises UnknownTask: The chain has no such task.
+    :raises RpcFailed: The node keeps no index, or the id is malformed.
+    :raises NodeUnreachable: The node was down for longer than the client's ``patience``.
     """
     told: set[tuple[str, int]] = set()
     while True:
@@ -137,17 +121,12 @@ def _untold(entries: Iterator[dict[str, Any]], told: set[tuple[str, int]]) -> It
 def follow_loss(client: Client, task: bytes | str) -> Iterator[Heartbeat]:
     """Iterate over a task's loss curve from its first point, waiting for new points until the task ends.
 
-    Args:
-        client: The connection to a node that keeps an index.
-        task: The task id, as bytes or in hex.
-
-    Yields:
-        The points that the solver reports, of all attempts.
-
-    Raises:
-        UnknownTask: The chain has no such task.
-        RpcFailed: The node keeps no index, or the id is malformed.
-        NodeUnreachable: The node was down for longer than the client's ``patience``.
+    :param client: The connection to a node that keeps an index.
+    :param task: The task id, as bytes or in hex.
+    :returns: An iterator over the points that the solver reports, of all attempts.
+    :raises UnknownTask: The chain has no such task.
+    :raises RpcFailed: The node keeps no index, or the id is malformed.
+    :raises NodeUnreachable: The node was down for longer than the client's ``patience``.
     """
     for entry in follow_task(client, task):
         if entry["kind"] == "heartbeat":

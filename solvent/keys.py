@@ -35,11 +35,8 @@ def _english() -> Mnemonic:
 def generate_mnemonic(words: int = DEFAULT_WORDS) -> str:
     """Generate a BIP-39 mnemonic from the operating system's random source.
 
-    Args:
-        words: The number of words: 12, 15, 18, 21 or 24.
-
-    Returns:
-        The English words, separated by spaces. Pass them to `seed_of` to get the key.
+    :param words: The number of words: 12, 15, 18, 21 or 24.
+    :returns: The English words, separated by spaces. Pass them to `seed_of` to get the key.
     """
     return str(_english().generate(words // 3 * 32))
 
@@ -69,8 +66,7 @@ def entropy_of(phrase: str) -> bytes:
 def seed_from_mnemonic(phrase: str, password: str = "") -> bytes:
     """Return a mnemonic's 32-byte seed: PBKDF2-HMAC-SHA512 of its entropy, salted with ``"mnemonic" + password``.
 
-    Raises:
-        KeyFormatError: The mnemonic is invalid.
+    :raises KeyFormatError: The mnemonic is invalid.
     """
     salt = b"mnemonic" + password.encode()
     return hashlib.pbkdf2_hmac("sha512", entropy_of(phrase), salt, PBKDF2_ROUNDS)[:32]
@@ -79,15 +75,10 @@ def seed_from_mnemonic(phrase: str, password: str = "") -> bytes:
 def seed_of(suri: str) -> bytes:
     """Derive the signing seed from a secret URI.
 
-    Args:
-        suri: A mnemonic, ``0x`` and 64 hex digits, or a development account such as ``//Alice``. Hard junctions
-            (``//name``) may follow, and, except after a hex seed, a password (``///password``).
-
-    Returns:
-        The 32-byte Ed25519 seed, as `Client.submit` takes it.
-
-    Raises:
-        KeyFormatError: The URI is malformed, has a soft junction, or has an invalid mnemonic.
+    :param suri: A mnemonic, ``0x`` and 64 hex digits, or a development account such as ``//Alice``. Hard junctions
+        (``//name``) may follow, and, except after a hex seed, a password (``///password``).
+    :returns: The 32-byte Ed25519 seed, as `Client.submit` takes it.
+    :raises KeyFormatError: The URI is malformed, has a soft junction, or has an invalid mnemonic.
     """
     if len(suri) > MAX_CHARACTERS:
         raise KeyFormatError(f"the secret has {len(suri)} characters; at most {MAX_CHARACTERS} are allowed")

@@ -39,16 +39,13 @@ class LightClient:
     pass ``checkpoint`` or ``trusted``: validators that have unbonded can sign another history at no cost (a long-range
     attack; see docs/following.md).
 
-    Args:
-        client: The connection to a node, which need not be trusted.
-        genesis_hash: The network's genesis hash, from a trusted source.
-        checkpoint: The hash of a recent trusted block to start from, instead of genesis.
-        trusted: The ``trusted`` attribute of an earlier light client, to resume from. It overrides ``checkpoint``.
-        max_age_seconds: The maximum age of the latest finalized block.
-        now: The clock against which that age is measured, in seconds since 1970.
-
-    Raises:
-        WrongLibrary: The installed signature library does not verify signatures as the network's nodes do.
+    :param client: The connection to a node, which need not be trusted.
+    :param genesis_hash: The network's genesis hash, from a trusted source.
+    :param checkpoint: The hash of a recent trusted block to start from, instead of genesis.
+    :param trusted: The ``trusted`` attribute of an earlier light client, to resume from. It overrides ``checkpoint``.
+    :param max_age_seconds: The maximum age of the latest finalized block.
+    :param now: The clock against which that age is measured, in seconds since 1970.
+    :raises WrongLibrary: The installed signature library does not verify signatures as the network's nodes do.
     """
 
     def __init__(
@@ -71,12 +68,9 @@ class LightClient:
     def follow(self) -> Header:
         """Verify the node's finality proofs up to its latest finalized block.
 
-        Returns:
-            The header of that block.
-
-        Raises:
-            BadAnswer: A proof is invalid, or the node belongs to another network.
-            StaleHead: The block is older than ``max_age_seconds``. The node is behind, or withholds later blocks.
+        :returns: The header of that block.
+        :raises BadAnswer: A proof is invalid, or the node belongs to another network.
+        :raises StaleHead: The block is older than ``max_age_seconds``. The node is behind, or withholds later blocks.
         """
         try:
             self._head = self._sealed_head() if self._has_one_author() else self._voted_head()
@@ -90,18 +84,13 @@ class LightClient:
     def read(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY) -> Any:
         """Read a storage item at the latest finalized block, and verify it.
 
-        Args:
-            descriptor: A pallet's storage item, such as ``balances.ACCOUNTS``.
-            key: The entry's key, for a map. Omit it for a single value.
-
-        Returns:
-            The decoded value. If nothing is stored, a single value's default, or None for a map entry.
-
-        Raises:
-            BadAnswer: A finality proof or the storage proof is invalid.
-            StaleHead: The latest finalized block is older than ``max_age_seconds``.
-            TypeError: ``key`` is missing for a map, or given for a single value.
-            BadArgument: ``key`` has the wrong type.
+        :param descriptor: A pallet's storage item, such as ``balances.ACCOUNTS``.
+        :param key: The entry's key, for a map. Omit it for a single value.
+        :returns: The decoded value. If nothing is stored, a single value's default, or None for a map entry.
+        :raises BadAnswer: A finality proof or the storage proof is invalid.
+        :raises StaleHead: The latest finalized block is older than ``max_age_seconds``.
+        :raises TypeError: ``key`` is missing for a map, or given for a single value.
+        :raises BadArgument: ``key`` has the wrong type.
         """
         return self.client.verify_storage(descriptor, key, at=header_hash(self.follow()))
 

@@ -30,14 +30,13 @@ ABOUT_MONEY = (
 class Outcome:
     """The result of an extrinsic that a block has included.
 
-    Attributes:
-        block_number: The block's height.
-        block_hash: The block's hash.
-        index: The extrinsic's position in the block.
-        ok: Whether the call succeeded.
-        error: The pallet, code and message of the error, or None on success.
-        fee: The fee paid, in units. A failed call pays it too.
-        events: The emitted events, each as (pallet, event name, record).
+    :ivar block_number: The block's height.
+    :ivar block_hash: The block's hash.
+    :ivar index: The extrinsic's position in the block.
+    :ivar ok: Whether the call succeeded.
+    :ivar error: The pallet, code and message of the error, or None on success.
+    :ivar fee: The fee paid, in units. A failed call pays it too.
+    :ivar events: The emitted events, each as (pallet, event name, record).
     """
 
     block_number: int

@@ -54,17 +54,12 @@ BUSY = (429, 502, 503, 504)
 def fetch_blob(urls: Sequence[str], root: bytes, max_bytes: int, reach: Reach) -> bytes:
     """Download a blob into memory from the first URL that serves it.
 
-    Args:
-        urls: The URLs to try, in order.
-        root: The blob's Merkle root, against which the bytes are verified.
-        max_bytes: The maximum size to accept.
-        reach: The URL policy.
-
-    Returns:
-        The blob's bytes.
-
-    Raises:
-        FetchFailed: No URL served the blob. The message gives the reason for each.
+    :param urls: The URLs to try, in order.
+    :param root: The blob's Merkle root, against which the bytes are verified.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :returns: The blob's bytes.
+    :raises FetchFailed: No URL served the blob. The message gives the reason for each.
     """
 
     def check(data: bytes) -> bytes:
@@ -78,17 +73,12 @@ def fetch_blob(urls: Sequence[str], root: bytes, max_bytes: int, reach: Reach) -
 def fetch_checked(urls: Sequence[str], max_bytes: int, reach: Reach, check: Callable[[bytes], T]) -> T:
     """Download from the first URL whose bytes pass a check.
 
-    Args:
-        urls: The URLs to try, in order.
-        max_bytes: The maximum size to accept.
-        reach: The URL policy.
-        check: Verifies and converts the bytes. If it raises `SolventError`, the next URL is tried.
-
-    Returns:
-        The result of ``check``.
-
-    Raises:
-        FetchFailed: No URL passed. The message gives the reason for each.
+    :param urls: The URLs to try, in order.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :param check: Verifies and converts the bytes. If it raises `SolventError`, the next URL is tried.
+    :returns: The result of ``check``.
+    :raises FetchFailed: No URL passed. The message gives the reason for each.
     """
 
     def fetch(url: str) -> T:
@@ -104,15 +94,12 @@ def fetch_checked(urls: Sequence[str], max_bytes: int, reach: Reach, check: Call
 def save_blob(urls: Sequence[str], root: bytes, path: Path, max_bytes: int, reach: Reach) -> None:
     """Download a blob to a file from the first URL that serves it, without holding it in memory.
 
-    Args:
-        urls: The URLs to try, in order.
-        root: The blob's Merkle root, against which the bytes are verified.
-        path: The file to write. It is created or replaced only once the blob is verified.
-        max_bytes: The maximum size to accept.
-        reach: The URL policy.
-
-    Raises:
-        FetchFailed: No URL served the blob. The message gives the reason for each.
+    :param urls: The URLs to try, in order.
+    :param root: The blob's Merkle root, against which the bytes are verified.
+    :param path: The file to write. It is created or replaced only once the blob is verified.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :raises FetchFailed: No URL served the blob. The message gives the reason for each.
     """
 
     def check(part: Path) -> None:
@@ -135,17 +122,12 @@ def _first_of(urls: Sequence[str], fetch: Callable[[str], T]) -> T:
 def fetch_url(url: str, max_bytes: int, reach: Reach) -> bytes:
     """Download a URL into memory, without verifying the bytes.
 
-    Args:
-        url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
-        max_bytes: The maximum size to accept.
-        reach: The URL policy.
-
-    Returns:
-        The content.
-
-    Raises:
-        UrlRefused: The policy does not allow the URL or a redirect.
-        FetchFailed: The download failed, timed out or exceeded ``max_bytes``, or the host's address is not public.
+    :param url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :returns: The content.
+    :raises UrlRefused: The policy does not allow the URL or a redirect.
+    :raises FetchFailed: The download failed, timed out or exceeded ``max_bytes``, or the host's address is not public.
     """
     received = io.BytesIO()
     _fetch(url, _Transfer(received, max_bytes), reach)
@@ -157,16 +139,13 @@ def save_url(
 ) -> None:
     """Download a URL to a file, without holding it in memory.
 
-    Args:
-        url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
-        path: The file to write. It is created or replaced only if the download is complete and passes ``check``.
-        max_bytes: The maximum size to accept.
-        reach: The URL policy.
-        check: Called with the temporary file. It raises `FetchFailed` to reject the content.
-
-    Raises:
-        UrlRefused: The policy does not allow the URL or a redirect.
-        FetchFailed: The download failed, timed out, exceeded ``max_bytes`` or did not pass ``check``.
+    :param url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
+    :param path: The file to write. It is created or replaced only if the download is complete and passes ``check``.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :param check: Called with the temporary file. It raises `FetchFailed` to reject the content.
+    :raises UrlRefused: The policy does not allow the URL or a redirect.
+    :raises FetchFailed: The download failed, timed out, exceeded ``max_bytes`` or did not pass ``check``.
     """
     path.parent.mkdir(parents=True, exist_ok=True)
     part = path.with_name(f".{path.name}.{threading.get_native_id()}")

@@ -137,9 +137,8 @@ class WebSocket:
 class Missed:
     """A gap between two notifications of a subscription.
 
-    Attributes:
-        seconds: How long the connection was down.
-        blocks: The heights that were skipped, for a subscription to blocks.
+    :ivar seconds: How long the connection was down.
+    :ivar blocks: The heights that were skipped, for a subscription to blocks.
     """
 
     seconds: float
@@ -152,16 +151,13 @@ class Subscription:
     Iterate over it, or call `next_within`. Close it, or use it as a context manager. One thread reads it; any thread
     may close it.
 
-    Args:
-        url: The node's RPC URL.
-        method: The subscription method.
-        params: Its positional parameters.
-        timeout: The timeout for connecting and subscribing, in seconds.
-        patience: How long to try to reconnect after each lost connection, in seconds. None disables reconnecting.
-
-    Raises:
-        RpcFailed: The node rejected the subscription.
-        NodeUnreachable: The WebSocket could not be opened.
+    :param url: The node's RPC URL.
+    :param method: The subscription method.
+    :param params: Its positional parameters.
+    :param timeout: The timeout for connecting and subscribing, in seconds.
+    :param patience: How long to try to reconnect after each lost connection, in seconds. None disables reconnecting.
+    :raises RpcFailed: The node rejected the subscription.
+    :raises NodeUnreachable: The WebSocket could not be opened.
     """
 
     def __init__(
@@ -197,16 +193,11 @@ class Subscription:
     def next_within(self, seconds: float | None) -> Any:
         """Wait for the next notification.
 
-        Args:
-            seconds: The timeout, or None to wait indefinitely.
-
-        Returns:
-            The notification's decoded JSON result.
-
-        Raises:
-            WaitTimedOut: The timeout passed. The subscription stays usable.
-            SubscriptionEnded: `close` was called, or the node closed a subscription that does not reconnect.
-            NodeUnreachable: The connection broke, and reconnecting is disabled or failed for ``patience`` seconds.
+        :param seconds: The timeout, or None to wait indefinitely.
+        :returns: The notification's decoded JSON result.
+        :raises WaitTimedOut: The timeout passed. The subscription stays usable.
+        :raises SubscriptionEnded: `close` was called, or the node closed a subscription that does not reconnect.
+        :raises NodeUnreachable: The connection broke, and reconnecting is disabled or failed for ``patience`` seconds.
         """
         deadline = None if seconds is None else time.monotonic() + seconds
         while True:

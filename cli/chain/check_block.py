@@ -25,7 +25,7 @@ def parse_blocks(ledger: Ledger, text: str) -> Iterator[bytes]:
     for number in range(int(first), int(last or first) + 1):
         hash_ = ledger.hash_at(number)
         if hash_ is None or number == 0:
-            fail(f"cannot execute block {number}: {describe_blocks(ledger)}")
+            fail(f"there is no block {number} to execute: {describe_blocks(ledger)}")
         yield hash_
 
 
