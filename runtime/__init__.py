@@ -1,1 +1,1 @@
-"""The deterministic protocol: (state, block) -> (state, events), in integers and bytes alone."""
+"""The runtime: the deterministic state-transition function (state, block) -> (state, events), in integers and bytes."""

@@ -1,4 +1,4 @@
-"""What an account signs to store a blob at a node: the request, bound to the chain and to the blob itself."""
+"""The message that an account signs to upload a blob to a node."""
 
 from __future__ import annotations
 
@@ -7,5 +7,5 @@ from solvent.runtime.trees import hash_tagged
 
 
 def upload_message(genesis_hash: bytes, root: bytes, size: int) -> bytes:
-    """The 32 bytes to sign. They name one blob, so a leaked signature stores that blob and nothing else."""
+    """Return the 32 bytes to sign. They name the chain and the blob, so a leaked signature can upload nothing else."""
     return hash_tagged(b"solvent:upload", encode((genesis_hash, root, size)))

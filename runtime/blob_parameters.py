@@ -1,4 +1,4 @@
-"""The numbers of availability: who keeps blobs for others, for how much, and what it costs not to.
+"""Data-availability parameters: committee sizes, storage prices, deadlines and slashes.
 
 Blocks are those of `system.CLOCK`, amounts are units, sizes are bytes.
 """
@@ -11,12 +11,12 @@ TOKEN = 10**9
 
 
 class BlobParameters(Record):
-    """What governance may change about placements and their holders."""
+    """Parameters of blob placements and their holders."""
 
     receipts: U32
-    """Receipts that make a placement available. Where it is 0 nothing has to be placed, and nobody can demand it."""
+    """Receipts that make a placement available. If 0, nothing has to be placed and nothing can be demanded."""
     committee: U32
-    """Holders drawn for a placement, and once more where too few of them sign: as many as there are, at most these."""
+    """Most holders drawn for a placement. A second committee is drawn if too few of them sign."""
     maximum_holders: U32
     """Registered holders; every draw looks at all of them, so the number is bounded."""
     minimum_bond: U63
@@ -25,13 +25,13 @@ class BlobParameters(Record):
     price: U63
     """Units for each MiB, or part of one, that a holder keeps until the task is over."""
     maximum_bytes: U63
-    """Of one placement."""
+    """Size limit of one placement."""
     maximum_items: U32
-    """Blobs of one placement."""
+    """Most blobs in one placement."""
     placement_blocks: U63
-    """Time for receipts before bytes are counted."""
+    """Base time for receipts, before the allowance for size."""
     bytes_per_block: U63
-    """Speed that every holder must reach: the time for receipts grows by one block for each of these."""
+    """Bandwidth required of holders: the time for receipts grows by one block for each such number of bytes."""
     answer_blocks: U63
     """Time for a solver to place a state that is demanded of it."""
     challenge_blocks: U63
@@ -39,8 +39,8 @@ class BlobParameters(Record):
     challenge_bond: U63
     """Paid to the holder that posts the chunk: more than what posting costs."""
     maximum_challenges: U32
-    """Open against one placement at a time: so many that a holder's friends cannot keep all of them taken by questions
-    that it can answer, and honest ones out."""
+    """Most open challenges of one placement. It is high so that a holder's accomplices cannot fill every slot with
+    answerable challenges and shut out honest ones."""
     deadlines_per_block: U32
     deadline_weight: U63
 
@@ -66,4 +66,4 @@ NO_AVAILABILITY = BlobParameters(
 """For a private chain, and for networks whose nodes hold nothing for others."""
 
 LIVE_AVAILABILITY = replace(NO_AVAILABILITY, receipts=3, placement_blocks=300, answer_blocks=300, challenge_blocks=300)
-"""Among strangers, with blocks of two seconds: ten minutes for whatever takes no time."""
+"""For public networks with two-second blocks: each base deadline is ten minutes."""

@@ -1,8 +1,8 @@
-"""What blocks are made of: calls, eras, extrinsics, inherents, digests, headers and blocks, and their hashes.
+"""Block primitives: calls, eras, extrinsics, inherents, digests, headers, blocks, and their hashes.
 
-An *extrinsic* is a call signed by an account; an *inherent* is an unsigned fact that the block's author states (the
-time). An *era* bounds how long an extrinsic may wait: its signature covers the hash of the era's *birth* block, so it
-dies with its era and on every fork that does not contain that block.
+An *extrinsic* is a call signed by an account; an *inherent* is an unsigned fact from the block's author, such as the
+timestamp. An *era* bounds how long an extrinsic may wait: its signature covers the hash of the era's *birth* block, so
+it dies with its era and on every fork that does not contain that block.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ ZERO_HASH = bytes(32)
 
 
 class Call(Record):
-    """What to do: a pallet, one of its calls, and the canonical bytes of that call's argument record."""
+    """A runtime call: the pallet, the call's name, and its encoded argument record."""
 
     pallet: str
     name: str
@@ -38,7 +38,7 @@ class Era(Record):
     phase: U32
 
     def is_valid(self) -> bool:
-        """Whether the pair can be written by `mortal_era` or is `IMMORTAL`."""
+        """Return whether this era is `IMMORTAL` or one that `mortal_era` can produce."""
         if self.period == 0:
             return self.phase == 0
         power_of_two = self.period & (self.period - 1) == 0
@@ -46,13 +46,13 @@ class Era(Record):
         return power_of_two and in_range and self.phase % _quantum(self.period) == 0
 
     def birth(self, number: int) -> int:
-        """The block whose hash an extrinsic of this era signs when it is included in block ``number``."""
+        """Return the block whose hash an extrinsic of this era signs, if it is included in block ``number``."""
         if self.period == 0:
             return 0
         return (max(number, self.phase) - self.phase) // self.period * self.period + self.phase
 
     def death(self, number: int) -> int | None:
-        """The first block that can no longer include it; None for the immortal era."""
+        """Return the first block that can no longer include the extrinsic, or None for the immortal era."""
         return None if self.period == 0 else self.birth(number) + self.period
 
 
@@ -64,14 +64,15 @@ def _quantum(period: int) -> int:
 
 
 def mortal_era(period: int, number: int) -> Era:
-    """The era of about ``period`` blocks (rounded up to a power of two) that is born at or just before ``number``."""
+    """Return the era of ``period`` blocks, rounded up to a power of two, that starts at or just before block
+    ``number``."""
     rounded = min(max(1 << max(period - 1, 0).bit_length(), MIN_ERA_PERIOD), MAX_ERA_PERIOD)
     quantum = _quantum(rounded)
     return Era(rounded, number % rounded // quantum * quantum)
 
 
 class SigningPayload(Record):
-    """Everything a signature covers. It is never stored: both sides derive it."""
+    """The payload that an extrinsic's signature covers. It is never stored: signer and verifier both derive it."""
 
     call: Call
     signer: AccountId
@@ -115,14 +116,14 @@ class BeaconOutput(Record):
 
 
 class Authority(Record):
-    """One member of an authority set: its session key, and the stake that its votes and its lottery chances weigh."""
+    """A member of an authority set: its session key, and its weight (stake) in finality votes and the slot lottery."""
 
     key: AccountId
     weight: U63
 
 
 class NextAuthorities(Record):
-    """Digest item that execution adds to a session's first block: who votes on finality after it.
+    """Digest item in a session's first block that announces the next GRANDPA authority set.
 
     The set before still finalizes this block; set ``set_id`` starts with the next one, in round 0.
     """
@@ -158,7 +159,8 @@ class Block(Record):
 
 
 def signing_message(extrinsic: Extrinsic, genesis_hash: bytes, era_hash: bytes, spec_version: int) -> bytes:
-    """The 32 bytes that are signed. They name chain, version and fork, so a verified message stays verified."""
+    """Return the 32 bytes that the signer signs. They cover chain, version and fork, so a verification can be
+    cached."""
     payload = SigningPayload(
         extrinsic.call,
         extrinsic.signer,
@@ -175,40 +177,51 @@ def signing_message(extrinsic: Extrinsic, genesis_hash: bytes, era_hash: bytes, 
 def sign_extrinsic(  # noqa: PLR0913 - what users call keeps its arguments
     seed: bytes, call: Call, nonce: int, tip: int, era: Era, genesis_hash: bytes, era_hash: bytes, spec_version: int
 ) -> Extrinsic:
-    """Sign a call. ``era_hash`` is the hash of the era's birth block, the genesis hash for the immortal era."""
+    """Sign a call and return the extrinsic.
+
+    Args:
+        seed: The signer's 32-byte Ed25519 secret.
+        call: The call to sign.
+        nonce: The signer's next nonce.
+        tip: Units to pay on top of the fee.
+        era: The blocks in which the extrinsic is valid.
+        genesis_hash: The chain's genesis hash.
+        era_hash: The hash of the era's birth block; the genesis hash for the immortal era.
+        spec_version: The ``specVersion`` that the node reports.
+    """
     unsigned = Extrinsic(call, public_key(seed), nonce, era, tip, bytes(64))
     signature = sign(seed, signing_message(unsigned, genesis_hash, era_hash, spec_version))
     return Extrinsic(call, unsigned.signer, nonce, era, tip, signature)
 
 
 def decode_extrinsic(raw: bytes) -> Extrinsic | Inherent:
-    """One item of a block's body. Raises `InvalidExtrinsic` with code ``malformed``."""
+    """Decode one item of a block's body. Raises `InvalidExtrinsic` with the code ``malformed``."""
     try:
         item: Extrinsic | Inherent = decode(raw, Extrinsic | Inherent)
     except CodecError as error:
-        raise InvalidExtrinsic("malformed", f"these {len(raw)} bytes are no extrinsic: {error}") from None
+        raise InvalidExtrinsic("malformed", f"cannot decode {len(raw)} bytes as an extrinsic: {error}") from None
     return item
 
 
 def extrinsic_hash(raw: bytes) -> bytes:
-    """The hash by which an extrinsic is known to the pool, the RPC and people."""
+    """Return the hash that identifies an encoded extrinsic in the transaction pool and the RPC."""
     return hash_tagged(b"solvent:xt", raw)
 
 
 def extrinsics_root(body: Sequence[bytes]) -> bytes:
-    """Commitment of a header to its body: the Merkle root over the extrinsics' hashes, bound to their number."""
+    """Return a header's commitment to its body: the Merkle root of the extrinsic hashes, bound to their count."""
     return hash_tagged(b"solvent:body", encode((len(body), Tree([extrinsic_hash(raw) for raw in body]).root)))
 
 
 def header_hash(header: Header) -> bytes:
-    """The block's hash, seal included."""
+    """Return the block hash, which covers the seal."""
     return hash_tagged(b"solvent:header", encode(header))
 
 
 def seal_message(header: Header, genesis_hash: bytes) -> bytes:
-    """What the author signs: the hash of the header without its seal, on the chain with that genesis.
+    """Return the message that a block's author signs: the hash of the unsealed header and the genesis hash.
 
-    Naming the chain keeps a key that serves two networks from looking like one that made two blocks for a slot.
+    The genesis hash keeps a key that serves two networks from appearing to equivocate.
     """
     digest = tuple(item for item in header.digest if not isinstance(item, Seal))
     unsealed = Header(header.parent, header.number, header.state_root, header.extrinsics_root, digest)
@@ -216,7 +229,7 @@ def seal_message(header: Header, genesis_hash: bytes) -> bytes:
 
 
 def slot_of(digest: Sequence[DigestItem]) -> Slot:
-    """The slot item of a digest, which must come first and only once. Raises `InvalidBlock`."""
+    """Return the `Slot` item of a digest. Raises `InvalidBlock` unless it comes first and only once."""
     slots = [item for item in digest if isinstance(item, Slot)]
     if len(slots) != 1 or digest[0] is not slots[0]:
         raise InvalidBlock(f"a digest starts with its only slot; this one holds {len(slots)}")
@@ -224,15 +237,15 @@ def slot_of(digest: Sequence[DigestItem]) -> Slot:
 
 
 def output_of(digest: Sequence[DigestItem]) -> bytes:
-    """The VRF output in a digest, empty where it has none. Raises `InvalidBlock` for a second one."""
+    """Return the VRF output in a digest, or empty bytes if it has none. Raises `InvalidBlock` if it has several."""
     outputs = [item.output for item in digest if isinstance(item, BeaconOutput)]
     if len(outputs) > 1:
-        raise InvalidBlock(f"a digest holds at most one VRF output; this one holds {len(outputs)}")
+        raise InvalidBlock(f"the digest has {len(outputs)} VRF outputs; at most one is allowed")
     return outputs[0] if outputs else b""
 
 
 def logs_of(digest: Sequence[DigestItem]) -> tuple[DigestItem, ...]:
-    """What execution added to a digest: everything after the author's slot and VRF output and before the seal."""
+    """Return the digest items that the runtime added: those after the slot and VRF output, and before the seal."""
     stated = 0
     while stated < len(digest) and isinstance(digest[stated], Slot | BeaconOutput):
         stated += 1
@@ -241,5 +254,5 @@ def logs_of(digest: Sequence[DigestItem]) -> tuple[DigestItem, ...]:
 
 
 def genesis_header(state_root: bytes) -> Header:
-    """The header of block 0, which nobody signs: everyone derives it from the genesis file."""
+    """Return the unsigned header of block 0, which every node derives from the genesis file."""
     return Header(ZERO_HASH, 0, state_root, extrinsics_root(()), ())

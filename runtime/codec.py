@@ -1,4 +1,4 @@
-"""Canonical MessagePack: the only encoding of anything that is hashed, signed, stored or gossiped.
+"""The codec: canonical MessagePack, in place of SCALE, for everything that is hashed, signed, stored or gossiped.
 
 A *record* is a fixed-order array whose first item is its tag (the class name). There are no maps, floats or
 extension types, no optional and no defaulted fields: a change of a record is a new class, and the old one stays
@@ -52,9 +52,15 @@ def encode(value: Any) -> bytes:
 
 
 def decode(data: bytes, kind: type[T] | Any, max_bytes: int = MAX_BYTES) -> T:
-    """Return the value of type ``kind`` whose canonical encoding is exactly ``data``.
+    """Decode a value from its canonical encoding.
 
-    Raises `CodecError` for bytes that are too long, of another type, or not canonical (``cd 00 05`` is not 5).
+    Args:
+        data: The encoded value.
+        kind: The expected type, such as a `Record` class or a union of them.
+        max_bytes: The longest input to accept.
+
+    Raises:
+        CodecError: ``data`` is too long, of another type, or not canonical (``cd 00 05`` is not 5).
     """
     if len(data) > max_bytes:
         raise CodecError(f"{len(data)} bytes where at most {max_bytes} are allowed")

@@ -1,4 +1,4 @@
-"""What the hashes of a training job mean: chunks, tensors, states, samples and registers.
+"""Merkle commitments of a training job: chunks, tensors, states, samples and registers.
 
 A *tensor* commits to its little-endian, C-ordered bytes in 4 KiB *chunks*; the last one may be shorter. A *state*
 is the tensors of a model and its optimizer, sorted by name. A *dataset* is a tree over (sample, field) tensor roots,
@@ -43,7 +43,7 @@ def chunk_leaf(chunk: bytes | memoryview) -> bytes:
 
 
 def chunk_leaves(data: Bytes) -> bytes:
-    """The leaves of a tensor's tree, joined."""
+    """Return the leaf hashes of a tensor's Merkle tree, concatenated."""
     return hash_rows(CHUNK, data, CHUNK_BYTES) or chunk_leaf(b"")
 
 
@@ -57,7 +57,7 @@ def tensor_root(data: Bytes) -> bytes:
 
 
 def sample_roots(data: Bytes, count: int) -> Iterator[bytes]:
-    """The tensor root of each of ``count`` samples of a field, which lie one after the other."""
+    """Yield the tensor root of each of the ``count`` consecutive samples in ``data``."""
     view = view_bytes(data)
     size = len(view) // max(count, 1)
     if not 0 < size <= CHUNK_BYTES:

@@ -1,4 +1,4 @@
-"""Ed25519 keys and signatures, development key derivation, and SS58 addresses. The only importer of PyNaCl.
+"""Cryptography: Ed25519 keys and signatures, key derivation, SS58 addresses and encryption. Only this imports PyNaCl.
 
 Ed25519 libraries disagree about odd signatures (small-order keys, non-canonical scalars), so libsodium's answer is
 the consensus rule here: a signature is valid exactly when ``crypto_sign_open`` accepts it.
@@ -48,17 +48,17 @@ _VALUES = {letter: value for value, letter in enumerate(BASE58)}
 
 
 class KeyFormatError(SolventError):
-    """A secret URI or an SS58 address cannot be read; the message says what is wrong with it."""
+    """A secret URI or an SS58 address is invalid. The message gives the reason."""
 
 
 def public_key(seed: bytes) -> bytes:
-    """The 32-byte public key, which is also the account id, of a 32-byte seed."""
+    """Return the 32-byte Ed25519 public key of a 32-byte seed. It is also the account id."""
     public, _ = crypto_sign_seed_keypair(seed)
     return bytes(public)
 
 
 def sign(seed: bytes, message: bytes) -> bytes:
-    """The 64-byte detached signature of ``message`` (RFC 8032, deterministic)."""
+    """Return the 64-byte detached Ed25519 signature of ``message`` (RFC 8032, deterministic)."""
     _, secret = crypto_sign_seed_keypair(seed)
     return bytes(crypto_sign(message, secret)[:64])
 
@@ -68,7 +68,7 @@ Verify = Callable[[bytes, bytes, bytes], bool]
 
 
 def verify(public: bytes, signature: bytes, message: bytes) -> bool:
-    """Whether libsodium accepts the signature. Lengths other than 32 and 64 bytes are simply invalid."""
+    """Return whether libsodium accepts the signature. A key or signature of the wrong length is invalid."""
     if len(public) != 32 or len(signature) != 64:
         return False
     try:
@@ -83,20 +83,28 @@ _DEVELOPMENT_ROOT = bytes.fromhex("fac7959dbfe72f052e5a0c3c8d6530f202b02fd8f9f5c
 
 
 def derive_seed(suri: str) -> bytes:
-    """The seed that a secret URI names: ``//Alice``, ``//Alice//stash``, ``0x<64 hex digits>``, ``0x...//path``.
+    """Return the 32-byte seed of a secret URI.
 
-    Hard junctions are derived as in Substrate's Ed25519, so ``//Alice`` is the Alice of every Substrate tool. Raises
-    `KeyFormatError`.
+    Hard junctions are derived as in Substrate's Ed25519, so ``//Alice`` is the same account as in Substrate's tools.
+
+    Args:
+        suri: ``//Alice``, ``//Alice//stash``, ``0x<64 hex digits>`` or ``0x...//path``. For a mnemonic, use
+            `solvent.keys.seed_of`.
+
+    Raises:
+        KeyFormatError: The URI is empty, malformed, longer than 1024 characters, or has a soft junction.
     """
     if len(suri) > 1024:
-        raise KeyFormatError(f"a secret URI of {len(suri)} characters; at most 1024 are allowed")
+        raise KeyFormatError(f"the secret URI has {len(suri)} characters; at most 1024 are allowed")
     base, *junctions = suri.split("//")
     seed = _DEVELOPMENT_ROOT if not base else _seed_from_hex(base)
     if not base and not junctions:
-        raise KeyFormatError("an empty secret URI names no key; a development key looks like //Alice")
+        raise KeyFormatError(
+            "the secret URI is empty; give a mnemonic, a hex seed, or a development key such as //Alice"
+        )
     for junction in junctions:
         if not junction or "/" in junction:
-            raise KeyFormatError("only hard junctions such as //name exist for Ed25519 keys")
+            raise KeyFormatError("Ed25519 keys support only hard junctions; write the derivation path as //name")
         seed = blake2b(_compact(b"Ed25519HDKD") + seed + _chain_code(junction), digest_size=32).digest()
     return seed
 
@@ -122,12 +130,16 @@ def _seed_from_hex(text: str) -> bytes:
     except ValueError:
         seed = b""
     if not text.startswith("0x") or len(seed) != 32:
-        raise KeyFormatError("a secret starts with //name, with 0x and the 64 hex digits of a seed, or is a mnemonic")
+        raise KeyFormatError("invalid secret URI: expected //name, 0x and the 64 hex digits of a seed, or a mnemonic")
     return seed
 
 
 def to_ss58(account: bytes) -> str:
-    """The SS58 address of a 32-byte account id: base58 of prefix, account and a two-byte checksum."""
+    """Return the SS58 address, with prefix 42, of an account id.
+
+    Raises:
+        KeyFormatError: ``account`` does not have 32 bytes.
+    """
     if len(account) != 32:
         raise KeyFormatError(f"an account id has 32 bytes, not {len(account)}")
     body = bytes([SS58_PREFIX]) + account
@@ -140,21 +152,25 @@ def to_ss58(account: bytes) -> str:
 
 
 def from_ss58(text: str) -> bytes:
-    """The account id of an SS58 address with prefix 42; `KeyFormatError` for anything else."""
+    """Return the 32-byte account id of an SS58 address.
+
+    Raises:
+        KeyFormatError: The address is malformed, has a wrong checksum, or has a prefix other than 42.
+    """
     if not 46 <= len(text) <= 50:
-        raise KeyFormatError(f"an address has about 48 characters, not {len(text)}: {text[:60]!r}")
+        raise KeyFormatError(f"invalid SS58 address {text[:60]!r}: expected about 48 characters, got {len(text)}")
     number = 0
     for letter in text:
         if letter not in _VALUES:
-            raise KeyFormatError(f"{letter!r} cannot appear in an address: {text!r}")
+            raise KeyFormatError(f"invalid SS58 address {text!r}: {letter!r} is not a base58 character")
         number = number * 58 + _VALUES[letter]
     if number.bit_length() > 280:
-        raise KeyFormatError(f"the address holds more than 35 bytes: {text!r}")
+        raise KeyFormatError(f"invalid SS58 address {text!r}: it decodes to more than 35 bytes")
     data = number.to_bytes(35, "big")
     if data[0] != SS58_PREFIX:
-        raise KeyFormatError(f"the address is for network {data[0]}, not {SS58_PREFIX}: {text!r}")
+        raise KeyFormatError(f"invalid SS58 address {text!r}: it is for network {data[0]}, not {SS58_PREFIX}")
     if _checksum(data[:33]) != data[33:]:
-        raise KeyFormatError(f"the checksum is wrong, so the address was mistyped: {text!r}")
+        raise KeyFormatError(f"invalid SS58 address {text!r}: the checksum is wrong; check whether it was mistyped")
     return data[1:33]
 
 
@@ -163,21 +179,21 @@ def _checksum(body: bytes) -> bytes:
 
 
 class WrongPassword(SolventError):
-    """The password does not open this box, or the box was damaged: the two cannot be told apart."""
+    """Decryption failed: the password is wrong or the data is damaged. The two cases are indistinguishable."""
 
 
 def stretch_password(password: bytes, salt: bytes, operations: int, memory_bytes: int) -> bytes:
-    """A 32-byte key from a password by Argon2id (RFC 9106), with a 16-byte salt and a stated cost."""
+    """Derive a 32-byte key from a password with Argon2id (RFC 9106). ``salt`` has 16 bytes."""
     return bytes(pwhash.argon2id.kdf(32, password, salt, opslimit=operations, memlimit=memory_bytes))
 
 
 def seal_box(key: bytes, nonce: bytes, plaintext: bytes) -> bytes:
-    """XSalsa20-Poly1305 (libsodium's secretbox). The 24-byte nonce must never repeat under one key."""
+    """Encrypt with XSalsa20-Poly1305 (libsodium's secretbox). Never reuse the 24-byte nonce with the same key."""
     return bytes(crypto_secretbox(plaintext, nonce, key))
 
 
 def open_box(key: bytes, nonce: bytes, ciphertext: bytes) -> bytes:
-    """The plaintext of `seal_box`; raises `WrongPassword` unless key, nonce and every byte are as sealed."""
+    """Decrypt the output of `seal_box`. Raises `WrongPassword` if the key, the nonce or any byte differs."""
     try:
         return bytes(crypto_secretbox_open(ciphertext, nonce, key))
     except CryptoError:
@@ -189,31 +205,33 @@ _MAC_BYTES = 16
 
 
 def mask(key: bytes, data: bytes) -> bytes:
-    """XSalsa20 over ``data``: applied twice it gives the same bytes back. No key may be used for anything else, and
-    nothing shows whether the bytes were changed."""
+    """Encrypt or decrypt ``data`` with XSalsa20, without authentication. Never use ``key`` for anything else."""
     return bytes(crypto_secretbox(data, bytes(24), key))[_MAC_BYTES:]
 
 
 class NotForThisKey(SolventError):
-    """A box was sealed for another account, or was damaged; or an account has no key that one could be sealed for."""
+    """A sealed box is for another account or is damaged, or an account id is not a valid public key."""
 
 
 def seal_for(account: bytes, message: bytes) -> bytes:
-    """A box that only the account's secret opens (libsodium's sealed box, 48 bytes longer); every time another one."""
+    """Encrypt a message for an account (libsodium's sealed box: randomized, 48 bytes longer). Raises
+    `NotForThisKey`."""
     try:
         return bytes(crypto_box_seal(message, crypto_sign_ed25519_pk_to_curve25519(account)))
     except (CryptoError, RuntimeError):
-        raise NotForThisKey(f"{to_ss58(account)} is no public key: nobody could open a box for it") from None
+        raise NotForThisKey(f"cannot encrypt for {to_ss58(account)}: it is not a valid public key") from None
 
 
 def open_sealed(seed: bytes, box: bytes) -> bytes:
-    """What somebody sealed for the account of this ``seed``. Raises `NotForThisKey`."""
+    """Decrypt the output of `seal_for` with the account's ``seed``. Raises `NotForThisKey`."""
     public, secret = crypto_sign_seed_keypair(seed)
     keys = crypto_sign_ed25519_pk_to_curve25519(public), crypto_sign_ed25519_sk_to_curve25519(secret)
     try:
         return bytes(crypto_box_seal_open(box, *keys))
     except (CryptoError, ValueError):
-        raise NotForThisKey(f"this box is not for {to_ss58(bytes(public))}, or was damaged") from None
+        raise NotForThisKey(
+            f"cannot decrypt: the data is not encrypted for {to_ss58(bytes(public))}, or is damaged"
+        ) from None
 
 
 class PointError(SolventError):
@@ -221,7 +239,7 @@ class PointError(SolventError):
 
 
 def add_points(left: bytes, right: bytes) -> bytes:
-    """The sum of two points of the curve, of any order; `PointError` when either is no point."""
+    """Add two curve points of any order. Raises `PointError` if either is not a point."""
     try:
         return bytes(crypto_core_ed25519_add(left, right))
     except CryptoError:
@@ -229,7 +247,7 @@ def add_points(left: bytes, right: bytes) -> bytes:
 
 
 def subtract_points(left: bytes, right: bytes) -> bytes:
-    """The difference of two points of the curve, of any order; `PointError` when either is no point."""
+    """Subtract two curve points of any order. Raises `PointError` if either is not a point."""
     try:
         return bytes(crypto_core_ed25519_sub(left, right))
     except CryptoError:
@@ -237,7 +255,7 @@ def subtract_points(left: bytes, right: bytes) -> bytes:
 
 
 def multiply_point(scalar: bytes, point: bytes) -> bytes:
-    """``scalar`` (32 bytes, little-endian) times a point of the prime-order subgroup, in constant time.
+    """Multiply a point of the prime-order subgroup by ``scalar`` (32 bytes, little-endian), in constant time.
 
     Raises `PointError` for points outside the prime-order subgroup, and when the product is the identity.
     """
@@ -248,7 +266,7 @@ def multiply_point(scalar: bytes, point: bytes) -> bytes:
 
 
 def multiply_base(scalar: bytes) -> bytes:
-    """``scalar`` times the base point; `PointError` when the scalar is zero."""
+    """Multiply the base point by ``scalar``. Raises `PointError` if the scalar is zero."""
     try:
         return bytes(crypto_scalarmult_ed25519_base_noclamp(scalar))
     except CryptoError:
@@ -256,10 +274,10 @@ def multiply_base(scalar: bytes) -> bytes:
 
 
 def reduce_scalar(wide: bytes) -> bytes:
-    """A 64-byte little-endian integer modulo the group order, as 32 bytes."""
+    """Reduce a 64-byte little-endian integer modulo the group order, to 32 bytes."""
     return bytes(crypto_core_ed25519_scalar_reduce(wide))
 
 
 def multiply_add_scalars(factor: bytes, other: bytes, addend: bytes) -> bytes:
-    """``factor * other + addend`` modulo the group order, in constant time: a secret may be among them."""
+    """Return ``factor * other + addend`` modulo the group order, in constant time, since an operand may be secret."""
     return bytes(crypto_core_ed25519_scalar_add(crypto_core_ed25519_scalar_mul(factor, other), addend))

@@ -1,8 +1,8 @@
-"""A queue of things that fall due at a block: what a pallet's hook works through, a bounded number in each block.
+"""Deadline queues: items scheduled by block, of which a pallet's hook handles a bounded number per block.
 
-Items of one block come out in the order in which they were scheduled. What a block has no room for stays, and comes
-first in the next one. Items are never cancelled: the hook that takes one compares it with the state it was about. One
-that makes its hook fail is dropped (`solvent.runtime.executive`), so that it holds up nothing behind it.
+Items of one block come out in the order in which they were scheduled. Those that do not fit into a block come first in
+the next. Items are never cancelled: the hook checks whether an item still applies. An item that makes its hook fail is
+dropped (`solvent.runtime.executive`), so that it does not block the queue.
 """
 
 from __future__ import annotations
@@ -39,7 +39,7 @@ class DeadlineQueue(Generic[T]):
         self.cursor: Value[Cursor] = pallet.value(f"{name}_cursor", Cursor, Cursor(0, 0))
 
     def schedule(self, state: State, block: int, item: T) -> None:
-        """Let ``item`` fall due at ``block``, or with the next ones taken where that is already past."""
+        """Schedule ``item`` for ``block``. If that is past, the item comes out with the next ones taken."""
         cursor = self.cursor.get(state)
         due = max(block, cursor.block - AHEAD)
         if due < cursor.block:
@@ -73,13 +73,15 @@ class DeadlineQueue(Generic[T]):
         return taken
 
     def _next_used(self, state: State, first: int, last: int) -> int:
-        """The first block from ``first`` on at which something falls due, ``last`` where that is none before."""
+        """Return the first block from ``first`` with an item due, or ``last`` if there is none before it."""
         return next((block for block in range(first, last) if self.counts.get(state, block) is not None), last)
 
     def drain(self, ctx: Context, limit: int, weight_limit: int) -> Iterator[T]:
-        """What is due in this block, one by one: up to ``limit`` items, and no more once handling them has added
-        ``weight_limit`` to the block (`Context.consume`). The rest carries over to the next block; every queue has its
-        own budget, so that none starves another."""
+        """Yield the items due in this block: at most ``limit``, and only until their handling has consumed
+        ``weight_limit``.
+
+        The rest carries over to the next block. Each queue has its own budget, so that none starves another.
+        """
         start = ctx.weight
         for number in range(limit):
             able = number == 0 or ctx.weight - start < weight_limit
@@ -100,5 +102,5 @@ class DeadlineQueue(Generic[T]):
         self.entries.delete(state, place)
 
     def pending(self, state: State) -> list[tuple[int, T]]:
-        """Every item with its block, for checks and tests."""
+        """Return every item with its block, for checks and tests."""
         return [(block, item) for (block, _), item in self.entries.items(state)]

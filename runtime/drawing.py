@@ -1,4 +1,4 @@
-"""Drawing by lot, from one random string: numbers, and who holds the ticket among those who staked."""
+"""Random draws from one seed: uniform integers, and stake-weighted sampling of accounts."""
 
 from __future__ import annotations
 
@@ -22,8 +22,8 @@ def find_ticket(stakes: Sequence[int], ticket: int) -> int:
 
 
 def draw_several(stakes: Sequence[tuple[bytes, int]], count: int, randomness: bytes, label: bytes) -> tuple[bytes, ...]:
-    """Up to ``count`` different accounts of (account, stake), one after the other without replacement. A chance is
-    linear in the stake, so cutting a stake into several identities gains nothing."""
+    """Sample up to ``count`` accounts from (account, stake) pairs without replacement. The probability is linear in
+    stake, so Sybil identities gain nothing."""
     left = list(stakes)
     chosen: list[bytes] = []
     while left and len(chosen) < count:

@@ -1,4 +1,4 @@
-"""The one exception tree of Solvent's protocol. Each branch says who is at fault and what happens next.
+"""The runtime's exception hierarchy. Each branch shows who is at fault and what happens next.
 
 ::
 
@@ -17,7 +17,7 @@ from __future__ import annotations
 
 
 class SolventError(Exception):
-    """Base of every error that the protocol defines."""
+    """Base class of Solvent's exceptions."""
 
 
 class CodecError(SolventError):
@@ -25,15 +25,15 @@ class CodecError(SolventError):
 
 
 class ProgramError(SolventError):
-    """A graph program breaks a rule of ``solvent.runtime.vm.program``; the message names the node and the rule."""
+    """A graph program is invalid (see ``solvent.runtime.vm.program``). The message names the node and the rule."""
 
 
 class InvalidBlock(SolventError):
-    """The block breaks a consensus rule and is rejected whole."""
+    """The block breaks a consensus rule and is rejected."""
 
 
 class InvalidExtrinsic(SolventError):
-    """The extrinsic cannot be included in a block. ``code`` names the reason for programs.
+    """The extrinsic cannot be included in a block. ``code`` is the machine-readable reason.
 
     Codes: ``malformed``, ``bad_signature``, ``stale_nonce``, ``future_nonce``, ``expired``, ``unaffordable``,
     ``too_long``, ``too_heavy``, ``unknown_call``, ``inherent``, ``block_full`` (it fits into a later block).
@@ -45,7 +45,7 @@ class InvalidExtrinsic(SolventError):
 
 
 class DispatchError(SolventError):
-    """The call failed after its fee was taken: its writes are undone. ``pallet`` and ``code`` name the reason.
+    """A call failed: its writes are reverted, and its fee is kept. ``pallet`` and ``code`` identify the error.
 
     A pallet declares its errors as subclasses, with ``pallet`` and ``code`` as class attributes.
     """
@@ -55,7 +55,10 @@ class DispatchError(SolventError):
 
 
 class VmHalt(SolventError):
-    """The interpreter met code, registers or operands that no honest party can produce."""
+    """The interpreter met code, registers or operands that no honest party can produce.
+
+    The message becomes part of a dispute's verdict, so it is consensus data.
+    """
 
 
 DEFECTS = (
@@ -71,5 +74,5 @@ DEFECTS = (
     TypeError,
     ValueError,
 )
-"""What a mistake in the runtime's own code raises, on every machine alike. The executive contains these, so that no bug
-can halt the chain. Errors of one machine (its disk, its memory) are not among them: they must stop that machine."""
+"""Exceptions that a bug in the runtime raises identically on every machine. The executive contains them, so that no bug
+can halt the chain. Local errors (disk, memory) are not included: they must stop the node."""

@@ -1,4 +1,5 @@
-"""Executing blocks: initialise, apply each inherent and extrinsic, finalise. Author and importer run this same code.
+"""The executive: initialize a block, apply its inherents and extrinsics, and finalize it. Authors and importers share
+it.
 
 ``apply_extrinsic`` has three outcomes. The extrinsic is not includable: `InvalidExtrinsic`, nothing written. The call
 fails: its writes and events are undone, fee and nonce remain, the receipt names the error. Or it succeeds. A block
@@ -64,7 +65,8 @@ __all__ = [
 
 
 class Failure(Record):
-    """Why a call failed: the error's pallet and code, which are consensus, and a message for people, which is not."""
+    """Why a call failed. ``pallet`` and ``code`` are consensus data. ``message`` is not, but nodes store it in receipts
+    and ``solvent check-block`` compares it."""
 
     pallet: str
     code: str
@@ -77,7 +79,7 @@ MAX_MESSAGE = 1_000
 
 
 class Receipt(Record):
-    """What became of one item of a block's body. Its events are ``events[first_event : first_event + event_count]``."""
+    """The result of one inherent or extrinsic. Its events are ``events[first_event : first_event + event_count]``."""
 
     ok: bool
     error: Failure
@@ -127,14 +129,17 @@ def apply_extrinsic(ctx: Context, raw: bytes, verified: bool = False) -> Receipt
     """
     limit = system.parameters(ctx.state).block.length_limit
     if len(raw) > limit:
-        raise InvalidExtrinsic("too_long", f"{len(raw)} bytes; a block holds {limit}")
+        raise InvalidExtrinsic("too_long", f"the extrinsic has {len(raw)} bytes; the block length limit is {limit}")
     item = decode_extrinsic(raw)
     if isinstance(item, Inherent):
         return _apply_inherent(ctx, raw, item)
     _require_inherents(ctx)
     checked = check_extrinsic(ctx.state, ctx.number, ctx.parent_hash, raw, item, verified)
     if item.nonce > system.nonce(ctx.state, item.signer):
-        raise InvalidExtrinsic("future_nonce", f"nonce {item.nonce}; {system.nonce(ctx.state, item.signer)} is next")
+        raise InvalidExtrinsic(
+            "future_nonce",
+            f"nonce {item.nonce} is in the future; the account's next nonce is {system.nonce(ctx.state, item.signer)}",
+        )
     _take_room(ctx, checked)
     ctx.extrinsic, first_event = len(ctx.body), len(ctx.events)
     transaction_payment.charge(ctx, item.signer, checked.fee, item.tip)
@@ -199,7 +204,9 @@ class BlockExecution:
         if position == len(self.block.body):
             self.receipts = finalize_block(self.context)
             if logs_of(self.block.header.digest) != tuple(self.context.logs):
-                raise InvalidBlock(f"the digest of block {self.block.header.number} is not what executing it yields")
+                raise InvalidBlock(
+                    f"the digest of block {self.block.header.number} does not match the result of executing it"
+                )
             self._finished = True
             return False
         raw = self.block.body[position]
@@ -207,7 +214,7 @@ class BlockExecution:
         try:
             apply_extrinsic(self.context, raw, verified)
         except InvalidExtrinsic as error:
-            raise InvalidBlock(f"item {position} of the body is not includable ({error.code}): {error}") from error
+            raise InvalidBlock(f"extrinsic {position} of the block is invalid ({error.code}): {error}") from error
         return True
 
 
@@ -220,7 +227,7 @@ def execute_block(state: State, parent: Header, block: Block) -> tuple[Receipt, 
 
 
 def _take_room(ctx: Context, checked: CheckedExtrinsic) -> None:
-    """Count the extrinsic against the block; ordinary ones also against the share left to them."""
+    """Count an extrinsic against the block's limits, and a normal one also against the limits of its class."""
     weight_limit, length_limit = class_limits(ctx.state, operational=True)
     fits = ctx.weight + checked.weight <= weight_limit and ctx.length + checked.length <= length_limit
     if not checked.operational:
@@ -229,7 +236,8 @@ def _take_room(ctx: Context, checked: CheckedExtrinsic) -> None:
         fits = fits and ctx.normal_length + checked.length <= length_limit
     if not fits:
         raise InvalidExtrinsic(
-            "block_full", f"no room for {checked.weight} ns and {checked.length} bytes in this block"
+            "block_full",
+            f"the block is full: the extrinsic needs {checked.weight} ns of weight and {checked.length} bytes",
         )
     ctx.weight += checked.weight
     ctx.length += checked.length
@@ -239,8 +247,8 @@ def _take_room(ctx: Context, checked: CheckedExtrinsic) -> None:
 
 
 def _dispatch(ctx: Context, checked: CheckedExtrinsic) -> Failure:
-    """Run the call in a transaction. Bytes, programs and operands that prove malformed inside it are failures too, and
-    so is whatever else the call's own code did not expect: nobody may stop a node by a call."""
+    """Dispatch the call in a storage transaction. Malformed data and bugs become failures, so no call can
+    stop a node."""
     ctx.is_weighed = checked.definition.load is not None
     try:
         with ctx.transaction():
@@ -277,7 +285,7 @@ def _apply_inherent(ctx: Context, raw: bytes, item: Inherent) -> Receipt:
     order = [(pallet.name, known) for pallet in registry.PALLETS for known in pallet.inherents]
     in_order = not ctx.inherents or order.index(ctx.inherents[-1]) < order.index(name)
     if not in_order or len(ctx.inherents) < len(ctx.body):
-        raise InvalidBlock(f"the inherent {definition.pallet}.{definition.name} comes twice, or too late in the body")
+        raise InvalidBlock(f"the inherent {definition.pallet}.{definition.name} appears twice or out of order")
     ctx.extrinsic, first_event = len(ctx.body), len(ctx.events)
     try:
         arguments: Record = decode(item.call.arguments, definition.arguments)
@@ -310,15 +318,14 @@ def _require_inherents(ctx: Context) -> None:
 def _validate_header(state: State, parent: Header, block: Block) -> None:
     header, limit = block.header, system.parameters(state).block.length_limit
     if header.parent != header_hash(parent) or header.number != parent.number + 1:
-        raise InvalidBlock(f"block {header.number} does not follow block {parent.number} that it is executed on")
+        raise InvalidBlock(f"block {header.number} is not a child of block {parent.number}, on which it is executed")
     if sum(len(raw) for raw in block.body) > limit:
         raise InvalidBlock(f"the body of block {header.number} is longer than {limit} bytes")
     if header.extrinsics_root != extrinsics_root(block.body):
-        raise InvalidBlock(f"the body of block {header.number} is not the one that its header commits to")
+        raise InvalidBlock(f"the body of block {header.number} does not match the extrinsics root in its header")
 
 
 def build_inherents(milliseconds: int, finalized: int | None = None) -> tuple[bytes, ...]:
-    """The inherents of a block made at that time, in order; ``finalized`` is the height that its author knows to be
-    final, where there are several authors."""
+    """Return a block's inherents, in order. With several authors, ``finalized`` is the author's finalized height."""
     noted = () if finalized is None else (system.build_inherent(finalized),)
     return (*noted, timestamp.build_inherent(milliseconds))

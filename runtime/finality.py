@@ -1,4 +1,4 @@
-"""Judging finality from outside: what light clients, newcomers and voters check, with nothing but an authority set.
+"""Verification of GRANDPA justifications from an authority set alone, for light clients, warp sync and voters.
 
 A *justification* holds the precommits of a supermajority of the set for a block. It needs no block tree: headers in it
 show that precommits for later blocks are precommits for its target. A block that ends its set names the next one in its
@@ -16,13 +16,13 @@ from solvent.runtime.voters import VoterSet
 from solvent.runtime.votes import SignedVote, vote_message
 
 MAX_JUSTIFICATION_BYTES = 2 * 1024 * 1024
-"""One of the largest set with its headers."""
+"""Size of a justification of the largest set, with its headers."""
 MAX_ANCESTRY = 1024
 """Headers that a justification may carry to show that precommits for later blocks count for its target."""
 
 
 class InvalidJustification(SolventError):
-    """The justification proves nothing to a holder of this authority set."""
+    """The justification is not valid for this authority set."""
 
 
 class Justification(Record):
@@ -50,7 +50,7 @@ class TrustedSet(Record):
 
 
 def decode_justification(data: bytes) -> Justification:
-    """A justification that was stored or fetched. Raises `CodecError`."""
+    """Decode a stored or fetched justification. Raises `CodecError`."""
     return decode(data, Justification, MAX_JUSTIFICATION_BYTES)
 
 
@@ -64,9 +64,9 @@ def verify_justification(
     """
     votes = justification.precommits
     if justification.set_id != set_id:
-        raise InvalidJustification(f"it is of the set {justification.set_id}, not {set_id}")
+        raise InvalidJustification(f"the justification is for authority set {justification.set_id}, not {set_id}")
     if len(votes) > 2 * len(voters):
-        raise InvalidJustification(f"{len(votes)} precommits of {len(voters)} voters")
+        raise InvalidJustification(f"too many precommits: {len(votes)} for {len(voters)} voters")
     keys = [(signed.voter, signed.vote.target_hash) for signed in votes]
     if keys != sorted(set(keys)):
         raise InvalidJustification("precommits are not sorted by voter and target")
@@ -77,7 +77,7 @@ def verify_justification(
 
 
 def _require_weight(justification: Justification, voters: VoterSet) -> None:
-    """Who counts for the target: who voted for it or a descendant, and who voted twice."""
+    """Require a quorum. A voter counts if it voted for the target or a descendant, or equivocated."""
     parents, used = _index(justification.ancestry), set[bytes]()
     by_voter: dict[bytes, list[SignedVote]] = {}
     for signed in justification.precommits:
@@ -87,27 +87,31 @@ def _require_weight(justification: Justification, voters: VoterSet) -> None:
         if voter not in voters:
             raise InvalidJustification(f"0x{voter.hex()} is not in the authority set")
         if len(votes) > 2:
-            raise InvalidJustification(f"{len(votes)} votes of 0x{voter.hex()}")
+            raise InvalidJustification(f"voter 0x{voter.hex()} has {len(votes)} votes; at most 2 are allowed")
         for signed in votes:
             _require_precommit(signed, justification)
         if len(votes) == 1:
             used |= _climb(votes[0], justification, parents)
         weight += voters.weight(voter)
     if weight < voters.quorum:
-        raise InvalidJustification(f"a weight of {weight}, but {voters.quorum} of {voters.total} is a quorum")
+        raise InvalidJustification(
+            f"the precommits have a weight of {weight}; the quorum is {voters.quorum} of {voters.total}"
+        )
     if len(used) != len(parents):
-        raise InvalidJustification(f"{len(parents) - len(used)} headers prove nothing")
+        raise InvalidJustification(f"the ancestry has {len(parents) - len(used)} unused headers")
 
 
 def _require_precommit(signed: SignedVote, justification: Justification) -> None:
     vote = signed.vote
     if (vote.stage, vote.set_id, vote.round) != ("precommit", justification.set_id, justification.round):
-        raise InvalidJustification(f"a {vote.stage} of round {vote.round}, set {vote.set_id}")
+        raise InvalidJustification(
+            f"the justification has an unexpected {vote.stage} of round {vote.round}, set {vote.set_id}"
+        )
 
 
 def _index(ancestry: tuple[Header, ...]) -> dict[bytes, Header]:
     if len(ancestry) > MAX_ANCESTRY:
-        raise InvalidJustification(f"{len(ancestry)} headers; at most {MAX_ANCESTRY} are allowed")
+        raise InvalidJustification(f"the ancestry has {len(ancestry)} headers; at most {MAX_ANCESTRY} are allowed")
     headers = {header_hash(header): header for header in ancestry}
     if [(header.number, hash_) for hash_, header in headers.items()] != sorted(
         (header.number, header_hash(header)) for header in ancestry
@@ -122,25 +126,31 @@ def _climb(signed: SignedVote, justification: Justification, headers: dict[bytes
     while block != justification.target_hash:
         header = headers.get(block)
         if header is None or header.number != number or number <= justification.target_number:
-            raise InvalidJustification(f"the precommit of 0x{signed.voter.hex()} is not shown to be for the target")
+            raise InvalidJustification(
+                f"the precommit of 0x{signed.voter.hex()} is not for the target or a proven descendant"
+            )
         used.add(block)
         block, number = header.parent, number - 1
     if number != justification.target_number:
-        raise InvalidJustification(f"block number {number} for the target {justification.target_number}")
+        raise InvalidJustification(
+            f"a precommit gives the target the block number {number}, not {justification.target_number}"
+        )
     return used
 
 
 def follow_step(
     trusted: TrustedSet, header: Header, data: bytes, genesis_hash: bytes, verify: Verify = crypto.verify
 ) -> TrustedSet:
-    """The set that votes after ``header``, which the encoded justification ``data`` shows to be final.
+    """Return the authority set after ``header``, once the encoded justification ``data`` proves the header final.
 
     Raises `InvalidJustification`, `solvent.runtime.voters.InvalidAuthorities` or `CodecError`.
     """
     justification, hash_ = decode_justification(data), header_hash(header)
     named = (justification.target_hash, justification.target_number)
     if named != (hash_, header.number) or header.number <= trusted.number:
-        raise InvalidJustification(f"it is not of block {header.number}, or that is not after {trusted.number}")
+        raise InvalidJustification(
+            f"the justification is not for block {header.number}, or that block is not after {trusted.number}"
+        )
     verify_justification(justification, VoterSet(trusted.authorities), trusted.set_id, genesis_hash, verify)
     changes = [item for item in header.digest if isinstance(item, NextAuthorities)]
     if not changes:
@@ -148,5 +158,5 @@ def follow_step(
     following = changes[0]
     VoterSet(following.authorities)
     if len(changes) != 1 or following.set_id != trusted.set_id + 1:
-        raise InvalidJustification(f"block {header.number} announces set {following.set_id} out of turn")
+        raise InvalidJustification(f"block {header.number} announces authority set {following.set_id} out of order")
     return TrustedSet(header.number, hash_, following.set_id, following.authorities)

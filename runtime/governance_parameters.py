@@ -1,7 +1,7 @@
-"""How a network's people decide: the times, seats and deposits of votes, one record for each kind of network.
+"""Governance parameters: voting periods, council seats and deposits, for each kind of network.
 
-They lie in the state beside `solvent.runtime.parameters.Parameters`, since every chain begins with the figures of the
-first release. Times are in blocks of the clock, ratios in parts per 10^9.
+They are stored apart from `solvent.runtime.parameters.Parameters`, because every chain starts with the parameters of
+the first release. Times are in blocks of `system.CLOCK`, and ratios in parts per 10^9.
 """
 
 from __future__ import annotations
@@ -12,33 +12,32 @@ TOKEN = 10**9
 
 
 class GovernanceParameters(Record):
-    """What a vote goes by. Each vote keeps the figures that it began with."""
+    """Parameters of referenda, the council and treasury payments. A referendum keeps those that it started with."""
 
     launch_blocks: U63
-    """So often the public proposal with the most money behind it is put to the vote."""
+    """Launch period: the interval at which the best-backed public proposal becomes a referendum."""
     voting_blocks: U63
-    """How long a vote lasts."""
+    """Voting period of a referendum."""
     urgent_blocks: U63
-    """How long one lasts that two thirds of the council call urgent, and how soon its result takes effect."""
+    """Voting period and enactment delay of a referendum that two thirds of the council fast-track."""
     enactment_blocks: U63
-    """From the end of a vote until its result takes effect: losers can leave, and operators upgrade. It is also the
-    period that a vote with conviction locks its tokens for, or a multiple of it."""
+    """Enactment delay, in which losers can leave and operators can upgrade. Conviction locks are multiples of it."""
     proposal_deposit: U63
-    """The least that a public proposal takes, until it is put to the vote."""
+    """Minimum deposit of a public proposal, held until it becomes a referendum."""
     term_blocks: U63
-    """How long a council is in office."""
+    """Length of a council's term."""
     seats: U32
     """Members of the council."""
     candidacy_lock: U63
     """What a candidate for the council locks."""
     motion_blocks: U63
-    """How long the council may take to decide on a motion."""
+    """Voting period of a council motion."""
     spend_blocks: U63
-    """So often the treasury pays what is due."""
+    """Spend period: the interval at which the treasury pays what is due."""
     payment_bond: U32
-    """What asking the treasury for a payment takes as a bond, in parts of the payment."""
+    """Bond of a treasury request, in parts of the requested amount."""
     minimum_payment_bond: U63
-    """The least of such a bond."""
+    """Minimum bond of a treasury request."""
 
 
 WATCHED = GovernanceParameters(
@@ -75,9 +74,9 @@ LIVE = replace(
     spend_blocks=24 * DAY,
     minimum_payment_bond=100 * TOKEN,
 )
-"""Among strangers, with tokens of value: the times that Polkadot's users knew."""
+"""For public networks with tokens of value: Polkadot's former periods."""
 
 
 def first_figures(preset: str) -> GovernanceParameters:
-    """What a network of that preset begins with."""
+    """Return the initial governance parameters of a preset."""
     return WATCHED if preset in ("dev", "testnet") else LIVE

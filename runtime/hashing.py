@@ -1,7 +1,7 @@
-"""Many short messages hashed at once, as hash trees need it.
+"""Batched BLAKE2b hashing of many short messages, for Merkle trees.
 
-In C that takes a third of the time, and other threads go on meanwhile (``runtime/blake2b.c``). That module is missing
-where nothing compiled it, and is not used unless it gives what Python's own blake2b gives.
+The C extension (``runtime/blake2b.c``) takes a third of the time and releases the GIL. It is used only if it was
+compiled and agrees with `hashlib`.
 """
 
 from __future__ import annotations
@@ -13,13 +13,13 @@ HASH_BYTES = 32
 
 
 def view_bytes(data: Bytes) -> memoryview:
-    """The bytes of a buffer, whatever its items are."""
+    """Return a byte view of a buffer of any item type."""
     view = memoryview(data)
     return view if view.nbytes == len(view) else view.cast("B")
 
 
 def hash_each(tag: bytes, data: Bytes, row: int) -> bytes:
-    """What `hash_rows` gives, by Python's own blake2b."""
+    """Compute `hash_rows` with `hashlib`."""
     view = view_bytes(data)
     return b"".join(
         blake2b(view[at : at + row], digest_size=HASH_BYTES, person=tag).digest() for at in range(0, len(view), row)
@@ -37,11 +37,11 @@ else:
 
 
 def hash_rows(tag: bytes, data: Bytes, row: int) -> bytes:
-    """blake2b-256, under a domain tag of at most 16 bytes, of every ``row`` bytes of ``data``, the last of which may be
-    fewer. The hashes are joined."""
+    """Return the concatenated BLAKE2b-256 hashes of each ``row`` bytes of ``data``; the last row may be shorter.
+    ``tag`` is a domain tag of at most 16 bytes."""
     return _compiled(tag, data, row) if IS_COMPILED else hash_each(tag, data, row)
 
 
 def split_hashes(joined: bytes) -> list[bytes]:
-    """The hashes that were joined."""
+    """Split concatenated hashes into a list."""
     return [joined[at : at + HASH_BYTES] for at in range(0, len(joined), HASH_BYTES)]

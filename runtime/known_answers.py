@@ -1,6 +1,6 @@
-"""Signatures and VRF proofs on which libraries disagree, and which of them consensus takes for valid.
+"""Known-answer tests for libsodium: edge-case signatures and VRF proofs, and which of them consensus accepts.
 
-No honest signer makes them, but a dishonest one can, and nodes that judge one differently part for good. Releases of
+No honest signer makes them, but a dishonest one can, and nodes that judge one differently fork permanently. Releases of
 libsodium do differ: that of PyNaCl 1.6.1 overlooks the part of order 2 in a point, and code that is to be released
 accepts signatures for which only eight times the equation holds. So `validate_library` asks the installed one first.
 
@@ -28,7 +28,7 @@ TESTED = "1.6.2"
 
 
 class WrongLibrary(SolventError):
-    """The installed libsodium judges signatures or proofs otherwise than consensus does."""
+    """The installed libsodium disagrees with consensus about a signature or a VRF proof."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,7 +96,7 @@ KNOWN_ANSWERS = (
 
 
 def is_valid(known: KnownAnswer) -> bool:
-    """What the installed library says."""
+    """Return whether the installed library accepts the signature or proof."""
     key, message, proof = bytes.fromhex(known.key), known.message.encode(), bytes.fromhex(known.proof)
     if len(proof) == vrf.PROOF_BYTES:
         return vrf.verify(key, message, proof) is not None

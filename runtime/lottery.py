@@ -1,4 +1,4 @@
-"""Who may author in a slot: a stake-weighted lottery by VRF, and a fallback by hash, in integers alone.
+"""BABE slot assignment: a stake-weighted VRF lottery for primary authors and a hash for secondary ones, in integers.
 
 Every authority evaluates its VRF on the slot's input. One whose output lies below a threshold is a *primary* author;
 with ``c`` the chance that a slot has a primary at all, an authority with the share s of the stake wins with the
@@ -34,7 +34,7 @@ Authority = TypeVar("Authority")
 
 
 class InvalidLottery(SolventError):
-    """The parameters describe no lottery: a negative stake, a stake above the total, a chance above one."""
+    """The lottery's parameters are invalid: a negative stake, a stake above the total, or a probability above one."""
 
 
 def slot_input(epoch_randomness: bytes, epoch: int, slot: int) -> bytes:
@@ -49,7 +49,7 @@ def threshold(stake: int, total: int, c_numerator: int, c_denominator: int) -> i
     A 256-bit draw below it wins: never for the threshold 0, always for 2^256. Raises `InvalidLottery`.
     """
     if not (0 <= stake <= total and total > 0 and 0 <= c_numerator <= c_denominator and c_denominator > 0):
-        raise InvalidLottery(f"stake {stake} of {total}, c = {c_numerator} of {c_denominator}")
+        raise InvalidLottery(f"invalid slot lottery: stake {stake} of {total}, c = {c_numerator} / {c_denominator}")
     if stake == 0 or c_numerator == 0:
         return 0
     if c_numerator == c_denominator:

@@ -1,4 +1,4 @@
-"""The state root: a binary sparse Merkle tree over hashed keys, every lone leaf pulled up to the top of its subtree.
+"""The state tree: a binary sparse Merkle tree over hashed keys, with each lone leaf at the top of its subtree.
 
 An entry's place is blake2b-256 of its storage key. A subtree is *empty* (hash of zeros), one *leaf* (place and value
 hash), or *inner* (two halves) when it holds two leaves or more; only the root is always inner. So the tree is a
@@ -26,7 +26,7 @@ KEY_BITS = 256
 EMPTY = b""
 """An empty subtree, as nodes hold it. A leaf is 64 bytes (place, value hash), an inner half its 32-byte hash."""
 _LEAF, _INNER = (blake2b(digest_size=32, person=person) for person in (b"solvent:leaf", b"solvent:inner"))
-"""Hashes of nothing yet, never updated: to copy one is quicker than to begin one."""
+"""Initial hash states, never updated: copying one is faster than creating one."""
 _BYTES = tuple(bytes([number]) for number in range(KEY_BITS))
 
 
@@ -42,24 +42,24 @@ class Proof(Record):
 
 @dataclass(frozen=True, slots=True)
 class TreeUpdate:
-    """The new root, and the nodes to write (None: delete) to get there."""
+    """The result of `update`: the new root, and the nodes to write (None deletes)."""
 
     root: bytes
     nodes: dict[bytes, bytes | None]
 
 
 def hash_place(key: bytes) -> bytes:
-    """Where a storage key's entry lies in the tree."""
+    """Return a storage key's place in the tree: its BLAKE2b-256 hash."""
     return blake2b(key, digest_size=32, person=b"solvent:place").digest()
 
 
 def hash_value(value: bytes) -> bytes:
-    """What a leaf holds of its value."""
+    """Return the hash of a value, as its leaf holds it."""
     return blake2b(value, digest_size=32, person=b"solvent:value").digest()
 
 
 def hash_half(half: bytes) -> bytes:
-    """The hash of an empty subtree, a leaf, or an inner one, as its parent holds it."""
+    """Return the hash of a child (an empty subtree, a leaf or an inner node) as its parent stores it."""
     if len(half) == 64:
         state = _LEAF.copy()
         state.update(half)
@@ -68,7 +68,7 @@ def hash_half(half: bytes) -> bytes:
 
 
 def hash_inner(left: bytes, right: bytes) -> bytes:
-    """The hash of an inner node whose halves have these hashes."""
+    """Return the hash of an inner node from the hashes of its children."""
     state = _INNER.copy()
     state.update(left + right)
     return state.digest()
@@ -83,7 +83,7 @@ EMPTY_ROOT = _hash_inner(EMPTY, EMPTY)
 
 
 def node_path(depth: int, prefix: int) -> bytes:
-    """The key under which the inner node at ``depth`` is stored, ``prefix`` being its first bits as an integer."""
+    """Return the database key of the inner node at ``depth`` whose path bits, as an integer, are ``prefix``."""
     return _BYTES[depth] + prefix.to_bytes((depth + 7) // 8, "big")
 
 
@@ -92,7 +92,7 @@ def _encode_node(left: bytes, right: bytes) -> bytes:
 
 
 def read_node(data: bytes | None, depth: int, prefix: int) -> tuple[bytes, bytes]:
-    """The two halves of a stored inner node. Raises `MerkleError` when it is missing or damaged."""
+    """Return the two children of a stored inner node. Raises `MerkleError` if it is missing or damaged."""
     if data is None:
         raise MerkleError(f"the state tree has no node at depth {depth}, prefix {prefix:x}")
     middle = 1 + data[0]
@@ -103,7 +103,7 @@ def read_node(data: bytes | None, depth: int, prefix: int) -> tuple[bytes, bytes
 
 
 def root_of_node(data: bytes) -> bytes:
-    """The root of the tree whose top node is stored so. Raises `MerkleError`."""
+    """Return the state root from the stored root node. Raises `MerkleError`."""
     return _hash_inner(*read_node(data, 0, 0))
 
 
@@ -143,7 +143,7 @@ class _Batch:
         return _hash_inner(left, right)
 
     def _rebuild(self, half: bytes, depth: int, prefix: int, low: int, high: int) -> bytes:
-        """An empty subtree or a lone leaf takes changes by building the subtree of all its leaves anew."""
+        """Apply changes to an empty subtree or a lone leaf, by rebuilding the subtree from all its leaves."""
         leaves = [
             (self.places[i], self.places[i].to_bytes(32, "big") + value)
             for i in range(low, high)
@@ -185,12 +185,12 @@ def update(get_node: GetNode, changes: Mapping[bytes, bytes | None]) -> TreeUpda
 
 
 def root_of(entries: Mapping[bytes, bytes]) -> bytes:
-    """The root of a whole state, from scratch."""
+    """Compute the root of a whole state from scratch."""
     return update(lambda path: None, dict(entries)).root
 
 
 def prove(get_node: GetNode, keys: list[bytes]) -> Proof:
-    """Prove what the stored tree holds at ``keys`` (at least one): for each its value's hash, or its absence."""
+    """Return a storage proof of the value hash, or the absence, of each of ``keys``. Give at least one key."""
     places = sorted({int.from_bytes(hash_place(key), "big") for key in keys})
     items: list[bytes] = []
 
@@ -212,12 +212,13 @@ def prove(get_node: GetNode, keys: list[bytes]) -> Proof:
 
 
 def verify_proof(root: bytes, key: bytes, value: bytes | None, proof: Proof) -> bool:
-    """Whether ``proof`` shows that the state with that root holds ``value`` at ``key``, or with None, nothing."""
+    """Return whether ``proof`` shows that ``key`` holds ``value`` under the state root. None stands for an
+    absent key."""
     return verify_multiproof(root, {key: value}, proof)
 
 
 def verify_multiproof(root: bytes, entries: Mapping[bytes, bytes | None], proof: Proof) -> bool:
-    """Whether ``proof`` shows all ``entries`` (exactly the keys it was made for) under the root. Never raises."""
+    """Return whether ``proof`` shows all ``entries`` under the root. They must be exactly its keys. Never raises."""
     wanted = sorted(
         (int.from_bytes(hash_place(key), "big"), None if value is None else hash_value(value))
         for key, value in entries.items()

@@ -1,4 +1,4 @@
-"""Ranges of the state tree: all its entries between two places, and the proof that these are all.
+"""Range proofs over the state tree, for state sync: all entries between two hashed keys, and that none is missing.
 
 The tree orders entries by *place*, the hash of their key (`solvent.runtime.merkle`), so a piece of it says nothing
 about which keys lie in it; a node that downloads a state piece by piece checks each piece for itself. A `RangeProof`
@@ -33,7 +33,7 @@ Leaf = tuple[int, bytes]
 
 
 class RangeProof(Record):
-    """What a verifier of a range cannot compute itself; see the module's docstring."""
+    """The nodes outside a range that a verifier needs to recompute the root; see the module's docstring."""
 
     items: tuple[bytes, ...]
 
@@ -60,7 +60,7 @@ def leaves_between(get_node: GetNode, first: int, last: int) -> Iterator[Leaf]:
 
 
 def prove_range(get_node: GetNode, first: int, last: int) -> RangeProof:
-    """What shows, with the entries of the range, that there are no others in it. Raises `MerkleError`."""
+    """Return the proof that a range holds no entries besides those sent with it. Raises `MerkleError`."""
     items: list[bytes] = []
 
     def descend(data: bytes | None, depth: int, prefix: int) -> None:

@@ -1,4 +1,4 @@
-"""What a pallet is made of, and the context its code runs in.
+"""The pallet framework, Solvent's counterpart of FRAME: declarations of a pallet, and the context that it runs in.
 
 A *pallet* is a module with one `Pallet` object. Its storage, events, errors, calls and hooks register themselves on
 that object, so the executive, the RPC metadata and the tests all read the same declarations::
@@ -46,8 +46,10 @@ class EventRecord(Record):
 
 @dataclass(frozen=True, slots=True)
 class Defect:
-    """A mistake in the code of ``name``, a call or a hook, that the executive has contained: the ``error`` with its
-    traceback. ``extrinsic`` is the call's place in the body, -1 for a hook. Nothing of this is consensus."""
+    """A bug in the call or hook ``name`` that the executive contained. It is not consensus data.
+
+    ``error`` has the traceback. ``extrinsic`` is the call's index in the body, or -1 for a hook.
+    """
 
     pallet: str
     name: str
@@ -57,17 +59,17 @@ class Defect:
 
 @dataclass(slots=True)
 class Context:
-    """What the pallets' code sees of the block being executed. Mutable: it collects events, weight and fees.
+    """The execution context of a block, as pallets see it. Mutable: it collects events, weight and fees.
 
     ``clock`` is the height that deadlines count (`system.CLOCK`). ``author`` is the account that earns the fees.
     ``extrinsic`` is the index in the body of what runs now, -1 in hooks. ``weight`` and ``length`` are what the block
-    has used so far; the ``normal_`` figures leave out operational calls. ``fees`` waits for `treasury` to pay it out
+    has used so far; the ``normal_`` fields leave out operational calls. ``fees`` waits for `treasury` to pay it out
     when the block ends. ``programs`` are those whose check is counted already, and ``is_weighed`` says that a call runs
     whose ``load`` has counted everything. ``drop_handled`` removes the deadline that a hook is at, should it fail.
     ``slot`` and ``output`` (the author's VRF output) come from the header's digest, and ``logs`` are the items that
-    hooks add to it. ``defects`` are for the node that runs the executive, which should tell a person. ``lowest_asks``
-    are those of workers, by role, as far as a hook has looked for them in this block. ``unbacked`` are the accounts
-    that lost pledged tokens in this block; governance reduces their votes when it ends.
+    hooks add to it. ``defects`` are for the node that runs the executive, which should log them. ``lowest_asks`` are
+    those of workers, by role, as far as a hook has looked for them in this block. ``unbacked`` are the accounts that
+    lost pledged tokens in this block; governance reduces their votes when it ends.
     """
 
     state: State
@@ -101,8 +103,8 @@ class Context:
         self.events.append(EventRecord(self.extrinsic, owner, type(event).__name__, encode(event)))
 
     def consume(self, weight: int) -> None:
-        """Count work that a hook does, or a call beyond its stated weight (nanoseconds), against the block, so that
-        less is left for what follows. It stays counted where the call fails."""
+        """Add ``weight`` nanoseconds to the block, for a hook's work or a call's extra work. A failure does not undo
+        it."""
         self.weight += weight
 
     @contextmanager
@@ -127,8 +129,8 @@ Operational = bool | Callable[[State, bytes, Any], bool]
 
 @dataclass(frozen=True, slots=True)
 class CallDefinition:
-    """A call or an inherent as the executive needs it. ``arguments`` is its argument record. ``load`` is what the state
-    makes it do besides its ``weight``; ``free`` says which uses of it pay no fee."""
+    """The declaration of a call or an inherent. ``arguments`` is its argument record, ``load`` gives the
+    state-dependent part of its weight, and ``free`` decides whether it pays no fee."""
 
     pallet: str
     name: str
@@ -141,18 +143,18 @@ class CallDefinition:
     free: Callable[[State, bytes, Any], bool] | None = None
 
     def compute_weight(self, state: State, args: Record) -> int:
-        """Nanoseconds on the reference core."""
+        """Return the call's weight, in nanoseconds on the reference core."""
         stated = self.weight(args) if callable(self.weight) else self.weight
         return stated if self.load is None else stated + self.load(state, args)
 
     def is_operational(self, state: State, origin: bytes, args: Record) -> bool:
-        """Whether this use of the call may take from the reserved share of the block."""
+        """Return whether this use of the call is in the operational class, which may use a block's reserved share."""
         return self.operational(state, origin, args) if callable(self.operational) else self.operational
 
 
 @dataclass(frozen=True, slots=True)
 class Migration:
-    """A change of stored state, and the runtime version that brings it."""
+    """A storage migration, and the runtime version that introduces it."""
 
     version: int
     apply: Callable[[State], None]
@@ -280,14 +282,14 @@ class Pallet:
         return builder
 
     def call_of(self, args: Record) -> CallDefinition:
-        """The call that takes this argument record."""
+        """Return the call that takes this argument record. Raises `KeyError`."""
         for definition in self.calls.values():
             if definition.arguments is type(args):
                 return definition
         raise KeyError(f"pallet {self.name} has no call with arguments {type(args).__name__}")
 
     def decode_event(self, event: EventRecord) -> Record:
-        """The event record in an `EventRecord` of this pallet."""
+        """Decode an `EventRecord` of this pallet."""
         return decode(event.data, self.events[event.name])
 
 

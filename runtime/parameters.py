@@ -1,4 +1,4 @@
-"""The numbers of a network, one frozen record per preset, stored in state at genesis so that pallets read them there.
+"""Network parameters: one frozen record per preset, stored at genesis so that pallets read them from the state.
 
 Shares and ratios are parts per 10^9 (`PARTS`), rounded down. Amounts are in units, 10^9 to a token. Durations are in
 blocks unless the name says otherwise. Weights are nanoseconds on the reference core.
@@ -12,14 +12,14 @@ from solvent.runtime.dispute.parameters import DEV_DISPUTES, LIVE_DISPUTES, Disp
 from solvent.runtime.market_parameters import DEV_MARKET, LIVE_MARKET, MarketParameters
 
 PARTS = 1_000_000_000
-"""The whole of a ratio."""
+"""Denominator of ratios: parts per billion, like Substrate's ``Perbill``."""
 
 TOKEN = 1_000_000_000
-"""Units in one token."""
+"""Units per SOLV."""
 
 
 class BlockParameters(Record):
-    """Limits of a block, and how time and history work.
+    """Block limits, slot duration and history length.
 
     ``normal_share`` is what ordinary extrinsics may fill of weight and length; the rest is reserved for operational
     calls (dispute and availability moves) at any tip. ``instant_finality`` holds where one author makes every block.
@@ -35,7 +35,7 @@ class BlockParameters(Record):
 
 
 class ConsensusParameters(Record):
-    """Who makes and finalizes blocks, and what it costs them to cheat. An *epoch* is also a *session*.
+    """Parameters of validator elections, block production and slashing. An *epoch* is also a *session*.
 
     The ``maximum_validators`` largest stakes of at most ``maximum_candidates`` are elected for an era of
     ``era_sessions``. Unbonded stake is free ``unbonding_eras`` later. ``reporter_share`` is the reporter's part of a
@@ -56,8 +56,11 @@ class ConsensusParameters(Record):
 
 
 class FeeParameters(Record):
-    """Prices of inclusion. ``weight_price`` is units per nanosecond in parts; the target and the speed steer the
-    multiplier as in Substrate's slow adjustment; ``treasury_share`` of every fee and tip leaves the author."""
+    """Transaction fee parameters.
+
+    ``weight_price`` is in parts of a unit per nanosecond. ``target_fullness`` and ``adjustment`` steer the multiplier,
+    like Substrate's ``TargetedFeeAdjustment``. ``treasury_share`` of every fee and tip goes to the treasury.
+    """
 
     existential_deposit: U63
     base: U63
@@ -94,7 +97,7 @@ DEV_CONSENSUS = ConsensusParameters(
     primary_numerator=1,
     primary_denominator=4,
 )
-"""Nothing reads these where the genesis names the one author."""
+"""Unused on a chain with one author."""
 
 TESTNET_CONSENSUS = replace(
     DEV_CONSENSUS,
@@ -165,6 +168,6 @@ MAINNET = Parameters(
 CANARY = replace(
     MAINNET, preset="canary", consensus=replace(MAINNET.consensus, minimum_stake=TESTNET_CONSENSUS.minimum_stake)
 )
-"""Where what will reach `MAINNET` runs first, among strangers with less at stake."""
+"""A canary network: public, runs changes before `MAINNET`, and has a lower minimum stake."""
 
 PRESETS = {preset.preset: preset for preset in (DEV, TESTNET, CANARY, MAINNET)}

@@ -1,7 +1,7 @@
-"""Figures that a network takes over changed from the version of the rules before.
+"""Parameter migration to runtime version 2.
 
-Every chain begins with the figures that its preset had in the first release, so that its genesis stays the same. Where
-they still stand when the chain takes these rules over, they get better ones here; whatever somebody chose stays.
+Every chain starts with its preset's parameters from the first release, so that its genesis hash never changes.
+Parameters that still have those defaults get better ones here; customised values are kept.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ WINDOW_BLOCKS = 32
 
 
 def renew(parameters: Parameters) -> Parameters:
-    """The figures of a network under these rules.
+    """Return a network's parameters with the defaults of runtime version 2.
 
-    Who is asked for a state, or has to reveal a challenge, has as long as a dispute gives for its moves: to say nothing
-    costs as much. Minutes were too few for anybody who sleeps through an outage. A holder has for a chunk half of the
-    time of those who wait for it, verifiers and challengers: in the other half they can demand the state anew.
+    Answering a demand or revealing a challenge gets as much time as a dispute's moves, because missing it costs as much
+    and minutes were too short to survive an outage. A holder gets half the time of the verifiers and challengers who
+    wait for its chunk, which leaves them the other half to demand the state again.
 
-    Where one author makes a block for whatever arrives, windows for challenges have enough blocks that nobody can make
-    them short by sending one thing after the other. The author does not wait long between them (`solvent.node`).
+    With instant sealing, challenge windows get enough blocks that a burst of extrinsics cannot cut them short. The
+    author does not wait long between those blocks (`solvent.node`).
     """
     blobs, disputes, clock = parameters.blobs, parameters.disputes, parameters.disputes.clock_blocks
     if blobs.answer_blocks in (NO_AVAILABILITY.answer_blocks, LIVE_AVAILABILITY.answer_blocks):

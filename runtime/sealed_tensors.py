@@ -1,9 +1,9 @@
-"""Tensors that holders keep and cannot read, in a form of which the chain can tell whether it is the tensor.
+"""Verifiable encryption of tensors: holders store them without reading them, and the chain can judge a mismatch.
 
 A *sealed tensor* is a tree of *parts* of 4 KiB. The first ones are the tensor's chunks. Then come the hashes of these,
 the hashes over each 128 of those, and so on, up to one part from which the tensor's root follows. Every part is
-encrypted with a key of its own, the output of a verifiable random function (`solvent.runtime.vrf`) whose secret all
-have who may read the tensor.
+encrypted with a key of its own, the output of a verifiable random function (`solvent.runtime.vrf`) whose secret the
+tensor's readers share.
 
 So a reader who finds another tensor finds a part that is not what the one above it names, and shows both to the chain
 with the proofs of their keys. Nobody can show that of a true one, and no other part becomes readable.
@@ -32,7 +32,7 @@ def part_counts(size: int) -> tuple[int, ...]:
 
 
 def sealed_tensor_bytes(size: int) -> int:
-    """What a tensor of so many bytes takes when it is sealed."""
+    """Return the encrypted size of a tensor of ``size`` bytes."""
     counts = part_counts(size)
     return CHUNK_BYTES * sum(counts) if len(counts) > 1 else size
 
@@ -79,7 +79,7 @@ def part_input(placement: bytes, item: int, part: int) -> bytes:
 
 
 def cover_part(output: bytes, data: bytes) -> bytes:
-    """Encrypt a part, or decrypt it: the same with each output of the function."""
+    """Encrypt or decrypt a part with the key from its VRF output."""
     return mask(output[:KEY_BYTES], data)
 
 

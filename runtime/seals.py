@@ -1,4 +1,4 @@
-"""Checks of a header that need no state: its seal."""
+"""Stateless verification of a header's seal, the author's signature."""
 
 from __future__ import annotations
 
@@ -13,6 +13,6 @@ def validate_seal(header: Header, genesis_hash: bytes, verify: Verify = crypto.v
     author = slot_of(header.digest).author
     seal = header.digest[-1]
     if not isinstance(seal, Seal) or sum(1 for item in header.digest if isinstance(item, Seal)) != 1:
-        raise InvalidBlock(f"block {header.number} does not end with one seal")
+        raise InvalidBlock(f"the digest of block {header.number} must end with exactly one seal")
     if not verify(author, seal.signature, seal_message(header, genesis_hash)):
         raise InvalidBlock(f"the seal of block {header.number} is not a signature of {to_ss58(author)}")

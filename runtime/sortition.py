@@ -1,4 +1,4 @@
-"""Sortition: the one draw of solvers, verifiers, profilers and holders.
+"""Sortition: the stake-weighted random draw of solvers, verifiers, profilers and holders.
 
 A beacon and the stakes that were committed before it fix an order of candidates, in which the chance to come next is
 proportional to stake. A draw takes the first candidates that qualify. Whatever an account does after the commitment can

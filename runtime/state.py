@@ -1,4 +1,4 @@
-"""Storage as the runtime sees it: keys to bytes, an overlay with nested transactions, and typed descriptors.
+"""Runtime storage: a key-value backend, an overlay with nested transactions, and typed values and maps.
 
 A *backend* is committed state and never changes while a block runs. A `State` lays the block's writes over it, so
 that a failed call can be rolled back and a whole block thrown away. `Value` and `Map` give each pallet typed
@@ -25,19 +25,19 @@ PREFIX_BYTES = 16
 
 
 class Backend(Protocol):
-    """Committed state: what a `State` reads through to."""
+    """Committed state, which a `State` reads through to."""
 
     def get(self, key: bytes, /) -> bytes | None:
-        """The value at ``key``."""
+        """Return the value at ``key``, or None."""
 
     def keys(self, prefix: bytes, after: bytes = b"") -> Iterator[bytes]:
-        """Every key that starts with ``prefix`` and is greater than ``after``, ascending."""
+        """Yield the keys that start with ``prefix`` and are greater than ``after``, in ascending order."""
 
 
 def merge_keys(
     below: Iterator[bytes], written: Sequence[bytes], get: Callable[[bytes], bytes | None]
 ) -> Iterator[bytes]:
-    """The keys of a state under writes, each once, that have a value; both are ascending."""
+    """Merge two ascending key sequences, and yield once each key that has a value."""
     last: bytes | None = None
     for key in merge(below, written):
         if key != last and get(key) is not None:
@@ -67,7 +67,7 @@ class MemoryBackend:
 
 
 class State:
-    """The state a block sees: a backend under the writes made so far. Mutable; one per block execution."""
+    """A storage overlay: a backend with the writes made so far. Mutable; each block execution has its own."""
 
     def __init__(self, backend: Backend) -> None:
         self._backend = backend
@@ -77,7 +77,7 @@ class State:
         self._written: dict[bytes, set[bytes]] = {}
 
     def get(self, key: bytes) -> bytes | None:
-        """The value at ``key`` as the innermost open transaction sees it."""
+        """Return the value at ``key``, including the writes of open transactions, or None."""
         for layer in reversed(self._layers):
             if key in layer:
                 return layer[key]
@@ -91,7 +91,7 @@ class State:
         self._layers[-1][key] = None
 
     def keys(self, prefix: bytes, after: bytes = b"") -> Iterator[bytes]:
-        """Keys under ``prefix`` and after ``after``, ascending.
+        """Yield the keys under ``prefix`` and after ``after``, in ascending order.
 
         The caller may write while iterating: keys written after the start are not visited, deleted ones are skipped.
         """
@@ -107,7 +107,8 @@ class State:
 
     @contextmanager
     def transaction(self) -> Iterator[None]:
-        """Writes inside the block are kept when it ends, and all undone when an exception leaves it. Nests."""
+        """Open a storage transaction. Its writes are kept on success and reverted on an exception.
+        Transactions nest."""
         layer: dict[bytes, bytes | None] = {}
         self._layers.append(layer)
         try:
@@ -119,21 +120,21 @@ class State:
         self._layers[-1].update(layer)
 
     def changes(self) -> dict[bytes, bytes | None]:
-        """What was written and differs from the backend, None for a deletion. Only meaningful outside a transaction.
+        """Return the writes that differ from the backend, with None for a deletion. Call it outside any transaction.
 
-        Much is written that changes nothing, and each change costs a path of the state tree.
+        No-op writes are left out, because each change costs a path of the state tree.
         """
         get = self._backend.get
         return {key: value for key, value in self._layers[0].items() if get(key) != value}
 
 
 def storage_prefix(pallet: str, name: str) -> bytes:
-    """The 16 bytes that every key of a storage item starts with."""
+    """Return the 16-byte prefix of all keys of a storage item."""
     return blake2b(f"{pallet}:{name}".encode(), digest_size=PREFIX_BYTES, person=b"solvent:storage").digest()
 
 
 class Value(Generic[T]):
-    """One typed storage item. ``default`` is what `get` returns while nothing is stored."""
+    """A typed storage value, like Substrate's ``StorageValue``. `get` returns ``default`` while nothing is stored."""
 
     def __init__(self, pallet: str, name: str, kind: Any, default: T) -> None:
         self.pallet, self.name, self.kind, self.default = pallet, name, kind, default
@@ -165,7 +166,7 @@ class Map(Generic[K, V]):
         self.prefix = storage_prefix(pallet, name)
 
     def key(self, key: K) -> bytes:
-        """The storage key of an entry."""
+        """Return the storage key of an entry."""
         encoded = encode(key)
         return self.prefix + blake2b(encoded, digest_size=16).digest() + encoded
 
@@ -187,7 +188,7 @@ class Map(Generic[K, V]):
             yield self.decode_key(storage_key)
 
     def items(self, state: State) -> Iterator[tuple[K, V]]:
-        """Every entry. Entries deleted by the caller on the way are skipped."""
+        """Yield every (key, value) pair. Entries that the caller deletes while iterating are skipped."""
         for storage_key in state.keys(self.prefix):
             data = state.get(storage_key)
             if data is not None:

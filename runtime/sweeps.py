@@ -1,6 +1,4 @@
-"""A sweep goes through all entries of a map, some in each block: for rules that take over what the ones before have
-kept of many years, which no single block could hold.
-"""
+"""Multi-block migrations: a sweep visits all entries of a storage map, a bounded number per block."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Fixed-width Merkle trees: tensors, states, steps, segments and register traces all commit through these.
+"""Fixed-width Merkle trees, which commit to tensors, states, steps, segments and register traces.
 
 A tree over ``width`` leaves is padded with a constant to the next power of two; its depth therefore follows from
 the width, which the chain derives from the program and never takes from a party. Leaves come in already hashed
@@ -22,12 +22,12 @@ NODE = b"solvent:node"
 
 
 def hash_tagged(tag: bytes, data: bytes) -> bytes:
-    """blake2b-256 of ``data`` under a domain tag of at most 16 bytes (RFC 7693 personalisation)."""
+    """Return the BLAKE2b-256 hash of ``data`` under a domain tag of at most 16 bytes (RFC 7693 personalisation)."""
     return blake2b(data, digest_size=32, person=tag).digest()
 
 
 def hash_pair(left: bytes, right: bytes) -> bytes:
-    """The inner node over two children."""
+    """Return the hash of an inner node from its two children."""
     return blake2b(left + right, digest_size=32, person=NODE).digest()
 
 
@@ -43,12 +43,12 @@ PADDING = _padding_hashes()
 
 
 def depth_of(width: int) -> int:
-    """Depth of the tree over ``width`` leaves: the smallest d with 2^d >= width."""
+    """Return the depth of a tree with ``width`` leaves: the smallest d with 2^d >= width."""
     return max(width - 1, 0).bit_length()
 
 
 def climb(nodes: bytes, levels: int, height: int = 0) -> bytes:
-    """The nodes so many ``levels`` above joined ones of a ``height``, with padding to the right of these."""
+    """Hash concatenated nodes at ``height`` upwards by ``levels`` levels, padding on the right."""
     for level in range(height, height + levels):
         if len(nodes) % (2 * HASH_BYTES):
             nodes += PADDING[level]
@@ -57,12 +57,12 @@ def climb(nodes: bytes, levels: int, height: int = 0) -> bytes:
 
 
 def root_of_joined(leaves: bytes) -> bytes:
-    """The root of the tree over leaves that are joined, at least one."""
+    """Return the root over concatenated leaf hashes. There must be at least one."""
     return climb(leaves, depth_of(len(leaves) // HASH_BYTES))
 
 
 def root_of(leaves: Iterable[bytes]) -> bytes:
-    """The root of the tree over these leaves, of which only one for each level is kept."""
+    """Return the root over a stream of leaves, keeping only one node per level in memory."""
     pending: list[bytes | None] = []
     width = 0
     for node in leaves:
@@ -82,7 +82,7 @@ def root_of(leaves: Iterable[bytes]) -> bytes:
 
 
 class Tree:
-    """All levels of one tree, for a party that holds the leaves. Build once, read only.
+    """A Merkle tree with all its levels in memory. Read-only once built.
 
     ``height`` is that of the leaves in a larger tree, of which this one is the top: with the nodes of height 6 as
     leaves, root and paths are those of the whole tree.
@@ -103,23 +103,23 @@ class Tree:
         return self.node(self.depth, 0)
 
     def node(self, height: int, index: int) -> bytes:
-        """The hash at a position; positions right of the real leaves hold padding."""
+        """Return the hash at a position. Positions to the right of the real leaves hold padding."""
         level = self.levels[height]
         return level[index] if index < len(level) else self._padding[height]
 
     def path(self, index: int) -> tuple[bytes, ...]:
-        """Siblings of leaf ``index`` from the bottom up; `verify_path` checks them."""
+        """Return the Merkle path of leaf ``index``: its siblings from the bottom up, which `verify_path` checks."""
         return tuple(self.node(height, (index >> height) ^ 1) for height in range(self.depth))
 
     def descendants(self, height: int, index: int) -> tuple[bytes, ...]:
-        """The real nodes up to `FAN_LEVELS` below a position, left to right: what a defender reveals."""
+        """Return the real nodes up to `FAN_LEVELS` below a position, left to right, as a defender reveals them."""
         below = max(height - FAN_LEVELS, 0)
         first = index << (height - below)
         return tuple(self.node(below, i) for i in range(first, first + real_width(self.width, height, index)))
 
 
 def real_width(width: int, height: int, index: int) -> int:
-    """How many descendants of (height, index), `FAN_LEVELS` down, cover at least one real leaf."""
+    """Return how many descendants of (height, index), `FAN_LEVELS` down, cover at least one real leaf."""
     below = max(height - FAN_LEVELS, 0)
     first = index << (height - below)
     nodes = (width + (1 << below) - 1) >> below
@@ -127,7 +127,7 @@ def real_width(width: int, height: int, index: int) -> int:
 
 
 def root_of_descendants(revealed: Sequence[bytes], height: int, index: int) -> bytes:
-    """Hash of position (height, index) given its real descendants; the padding is filled in."""
+    """Return the hash at (height, index) from its real descendants, filling in the padding."""
     below = max(height - FAN_LEVELS, 0)
     level = list(revealed) + [PADDING[below]] * ((1 << (height - below)) - len(revealed))
     while len(level) > 1:
@@ -136,7 +136,7 @@ def root_of_descendants(revealed: Sequence[bytes], height: int, index: int) -> b
 
 
 def verify_path(root: bytes, width: int, index: int, leaf: bytes, path: Sequence[bytes]) -> bool:
-    """Whether ``leaf`` is leaf ``index`` of the tree of that root and width."""
+    """Return whether ``path`` proves that ``leaf`` is leaf ``index`` of the tree with this root and width."""
     if not 0 <= index < width or len(path) != depth_of(width):
         return False
     node = leaf

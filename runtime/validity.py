@@ -1,4 +1,4 @@
-"""Whether an extrinsic may be included: one set of checks for the block author, the importer and the pool.
+"""Transaction validity: the checks of an extrinsic that the block author, the importer and the pool share.
 
 Cheap checks come first and the signature last, so that junk costs a node little. Nothing here writes.
 """
@@ -37,7 +37,8 @@ class CheckedExtrinsic:
 
 @dataclass(frozen=True, slots=True)
 class Validity:
-    """What the pool needs to order extrinsics, as in Substrate. Tags are opaque bytes.
+    """What the transaction pool needs to order extrinsics, like Substrate's ``ValidTransaction``. Tags are opaque
+    bytes.
 
     ``priority`` compares extrinsics of one class only: tips do not count among ``operational`` ones. ``longevity`` is
     for how many blocks the answer holds.
@@ -54,16 +55,18 @@ class Validity:
 
 
 def validate_extrinsic(state: State, parent: Header, raw: bytes, verified: bool = False) -> Validity:
-    """What the pool should know about an extrinsic for the block after ``parent``, whose state this is.
+    """Validate an extrinsic for the transaction pool, on the state after block ``parent``.
 
     A nonce in the future is fine here: the extrinsic then requires its predecessor's tag. Raises `InvalidExtrinsic`.
     """
     limits = system.parameters(state).block
     if len(raw) > limits.length_limit:
-        raise InvalidExtrinsic("too_long", f"{len(raw)} bytes; a block holds {limits.length_limit}")
+        raise InvalidExtrinsic(
+            "too_long", f"the extrinsic has {len(raw)} bytes; the block length limit is {limits.length_limit}"
+        )
     item = decode_extrinsic(raw)
     if isinstance(item, Inherent):
-        raise InvalidExtrinsic("inherent", "an inherent is made by a block's author and cannot be submitted")
+        raise InvalidExtrinsic("inherent", "an inherent cannot be submitted: only a block's author creates it")
     checked = check_extrinsic(state, parent.number + 1, header_hash(parent), raw, item, verified)
     room = min(limits.weight_limit // checked.weight, limits.length_limit // checked.length)
     before = system.nonce(state, item.signer)
@@ -101,13 +104,15 @@ def birth_hash(state: State, number: int, parent_hash: bytes, era: Era) -> bytes
     Raises `InvalidExtrinsic`: with code ``malformed`` for no era, ``expired`` when that block is no known ancestor.
     """
     if not era.is_valid():
-        raise InvalidExtrinsic("malformed", f"no era has period {era.period} and phase {era.phase}")
+        raise InvalidExtrinsic("malformed", f"invalid era: period {era.period}, phase {era.phase}")
     if not era.period:
         return _genesis_hash(state, number, parent_hash)
     birth = era.birth(number)
     hash_ = parent_hash if birth == number - 1 else system.block_hash(state, birth)
     if hash_ is None or birth >= number:
-        raise InvalidExtrinsic("expired", f"its era starts at block {birth}, which is no known ancestor of {number}")
+        raise InvalidExtrinsic(
+            "expired", f"the era starts at block {birth}, which is not a known ancestor of block {number}; sign again"
+        )
     return hash_
 
 
@@ -122,7 +127,9 @@ def check_extrinsic(
     definition, arguments = _resolve(item)
     expected = system.nonce(state, item.signer)
     if item.nonce < expected:
-        raise InvalidExtrinsic("stale_nonce", f"nonce {item.nonce} was used; the next is {expected}")
+        raise InvalidExtrinsic(
+            "stale_nonce", f"nonce {item.nonce} was already used; the account's next nonce is {expected}"
+        )
     public, signature, message = signature_of(state, number, parent_hash, item)
     weight, operational, is_free = _classify(state, item.signer, definition, arguments, len(raw))
     fee = item.tip if is_free else transaction_payment.compute_fee(state, len(raw), weight, item.tip)
@@ -162,9 +169,13 @@ def _classify(
         raise InvalidExtrinsic("malformed", f"arguments of {definition.pallet}.{definition.name}: {error}") from None
     weight_limit, length_limit = class_limits(state, operational)
     if weight > weight_limit:
-        raise InvalidExtrinsic("too_heavy", f"{weight} ns of work; an extrinsic of its class may do {weight_limit}")
+        raise InvalidExtrinsic(
+            "too_heavy", f"the extrinsic weighs {weight} ns; the limit for its dispatch class is {weight_limit} ns"
+        )
     if length > length_limit:
-        raise InvalidExtrinsic("too_long", f"{length} bytes; an extrinsic of its class may have {length_limit}")
+        raise InvalidExtrinsic(
+            "too_long", f"the extrinsic has {length} bytes; the limit for its dispatch class is {length_limit}"
+        )
     return weight, operational, is_free
 
 

@@ -1,4 +1,4 @@
-"""An authority set: who votes on finality, what each vote weighs, and how much of it makes a quorum."""
+"""GRANDPA authority sets: the voters, their weights, and the quorum."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ MAX_VOTERS = 1024
 
 
 class InvalidAuthorities(SolventError):
-    """An authority set that nobody could vote in: empty, too large, with repeated keys or without weight."""
+    """The authority set is empty or too large, or has duplicate keys or zero weights."""
 
 
 class VoterSet:
@@ -24,13 +24,13 @@ class VoterSet:
     def __init__(self, authorities: Sequence[Authority]) -> None:
         """Raises `InvalidAuthorities`."""
         if not 0 < len(authorities) <= MAX_VOTERS:
-            raise InvalidAuthorities(f"{len(authorities)} authorities; 1 to {MAX_VOTERS} can vote")
+            raise InvalidAuthorities(f"the set has {len(authorities)} authorities; it must have 1 to {MAX_VOTERS}")
         self.authorities = tuple(authorities)
         self._weights = {authority.key: authority.weight for authority in authorities}
         if len(self._weights) != len(authorities):
             raise InvalidAuthorities("an authority appears twice in its set")
         if min(self._weights.values()) <= 0:
-            raise InvalidAuthorities("an authority without weight cannot vote")
+            raise InvalidAuthorities("every authority needs a positive weight")
         self.total = sum(self._weights.values())
         self.faulty = (self.total - 1) // 3
         self.quorum = self.total - self.faulty
@@ -42,7 +42,7 @@ class VoterSet:
         return key in self._weights
 
     def weight(self, key: bytes) -> int:
-        """The weight of a voter; `KeyError` for a stranger."""
+        """Return a voter's weight. Raises `KeyError` if the key is not in the set."""
         return self._weights[key]
 
     def primary(self, round_: int) -> bytes:

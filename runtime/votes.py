@@ -1,4 +1,4 @@
-"""A vote on finality as both the voters and the chain that punishes them read it.
+"""GRANDPA votes, as voters sign them and as the offences pallet verifies them.
 
 A voter signs at most one vote for each *stage* of a round: first a *prevote*, then a *precommit*. What it signs names
 the genesis, the authority set, the round, the stage and the block, so no vote means anything elsewhere, and two
@@ -17,7 +17,7 @@ Stage = Literal["prevote", "precommit"]
 
 
 class Vote(Record):
-    """What one voter says in one stage of a round of the authority set ``set_id``: this block, and all before it."""
+    """A prevote or precommit for a block and its ancestors, in one round of the authority set ``set_id``."""
 
     stage: Stage
     set_id: U63

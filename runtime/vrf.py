@@ -1,7 +1,7 @@
 """The verifiable random function ECVRF-EDWARDS25519-SHA512-TAI of RFC 9381, over libsodium's curve operations.
 
 A *proof* (80 bytes) shows that its *output* (64 bytes) is the one pseudorandom value that a key can produce for an
-input, called *alpha*. Slot authors draw their lots with it, and the chain's beacon is made of its outputs.
+input, called *alpha*. The slot lottery uses it, and the chain's beacon is made of its outputs.
 
 Where the RFC leaves room, the stricter choice is the consensus rule: a key or a proof's point outside the prime-order
 subgroup is refused, as is any encoding that is not canonical, so that one output has one proof per nonce and every

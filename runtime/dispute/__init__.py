@@ -1,1 +1,1 @@
-"""The dispute game, as pure functions: its moves, its levels, and the leaf at which the chain computes."""
+"""The dispute game (an interactive fraud proof) as pure functions: its moves, levels and final on-chain step."""

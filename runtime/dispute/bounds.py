@@ -1,4 +1,4 @@
-"""How long a dispute can get, and how much of it waits for a replay: both follow from the program and the job alone."""
+"""Bounds on a dispute's number of moves and replay time. Both follow from the program and the job alone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The dispute game: descend a committed tree to the first leaf in dispute, level after level, down to one operation.
+"""The dispute game: bisect Merkle trees to the first disputed leaf, level by level, down to one scalar operation.
 
 `open_game` starts it and `apply_move` is its whole transition function: pure, total, and exact about whose turn it
 is. Every width and depth is derived from the program and the job. Each new root comes with paths to the leaves that
@@ -60,7 +60,7 @@ NEVER_DISPUTED = (Level.SEGMENT, Level.TRACE)
 def open_game(claim: Claim) -> Game:
     """Start a dispute of ``claim``: the defender owes the root over the states of its steps."""
     if claim.job.steps < 1:
-        raise InvalidMove("a job of no steps claims nothing that could be disputed")
+        raise InvalidMove("cannot dispute a job with no steps")
     return Game(
         claim=claim,
         phase=Phase.SEGMENT_ROOT,
@@ -92,14 +92,14 @@ def turn(game: Game) -> Party:
 def validate_move(game: Game, checked: CheckedProgram, move: Move, mover: Party) -> None:
     """Raise `InvalidMove` unless ``move`` is of the kind that is due, from the party that is due, and not too large."""
     if checked.root != game.claim.job.program:
-        raise InvalidMove(f"the game is about program {game.claim.job.program.hex()}, not {checked.root.hex()}")
+        raise InvalidMove(f"the dispute is about program {game.claim.job.program.hex()}, not {checked.root.hex()}")
     if mover is not turn(game):
         raise InvalidMove(f"it is the {turn(game)}'s turn ({game.phase}), not the {mover}'s")
     if type(move) is not EXPECTED[game.phase]:
-        raise InvalidMove(f"the game waits for {EXPECTED[game.phase].__name__}, not {type(move).__name__}")
+        raise InvalidMove(f"expected the move {EXPECTED[game.phase].__name__}, not {type(move).__name__}")
     size = len(encode(move))
     if size > MAX_MOVE_BYTES:
-        raise InvalidMove(f"the move has {size} bytes where at most {MAX_MOVE_BYTES} are allowed")
+        raise InvalidMove(f"the move has {size} bytes; at most {MAX_MOVE_BYTES} are allowed")
 
 
 def apply_move(game: Game, checked: CheckedProgram, move: Move, mover: Party) -> Game | Verdict:
@@ -142,7 +142,7 @@ def _apply_reveal(game: Game, checked: CheckedProgram, move: Reveal) -> Game:
     cursor = game.cursor
     count = real_width(cursor.width, cursor.height, cursor.index)
     if len(move.nodes) != count:
-        raise InvalidMove(f"{len(move.nodes)} nodes revealed where the tree has {count} real descendants")
+        raise InvalidMove(f"the move reveals {len(move.nodes)} nodes, but the tree has {count} real descendants")
     if root_of_descendants(move.nodes, cursor.height, cursor.index) != cursor.node:
         raise InvalidMove(f"the revealed nodes do not hash to {cursor.node.hex()}")
     return replace(game, phase=Phase.SELECT, revealed=move.nodes)
@@ -151,7 +151,7 @@ def _apply_reveal(game: Game, checked: CheckedProgram, move: Reveal) -> Game:
 def _apply_select(game: Game, checked: CheckedProgram, move: Select) -> Game | Verdict:
     cursor = game.cursor
     if move.position >= len(game.revealed):
-        raise InvalidMove(f"position {move.position} of {len(game.revealed)} revealed nodes")
+        raise InvalidMove(f"position {move.position} is out of range: {len(game.revealed)} nodes were revealed")
     below = max(cursor.height - FAN_LEVELS, 0)
     index = (cursor.index << (cursor.height - below)) + move.position
     if below == 0 and index == 0 and cursor.level in NEVER_DISPUTED:
@@ -165,7 +165,7 @@ def _apply_chunk(game: Game, checked: CheckedProgram, move: PostChunk) -> Game:
     total = checked.values[game.value].bytes
     expected = min(CHUNK_BYTES, total - game.cursor.index * CHUNK_BYTES)
     if len(move.chunk) != expected:
-        raise InvalidMove(f"a chunk of {len(move.chunk)} bytes where the tensor has {expected}")
+        raise InvalidMove(f"the chunk has {len(move.chunk)} bytes; expected {expected}")
     if chunk_leaf(move.chunk) != game.cursor.node:
         raise InvalidMove(f"the chunk does not hash to {game.cursor.node.hex()}")
     return replace(game, phase=Phase.ELEMENT, chunk=move.chunk)
@@ -174,7 +174,7 @@ def _apply_chunk(game: Game, checked: CheckedProgram, move: PostChunk) -> Game:
 def _apply_element(game: Game, checked: CheckedProgram, move: SelectElement) -> Game:
     size = ITEM_BYTES[checked.values[game.value].dtype]
     if move.element >= len(game.chunk) // size:
-        raise InvalidMove(f"element {move.element} of a chunk of {len(game.chunk) // size}")
+        raise InvalidMove(f"element {move.element} is out of range: the chunk has {len(game.chunk) // size}")
     element = game.cursor.index * (CHUNK_BYTES // size) + move.element
     bits = read_element(game.chunk, checked.values[game.value].dtype, move.element)
     game = replace(game, chunk=b"", element=element, bits=bits)
@@ -207,7 +207,7 @@ def _apply_group(game: Game, checked: CheckedProgram, move: PostGroup) -> Game |
 
 def _apply_operand(game: Game, checked: CheckedProgram, move: SelectOperand) -> Game:
     if move.operand >= len(game.operands):
-        raise InvalidMove(f"operand {move.operand} of {len(game.operands)}")
+        raise InvalidMove(f"operand {move.operand} is out of range: {len(game.operands)} were posted")
     return replace(game, phase=Phase.OPENING, operand=move.operand)
 
 
@@ -238,11 +238,11 @@ _APPLY: dict[Phase, Callable[[Game, CheckedProgram, Any], Game | Verdict]] = {
 
 def _require_leaf(root: Hash, width: int, index: int, leaf: Hash, path: tuple[Hash, ...], what: str) -> None:
     if not verify_path(root, width, index, leaf, path):
-        raise InvalidMove(f"the path does not show {what} as leaf {index} of {width} under {root.hex()}")
+        raise InvalidMove(f"the Merkle path does not prove {what} as leaf {index} of {width} under {root.hex()}")
 
 
 def _enter(game: Game, checked: CheckedProgram, level: Level, root: Hash, width: int) -> Game | Verdict:
-    """Stand at the root of a tree. A tree of one leaf is already at its leaf."""
+    """Move the cursor to the root of a tree. In a tree of one leaf, that is already the leaf."""
     height = depth_of(width)
     game = replace(game, phase=Phase.REVEAL, cursor=Cursor(level, width, height, 0, root))
     return game if height else _arrive(game, checked)

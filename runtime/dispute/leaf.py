@@ -1,4 +1,4 @@
-"""The leaf of a dispute: the one place where the chain computes instead of comparing hashes.
+"""The last step of a dispute: the only point at which the chain computes instead of comparing hashes.
 
 A leaf is either one group of at most 64 scalar operations on operands that the defender posted, or one operand that
 the defender opens against something agreed, or one tensor of a packed state. All three end in a `Verdict` that carries
@@ -59,11 +59,11 @@ def holds_element(game: Game, checked: CheckedProgram, registers: bytes) -> bool
 def validate_group(game: Game, move: PostGroup, groups: int) -> None:
     """Raise `InvalidMove` unless the posted group has the parts that its place in the recipe asks for."""
     if game.group == 1 and (move.before or move.before_path):
-        raise InvalidMove("the first group starts from the recipe's constants, which nobody posts")
+        raise InvalidMove("the first group starts from the recipe's constants; leave its before and before_path empty")
     if groups == 1 and move.after:
-        raise InvalidMove("the only group of a recipe ends in the element itself, which is posted already")
+        raise InvalidMove("the only group of a recipe ends in the claimed element; leave its after empty")
     if len(move.operands) > MAX_OPERANDS:
-        raise InvalidMove(f"{len(move.operands)} operands where a group has at most {MAX_OPERANDS}")
+        raise InvalidMove(f"the group has {len(move.operands)} operands; at most {MAX_OPERANDS} are allowed")
 
 
 def judge_group(game: Game, checked: CheckedProgram, after: bytes | None) -> Verdict | None:
@@ -163,9 +163,9 @@ def _validate_opening(source: Source, index: int, move: OpenOperand) -> None:
     total = source.kind.bytes
     expected = min(CHUNK_BYTES, total - index * CHUNK_BYTES)
     if len(move.chunk) != expected:
-        raise InvalidMove(f"a chunk of {len(move.chunk)} bytes where {source.space} {source.name} has {expected}")
+        raise InvalidMove(f"the chunk of {source.space} {source.name} has {len(move.chunk)} bytes; expected {expected}")
     if not verify_path(move.tensor, chunk_count(total), index, chunk_leaf(move.chunk), move.chunk_path):
-        raise InvalidMove(f"the path does not show the chunk as chunk {index} of {source.space} {source.name}")
+        raise InvalidMove(f"the Merkle path does not prove chunk {index} of {source.space} {source.name}")
     leaf = move.tensor
     if source.space == "state":
         leaf = state_leaf(source.name, source.kind.dtype, source.kind.shape, move.tensor)
@@ -175,7 +175,7 @@ def _validate_opening(source: Source, index: int, move: OpenOperand) -> None:
         shown = move.tensor == source.root and not move.tensor_path
     if not shown:
         raise InvalidMove(
-            f"the path does not show the tensor as {source.space} {source.name} under {source.root.hex()}"
+            f"the Merkle path does not prove the tensor {source.space} {source.name} under {source.root.hex()}"
         )
 
 

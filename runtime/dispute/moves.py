@@ -1,4 +1,4 @@
-"""The moves of the dispute game: who may say what, and how large it may be.
+"""The moves of the dispute game: which party may make each, and how large it may be.
 
 One *defender* (the party whose claim is attacked) and one *challenger* take turns. Every statement of the defender is
 a `...Root`, a `Reveal`, or an opening; every statement of the challenger is a selection. The vocabulary:
@@ -45,7 +45,7 @@ class Level(StrEnum):
 
 
 class Phase(StrEnum):
-    """What the game waits for. `TURN` says from whom, `EXPECTED` which move."""
+    """The move that the game expects next. `TURN` gives the party, and `EXPECTED` the record."""
 
     SEGMENT_ROOT = "segment_root"
     STEP_ROOT = "step_root"
@@ -61,7 +61,7 @@ class Phase(StrEnum):
 
 
 class InvalidMove(DispatchError):
-    """The move breaks a rule of the game. Nothing changes, and the clock of the player that must move keeps running."""
+    """The move breaks a rule of the dispute game. Nothing changes, and the clock of the party to move keeps running."""
 
     pallet = "disputes"
     code = "InvalidMove"

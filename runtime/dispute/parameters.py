@@ -1,4 +1,4 @@
-"""The numbers of the dispute game on one network."""
+"""Dispute parameters of a network: bonds, clocks and the required replay speed."""
 
 from __future__ import annotations
 
@@ -8,21 +8,22 @@ PARTS = 1_000_000_000
 
 
 class DisputeParameters(Record):
-    """What governance may change about disputes. Blocks are those of `system.CLOCK`."""
+    """Parameters of disputes. Blocks are those of `system.CLOCK`."""
 
     bond: U63
-    """What every challenger puts up besides what the defender's replay costs. If it loses, half of this is for the
-    defender's fees, half for the treasury: else a cheat that disputes its own claims to win time would pay itself."""
+    """A challenger's bond, on top of the cost of the defender's replay. If the challenger loses, half covers the
+    defender's fees and half goes to the treasury; otherwise a cheater could gain time by disputing itself for free."""
     replay_share: U32
     """Parts of the replay of the disputed segment, at the task's price, that the bond covers too."""
     reveal_blocks: U63
-    """From the end of the challenge window until everybody must have revealed what it committed to."""
+    """Length of the reveal phase, which starts when the challenge window ends."""
     clock_blocks: U63
-    """What each party has for all its moves together, before replays are counted."""
+    """Each party's time for all its moves, excluding replays."""
     gas_per_block: U63
-    """Speed of a replay that every party must reach: a root leaves both a block for each before their clocks run."""
+    """Required replay speed. After a root, both parties get one block per such amount of gas before their
+    clocks run."""
     timeouts_per_block: U32
-    """Empty clocks that one block handles; the others follow in the next ones."""
+    """Most expired clocks that one block handles. The rest follow in later blocks."""
 
 
 DEV_DISPUTES = DisputeParameters(
@@ -36,4 +37,4 @@ DEV_DISPUTES = DisputeParameters(
 """For a private chain, whose blocks are sealed as fast as extrinsics arrive."""
 
 LIVE_DISPUTES = replace(DEV_DISPUTES, bond=100 * 10**9, reveal_blocks=300, clock_blocks=1_800)
-"""Among strangers, with blocks of two seconds: each party has an hour for all its moves, and losing costs something."""
+"""For public networks with two-second blocks: each party has an hour for all its moves, and the bond is substantial."""

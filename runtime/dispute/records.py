@@ -1,4 +1,4 @@
-"""What a dispute remembers between moves, and what it ends in. Both are small enough to live on chain."""
+"""Records of a dispute: the game state between moves, and the verdict. Both are small enough to store on chain."""
 
 from __future__ import annotations
 

@@ -1,1 +1,1 @@
-"""What the chain keeps and decides, one pallet for each subject; ARCHITECTURE.md lists them."""
+"""The runtime's pallets. ARCHITECTURE.md lists them."""

@@ -1,4 +1,4 @@
-"""Balances: what every account owns, and holds on parts of it.
+"""Balances pallet: free balances, holds, transfers and total issuance.
 
 *Free* units can be spent; *held* units belong to the account but back a promise (an escrow, a bond) under a reason.
 An account exists while its free balance is at least the *existential deposit*; below that it is removed and the rest,
@@ -58,7 +58,7 @@ PLEDGED: Map[bytes, int] = PALLET.map("pledged", AccountId, U63)
 
 @PALLET.event
 class Transferred(Record):
-    """Free units moved from one account to another."""
+    """Free balance was transferred from one account to another."""
 
     source: AccountId
     to: AccountId
@@ -67,7 +67,7 @@ class Transferred(Record):
 
 @PALLET.event
 class AccountRemoved(Record):
-    """An account fell below the existential deposit; the rest of it was burned."""
+    """An account fell below the existential deposit and was reaped; its ``dust`` was burned."""
 
     account: AccountId
     dust: U63
@@ -75,7 +75,7 @@ class AccountRemoved(Record):
 
 @PALLET.event
 class DustBurned(Record):
-    """A payment too small to open its account was burned."""
+    """A payment was burned because it was too small to create the account."""
 
     account: AccountId
     amount: U63
@@ -83,7 +83,7 @@ class DustBurned(Record):
 
 @PALLET.event
 class Held(Record):
-    """Free units were put under a hold."""
+    """Free balance was put on hold."""
 
     account: AccountId
     reason: bytes
@@ -92,7 +92,7 @@ class Held(Record):
 
 @PALLET.event
 class Released(Record):
-    """Held units became free again."""
+    """Held balance was released."""
 
     account: AccountId
     reason: bytes
@@ -101,7 +101,7 @@ class Released(Record):
 
 @PALLET.event
 class HeldMoved(Record):
-    """Held units of one account became free units of another: a payment or a slash."""
+    """Held balance of one account was moved to the free balance of another, as a payment or a slash."""
 
     account: AccountId
     reason: bytes
@@ -111,7 +111,7 @@ class HeldMoved(Record):
 
 @PALLET.event
 class Burned(Record):
-    """Units ceased to exist."""
+    """Tokens were burned, which reduces total issuance."""
 
     account: AccountId
     amount: U63
@@ -127,17 +127,17 @@ class InsufficientBalance(DispatchError):
 
 @PALLET.error
 class KeepAlive(DispatchError):
-    """The account would fall below the existential deposit, which this call or its holds forbid."""
+    """The account would fall below the existential deposit, which this call or its holds do not allow."""
 
 
 @PALLET.error
 class ExistentialDeposit(DispatchError):
-    """The amount is too small to open the receiving account."""
+    """The amount is below the existential deposit, so it cannot create the receiving account."""
 
 
 @PALLET.error
 class InsufficientHold(DispatchError):
-    """Less is held under this reason than the amount."""
+    """The balance held under this reason does not cover the amount."""
 
 
 @PALLET.error
@@ -149,21 +149,21 @@ class IssuanceOverflow(DispatchError):
 
 
 class Transfer(Record):
-    """``amount`` units to account ``to``; the sender's account may be closed by it."""
+    """Transfer ``amount`` units to ``to``. This may reap the sender's account."""
 
     to: AccountId
     amount: U63
 
 
 class TransferKeepAlive(Record):
-    """As `Transfer`, but fails rather than close the sender's account."""
+    """Transfer ``amount`` units to ``to``, but fail rather than reap the sender's account."""
 
     to: AccountId
     amount: U63
 
 
 class TransferAll(Record):
-    """Everything free to account ``to``; with ``keep_alive`` all but the existential deposit."""
+    """Transfer the whole free balance to ``to``. With ``keep_alive``, keep the existential deposit."""
 
     to: AccountId
     keep_alive: bool
@@ -171,19 +171,20 @@ class TransferAll(Record):
 
 @PALLET.call(weight=CALLS["balances.transfer"], name="transfer")
 def call_transfer(ctx: Context, origin: AccountId, args: Transfer) -> None:
-    """Send units; what is left below the existential deposit is burned and the account removed."""
+    """Transfer free balance. If less than the existential deposit is left, the account is reaped and the rest
+    burned."""
     transfer(ctx, origin, args.to, args.amount)
 
 
 @PALLET.call(weight=CALLS["balances.transfer_keep_alive"])
 def transfer_keep_alive(ctx: Context, origin: AccountId, args: TransferKeepAlive) -> None:
-    """Send units, keeping the sender's account open."""
+    """Transfer free balance, but fail rather than reap the sender's account."""
     transfer(ctx, origin, args.to, args.amount, keep_alive=True)
 
 
 @PALLET.call(weight=CALLS["balances.transfer_all"])
 def transfer_all(ctx: Context, origin: AccountId, args: TransferAll) -> None:
-    """Send everything that is free and may leave."""
+    """Transfer the whole transferable balance."""
     reserve = existential_deposit(ctx.state) if args.keep_alive or account(ctx.state, origin).held else 0
     amount = max(free(ctx.state, origin) - reserve, 0)
     transfer(ctx, origin, args.to, amount, keep_alive=args.keep_alive)
@@ -194,24 +195,24 @@ def transfer_all(ctx: Context, origin: AccountId, args: TransferAll) -> None:
 
 @PALLET.genesis
 def build(state: State, config: dict[str, Any]) -> None:
-    """Accounts as SS58 address -> decimal units."""
+    """Create the genesis accounts from a map of SS58 address to decimal units."""
     minimum, total = existential_deposit(state), 0
     for address, amount in config["balances"].items():
         if not isinstance(amount, str) or not amount.isdecimal():
             raise ValueError(f"{address} starts with {amount!r}, which is not a decimal string of units")
         units = int(amount)
         if units < minimum:
-            raise ValueError(f"{address} starts with {units} units, below the existential deposit of {minimum}")
+            raise ValueError(f"{address} starts with {units} units, below the existential deposit of {minimum} units")
         total += units
         ACCOUNTS.put(state, from_ss58(address), Account(units, 0))
     if total > MAX_ISSUANCE:
-        raise ValueError(f"the genesis balances add up to {total}, which is not below 2^63")
+        raise ValueError(f"the genesis balances add up to {total} units; the total must be below 2^63")
     ISSUANCE.put(state, total)
 
 
 @PALLET.on_initialize
 def forget_nonces(ctx: Context) -> None:
-    """Forget the nonces of accounts that have long been closed."""
+    """Prune the nonces of accounts that were reaped long ago."""
     nonces.forget(ctx, ACCOUNTS.contains)
 
 
@@ -219,32 +220,32 @@ def forget_nonces(ctx: Context) -> None:
 
 
 def existential_deposit(state: State) -> int:
-    """The least free balance of an existing account."""
+    """Return the existential deposit, in units: the minimum free balance of an account."""
     return system.parameters(state).fees.existential_deposit
 
 
 def account(state: State, who: bytes) -> Account:
-    """An account's units; zeros for one that does not exist."""
+    """Return an account's balances, or zeros if it does not exist."""
     return ACCOUNTS.get(state, who) or EMPTY
 
 
 def free(state: State, who: bytes) -> int:
-    """Units the account can spend."""
+    """Return an account's free balance, in units."""
     return account(state, who).free
 
 
 def held(state: State, who: bytes, reason: bytes) -> int:
-    """Units of the account held under ``reason``."""
+    """Return the units of an account that are held under ``reason``."""
     return HOLDS.get(state, (who, reason)) or 0
 
 
 def spendable(state: State, who: bytes) -> int:
-    """Units that can leave, or be held, without closing the account."""
+    """Return the units that an account can transfer or hold without being reaped."""
     return max(free(state, who) - existential_deposit(state), 0)
 
 
 def bonded(state: State, who: bytes) -> int:
-    """Units in all bonds of the account, including those that are unbonding."""
+    """Return the units in all bonds of an account, including those that are unbonding."""
     return sum(held(state, who, reason) for reason in BONDS)
 
 
@@ -260,7 +261,7 @@ def unpledged(state: State, who: bytes, most: int) -> int:
 
 
 def pledged(state: State, who: bytes) -> int:
-    """Bonded units that back the account's governance locks."""
+    """Return the bonded units that back an account's governance locks."""
     return PLEDGED.get(state, who) or 0
 
 
@@ -278,15 +279,16 @@ def transfer(ctx: Context, source: bytes, to: bytes, amount: int, keep_alive: bo
         _require_free(ctx.state, source, amount)
         return
     if free(ctx.state, to) + amount < existential_deposit(ctx.state):
-        raise ExistentialDeposit(f"{amount} units do not open an account; {existential_deposit(ctx.state)} do")
+        raise ExistentialDeposit(
+            f"{amount} units is too little to create the account; send at least {existential_deposit(ctx.state)} units"
+        )
     withdraw(ctx, source, amount, keep_alive)
     credit(ctx, to, amount)
     ctx.deposit(Transferred(source, to, amount))
 
 
 def pay(ctx: Context, source: bytes, to: bytes, amount: int) -> None:
-    """Move free units of an account of the chain's own, from a hook: who has closed its account meanwhile is no reason
-    to fail, and what is too small to open it again is burned."""
+    """Pay from a system account, in a hook. If the amount cannot create the payee's account, it is burned."""
     withdraw(ctx, source, amount)
     credit(ctx, to, amount)
     ctx.deposit(Transferred(source, to, amount))
@@ -302,7 +304,7 @@ def withdraw(ctx: Context, who: bytes, amount: int, keep_alive: bool = True) -> 
         ACCOUNTS.put(ctx.state, who, Account(left, before.held))
         return
     if keep_alive or before.held:
-        raise KeepAlive(f"{left} units would be left; {existential_deposit(ctx.state)} keep the account alive")
+        raise KeepAlive(f"{left} units would be left; keep at least {existential_deposit(ctx.state)} units")
     ACCOUNTS.delete(ctx.state, who)
     nonces.on_closed(ctx, who)
     ISSUANCE.put(ctx.state, ISSUANCE.get(ctx.state) - left)
@@ -328,7 +330,7 @@ def hold(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
     if amount == 0:
         return
     if before.free - amount < existential_deposit(ctx.state):
-        raise KeepAlive(f"holding {amount} of {before.free} units would leave less than the existential deposit")
+        raise KeepAlive(f"holding {amount} units of {before.free} units would leave less than the existential deposit")
     ACCOUNTS.put(ctx.state, who, Account(before.free - amount, before.held + amount))
     HOLDS.put(ctx.state, (who, reason), held(ctx.state, who, reason) + amount)
     ctx.deposit(Held(who, reason, amount))
@@ -368,7 +370,7 @@ def move_hold(ctx: Context, who: bytes, reason: bytes, new_reason: bytes, amount
 
 
 def burn(ctx: Context, who: bytes, amount: int) -> None:
-    """Destroy free units; the account may be closed by it."""
+    """Burn free balance. This may reap the account."""
     withdraw(ctx, who, amount, keep_alive=False)
     ISSUANCE.put(ctx.state, ISSUANCE.get(ctx.state) - amount)
     ctx.deposit(Burned(who, amount))
@@ -388,7 +390,7 @@ def mint(ctx: Context, who: bytes, amount: int) -> None:
     """Create units. Raises `IssuanceOverflow` at 2^63."""
     total = ISSUANCE.get(ctx.state) + amount
     if total > MAX_ISSUANCE:
-        raise IssuanceOverflow(f"an issuance of {total} units is not below 2^63")
+        raise IssuanceOverflow(f"total issuance would be {total} units; it must stay below 2^63")
     ISSUANCE.put(ctx.state, total)
     credit(ctx, who, amount)
 
@@ -396,14 +398,14 @@ def mint(ctx: Context, who: bytes, amount: int) -> None:
 def _require_free(state: State, who: bytes, amount: int) -> Account:
     owned = account(state, who)
     if not 0 <= amount <= owned.free:
-        raise InsufficientBalance(f"{amount} units where {owned.free} are free")
+        raise InsufficientBalance(f"{amount} units are needed, but only {owned.free} units are free")
     return owned
 
 
 def _take_held(state: State, who: bytes, reason: bytes, amount: int) -> None:
     under_reason = held(state, who, reason)
     if not 0 <= amount <= under_reason:
-        raise InsufficientHold(f"{amount} units where {under_reason} are held under {reason!r}")
+        raise InsufficientHold(f"{amount} units are needed, but only {under_reason} units are held under {reason!r}")
     if under_reason == amount:
         HOLDS.delete(state, (who, reason))
     else:

@@ -1,10 +1,10 @@
-"""Magnitudes: how a solver answers for what it says of how far each segment of a tolerant task moved the state.
+"""Magnitudes pallet: disputes over a solver's claim of how far each segment of a tolerant task moved the state.
 
-Every verifier audits the segments that moved it farthest (`solvent.runtime.pallets.proofs.draw`), so that a jump is
-found wherever it is, unless the solver understates it. That shows without any training: it takes the two checkpoints
-and one comparison. Who finds it commits to a challenge of the segment like everybody (`disputes.Commit`). The job of
-the `magnitude_program` over the two registered states ends in the figure that the solver registered: this is the claim,
-and the solver defends it. It loses as much by it as by a false initialisation; no verifier is to blame.
+Every verifier audits the segments with the largest magnitudes (`solvent.runtime.pallets.proofs.draw`), so a jump is
+found unless the solver understates it. Detecting that needs no training, only the two checkpoints and one comparison.
+The challenger commits as usual (`disputes.Commit`). The disputed claim is that `magnitude_program`, run on the two
+registered states, gives the registered magnitude. A solver that loses is slashed as for a false initialisation, and no
+verifier is blamed.
 """
 
 from __future__ import annotations
@@ -27,15 +27,15 @@ PALLET = Pallet("magnitudes")
 
 @PALLET.error
 class WrongTensors(DispatchError):
-    """The roots are not those of the tensors of the two checkpoints."""
+    """The tensor roots do not match the segment's two checkpoints."""
 
 
 # --- calls
 
 
 class Reveal(Record):
-    """Open the dispute of a segment's magnitude that commitment ``number`` of this account hides. ``start`` and ``end``
-    are the roots of the tensors, sorted by name, of the states that the segment starts from and ends in."""
+    """Reveal the caller's commitment ``number``, to dispute a segment's magnitude. ``start`` and ``end`` are the tensor
+    roots, sorted by name, of the segment's start and end states."""
 
     number: U63
     segment: U32
@@ -51,13 +51,15 @@ def _reveal_weight(args: Reveal) -> int:
 # The load counts the comparison of an audit's states; the program that is checked here is smaller.
 @PALLET.call(weight=_reveal_weight, operational=disputes.may_reveal, load=weigh_hidden)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
-    """Dispute how far a segment moved the state, in the hearing."""
+    """Reveal a challenge of a segment's magnitude during the hearing, and open the dispute."""
     found = disputes.require_commitment(ctx, args.number, origin)
     hidden = disputes.commitment_of(found.task, args.segment, args.salt, origin)
     disputes.end_commitment(ctx, args.number, found, hidden)
     task, proof, _ = proofs.require_board(ctx.state, found.task)
     if not 0 < args.segment <= len(proof.magnitudes):
-        raise proofs.UnknownSegment(f"segment {args.segment}; the proof has {len(proof.magnitudes)} magnitudes")
+        raise proofs.UnknownSegment(
+            f"segment {args.segment} is out of range: the proof has {len(proof.magnitudes)} magnitudes"
+        )
     training = tasks.checked_program(ctx, task.spec.program)
     program = tasks.keep_program(ctx, magnitude_program(training.state))
     claim = build_claim(training, program, proof, args)
@@ -70,5 +72,5 @@ def build_claim(training: CheckedProgram, program: bytes, proof: Proof, args: Re
     """What the solver says of the segment's magnitude. Raises `WrongTensors`."""
     for roots, checkpoint in ((args.start, args.segment - 1), (args.end, args.segment)):
         if len(roots) != len(training.state) or tasks.state_root_of(training, roots) != proof.checkpoints[checkpoint]:
-            raise WrongTensors(f"these {len(roots)} tensors are not those of checkpoint {checkpoint}")
+            raise WrongTensors(f"the {len(roots)} tensor roots do not match checkpoint {checkpoint}")
     return magnitude_claim(training.state, program, args.start, args.end, proof.magnitudes[args.segment - 1])

@@ -1,8 +1,6 @@
-"""Nonces of closed accounts. They are forgotten after some time, so that the state holds what people have, and not all
-who ever had something.
+"""Pruning of the nonces of reaped accounts, so that the state does not grow with every account that ever existed.
 
-Nothing can be played again all the same: accounts that are opened later begin to count above every nonce that was
-forgotten, wherever that was.
+Replays stay impossible, because new accounts start counting above every pruned nonce.
 """
 
 from __future__ import annotations
@@ -18,8 +16,8 @@ from solvent.runtime.sweeps import Sweep
 from solvent.runtime.weights import CALLS
 
 REMEMBERED = 300_000
-"""Blocks of the clock from the end of an account until then: a week on a live network. Who opens it again before goes
-on counting."""
+"""Clock blocks from reaping until the nonce is pruned: a week on a live network. An account recreated sooner
+keeps it."""
 AT_ONCE = 64
 """Accounts that a block looks at."""
 
@@ -31,26 +29,26 @@ class Closed(Record):
 
 
 FIRST = PALLET.value("first_nonce", U63, 0)
-"""Of accounts that are opened now: no forgotten nonce was higher."""
+"""First nonce of new accounts. No pruned nonce was higher."""
 CLOSED: DeadlineQueue[Closed] = DeadlineQueue(PALLET, "closed", Closed)
 OLD: Sweep[bytes, int] = Sweep(PALLET, NONCES)
-"""Through the nonces that the first version of the rules has kept."""
+"""Sweep over the nonces that runtime version 1 kept."""
 
 
 def on_opened(state: State, account: bytes) -> None:
-    """Let a new account count from where no earlier one of the same key has been."""
+    """Start a new account's nonce above any that its key may have used."""
     first = FIRST.get(state)
     if first and not NONCES.contains(state, account):
         NONCES.put(state, account, first)
 
 
 def on_closed(ctx: Context, account: bytes) -> None:
-    """Have the nonce of an account forgotten, unless it is opened again."""
+    """Schedule a reaped account's nonce for pruning."""
     CLOSED.schedule(ctx.state, ctx.clock + REMEMBERED, Closed(account))
 
 
 def forget(ctx: Context, is_open: Callable[[State, bytes], bool]) -> None:
-    """Forget the nonces of accounts that have been closed for so long."""
+    """Prune the nonces of accounts that were reaped `REMEMBERED` blocks ago and not recreated."""
     for account, _ in OLD.take(ctx.state, AT_ONCE):
         if not is_open(ctx.state, account):
             on_closed(ctx, account)

@@ -1,4 +1,4 @@
-"""Offences: equivocation reported with its proof, checked here completely, and slashed.
+"""Offences pallet: verifies reports of BABE and GRANDPA equivocations, and slashes the offenders.
 
 To *equivocate* is to seal two different headers for one slot, or to sign two different votes for one stage of a round.
 Two signatures prove it. The report also proves whose key it was: a path from the member to the root of the session.
@@ -60,15 +60,18 @@ Evidence = HeaderEquivocation | VoteEquivocation
 OFFENDERS: Map[int, tuple[Offender, ...]] = PALLET.map("offenders", U63, tuple[Offender, ...])
 """Who offended in each punishable session."""
 OLDEST = PALLET.value("oldest", U63, 0)
-"""Offenders of sessions before this one are forgotten."""
+"""Offenders of sessions before this one are pruned."""
 
 # --- events
 
 
 @PALLET.event
 class OffenceReported(Record):
-    """Who offended in which session, and what it cost: ``offending`` of the session's ``total`` stake offended so far,
-    ``forfeit`` is the offender's part, and ``taken`` was taken now, earlier offenders' difference included."""
+    """A validator was slashed for an equivocation.
+
+    ``offending`` of the session's ``total`` stake has offended so far. ``forfeit`` is this offender's slash, and
+    ``taken`` is what this report slashed in all, including the increase for earlier offenders.
+    """
 
     session: U63
     offender: AccountId
@@ -86,29 +89,29 @@ class OffenceReported(Record):
 
 @PALLET.error
 class NoEquivocation(DispatchError):
-    """What was brought does not contradict itself: another slot, author, voter, round or stage, or twice the same."""
+    """The evidence is not an equivocation: slot, author, voter, round or stage differ, or both items are the same."""
 
 
 @PALLET.error
 class BadSignature(DispatchError):
-    """One of the two signatures is not that of the key that is accused."""
+    """One of the two signatures is not by the accused key."""
 
 
 @PALLET.error
 class WrongSession(DispatchError):
-    """The proof of ownership is for another session than the one that the offence belongs to, or for another key."""
+    """The key ownership proof is for another session or another key than the offence."""
 
 
 @PALLET.error
 class AlreadyPunished(DispatchError):
-    """The account was punished for this session."""
+    """The account was already slashed for this session."""
 
 
 # --- calls
 
 
 class ReportEquivocation(Record):
-    """An equivocation, and the proof of whose key signed it."""
+    """Report an equivocation, with a key ownership proof for the offender."""
 
     evidence: Evidence
     ownership: session.KeyOwnership
@@ -122,14 +125,16 @@ def report_weight(args: ReportEquivocation) -> int:
 
 @PALLET.call(weight=report_weight)
 def report_equivocation(ctx: Context, origin: AccountId, args: ReportEquivocation) -> None:
-    """Have an equivocation punished."""
+    """Report an equivocation, to have the offender slashed."""
     _take_report(ctx, origin, args)
 
 
 @PALLET.inherent(weight=report_weight)
 def note_equivocation(ctx: Context, args: ReportEquivocation) -> None:
-    """Have an equivocation punished that the block's author has seen: its node holds no account that could sign a
-    call. The author is the reporter. A report that proves nothing, or nothing new, makes the block invalid."""
+    """Report an equivocation as the block's author, whose node has no account key to sign a call with.
+
+    The author is the reporter. An invalid or duplicate report makes the block invalid.
+    """
     _take_report(ctx, ctx.author, args)
 
 
@@ -196,9 +201,9 @@ def validate_report(state: State, report: ReportEquivocation) -> session.Session
     key = validate_evidence(report.evidence, system.GENESIS_HASH.get(state))
     accused = session.validate_ownership(state, report.ownership)
     if key != member.key or not _belongs(state, report.evidence, accused):
-        raise WrongSession(f"member {member.key.hex()} of session {accused.index}, which does not answer for this")
+        raise WrongSession(f"the offence was not committed by key {member.key.hex()} in session {accused.index}")
     if any(offender.account == member.account for offender in OFFENDERS.get(state, accused.index) or ()):
-        raise AlreadyPunished(f"{crypto.to_ss58(member.account)} was punished for session {accused.index}")
+        raise AlreadyPunished(f"{crypto.to_ss58(member.account)} was already slashed for session {accused.index}")
     return accused
 
 
@@ -225,12 +230,12 @@ def is_of_the_future(state: State, evidence: Evidence) -> bool:
 
 
 def session_of(state: State, evidence: Evidence) -> session.Session:
-    """The session that evidence belongs to. Raises `UnknownSession` when that is forgotten."""
+    """Return the session that evidence belongs to. Raises `UnknownSession` if it is pruned."""
     for index in range(session.INDEX.get(state), session.OLDEST.get(state) - 1, -1):
         accused = session.SESSIONS.get(state, index)
         if accused is not None and _belongs(state, evidence, accused):
             return accused
-    raise session.UnknownSession("the session of the offence is forgotten")
+    raise session.UnknownSession("the session of the offence has been pruned")
 
 
 def build_inherent(report: ReportEquivocation) -> bytes:
@@ -246,11 +251,11 @@ def validate_headers(evidence: HeaderEquivocation, genesis_hash: bytes) -> bytes
         raise NoEquivocation(str(error)) from None
     messages = [seal_message(header, genesis_hash) for header in (evidence.first, evidence.second)]
     if first != second or messages[0] == messages[1]:
-        raise NoEquivocation("two headers of different slots or authors, or the same header twice")
+        raise NoEquivocation("the headers differ in slot or author, or are the same header")
     for header, message in zip((evidence.first, evidence.second), messages, strict=True):
         seal = header.digest[-1]
         if not isinstance(seal, Seal) or not crypto.verify(first.author, seal.signature, message):
-            raise BadSignature(f"header {header.number} bears no seal of {crypto.to_ss58(first.author)}")
+            raise BadSignature(f"header {header.number} has no valid seal by {crypto.to_ss58(first.author)}")
     return first.author
 
 
@@ -259,9 +264,9 @@ def validate_votes(evidence: VoteEquivocation, genesis_hash: bytes) -> bytes:
     first, second = evidence.first.vote, evidence.second.vote
     same_duty = (first.stage, first.set_id, first.round) == (second.stage, second.set_id, second.round)
     if evidence.first.voter != evidence.second.voter or not same_duty or first == second:
-        raise NoEquivocation("two votes of different voters, sets, rounds or stages, or the same vote twice")
+        raise NoEquivocation("the votes differ in voter, set, round or stage, or are the same vote")
     if not (verify_vote(genesis_hash, evidence.first) and verify_vote(genesis_hash, evidence.second)):
-        raise BadSignature("a vote bears no signature of its voter")
+        raise BadSignature("a vote has no valid signature by its voter")
     return evidence.first.voter
 
 
@@ -271,7 +276,7 @@ def check(state: State) -> None:
     for index, offenders in OFFENDERS.items(state):
         accused = session.SESSIONS.get(state, index)
         if accused is None and index >= session.OLDEST.get(state):
-            raise InvariantBroken(f"there are offenders of session {index}, which has not been")
+            raise InvariantBroken(f"there are offenders in session {index}, which does not exist")
         if len({offender.account for offender in offenders}) != len(offenders):
             raise InvariantBroken(f"an account was punished twice for session {index}")
         offending = sum(offender.weight for offender in offenders)
@@ -279,4 +284,4 @@ def check(state: State) -> None:
             raise InvariantBroken(f"more than all the stake of session {index} offended")
         for offender in offenders:
             if accused and offender.forfeit != compute_forfeit(offender.weight, offending, accused.total):
-                raise InvariantBroken(f"{offender} of session {index} was not brought up to the others")
+                raise InvariantBroken(f"{offender} of session {index} was not slashed at the current rate")

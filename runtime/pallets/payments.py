@@ -1,8 +1,8 @@
-"""Payments: what people ask of the treasury, and what it owes them.
+"""Payments pallet: treasury requests, their approval, and payouts.
 
-Somebody asks for a payment and puts up a bond; the council approves that, or a referendum decides to pay. A payment has
-parts, each with the time after which it is due. On its next day of payment the treasury pays every part that is due, as
-far as its money reaches; what it lacks waits for the next one. It pays out of its own account, and makes no money.
+An account requests a payment and pays a bond, and the council approves it; or a referendum decides to pay. A payment
+has parts (instalments), each with a due time. At the end of each spend period the treasury pays the parts that are due,
+as far as its balance allows; the others wait for the next period. No tokens are minted.
 
 In each spend period the council may approve `COUNCIL_SHARE` of the treasury's balance. Larger sums need a referendum.
 """
@@ -36,18 +36,18 @@ PAID_AT_ONCE = 16
 KEPT = 16_000_000
 """Blocks of the clock for which everybody may read what was decided, and what was paid: a year on a live network."""
 PATIENCE = 12
-"""Days of payment on which the treasury may lack the money for a part, before it owes it no more."""
+"""Spend periods for which the treasury may be unable to afford a part before it lapses."""
 
 
 class Part(Record):
-    """So much, due so many blocks after the payment was approved."""
+    """One instalment of a payment: ``amount`` units, due ``after`` blocks after approval."""
 
     amount: U63
     after: U63
 
 
 class Pay(Record):
-    """Money of the treasury for ``to``, in parts; ``purpose`` tells people what it is for."""
+    """A treasury payment to ``to``, in instalments. ``purpose`` describes it for voters."""
 
     to: AccountId
     parts: Annotated[tuple[Part, ...], Bounds(min_length=1, max_length=MAXIMUM_PARTS)]
@@ -55,7 +55,7 @@ class Pay(Record):
 
 
 class Request(Record):
-    """What somebody asks for, and the bond that it loses if the council finds that improper."""
+    """A pending treasury request, and the bond that is slashed if the council rejects it."""
 
     asker: AccountId
     payment: Pay
@@ -64,8 +64,7 @@ class Request(Record):
 
 
 class Payment(Record):
-    """A payment that was approved at clock height ``approved``: what of it is ``paid``, or ``lapsed`` for want of
-    money."""
+    """A payment approved at clock height ``approved``, with the units ``paid`` and ``lapsed`` for lack of funds."""
 
     payment: Pay
     approved: U63
@@ -107,14 +106,14 @@ SPENDING = PALLET.value("spending", Spending, Spending(0, 0))
 PAYMENTS: Map[int, Payment] = PALLET.map("payments", U63, Payment)
 DUES: DeadlineQueue[Due] = DeadlineQueue(PALLET, "dues", Due)
 OVER: DeadlineQueue[Over] = DeadlineQueue(PALLET, "over", Over)
-"""Payments of which nothing is due any more, until they are forgotten."""
+"""Completed payments, queued for pruning."""
 
 # --- events
 
 
 @PALLET.event
 class PaymentAsked(Record):
-    """Somebody asks the treasury for ``amount`` and puts up a bond."""
+    """An account requested ``amount`` units from the treasury, and paid a bond."""
 
     request: U63
     asker: AccountId
@@ -125,8 +124,8 @@ class PaymentAsked(Record):
 
 @PALLET.event
 class RequestEnded(Record):
-    """A request was ``approved``, ``rejected``, ``withdrawn`` or ``displaced`` by one with a larger bond; all but a
-    rejected one have their bond back."""
+    """A request was ``approved``, ``rejected``, ``withdrawn``, or ``displaced`` by one with a larger bond. The bond is
+    refunded unless it was rejected."""
 
     request: U63
     how: str
@@ -135,7 +134,7 @@ class RequestEnded(Record):
 
 @PALLET.event
 class PaymentApproved(Record):
-    """The treasury owes somebody money."""
+    """A treasury payment was approved."""
 
     payment: U63
     to: AccountId
@@ -144,7 +143,7 @@ class PaymentApproved(Record):
 
 @PALLET.event
 class PartPaid(Record):
-    """The treasury has paid part ``part``."""
+    """The treasury paid one instalment."""
 
     payment: U63
     part: U32
@@ -154,8 +153,8 @@ class PartPaid(Record):
 
 @PALLET.event
 class PartPostponed(Record):
-    """The treasury has too little for a part. It tries again at clock height ``until``, or owes it no more if that is
-    0."""
+    """The treasury could not afford an instalment. It retries at clock height ``until``; if that is 0, the
+    part lapses."""
 
     payment: U63
     part: U32
@@ -168,22 +167,22 @@ class PartPostponed(Record):
 
 @PALLET.error
 class BadPayment(DispatchError):
-    """A part is too small to open an account or due in too many years, or the purpose is too long, or missing."""
+    """The payment is invalid: an amount or a due date is out of range, or the purpose is empty or too long."""
 
 
 @PALLET.error
 class UnknownRequest(DispatchError):
-    """No request of that number waits for the council."""
+    """The treasury request does not exist or is no longer pending."""
 
 
 @PALLET.error
 class NotTheAsker(DispatchError):
-    """Only who asked may withdraw a request."""
+    """Only the account that made a request may withdraw it."""
 
 
 @PALLET.error
 class TooManyRequests(DispatchError):
-    """As many requests as the chain allows wait for the council, none with a smaller bond."""
+    """The request queue is full, and no request has a smaller bond."""
 
 
 @PALLET.error
@@ -200,20 +199,20 @@ class OverBudget(DispatchError):
 
 
 class Ask(Record):
-    """Ask the council for money of the treasury."""
+    """Request a treasury payment from the council."""
 
     payment: Pay
 
 
 class Withdraw(Record):
-    """Ask no more, and have the bond back."""
+    """Withdraw a treasury request and recover its bond."""
 
     request: U63
 
 
 @PALLET.call(weight=CALLS["payments.ask"])
 def ask(ctx: Context, origin: AccountId, args: Ask) -> None:
-    """Ask for a payment. The bond is lost if the council rejects it."""
+    """Request a treasury payment. The bond is slashed if the council rejects it."""
     require_payable(ctx.state, args.payment)
     number, amount = _take_number(ctx.state), total(args.payment)
     bond = compute_bond(ctx.state, amount)
@@ -227,10 +226,10 @@ def ask(ctx: Context, origin: AccountId, args: Ask) -> None:
 
 @PALLET.call(weight=CALLS["payments.withdraw"])
 def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
-    """Withdraw a request that no motion names."""
+    """Withdraw a treasury request, unless the council is voting on it."""
     request = require_request(ctx.state, args.request)
     if request.asker != origin:
-        raise NotTheAsker(f"another account has asked for payment {args.request}")
+        raise NotTheAsker(f"request {args.request} belongs to another account")
     if args.request in PINNED.get(ctx.state):
         raise UnderMotion(f"the council is voting on request {args.request}; wait until its motion has ended")
     _end_request(ctx, args.request, request, "withdrawn")
@@ -243,8 +242,8 @@ def _displace_smallest(ctx: Context, bond: int) -> None:
     number, smallest = min(requests, key=lambda one: (one[1].bond, -one[0]))
     if smallest.bond >= bond:
         raise TooManyRequests(
-            f"{len(waiting)} requests wait for the council, and a bond of {bond} units does not exceed the smallest, "
-            f"{smallest.bond}; ask again when it has decided on some, or propose a referendum"
+            f"the queue is full with {len(waiting)} requests, and a bond of {bond} units does not exceed the "
+            f"smallest, {smallest.bond} units; try again later, or propose a referendum"
         )
     _end_request(ctx, number, smallest, "displaced")
 
@@ -263,27 +262,27 @@ def bond_reason(number: int) -> bytes:
 
 
 def compute_bond(state: State, amount: int) -> int:
-    """What asking for so much takes as a bond."""
+    """Return the bond for a request of ``amount`` units."""
     figures = governance.figures(state)
     return max(amount * figures.payment_bond // PARTS, figures.minimum_payment_bond)
 
 
 def require_payable(state: State, payment: Pay) -> None:
-    """Raises `BadPayment` for one that no treasury should owe."""
+    """Raise `BadPayment` if a payment's amounts, due times or purpose are out of range."""
     least = balances.existential_deposit(state)
     if min(part.amount for part in payment.parts) < least or total(payment) > balances.ISSUANCE.get(state):
-        raise BadPayment(f"parts are of {least} units at least, and all of them of no more than there is")
+        raise BadPayment(f"each part must be at least {least} units, and the total must not exceed the total issuance")
     if max(part.after for part in payment.parts) > MAXIMUM_AFTER:
         raise BadPayment(f"a part is due in more than {MAXIMUM_AFTER} blocks")
     if not 0 < len(payment.purpose.encode()) <= MAXIMUM_LENGTH:
-        raise BadPayment(f"the purpose is {len(payment.purpose.encode())} bytes long; 1 to {MAXIMUM_LENGTH} say enough")
+        raise BadPayment(f"the purpose has {len(payment.purpose.encode())} bytes; use 1 to {MAXIMUM_LENGTH}")
 
 
 def require_request(state: State, number: int) -> Request:
-    """What waits for the council under that number. Raises `UnknownRequest`."""
+    """Return a pending request. Raises `UnknownRequest`."""
     request = REQUESTS.get(state, number)
     if request is None:
-        raise UnknownRequest(f"no request {number} waits for the council")
+        raise UnknownRequest(f"request {number} is not pending")
     return request
 
 
@@ -316,8 +315,8 @@ def require_budget(ctx: Context, payment: Pay) -> None:
     budget = council_budget(ctx.state, ctx.clock)
     if total(payment) > budget:
         raise OverBudget(
-            f"{total(payment)} units, where the council may approve {budget} more in this spend period; a larger "
-            "payment needs a referendum"
+            f"the payment is {total(payment)} units, but the council may approve only {budget} units more in this "
+            "spend period; a larger payment needs a referendum"
         )
 
 
@@ -364,7 +363,7 @@ def _owe(ctx: Context, number: int, payment: Pay) -> None:
 
 
 def day_of_payment(state: State, height: int) -> int:
-    """The first height from there on at which the treasury pays."""
+    """Return the first clock height, from ``height`` on, at which the treasury pays."""
     every = governance.figures(state).spend_blocks
     return -(-height // every) * every
 
@@ -403,7 +402,7 @@ def _put(ctx: Context, number: int, owed: Payment) -> None:
 
 @PALLET.on_initialize
 def forget_payments(ctx: Context) -> None:
-    """Forget payments that are long over."""
+    """Prune payments that were completed `KEPT` blocks ago."""
     for item in OVER.drain(ctx, PAID_AT_ONCE, PAID_AT_ONCE * CALLS["payments.due"]):
         ctx.consume(CALLS["payments.due"])
         PAYMENTS.delete(ctx.state, item.payment)

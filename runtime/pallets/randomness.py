@@ -1,4 +1,4 @@
-"""Randomness: what the lottery for slots draws from, one value for each session.
+"""Randomness pallet: BABE's epoch randomness, which seeds the slot lottery, one value per session.
 
 While a session runs, the VRF outputs of its blocks are hashed together. With the randomness that is already announced
 for the next session they make the randomness of the one after: outputs of one session take effect two sessions later.
@@ -44,7 +44,7 @@ GATHERED = PALLET.value("gathered", Hash, bytes(32))
 
 @PALLET.event
 class RandomnessAnnounced(Record):
-    """The randomness of the session after this one."""
+    """The epoch randomness of the next session was fixed."""
 
     session: U63
     randomness: Hash
@@ -101,4 +101,4 @@ def check(state: State) -> None:
         if any(value != bytes(32) for value in values):
             raise InvariantBroken("a network with one author has randomness")
     elif bytes(32) in values or values[0] == values[1]:
-        raise InvariantBroken("the randomness stands still")
+        raise InvariantBroken("the epoch randomness is zero or did not change")

@@ -1,7 +1,7 @@
-"""System: the block being executed, nonces, past block hashes, events, the network's parameters, and the beacon.
+"""System pallet: the current block, nonces, past block hashes, events, network parameters and the randomness beacon.
 
-A *nonce* counts an account's extrinsics. It outlives the account: removing an account below the existential deposit
-keeps its nonce, so no old extrinsic can ever be replayed when the account comes back.
+A *nonce* counts an account's extrinsics. It outlives a reaped account (see `nonces`), so old extrinsics cannot be
+replayed if the account is recreated.
 """
 
 from __future__ import annotations
@@ -50,18 +50,18 @@ CAPACITY = {"maximum_workers": 10_240, "deadlines_per_block": 128}
 CHAIN_ID = PALLET.value("chain_id", str, "")
 PARAMETERS = PALLET.value("parameters", Parameters, DEV)
 RUNTIME_VERSION = PALLET.value("spec_version", U32, FIRST_RULES)
-"""The version of the rules that made this state, and make the next block."""
+"""The runtime version that produced this state and executes the next block."""
 
 
 class Upgrade(Record):
-    """Rules that the chain has decided to change to, not before block ``height``."""
+    """A scheduled runtime upgrade: to ``version``, at block ``height`` or later."""
 
     version: U32
     height: U63
 
 
 UPGRADE = PALLET.value("upgrade", Upgrade, Upgrade(0, 0))
-"""What was decided last. `solvent.runtime.pallets.session.is_upgrade_due` says when it happens."""
+"""The scheduled upgrade. `solvent.runtime.pallets.session.is_upgrade_due` decides when it happens."""
 AUTHORITIES: Value[tuple[bytes, ...]] = PALLET.value("authorities", tuple[AccountId, ...], ())
 NUMBER = PALLET.value("number", U63, 0)
 FINALIZED = PALLET.value("finalized", U63, 0)
@@ -75,8 +75,7 @@ EVENTS: Value[tuple[EventRecord, ...]] = PALLET.value("events", tuple[EventRecor
 
 
 class Link(Record):
-    """What a block adds to the memory of its ancestors: its parent's hash, and its author's VRF output, which is empty
-    where one author makes every block."""
+    """One entry of the block history: the parent's hash, and the author's VRF output (empty with one author)."""
 
     parent: Hash
     output: bytes
@@ -92,7 +91,7 @@ LINKS: Map[int, tuple[Link, ...]] = PALLET.map("links", U63, tuple[Link, ...])
 
 @PALLET.event
 class ExtrinsicSucceeded(Record):
-    """The call's writes were kept."""
+    """An extrinsic succeeded (Substrate's ``ExtrinsicSuccess``)."""
 
     weight: U63
     fee: U63
@@ -100,7 +99,8 @@ class ExtrinsicSucceeded(Record):
 
 @PALLET.event
 class ExtrinsicFailed(Record):
-    """The call's writes were undone; the fee and the nonce remain. ``pallet`` and ``code`` name the error."""
+    """An extrinsic failed and its writes were reverted; the fee and the nonce remain. ``pallet`` and ``code`` name the
+    error."""
 
     pallet: str
     code: str
@@ -110,7 +110,7 @@ class ExtrinsicFailed(Record):
 
 @PALLET.event
 class HookFailed(Record):
-    """A pallet's hook met a mistake in its own code. What it did in this block was undone."""
+    """A pallet's hook failed because of a bug in the runtime. Its writes in this block were reverted."""
 
     pallet: str
     hook: str
@@ -119,7 +119,7 @@ class HookFailed(Record):
 
 @PALLET.event
 class Remarked(Record):
-    """An account put bytes on the chain; the event keeps only their hash."""
+    """An account made an on-chain remark. The event holds only its hash."""
 
     sender: AccountId
     hash: Hash
@@ -130,7 +130,7 @@ class Remarked(Record):
 
 @PALLET.error
 class FalseFinality(DispatchError):
-    """The noted height is not above what was final before, or not below this block. A block with it is invalid."""
+    """The noted finalized height is below the previous one, or not below this block. The block is invalid."""
 
 
 @PALLET.error
@@ -142,35 +142,37 @@ class RemarkTooLong(DispatchError):
 
 
 class Remark(Record):
-    """Bytes of any meaning, at most 64 KiB."""
+    """Make an on-chain remark of at most 64 KiB."""
 
     data: bytes
 
 
 @PALLET.call(weight=CALLS["system.remark"])
 def remark(ctx: Context, origin: AccountId, args: Remark) -> None:
-    """Put bytes on the chain that mean nothing to it."""
+    """Make an on-chain remark, which the runtime does not interpret."""
     if len(args.data) > MAX_REMARK_BYTES:
-        raise RemarkTooLong(f"a remark of {len(args.data)} bytes; at most {MAX_REMARK_BYTES} are allowed")
+        raise RemarkTooLong(f"the remark has {len(args.data)} bytes; at most {MAX_REMARK_BYTES} are allowed")
     ctx.deposit(Remarked(origin, hash_tagged(b"solvent:remark", args.data)))
 
 
 class NoteFinalized(Record):
-    """The height up to which the author knows this chain to be final."""
+    """The highest block that the author knows to be finalized."""
 
     number: U63
 
 
 @PALLET.inherent(weight=CALLS["system.note_finalized"])
 def note_finalized(ctx: Context, args: NoteFinalized) -> None:
-    """Move the finalized height that the beacon counts, and with it the clock of all deadlines.
+    """Advance the finalized height, which drives the beacon and the clock of all deadlines.
 
-    The chain takes the author's word, forwards only and never past the parent. Importers hold a block back that notes
-    more than they know to be final, so an author who lies here only loses its block.
+    The runtime trusts the author's value if it moves forward and not past the parent. Importers hold back a block that
+    notes more than they know to be finalized, so an author who lies only loses its block.
     """
     before = FINALIZED.get(ctx.state)
     if has_one_author(ctx.state) or not before <= args.number < ctx.number:
-        raise FalseFinality(f"block {ctx.number} notes {args.number} as final; {before} was")
+        raise FalseFinality(
+            f"block {ctx.number} cannot note block {args.number} as finalized; the last noted was {before}"
+        )
     FINALIZED.put(ctx.state, args.number)
     ctx.clock = next_clock(ctx.state, args.number)
     CLOCK.put(ctx.state, ctx.clock)
@@ -198,19 +200,19 @@ def record_parent(ctx: Context) -> None:
 
 @PALLET.on_finalize
 def pace_clock(ctx: Context) -> None:
-    """Hold the clock back while people may find no room in blocks for what they must do in time.
+    """Pause the deadline clock while blocks are congested with operational calls.
 
-    An account that fills blocks, be it with moves of sham disputes, would otherwise run out the clocks of honest
-    parties and take their stakes. Afterwards the clock catches up, at twice its speed at most: of the blocks that a
-    deadline counts, half had room. So it does after finality has stood still. If it leaped as finality does, a worker
-    that was asked for something just before would have no time at all.
+    Otherwise an attacker could fill blocks, for example with sham disputes, and run out honest parties' clocks.
+    Afterwards the clock catches up at no more than double speed, so half of the blocks that a deadline counts had
+    space. The same applies after a finality stall: if the clock jumped with finality, a worker might get no time to
+    answer at all.
     """
     CLOCK_LIMIT.put(ctx.state, ctx.clock if is_crowded(ctx) else ctx.clock + FASTEST)
 
 
 @PALLET.on_upgrade(2)
 def renew_figures(state: State) -> None:
-    """Take over the network's figures as these rules have them."""
+    """Migrate the network's parameters to the defaults of runtime version 2."""
     PARAMETERS.put(state, renew(PARAMETERS.get(state)))
 
 
@@ -242,7 +244,7 @@ def parameters(state: State) -> Parameters:
 
 
 def has_one_author(state: State) -> bool:
-    """Whether the genesis names who makes every block, so that there are no sessions, elections or lotteries."""
+    """Return whether one fixed author makes every block, so that there are no sessions, elections or slot lottery."""
     return PARAMETERS.get(state).block.instant_finality
 
 
@@ -263,7 +265,7 @@ def newest_known(state: State) -> int:
 
 
 def nonce(state: State, account: bytes) -> int:
-    """The nonce that the account's next extrinsic must carry."""
+    """Return an account's next nonce."""
     return NONCES.get(state, account) or 0
 
 
@@ -297,7 +299,7 @@ def _link_on(state: State, parent: int) -> Link | None:
 
 
 def block_hash(state: State, number: int) -> bytes | None:
-    """The hash of an ancestor, at least as far back as `BlockParameters.hash_count`; None where it is forgotten."""
+    """Return an ancestor's hash, or None if it is pruned. At least `BlockParameters.hash_count` hashes are kept."""
     link = _link_on(state, number)
     return None if link is None else link.parent
 
@@ -308,7 +310,7 @@ def beacon_due(state: State, number: int) -> int:
 
 
 def beacon(state: State, number: int, domain: bytes, identity: bytes) -> bytes | None:
-    """32 unpredictable bytes that nobody knew before block ``number``, or None until they are final.
+    """Return 32 random bytes that were unpredictable at block ``number``, or None until they are final.
 
     ``domain`` says what the draw is for and ``identity`` for whom. They hash the VRF outputs of the sixteen blocks
     after ``number`` (`ConsensusParameters.beacon_outputs`), so an author has no choice but to give up a block blindly.
@@ -342,7 +344,9 @@ def check(state: State) -> None:
     """The window of block hashes reaches from the parent back as far as it should, and nothing final is to come."""
     number = NUMBER.get(state)
     if not CLOCK.get(state) <= FINALIZED.get(state) <= number:
-        raise InvariantBroken(f"deadlines count {CLOCK.get(state)}, and {FINALIZED.get(state)} is final at {number}")
+        raise InvariantBroken(
+            f"the clock is {CLOCK.get(state)} and block {FINALIZED.get(state)} is final at height {number}"
+        )
     oldest = _oldest_page(state, number - 1) * PAGE_LINKS
     for past, expected in ((number - 1, number > 0), (oldest, number > 0), (oldest - 1, False), (number, False)):
         if past >= 0 and (block_hash(state, past) is not None) != expected:

@@ -1,4 +1,4 @@
-"""Timestamp: the time of each block, set by its author in the first inherent. Milliseconds since the Unix epoch.
+"""Timestamp pallet: each block's time, in milliseconds since the Unix epoch, set by its author in an inherent.
 
 Where one author makes every block, the runtime only demands that time moves forward. Elsewhere it is the start of the
 block's slot; that the slot is near the importer's clock is checked by consensus.
@@ -25,7 +25,7 @@ NOW = PALLET.value("now", U63, 0)
 
 @PALLET.event
 class Gap(Record):
-    """No block was made for more than a slot: milliseconds of the block before, and of this one."""
+    """At least one slot passed without a block. ``before`` and ``now`` are the two timestamps, in milliseconds."""
 
     before: U63
     now: U63
@@ -36,32 +36,32 @@ class Gap(Record):
 
 @PALLET.error
 class TooEarly(DispatchError):
-    """The time does not lie at least the minimum period after the parent's. A block with it is invalid."""
+    """The timestamp is less than the minimum period after the parent's. The block is invalid."""
 
 
 @PALLET.error
 class NotTheSlot(DispatchError):
-    """The time is not the start of the block's slot. A block with it is invalid."""
+    """The timestamp is not the start of the block's slot. The block is invalid."""
 
 
 # --- calls
 
 
 class Set(Record):
-    """The block's time in milliseconds."""
+    """The block's timestamp, in milliseconds since the Unix epoch."""
 
     now: U63
 
 
 @PALLET.inherent(weight=CALLS["timestamp.set"], mandatory=True)
 def set(ctx: Context, args: Set) -> None:
-    """Set the block's time."""
+    """Set the block's timestamp."""
     earliest = earliest_next(ctx.state)
     if args.now < earliest:
-        raise TooEarly(f"time {args.now} ms; this block's earliest is {earliest} ms")
+        raise TooEarly(f"timestamp {args.now} ms is too early; the earliest for this block is {earliest} ms")
     before, start = NOW.get(ctx.state), slot_start(ctx.state, ctx.slot)
     if not system.has_one_author(ctx.state) and args.now != start:
-        raise NotTheSlot(f"time {args.now} ms; slot {ctx.slot} starts at {start} ms")
+        raise NotTheSlot(f"timestamp {args.now} ms is not the start of slot {ctx.slot}, which is {start} ms")
     NOW.put(ctx.state, args.now)
     if before and args.now - before > 2 * system.parameters(ctx.state).block.slot_milliseconds:
         ctx.deposit(Gap(before, args.now))

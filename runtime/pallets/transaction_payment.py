@@ -1,4 +1,4 @@
-"""Transaction payment: what inclusion costs, and the multiplier that follows demand.
+"""Transaction payment pallet: fees, and the multiplier that adjusts them to demand.
 
 Fee = base + length x price per byte + weight x price x multiplier + tip. The *multiplier* (parts per 10^9) rises while
 blocks are fuller than the target and falls while they are emptier, by Substrate's slow adjustment (Web3 Foundation,
@@ -26,7 +26,7 @@ MULTIPLIER = PALLET.value("multiplier", U63, PARTS)
 
 @PALLET.event
 class FeePaid(Record):
-    """What an extrinsic cost its signer: ``fee`` includes the ``tip``."""
+    """A transaction fee was paid. ``fee`` includes the ``tip``."""
 
     payer: AccountId
     fee: U63
@@ -38,7 +38,7 @@ class FeePaid(Record):
 
 @PALLET.error
 class Unaffordable(DispatchError):
-    """The signer cannot pay the fee and stay alive. An extrinsic like that is never included."""
+    """The signer cannot pay the fee and keep the existential deposit. The extrinsic is not included."""
 
 
 # --- hooks
@@ -62,12 +62,12 @@ def adjust_multiplier(ctx: Context) -> None:
 
 
 def compute_fee(state: State, length: int, weight: int, tip: int) -> int:
-    """Units that an extrinsic of that length (bytes) and weight (nanoseconds) costs now, tip included."""
+    """Return the current fee in units, tip included, for a ``length`` in bytes and a ``weight`` in nanoseconds."""
     return fee_at(system.parameters(state).fees, MULTIPLIER.get(state), length, weight) + tip
 
 
 def fee_at(prices: FeeParameters, multiplier: int, length: int, weight: int) -> int:
-    """The same at these prices, without a tip."""
+    """Return the fee in units at the given prices and multiplier, without a tip."""
     return prices.base + length * prices.per_byte + weight * prices.weight_price * multiplier // (PARTS * PARTS)
 
 
@@ -75,7 +75,7 @@ def require_means(state: State, who: bytes, fee: int) -> None:
     """Raise `Unaffordable` unless the account stays alive after paying: a fee never closes an account."""
     spendable = balances.spendable(state, who)
     if spendable < fee:
-        raise Unaffordable(f"the fee is {fee} units; the signer can spend {spendable}")
+        raise Unaffordable(f"the fee is {fee} units, but the signer can spend only {spendable} units")
 
 
 def charge(ctx: Context, who: bytes, fee: int, tip: int) -> None:

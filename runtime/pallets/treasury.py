@@ -1,4 +1,5 @@
-"""Treasury: the network's own account. It receives a share of every fee and of every settled job.
+"""Treasury pallet: the network's account, which receives a share of every fee and of every settled job.
+
 Part of the latter is held for validators (`solvent.runtime.pallets.staking.rewards`).
 
 Nobody holds its key: the account id is a hash of its name. Rounding is in favour of the other side: the treasury's
@@ -27,7 +28,7 @@ POT = hash_tagged(b"solvent:account", b"jackpot")
 
 @PALLET.event
 class FeesDistributed(Record):
-    """The fees and tips of a block: what its author received, and what the treasury kept."""
+    """A block's fees and tips were split between its author and the treasury."""
 
     author: AccountId
     author_amount: U63

@@ -1,4 +1,4 @@
-"""Which code a runtime version stands for.
+"""Runtime versions: which code executes the blocks of each version number.
 
 - A *sealed* version has an archive, which never changes. Users' chains run nothing else.
 - Version 3 is no runtime of its own. Release 0.2.0 used that number for rehearsals on development and test chains, so
@@ -97,7 +97,7 @@ def worker_version(chain_version: int) -> int:
 
 
 def describe_version(version: int) -> str:
-    """Return a version as people read it."""
+    """Return a runtime version for display."""
     if system.is_draft(version):
         return f"draft {version} (for throw-away chains)"
     return f"version {version}" + (" (a rehearsal)" if version == system.REHEARSAL else "")
@@ -106,7 +106,7 @@ def describe_version(version: int) -> str:
 def advise(version: int) -> str:
     """Return what to do about a version that this process does not know."""
     if not system.is_draft(version):
-        return f"install Solvent {release_of(version)} or a later one"
+        return f"install Solvent {release_of(version)} or later"
     if version == draft_version():
         return f"run this build with solvent --draft-runtime, or with {DRAFT_VARIABLE}=1"
     return "use the build that has this draft, or start over with solvent purge-chain"
@@ -120,7 +120,7 @@ def import_runtime(version: int, name: str) -> ModuleType:
         return import_module(f"{DRAFT_PACKAGE}.{name}")
     raise UnknownRules(
         f"the chain needs runtime {describe_version(version)}, and this release has versions up to {newest_sealed()}: "
-        f"{advise(version)}. This node's data are intact"
+        f"{advise(version)}. This node's data is intact"
     )
 
 

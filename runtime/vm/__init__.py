@@ -1,1 +1,1 @@
-"""Graph programs, the definition of every operator down to its scalar operations, and their interpreter."""
+"""The virtual machine: graph programs, each operator's definition in scalar operations, and their interpreter."""

@@ -1,4 +1,5 @@
-"""tanh, sigmoid, erf, GELU and its slope, sine and cosine: fixed f64 programs whose result is rounded once to f32.
+"""Activation and trigonometric functions (tanh, sigmoid, erf, GELU and its derivative, sin, cos) in f64, rounded to
+f32.
 
 Each is a short straight line of f64 operations, every one rounded by itself, so the kernels run the very same line in
 plain C (``ml/exact/csrc/approximations.h``). A program's own error is below 2^-39 of its result, so the f32 that comes

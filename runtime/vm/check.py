@@ -89,7 +89,7 @@ class CheckedProgram:
 
     @cached_property
     def newest(self) -> Part:
-        """Of all that the program uses, what came with the latest version of the rules."""
+        """Return the feature of this program that needs the newest runtime version."""
         parts = {Part(INPUT_KINDS[source.kind], source.kind) for source in self.program.inputs}
         for index in dict.fromkeys(self.alike):
             node = self.program.nodes[index]
@@ -153,7 +153,9 @@ def check_encoded(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram
     """As `check_program`, from canonical bytes. Stops with a `ProgramError` at one distinct node more than
     ``most_distinct``."""
     program = decode_program(data)
-    require(program.version == PROGRAM_VERSION, f"version {program.version} is not {PROGRAM_VERSION}")
+    require(
+        program.version == PROGRAM_VERSION, f"unsupported program version {program.version}; expected {PROGRAM_VERSION}"
+    )
     require(len(program.inputs) <= MAX_INPUTS, f"{len(program.inputs)} inputs, more than {MAX_INPUTS}")
     require(len(program.nodes) <= MAX_NODES, f"{len(program.nodes)} nodes, more than {MAX_NODES}")
     tally = _Tally(most_distinct)
@@ -189,11 +191,12 @@ def check_job(checked: CheckedProgram, job: Job) -> None:
     require(last_step < 1 << 32, f"step {last_step} does not fit a Philox counter")
     names = [field.name for field in job.data.fields]
     unique = len(set(names)) == len(names) and len(set(job.scalar_names)) == len(job.scalar_names)
-    require(unique, "names of fields or scalars repeat")
+    require(unique, "the job has duplicate field or scalar names")
     gas = checked.gas * job.steps
     require(gas <= MAX_GAS, f"{gas} scalar operations in {job.steps} steps, more than {MAX_GAS}")
     require(
-        job.steps <= 1 or checked.continues, f"{job.steps} steps of a program that leaves another state than it reads"
+        job.steps <= 1 or checked.continues,
+        f"the job has {job.steps} steps, but the program's output state differs from its input state",
     )
     for index, source in enumerate(checked.program.inputs):
         try:
@@ -209,7 +212,7 @@ def check_job(checked: CheckedProgram, job: Job) -> None:
 def require_distinct(found: int, most: int) -> None:
     """Raise `ProgramError` where a program has more distinct nodes than were paid for."""
     if found > most:
-        raise ProgramError(f"at least {found} distinct nodes, of which the submission pays for {most}")
+        raise ProgramError(f"the program has at least {found} distinct nodes, but the submission pays for {most}")
 
 
 class _Effect(NamedTuple):
@@ -317,7 +320,7 @@ def _check_outputs(checked: CheckedProgram) -> None:
             except ProgramError as error:
                 raise ProgramError(f"{what} {entry.name[:MAX_NAME]!r}: {error}") from None
             previous = entry.name
-    require(bool(program.state or program.metrics), "the program leaves neither state nor metrics")
+    require(bool(program.state or program.metrics), "the program outputs neither state nor metrics")
 
 
 def _check_batch(source: Input, data: DataSource) -> None:
@@ -325,5 +328,5 @@ def _check_batch(source: Input, data: DataSource) -> None:
     require(source.name in fields, "the samples have no such field")
     field = fields[source.name]
     wanted = TensorType(field.dtype, (data.batch_size, *field.shape))
-    require(wanted == (source.dtype, source.shape), f"a batch of this field is {wanted}")
+    require(wanted == (source.dtype, source.shape), f"expected a batch of type {wanted} for this field")
     require(data.sample_count >= 1, "the data source is empty")

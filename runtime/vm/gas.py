@@ -1,4 +1,4 @@
-"""The price of a program, node by node: a Merkle-sum tree over (operator, attributes, input types, output types, gas).
+"""Gas of a program, node by node: a Merkle-sum tree over (operator, attributes, input types, output types, gas).
 
 Anyone can check one node's share of a program's gas against the root, whose sum is the gas of one step. An inner node
 commits to both children's sums, so a sum cannot be moved between them.

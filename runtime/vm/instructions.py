@@ -1,4 +1,4 @@
-"""The shape of a scalar recipe: addresses, sources, instructions, and the recipes built from them.
+"""Scalar recipes: their addresses, sources and instructions, and builders for common forms.
 
 A *recipe* computes one element of one value: a straight line of instructions over 32 registers, starting from constants
 and leaving the element in register 0. It may have millions of instructions, so it is never a list: instruction number i

@@ -1,4 +1,4 @@
-"""The machine that runs recipes: one group of up to 64 operations for the chain, whole recipes for players and tests.
+"""The recipe interpreter: one group of up to 64 operations for the chain, or whole recipes for workers and tests.
 
 Total on any input: code, registers or operands that no honest party can produce are a `VmHalt`, never another
 exception.

@@ -1,4 +1,4 @@
-"""A job: what a claim is about. (program, start state root, inputs, steps) -> end state root.
+"""Jobs and claims. A job maps (program, start state root, inputs, steps) to an end state root.
 
 Initialisation, training, and later profiling and merging are all jobs, and a claim on any of them is disputed by
 the same game (`solvent.runtime.dispute`).

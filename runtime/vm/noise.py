@@ -1,8 +1,8 @@
-"""Whether a task is fit for tolerant mode: how far apart rounding alone drives replays of its first segment.
+"""Fitness for tolerant mode: how far rounding noise alone separates replays of a task's first segment.
 
-Everybody who trains in the precision that a task allows ends somewhere else, by chance. Noisy replays stand for these
-solvers: each is judged as if it had been claimed, by the noise of the others. A task whose honest solvers would come
-near the limit is not *fit*: they would have to train it exactly, or lose their stakes by bad luck.
+Honest solvers that train in the task's precision all end in slightly different states. Noisy replays stand in for them:
+each is judged as if it had been claimed, against the noise of the others. A task is not *fit* if honest solvers would
+come near the limit, since they would have to train it exactly or risk their stakes.
 """
 
 from __future__ import annotations

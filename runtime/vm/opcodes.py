@@ -79,7 +79,7 @@ class Operation:
     """What an opcode does. ``sources`` is None for MOVE, which keeps the kind of its one source.
 
     A ``program`` is a function of `approximations` or `quick_gelu`; the kernels' own has the opcode's name. ``since``
-    is the first version of the rules that has it.
+    is the first runtime version that has it.
     """
 
     sources: tuple[Kind, ...] | None

@@ -1,4 +1,4 @@
-"""What an entry of the operator table is, and the small vocabulary of shape rules and index maps that entries share.
+"""Base types of the operator table, and the shape checks and index maps that operators share.
 
 A shape rule takes (attributes, input types) and returns the types of the outputs, internal statistics first and the
 main output last; it raises `ProgramError` with the rule that is broken. It sees only shapes that are within bounds,
@@ -56,7 +56,7 @@ def example(*inputs: str, attributes: tuple[int, ...] = ()) -> Example:
 
 
 class Part(NamedTuple):
-    """Something that a task may use, and the first version of the rules that has it."""
+    """A feature that a task may use, and the first runtime version that has it."""
 
     since: int
     name: str
@@ -78,7 +78,7 @@ class Operator:
     longest: Callable[[Application, int], int] | None = None
     """Where the first element's recipe is not the longest: how many operations none exceeds."""
     since: int = 1
-    """The first version of the rules that has it: only workers who know that one are drawn for its tasks."""
+    """The first runtime version with this operator. Only workers that support it are drawn for its tasks."""
     parts: Callable[[tuple[int, ...]], Iterable[Part]] | None = None
     """What its attributes name that may be newer than the operator itself."""
 

@@ -1,4 +1,4 @@
-"""The one operator table. To add an operator, write its shape rule and recipe and enter it in its family's tuple.
+"""The operator table. To add an operator, write its shape rule and recipe and enter it in its family's tuple.
 
 Everything else follows from the entry: what the chain accepts, what it charges, what the dispute game executes and
 what the kernels are tested against.

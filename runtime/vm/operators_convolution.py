@@ -27,7 +27,7 @@ MAX_WINDOW = 1 << 20
 
 
 class Window(NamedTuple):
-    """Along one axis: step between outputs, elements before the image, distance of its pixels, distance of taps."""
+    """Convolution geometry along one axis: stride, leading padding, input dilation and kernel dilation."""
 
     stride: int
     before: int
@@ -60,14 +60,14 @@ def _conv2d_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
         require_range("window", number, -MAX_WINDOW if 2 <= position < 6 else 1, MAX_WINDOW)
     groups = attributes[10]
     require_range("groups", groups, 1, MAX_WINDOW)
-    require(channels == groups * inner, f"{channels} channels are not {groups} groups of {inner}")
-    require(outputs % groups == 0, f"{outputs} outputs are not {groups} groups")
+    require(channels == groups * inner, f"{channels} input channels do not match {groups} groups of {inner}")
+    require(outputs % groups == 0, f"{outputs} output channels are not divisible by {groups} groups")
     sizes = []
     for axis, window in enumerate(_windows(attributes)):
         after = attributes[3 + 2 * axis]
         wide = (image[axis] - 1) * window.spread + 1 + window.before + after
         reach = (kernel[axis] - 1) * window.apart + 1
-        require(wide >= reach, f"a kernel that reaches over {reach} elements of {wide}")
+        require(wide >= reach, f"the kernel spans {reach} elements, but the padded input has only {wide}")
         sizes.append((wide - reach) // window.stride + 1)
     return (TensorType("f32", (images, outputs, *sizes)),)
 
@@ -100,7 +100,7 @@ def _conv2d_recipe(node: Application, output: int, element: int) -> Recipe:
 
 
 class Pool(NamedTuple):
-    """Along one axis: the output's size, taps, step between outputs, elements before the image, distance of taps."""
+    """Pooling geometry along one axis: output size, kernel size, stride, leading padding and dilation."""
 
     outputs: int
     taps: int
@@ -133,10 +133,10 @@ def _check_pools(attributes: tuple[int, ...], image: tuple[int, ...]) -> None:
         for number in (pool.outputs, pool.taps, pool.stride, pool.apart):
             require_range("window", number, 1, MAX_WINDOW)
         require_range("padding", pool.before, 0, pool.taps - 1)
-        require(pool.before == 0 or pool.apart == 1, "padding with distant taps")
+        require(pool.before == 0 or pool.apart == 1, "padding cannot be combined with dilation")
         last = (pool.outputs - 1) * pool.stride - pool.before
-        require(last < size, f"the last window begins at {last} of {size}")
-    require(image[0] * image[1] < 1 << 31, f"an image of {image[0]} x {image[1]}")
+        require(last < size, f"the last window starts at {last}, outside the input of size {size}")
+    require(image[0] * image[1] < 1 << 31, f"the image is too large: {image[0]} x {image[1]}")
 
 
 def _max_pool_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
@@ -206,7 +206,7 @@ def _max_pool_backward_shapes(attributes: tuple[int, ...], inputs: Types) -> Typ
     """grad and place [N, C, OH, OW] of ``max_pool``, with its attributes and then H and W, give [N, C, H, W]."""
     require_arity(attributes, inputs, 12, ("f32", "i32"))
     require_rank(inputs[0], 4)
-    require(inputs[0].shape == inputs[1].shape, f"grad {inputs[0]} and place {inputs[1]} differ in shape")
+    require(inputs[0].shape == inputs[1].shape, f"grad {inputs[0]} and indices {inputs[1]} differ in shape")
     for size in attributes[10:]:
         require_range("image", size, 1, MAX_WINDOW)
     _check_pools(attributes, attributes[10:])

@@ -1,4 +1,4 @@
-"""Operators on elements at the same (broadcast) position: one rounded operation each."""
+"""Element-wise operators with broadcasting: one rounded operation each."""
 
 from __future__ import annotations
 

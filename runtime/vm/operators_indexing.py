@@ -1,4 +1,4 @@
-"""Operators whose places come from data: rows of a table, their gradient, and the largest element of a row."""
+"""Indexing operators: embedding lookup, its gradient, and row-wise max and argmax."""
 
 from __future__ import annotations
 

@@ -153,7 +153,7 @@ def _uniform_recipe(node: Application, output: int, element: int) -> Recipe:
 
 
 def _dither_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
-    """x and a key, with the stream and the number of mantissa bits to keep, give x rounded by chance."""
+    """x and a key, with the stream and the number of mantissa bits to keep, give x with stochastic rounding."""
     require_dtypes(inputs, ("f32", "u32"))
     require(len(attributes) == 2, f"takes a stream and the bits to keep, not {len(attributes)} attributes")
     _require_stream(inputs[1], attributes[0])

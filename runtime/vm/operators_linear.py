@@ -1,4 +1,4 @@
-"""Operators that sum: matrix product, row, column and flat sums, each in one fixed order."""
+"""Matmul and reduction operators (row, column and flat sums), each with a fixed summation order."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def _block_square_sum_recipe(node: Application, output: int, element: int) -> Re
 
 
 def _batch_matmul_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
-    """B1 x B2 products of [M,K] and [K,N], each operand read through a view of its own.
+    """B1 x B2 matmuls of [M,K] and [K,N], each operand read through a view of its own.
 
     Attributes: B1, B2, M, N, K; offset and strides of A along (B1, B2, M, K) and of B along (B1, B2, K, N), none
     negative, 0 repeating; and a flag. Gives [B1,B2,M,N], or with the flag [B1,M,B2,N], as attention joins its heads.
@@ -114,7 +114,7 @@ def _batch_matmul_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
         for number in view:
             require_range("offset or stride", number, 0, MAX_STRIDE)
         last = view[0] + sum((size - 1) * stride for size, stride in zip(along, view[1:], strict=True))
-        require(last < tensor.elements, f"reads element {last} of {tensor}")
+        require(last < tensor.elements, f"the view reads element {last}, outside {tensor}")
     shape = (first, rows, second, columns) if flag else (first, second, rows, columns)
     return (TensorType("f32", shape),)
 

@@ -1,4 +1,4 @@
-"""``map``: a straight line of element-wise operations as one node.
+"""The ``map`` operator: a fused straight line of element-wise operations as one node.
 
 Attributes: the number of constants and their f32 bits, the number of outputs and their slots, then the line: for each
 operation its code (an index into `CODES`) and the slots it reads. Slots number the inputs, then the constants, then
@@ -80,7 +80,7 @@ def decode_line(attributes: tuple[int, ...], inputs: Types) -> Line:
         opcode, sources, result = _OPERATIONS[attributes[at]]
         slots = attributes[at + 1 : at + 1 + len(sources)]
         if len(slots) != len(sources):
-            raise ProgramError("the line ends too early")
+            raise ProgramError("the attributes end too early")
         at += 1 + len(sources)
         for slot, kind in zip(slots, sources, strict=True):
             if not 0 <= slot < len(kinds):
@@ -106,7 +106,7 @@ class _Cursor:
     def take(self, count: int) -> tuple[int, ...]:
         taken = self.attributes[self.at : self.at + count]
         if len(taken) != count:
-            raise ProgramError("the line ends too early")
+            raise ProgramError("the attributes end too early")
         self.at += count
         return taken
 

@@ -1,4 +1,4 @@
-"""Operators of classifier training that stay whole: log-softmax, negative log-likelihood, and SGD."""
+"""Fused operators for classifier training: log-softmax, negative log-likelihood, and SGD."""
 
 from __future__ import annotations
 
@@ -148,7 +148,7 @@ def _sgd_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
 
 
 def _sgd_recipe(node: Application, output: int, element: int) -> Recipe:
-    """PyTorch's SGD without dampening. Both outputs compute the decayed gradient g in register 1 anew."""
+    """PyTorch's SGD without dampening. Both outputs compute the decayed gradient g in register 1 separately."""
     momentum, weight_decay, nesterov = node.attributes
     parameter, gradient, buffer = (node.load(number, element) for number in range(3))
     constants = {2: f32(momentum), 3: f32(weight_decay)}

@@ -1,4 +1,4 @@
-"""Operators that read another tensor's elements from other places: strided views, padding, joining, counting."""
+"""Data-movement operators: strided views, padding, concatenation and iota."""
 
 from __future__ import annotations
 
@@ -42,7 +42,10 @@ def _strided_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
         require_range("stride", stride, -MAX_OFFSET, MAX_OFFSET)
         reach = (size - 1) * stride
         lowest, highest = lowest + min(0, reach), highest + max(0, reach)
-    require(lowest >= 0 and highest < inputs[0].elements, f"reaches elements {lowest}..{highest} of {inputs[0]}")
+    require(
+        lowest >= 0 and highest < inputs[0].elements,
+        f"the view reads elements {lowest}..{highest}, outside {inputs[0]}",
+    )
     return (TensorType(inputs[0].dtype, shape),)
 
 
@@ -90,11 +93,11 @@ def _concat_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
     require_range("number of inputs", len(inputs), 2, MAX_JOINED)
     require(len(attributes) == 1, f"takes an axis, not {len(attributes)} attributes")
     axis, first = attributes[0], inputs[0]
-    require(first.dtype in ("f32", "i32"), f"joins f32 or i32, not {first}")
-    require(0 <= axis < len(first.shape), f"axis {axis} of {first}")
+    require(first.dtype in ("f32", "i32"), f"concatenates f32 or i32, not {first}")
+    require(0 <= axis < len(first.shape), f"axis {axis} is out of range for {first}")
     for tensor in inputs[1:]:
         alike = tensor.shape[:axis] == first.shape[:axis] and tensor.shape[axis + 1 :] == first.shape[axis + 1 :]
-        require(tensor.dtype == first.dtype and alike, f"{tensor} does not join {first} along axis {axis}")
+        require(tensor.dtype == first.dtype and alike, f"cannot concatenate {tensor} with {first} along axis {axis}")
     total = sum(tensor.shape[axis] for tensor in inputs)
     return (TensorType(first.dtype, (*first.shape[:axis], total, *first.shape[axis + 1 :])),)
 

@@ -18,11 +18,12 @@ MAX_PROGRAM_BYTES = 1024 * 1024
 MAX_NODES = 16_384
 
 INPUT_KINDS = {"state": 1, "batch": 1, "scalar": 1, "key": 1, "noise": 1}
-"""What a step may read, and the first version of the rules that has it.
+"""What a step may read, and the first runtime version that has it.
 
 ``state``: a tensor of the current state, looked up by name. ``batch``: field ``name`` of the step's samples, shape
 (batch, *field shape). ``scalar``: f32 of shape (), column ``name`` of the task's table of step scalars. ``key``: u32 of
-shape (2,), the task's Philox key. ``noise``: a second one, of perturbed replays (``tolerance.py``)."""
+shape (2,), the task's Philox key. ``noise``: a second one, of perturbed replays (``tolerance.py``).
+"""
 
 
 class Input(Record):

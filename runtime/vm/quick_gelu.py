@@ -1,8 +1,8 @@
-"""A quick GELU and its slope: fixed programs of f32 operations, each rounded by itself and none fused.
+"""A fast GELU and its derivative: fixed sequences of f32 operations, each rounded separately and none fused.
 
 Those of `approximations` give the nearest f32. These are about as exact as PyTorch's: GELU is off by at most 2^-21 |x|
-or the smallest f32, its slope by at most 2^-21. Both rest on a tail (6.25 - a)^4 P(a) / Q(a) of a = min(|x|, 6.25),
-which is 1/2 at 0 and vanishes at the end. The kernels run the same line (``ml/exact/csrc/approximations.h``).
+or the smallest f32, its derivative by at most 2^-21. Both rest on a tail (6.25 - a)^4 P(a) / Q(a) of a = min(|x|,
+6.25), which is 1/2 at 0 and vanishes at the end. The kernels run the same line (``ml/exact/csrc/approximations.h``).
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ SLOPE_TAIL = (
     (0xBDC16665, 0x3F88CAD8, 0xC060A8B5, 0x4004CED0),
     (0x3F800000, 0xC10F153C, 0x4258BEDB, 0xC3520687, 0x4430D7D6, 0xC4D09C89, 0x45647480, 0xC5919FE8, 0x45C5E62E),
 )
-"""The same for Phi(-a) - a phi(a), which is the slope at -a."""
+"""P and Q for Phi(-a) - a phi(a), which is the derivative at -a."""
 
 
 def gelu(fmt: sf.Format, x: int) -> int:
@@ -38,7 +38,7 @@ def gelu(fmt: sf.Format, x: int) -> int:
 
 
 def gelu_slope(fmt: sf.Format, x: int) -> int:
-    """Phi(x) + x phi(x); the slopes at x and -x make 1."""
+    """Phi(x) + x phi(x); the derivatives at x and -x add up to 1."""
     if sf.is_nan(fmt, x):
         return fmt.nan
     left = _tail(SLOPE_TAIL, sf.minimum(F32, x & ~F32.sign, REACH))

@@ -1,4 +1,4 @@
-"""The scalar recipe of any element of any value of a step: what the dispute game executes in the end.
+"""Look up the scalar recipe of any element of a step, which is what a dispute finally executes.
 
 Recipes of node outputs come from the operator table. An input value's element is one MOVE from where the job keeps it:
 the start state, a sample of the data source, the table of step scalars; the two Philox keys are constants.

@@ -1,4 +1,4 @@
-"""A whole step by interpreter alone: the slow definition that fast executors are compared with."""
+"""Reference executor: a whole step on the interpreter, which is slow, and which fast executors are tested against."""
 
 from __future__ import annotations
 

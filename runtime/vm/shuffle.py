@@ -1,4 +1,4 @@
-"""The order in which a job takes its samples: a keyed permutation per epoch, computable one index at a time.
+"""Data shuffling: a keyed permutation of the samples for each epoch, computable one index at a time.
 
 The permutation is swap-or-not (Hoang, Morris and Rogaway, "An enciphering scheme based on a card shuffle", CRYPTO
 2012) with `SHUFFLE_ROUNDS` rounds over blake2b. In each round an index and its mirror image about a secret pivot

@@ -1,9 +1,10 @@
 """Tolerant mode: training on ordinary kernels, judged by distance instead of equality.
 
 A segment that a solver trained with PyTorch at some *precision* is replayed exactly from its committed start, and then
-again by the *perturbed* program, in which the operands of every product are rounded by chance as coarsely as that
-precision would. How far these noisy replays end from the exact one shows which tensors say anything. All of it is jobs,
-disputable like any other: the replays, and the comparison of their ends, which leaves the *figures* judged here.
+again by the *perturbed* program, in which the operands of every matmul and convolution are rounded stochastically, as
+coarsely as that precision would. How far these noisy replays end from the exact one shows which tensors say anything.
+All of it is jobs, disputable like any other: the replays, and the comparison of their ends, whose output (the
+*figures*) is judged here.
 
 Distances are relative, ||claimed - replayed|| / ||replayed - start||, in parts per 10^9: one for each tensor of the
 state, and one for all together.
@@ -45,7 +46,7 @@ MAGNITUDE = "magnitude"
 
 
 class Rounding(NamedTuple):
-    """Mantissa bits that a precision keeps of a product's operands and of its results; None leaves them as they are."""
+    """Mantissa bits that a precision keeps of a matmul's operands and results. None leaves them unchanged."""
 
     operands: int
     results: int | None
@@ -76,17 +77,21 @@ class _Writer:
 
 
 def perturb_program(training: CheckedProgram, precision: str) -> Program:
-    """The training program with rounded products, their noise from the job's ``noise``. Raises `ProgramError`."""
+    """Return the training program with stochastically rounded matmuls, seeded by the job's ``noise``. Raises
+    `ProgramError`."""
     require(precision in ROUNDINGS, f"precision {precision!r} is not one of {', '.join(PRECISIONS)}")
     program, rounding = training.program, ROUNDINGS[precision]
-    require(all(source.kind != "noise" for source in program.inputs), "the program reads noise of its own")
-    require(any(node.op in PRODUCTS for node in program.nodes), "the program has no product to round: train it exactly")
+    require(all(source.kind != "noise" for source in program.inputs), "the program already has a noise input")
+    require(
+        any(node.op in PRODUCTS for node in program.nodes),
+        "the program has no matmul or convolution to round: train it in exact mode",
+    )
     writer = _Writer([*program.inputs, Input("noise", "noise", "u32", (2,))])
     noise = writer.count - 1
     moved = list(range(noise))
     """The new number of every value."""
     rounded: dict[int, int] = {}
-    """Every rounded operand, which is rounded once for all products that read it, as hardware does."""
+    """Every rounded operand, which is rounded once for all matmuls that read it, as hardware does."""
     for index, node in enumerate(program.nodes):
         is_product = node.op in PRODUCTS
         inputs = [moved[value] for value in node.inputs]
@@ -124,7 +129,7 @@ def distance_program(state: Sequence[StateEntry], replays: int) -> Program:
     writer = _Writer(inputs)
     figures = []
     for number, (name, _, kind) in enumerate(state):
-        require(kind.dtype != "u32", f"tensor {name!r} is u32, which has no distance: train it exactly")
+        require(kind.dtype != "u32", f"tensor {name!r} is u32, which has no distance: train it in exact mode")
         start, claimed, replayed, *noisy = range(number * len(names), (number + 1) * len(names))
         if kind.dtype == "f32":
             figures += [_square_distance(writer, kind, other, replayed) for other in (start, claimed, *noisy)]
@@ -280,7 +285,10 @@ def judge_figures(figures: bytes, tensors: int, replays: int, tau_max: int, fact
     farther than its usual noise, and too seldom for a few noisy replays to show it (docs/tolerance-figures.md).
     """
     columns = 2 + replays
-    require(len(figures) == 4 * columns * (tensors + 1), f"{len(figures)} bytes of figures for {tensors} tensors")
+    require(
+        len(figures) == 4 * columns * (tensors + 1),
+        f"figures has {len(figures)} bytes, which does not match {tensors} tensors",
+    )
     words = [int.from_bytes(figures[at : at + 4], "little") for at in range(0, len(figures), 4)]
     worst, ignored, moved, claimed = (0, 0, 1), 0, 0, 0
     all_moved, all_claimed = words[tensors * columns : tensors * columns + 2]

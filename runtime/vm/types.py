@@ -1,4 +1,4 @@
-"""What the values of a program and the registers of the machine hold.
+"""Types of tensors and of the interpreter's registers.
 
 A *tensor type* is (dtype, shape) of a value in a program; dtypes are those of `solvent.runtime.commitments.ITEM_BYTES`.
 A *kind* is the type of one register: f32, f64, i32, u32, or empty. Every scalar is a *bit pattern*, a non-negative

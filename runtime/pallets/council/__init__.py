@@ -1,6 +1,6 @@
-"""Council: people elected to look after the network between referenda.
+"""Council pallet: an elected body that starts referenda and approves treasury payments.
 
-`storage` explains the vocabulary; `elections` is how somebody gets in, and `motions` what the council decides.
+`storage` defines the terms, `elections` fills the seats, and `motions` handles the council's votes.
 """
 
 from solvent.runtime.pallets.council.elections import (

@@ -1,4 +1,4 @@
-"""Who is elected: support is added up as ballots come in, so that an election only ranks the candidates."""
+"""Council elections. Support is summed as ballots arrive, so an election only ranks the candidates."""
 
 from __future__ import annotations
 
@@ -38,15 +38,15 @@ from solvent.runtime.weights import CALLS
 
 
 class Stand(Record):
-    """Stand for the council, in every election until `Retire`."""
+    """Become a council candidate, in every election until `Retire`."""
 
 
 class Retire(Record):
-    """Stand no more, and leave the council."""
+    """Renounce the candidacy and any council seat."""
 
 
 class Elect(Record):
-    """Split ``amount`` among these accounts, in place of an earlier ballot; no names take it back."""
+    """Vote for council candidates, splitting ``amount`` units among ``names``. No names and 0 withdraw the ballot."""
 
     names: Names
     amount: U63
@@ -54,15 +54,17 @@ class Elect(Record):
 
 @PALLET.call(weight=CALLS["council.stand"])
 def stand(ctx: Context, origin: AccountId, args: Stand) -> None:
-    """Stand for the council. Where the list is full, the candidate with the least support gives way to more."""
+    """Become a council candidate. If the list is full, this replaces a candidate with less support."""
     candidates = CANDIDATES.get(ctx.state)
     if origin in candidates:
-        raise AlreadyStanding("this account stands for the council already")
+        raise AlreadyStanding("this account is already a council candidate")
     if len(candidates) >= MAXIMUM_CANDIDATES:
         last = rank(ctx.state, [one for one in candidates if one not in MEMBERS.get(ctx.state)])[-1]
         if support_of(ctx.state, last) >= support_of(ctx.state, origin):
             least = support_of(ctx.state, last)
-            raise TooLittleSupport(f"{len(candidates)} accounts stand, each with at least {least} units of support")
+            raise TooLittleSupport(
+                f"all {len(candidates)} candidate slots are taken; get more than {least} units of support first"
+            )
         _stop_standing(ctx, last)
     governance.set_lock(ctx, origin, CANDIDACY, governance.figures(ctx.state).candidacy_lock)
     CANDIDATES.put(ctx.state, (*CANDIDATES.get(ctx.state), origin))
@@ -71,10 +73,10 @@ def stand(ctx: Context, origin: AccountId, args: Stand) -> None:
 
 @PALLET.call(weight=CALLS["council.retire"])
 def retire(ctx: Context, origin: AccountId, args: Retire) -> None:
-    """Leave the list and the council; the first runner-up takes the seat."""
+    """Renounce the candidacy and any council seat. The first runner-up takes the seat."""
     members = MEMBERS.get(ctx.state)
     if origin not in CANDIDATES.get(ctx.state) and origin not in members:
-        raise NotStanding("this account neither stands for the council nor sits in it")
+        raise NotStanding("this account is neither a council candidate nor a member")
     _stop_standing(ctx, origin)
     if origin not in members:
         return
@@ -89,10 +91,14 @@ def retire(ctx: Context, origin: AccountId, args: Retire) -> None:
 
 @PALLET.call(weight=CALLS["council.elect"])
 def elect(ctx: Context, origin: AccountId, args: Elect) -> None:
-    """Say who should be in the council. It may name accounts that do not stand yet. If the ballot that it replaces
-    counted in the last election, those tokens stay locked until the next one."""
+    """Cast or replace a ballot for the council. It may name accounts that are not candidates yet.
+
+    If the replaced ballot counted in the last election, its tokens stay locked until the next one.
+    """
     if len(set(args.names)) < len(args.names) or bool(args.names) != bool(args.amount):
-        raise BadBallot(f"{len(set(args.names))} different accounts of {len(args.names)}, with {args.amount} units")
+        raise BadBallot(
+            f"the ballot has {len(args.names)} names, {len(set(args.names))} of them distinct, and {args.amount} units"
+        )
     before, term_end = BALLOTS.get(ctx.state, origin), TERM_END.get(ctx.state)
     if before is not None and was_counted(ctx.state, origin):
         governance.serve(ctx, origin, before.amount, term_end)
@@ -125,17 +131,17 @@ def weight_per_name(ballot: Ballot) -> int:
 
 
 def support_of(state: State, account: bytes) -> int:
-    """What all ballots give an account, in units."""
+    """Return the units of support that all ballots give an account."""
     return SUPPORT.get(state, account) or 0
 
 
 def rank(state: State, accounts: list[bytes]) -> list[bytes]:
-    """Those with the most support first; equal ones in the order of their ids."""
+    """Sort accounts by support, highest first, and then by account id."""
     return sorted(accounts, key=lambda account: (-support_of(state, account), account))
 
 
 def supported(state: State, accounts: Iterable[bytes]) -> list[bytes]:
-    """Those who have any support, ranked."""
+    """Return the accounts with any support, ranked."""
     return rank(state, [account for account in accounts if support_of(state, account)])
 
 
@@ -159,7 +165,7 @@ def _stop_standing(ctx: Context, account: bytes) -> None:
 
 @PALLET.on_initialize
 def hold_election(ctx: Context) -> None:
-    """Fill the seats at the end of a term. While nobody is in office, there is an election in every launch period."""
+    """Fill the seats at the end of a term. While the council is empty, hold an election in every launch period."""
     state = ctx.state
     if ctx.clock < TERM_END.get(state):
         return
@@ -187,14 +193,15 @@ def reduce_ballots(ctx: Context) -> None:
 
 @PALLET.genesis
 def build(state: State, config: dict[str, Any]) -> None:
-    """The first council, where the genesis file names one."""
+    """Seat the initial council, if the genesis file names one."""
     if config.get("council"):
         MEMBERS.put(state, tuple(from_ss58(address) for address in config["council"]))
 
 
 @PALLET.on_upgrade(2)
 def begin(state: State) -> None:
-    """A first council that the genesis names is complete, and serves a term; else the first election is near."""
+    """Schedule the first election: after a full term if the genesis names a council, otherwise after a launch
+    period."""
     figures, named = governance.figures(state), len(MEMBERS.get(state))
     SEATS.put(state, named or figures.seats)
     first = figures.term_blocks if named else min(figures.launch_blocks, figures.term_blocks)
@@ -223,7 +230,7 @@ def check_support(state: State) -> None:
         for name in ballot.names if weight_per_name(ballot) else ():
             sums[name] = sums.get(name, 0) + weight_per_name(ballot)
     if sums != dict(SUPPORT.items(state)):
-        raise InvariantBroken("what accounts have as support is not what the ballots give them")
+        raise InvariantBroken("the stored support does not match the ballots")
     for accounts in ((*MEMBERS.get(state), *RUNNERS_UP.get(state)), CANDIDATES.get(state)):
         if len(set(accounts)) != len(accounts) or len(CANDIDATES.get(state)) > MAXIMUM_CANDIDATES:
             raise InvariantBroken(f"{len(accounts)} members or candidates, one of them twice")

@@ -1,4 +1,4 @@
-"""What the council decides, and by which majority."""
+"""Council motions: proposing, voting, and the majority that each action needs."""
 
 from __future__ import annotations
 
@@ -34,13 +34,13 @@ from solvent.runtime.weights import CALLS
 
 
 class Move(Record):
-    """Want the council to do something. The mover is for it."""
+    """Propose a council motion. The proposer counts as an aye."""
 
     action: Action
 
 
 class Speak(Record):
-    """Be for or against a motion; it replaces what the member said before."""
+    """Vote aye or nay on a council motion, replacing any earlier vote."""
 
     motion: U63
     aye: bool
@@ -48,11 +48,13 @@ class Speak(Record):
 
 @PALLET.call(weight=CALLS["council.move"])
 def move(ctx: Context, origin: AccountId, args: Move) -> None:
-    """Bring a motion before the council."""
+    """Propose a council motion. The caller must be a council member."""
     _require_member(ctx.state, origin)
     if isinstance(args.action, PutToVote):
         if args.action.urgent and _widens_power(args.action.decision):
-            raise NotUrgent("payments and governance parameters need the full voting period: move it without urgency")
+            raise NotUrgent(
+                "payments and governance parameters need the full voting period; submit the motion without urgency"
+            )
         democracy.require_possible(ctx, args.action.decision)
     else:
         request = payments.require_request(ctx.state, args.action.request)
@@ -71,11 +73,11 @@ def move(ctx: Context, origin: AccountId, args: Move) -> None:
 
 @PALLET.call(weight=CALLS["council.speak"])
 def speak(ctx: Context, origin: AccountId, args: Speak) -> None:
-    """Vote in the council."""
+    """Vote on a council motion. The caller must be a council member."""
     _require_member(ctx.state, origin)
     motion = MOTIONS.get(ctx.state, args.motion)
     if motion is None:
-        raise UnknownMotion(f"no motion {args.motion} waits for the council")
+        raise UnknownMotion(f"motion {args.motion} is not open")
     ayes, nays = (tuple(one for one in side if one != origin) for side in (motion.ayes, motion.nays))
     changed = replace(motion, ayes=(*ayes, origin) if args.aye else ayes, nays=nays if args.aye else (*nays, origin))
     MOTIONS.put(ctx.state, args.motion, changed)
@@ -102,7 +104,7 @@ def _make_room(ctx: Context, mover: bytes) -> None:
     number = max(motions, key=lambda one: (counts[motions[one].mover], -len(motions[one].ayes), one))
     if own >= MOTIONS_OF_ONE or counts[motions[number].mover] <= own + 1:
         raise TooManyMotions(
-            f"{len(movers)} motions wait for the council, {own} of them of this member; it should decide on them first"
+            f"{len(movers)} motions are open, {own} of them from this member; wait until some are closed"
         )
     _end(ctx, number, motions[number], "dropped")
 
@@ -118,7 +120,9 @@ def _end(ctx: Context, number: int, motion: Motion, how: str) -> None:
 def _require_member(state: State, account: bytes) -> None:
     if account not in MEMBERS.get(state):
         count = len(MEMBERS.get(state))
-        raise NotAMember(f"this account is none of the {count} members" if count else "nobody is in the council yet")
+        raise NotAMember(
+            f"this account is not one of the {count} council members" if count else "the council has no members yet"
+        )
 
 
 @PALLET.on_initialize
@@ -132,14 +136,14 @@ def close_motions(ctx: Context) -> None:
 
 
 def needed_ayes(action: Action, seats: int) -> int:
-    """How many of the council carry a motion: three fifths a payment, and more than half everything else."""
+    """Return the ayes that carry a motion: three fifths of the seats for a payment, otherwise more than half."""
     return max(-(-3 * seats // 5), 1) if isinstance(action, ApprovePayment) else seats // 2 + 1
 
 
 def _consider(ctx: Context, number: int, motion: Motion, is_over: bool = False) -> None:
-    """Do what the council has decided, as soon as that is certain. Who has left the council does not count.
+    """Close a motion as soon as its result is certain. Votes of former members do not count.
 
-    A decision that more than half want put to the vote waits for the others, since what all want goes another way.
+    A `PutToVote` with a simple majority waits for the remaining votes, because unanimity changes its threshold.
     """
     members, seats, action = MEMBERS.get(ctx.state), SEATS.get(ctx.state), motion.action
     ayes, nays = (sum(member in side for member in members) for side in (motion.ayes, motion.nays))
@@ -191,4 +195,4 @@ def check_motions(state: State) -> None:
         raise InvariantBroken("the pinned requests are not those that motions name")
     pending = {due.motion for _, due in DUES.pending(state)}
     if not pending.issuperset(MOTIONS.keys(state)):
-        raise InvariantBroken("a motion has no end")
+        raise InvariantBroken("a motion has no scheduled end")

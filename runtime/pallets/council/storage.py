@@ -1,4 +1,4 @@
-"""Council: people elected to look after the network between referenda.
+"""Storage, events and errors of the council pallet.
 
 Anybody *stands* for it. A *ballot* names up to sixteen accounts and splits the tokens that it locks equally among them.
 At the end of a term the candidates with the most support take the seats, and the next ones are the *runners-up*, who
@@ -22,39 +22,42 @@ PALLET = Pallet("council")
 MAXIMUM_NAMES = 16
 """Accounts that one ballot names."""
 MAXIMUM_CANDIDATES = 64
-"""The one with the least support makes room for one who has more."""
+"""If the list is full, a candidate with more support replaces the one with the least."""
 MAXIMUM_MOTIONS = 16
 """In a full list, a motion of the member with the most gives way."""
 MOTIONS_OF_ONE = 4
-"""Motions of one member that wait at the same time: nobody keeps the others from deciding on something else."""
+"""Most open motions of one member, so that no member can block the others."""
 
 Names = Annotated[tuple[AccountId, ...], Bounds(max_length=MAXIMUM_NAMES)]
 
 
 class Ballot(Record):
-    """Whom an account wants in the council, and the tokens that it splits among them."""
+    """An account's vote for the council: the candidates, and the units split among them."""
 
     names: Names
     amount: U63
 
 
 class PutToVote(Record):
-    """Have a referendum about a decision. More than half of the council makes that a simple majority's, all of it one
-    that only a majority against can stop. Two thirds may make it ``urgent``. A payment or a change of governance
-    parameters always takes the full time and a simple majority."""
+    """Council action: start a referendum on a decision.
+
+    If more than half of the council approves, the referendum needs a simple majority. If all approve, it passes unless
+    a supermajority is against. Two thirds can fast-track it (``urgent``). A payment or a change of governance
+    parameters always needs the full voting period and a simple majority.
+    """
 
     decision: Decision
     urgent: bool
 
 
 class ApprovePayment(Record):
-    """Let the treasury pay what somebody has asked for. It takes three fifths, and must fit the council's budget."""
+    """Council action: approve a treasury request. It needs three fifths, and must fit the council's budget."""
 
     request: U63
 
 
 class RejectPayment(Record):
-    """Turn a request for a payment down, and keep its bond. It takes more than half."""
+    """Council action: reject a treasury request and slash its bond. It needs more than half."""
 
     request: U63
 
@@ -63,7 +66,7 @@ Action = PutToVote | ApprovePayment | RejectPayment
 
 
 class Motion(Record):
-    """What a member wants the council to do, and who is for and against it, until clock height ``end``."""
+    """An open council motion and its votes. Voting closes at clock height ``end``."""
 
     action: Action
     mover: AccountId
@@ -73,7 +76,7 @@ class Motion(Record):
 
 
 class Due(Record):
-    """The time of a motion is over."""
+    """Deadline: the voting period of a motion ends."""
 
     motion: U63
 
@@ -83,14 +86,14 @@ class Due(Record):
 MEMBERS: Value[tuple[bytes, ...]] = PALLET.value("members", tuple[AccountId, ...], ())
 """The council, those with the most support first."""
 SEATS = PALLET.value("seats", U32, 0)
-"""The seats of the council in office. Majorities are counted of all of them, taken or not, so that the few members of
-a council that hardly anybody stands for decide nothing alone."""
+"""Seats of the current council. Majorities count all seats, filled or not, so that a few members of an underfilled
+council cannot decide alone."""
 TERM_END = PALLET.value("term_end", U63, 0)
 """The clock height of the next election."""
 CANDIDATES: Value[tuple[bytes, ...]] = PALLET.value("candidates", tuple[AccountId, ...], ())
 """Everybody who stands for the next council, members included."""
 RUNNERS_UP: Value[tuple[bytes, ...]] = PALLET.value("runners_up", tuple[AccountId, ...], ())
-"""Who fills gaps, in the order of the last election: a ballot that is changed afterwards wins no second seat."""
+"""Runners-up, in the order of the last election, so that changing a ballot afterwards wins no second seat."""
 BALLOTS: Map[bytes, Ballot] = PALLET.map("ballots", AccountId, Ballot)
 FIRST_ELECTION: Map[bytes, int] = PALLET.map("first_election", AccountId, U63)
 """For each ballot, the clock height of the first election in which it counts."""
@@ -105,21 +108,21 @@ DUES: DeadlineQueue[Due] = DeadlineQueue(PALLET, "dues", Due)
 
 @PALLET.event
 class Stood(Record):
-    """An account stands for the council."""
+    """An account became a council candidate."""
 
     account: AccountId
 
 
 @PALLET.event
 class Retired(Record):
-    """An account stands no more, and has left its seat if it had one."""
+    """An account stopped being a candidate, and left its council seat if it had one."""
 
     account: AccountId
 
 
 @PALLET.event
 class BallotCast(Record):
-    """An account splits ``amount`` among so many names."""
+    """An account cast a ballot that splits ``amount`` units among ``names`` candidates."""
 
     voter: AccountId
     names: U63
@@ -128,7 +131,7 @@ class BallotCast(Record):
 
 @PALLET.event
 class CouncilElected(Record):
-    """These are in office until clock height ``until``."""
+    """A council was elected. Its term ends at clock height ``until``."""
 
     members: tuple[AccountId, ...]
     until: U63
@@ -136,7 +139,7 @@ class CouncilElected(Record):
 
 @PALLET.event
 class GapFilled(Record):
-    """The first runner-up took the seat of one who left."""
+    """The first runner-up took the seat of a member who left."""
 
     left: AccountId
     account: AccountId
@@ -144,7 +147,7 @@ class GapFilled(Record):
 
 @PALLET.event
 class Moved(Record):
-    """A member wants the council to decide until ``end``."""
+    """A member proposed a motion. Voting closes at clock height ``end``."""
 
     motion: U63
     mover: AccountId
@@ -153,7 +156,7 @@ class Moved(Record):
 
 @PALLET.event
 class Spoken(Record):
-    """A member is for or against a motion."""
+    """A member voted on a motion."""
 
     motion: U63
     member: AccountId
@@ -162,7 +165,7 @@ class Spoken(Record):
 
 @PALLET.event
 class MotionEnded(Record):
-    """What became of a motion: ``carried``, ``dropped``, or the code of the error that it ended with."""
+    """A motion was closed. ``how`` is ``carried``, ``dropped``, or the code of the error that its action raised."""
 
     motion: U63
     how: str
@@ -175,27 +178,27 @@ class MotionEnded(Record):
 
 @PALLET.error
 class AlreadyStanding(DispatchError):
-    """The account stands for the council already."""
+    """The account is already a council candidate."""
 
 
 @PALLET.error
 class NotStanding(DispatchError):
-    """The account does not stand for the council."""
+    """The account is not a council candidate."""
 
 
 @PALLET.error
 class TooLittleSupport(DispatchError):
-    """As many candidates as the chain allows stand, none with less support."""
+    """The candidate list is full, and no candidate has less support than this account."""
 
 
 @PALLET.error
 class BadBallot(DispatchError):
-    """The ballot names an account twice, or names some and gives them nothing."""
+    """A ballot needs distinct names and a positive amount, or neither."""
 
 
 @PALLET.error
 class NotAMember(DispatchError):
-    """Only members of the council may do this."""
+    """Only council members may make this call."""
 
 
 @PALLET.error
@@ -205,9 +208,9 @@ class NotUrgent(DispatchError):
 
 @PALLET.error
 class UnknownMotion(DispatchError):
-    """There is no motion of that number, or it is over."""
+    """The motion does not exist or is closed."""
 
 
 @PALLET.error
 class TooManyMotions(DispatchError):
-    """As many motions as the chain allows wait for the council, or as many of this member's."""
+    """Too many motions are open, in total or from this member."""

@@ -1,8 +1,8 @@
-"""Democracy: public proposals, referenda, and votes with conviction.
+"""Democracy pallet: public proposals, referenda, and conviction voting.
 
-`decisions` is the closed list of what a vote may do, and `effects` does it; `threshold` says when a vote is carried;
-`storage` explains the vocabulary; `running` begins and ends referenda; `votes` are votes, delegates and their tokens;
-`flow` is what happens by itself, and `calls` what people do.
+`decisions` lists what a referendum may decide, and `effects` enacts it. `threshold` tallies, `running` starts and ends
+referenda, and `votes` handles votes, delegations and their locks. `flow` has the hooks, `calls` the calls, and
+`storage` defines the terms.
 """
 
 from solvent.runtime.pallets.democracy.calls import (

@@ -1,4 +1,4 @@
-"""What people do: propose, back, vote, delegate, and have their tokens back."""
+"""Calls of the democracy pallet: propose, second, vote, delegate and unlock."""
 
 from __future__ import annotations
 
@@ -32,20 +32,20 @@ from solvent.runtime.weights import CALLS
 
 
 class Propose(Record):
-    """Want a decision put to the vote, with a deposit behind it."""
+    """Propose a decision for a public referendum, with a ``deposit`` in units."""
 
     decision: Decision
     deposit: U63
 
 
 class Back(Record):
-    """Put the same deposit as its proposer behind a proposal."""
+    """Second a proposal, with the same deposit as its proposer."""
 
     proposal: U63
 
 
 class Vote(Record):
-    """Vote with ``amount`` units and a conviction from 0 to 6; it replaces an earlier vote."""
+    """Vote with ``amount`` units and a conviction from 0 to 6, replacing any earlier vote."""
 
     referendum: U63
     aye: bool
@@ -54,13 +54,13 @@ class Vote(Record):
 
 
 class TakeBack(Record):
-    """Take a vote back while the referendum runs."""
+    """Remove a vote from a running referendum."""
 
     referendum: U63
 
 
 class Delegate(Record):
-    """Have another account vote with ``amount`` units of this one."""
+    """Delegate the voting power of ``amount`` units to another account."""
 
     to: AccountId
     conviction: U8
@@ -68,25 +68,26 @@ class Delegate(Record):
 
 
 class EndDelegation(Record):
-    """Vote for oneself again."""
+    """End the account's delegation (Substrate's ``undelegate``)."""
 
 
 class Unlock(Record):
-    """Free the tokens of votes that are over, as far as no conviction keeps them."""
+    """Unlock the tokens of finished votes whose conviction lock has expired."""
 
 
 @PALLET.call(weight=CALLS["democracy.propose"])
 def propose(ctx: Context, origin: AccountId, args: Propose) -> None:
-    """Propose a decision. Where as many wait as may, the one with the least money behind it gives way to a larger
-    deposit."""
+    """Propose a decision for a public referendum. If the queue is full, this replaces a proposal with less backing."""
     require_possible(ctx, args.decision)
     state, least = ctx.state, governance.figures(ctx.state).proposal_deposit
     if args.deposit < least:
-        raise DepositTooSmall(f"a deposit of {args.deposit} units; at least {least} are needed")
+        raise DepositTooSmall(f"the deposit is {args.deposit} units; the minimum is {least} units")
     if len(WAITING.get(state)) >= MAXIMUM_PROPOSALS:
         last, weakest = ranked_proposals(state)[-1]
         if money_behind(weakest) >= args.deposit:
-            raise DepositTooSmall(f"{MAXIMUM_PROPOSALS} proposals wait with at least {money_behind(weakest)} units")
+            raise DepositTooSmall(
+                f"the queue is full with {MAXIMUM_PROPOSALS} proposals; deposit more than {money_behind(weakest)} units"
+            )
         end_proposal(ctx, last, weakest, None)
     number = PROPOSAL_COUNT.get(state)
     balances.hold(ctx, origin, proposal_reason(number), args.deposit)
@@ -98,12 +99,12 @@ def propose(ctx: Context, origin: AccountId, args: Propose) -> None:
 
 @PALLET.call(weight=CALLS["democracy.back"])
 def back(ctx: Context, origin: AccountId, args: Back) -> None:
-    """Help a proposal to be put to the vote, more than once if one likes."""
+    """Second a proposal, to move it up the queue. An account may do so more than once."""
     proposal = PROPOSALS.get(ctx.state, args.proposal)
     if proposal is None:
-        raise UnknownProposal(f"no proposal {args.proposal} waits to be put to the vote")
+        raise UnknownProposal(f"proposal {args.proposal} is not in the queue")
     if len(proposal.backers) >= MAXIMUM_BACKERS:
-        raise TooManyBackers(f"{len(proposal.backers)} deposits are behind proposal {args.proposal}")
+        raise TooManyBackers(f"proposal {args.proposal} already has {len(proposal.backers)} deposits")
     balances.hold(ctx, origin, proposal_reason(args.proposal), proposal.deposit)
     backed = replace(proposal, backers=(*proposal.backers, origin))
     PROPOSALS.put(ctx.state, args.proposal, backed)
@@ -119,26 +120,26 @@ def vote(ctx: Context, origin: AccountId, args: Vote) -> None:
 
 @PALLET.call(weight=CALLS["democracy.take_back"], name="take_back")
 def call_take_back(ctx: Context, origin: AccountId, args: TakeBack) -> None:
-    """Take a vote back."""
+    """Remove a vote from a running referendum."""
     take_back(ctx, origin, args.referendum)
     ctx.deposit(VoteWithdrawn(args.referendum, origin))
 
 
 @PALLET.call(weight=CALLS["democracy.delegate"], name="delegate")
 def call_delegate(ctx: Context, origin: AccountId, args: Delegate) -> None:
-    """Trust another account with one's votes."""
+    """Delegate voting power to another account."""
     delegate(ctx, origin, args.to, args.amount, args.conviction)
     ctx.deposit(Delegated(origin, args.to, args.conviction, args.amount))
 
 
 @PALLET.call(weight=CALLS["democracy.end_delegation"], name="end_delegation")
 def call_end_delegation(ctx: Context, origin: AccountId, args: EndDelegation) -> None:
-    """Vote for oneself again."""
+    """End the caller's delegation. Its conviction lock starts now."""
     ctx.deposit(DelegationEnded(origin, *end_delegation(ctx, origin)))
 
 
 @PALLET.call(weight=CALLS["democracy.unlock"])
 def unlock(ctx: Context, origin: AccountId, args: Unlock) -> None:
-    """Have tokens back."""
+    """Unlock the caller's tokens whose governance locks have expired."""
     settle(ctx, origin)
     governance.refresh(ctx, origin)

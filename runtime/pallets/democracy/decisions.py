@@ -1,4 +1,4 @@
-"""What a referendum may decide: a closed list, since nobody should have to read a program to know what a vote does."""
+"""The decisions that a referendum may enact. The list is closed, so that voters never have to review code."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ MAXIMUM_CHANGES = 8
 
 
 class SetParameters(Record):
-    """Other values for parameters of one ``group``: fees, market or governance."""
+    """Decision: change parameters of one ``group``: fees, market or governance."""
 
     group: str
     changes: Annotated[tuple[Change, ...], Bounds(min_length=1, max_length=MAXIMUM_CHANGES)]
 
 
 class ScheduleRules(Record):
-    """Change to the next version of the rules, not before block ``height``, and as soon as validators with two thirds
-    of the stake have them."""
+    """Decision: upgrade to the next runtime version, at block ``height`` or later, once validators with two thirds of
+    the stake support it."""
 
     version: U32
     height: U63
 
 
 class CancelReferendum(Record):
-    """End another referendum without a result, be it in its vote or before its result takes effect."""
+    """Decision: cancel another referendum, during its vote or before its enactment."""
 
     referendum: U63
 

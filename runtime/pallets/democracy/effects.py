@@ -1,5 +1,8 @@
-"""Whether a decision is possible, and what it does. Both are asked twice: when it is proposed, and when it takes
-effect, since other votes may have changed what it rests on."""
+"""Validation and enactment of referendum decisions.
+
+A decision is validated when it is proposed and again when it is enacted, since other referenda may have changed the
+state in between.
+"""
 
 from __future__ import annotations
 
@@ -24,22 +27,24 @@ from solvent.runtime.pallets.governance.bounds import FEES, GOVERNANCE, MARKET
 from solvent.runtime.state import State
 
 MAXIMUM_AHEAD = 50_000_000
-"""Blocks until scheduled rules begin, at most: years."""
+"""Most blocks until a scheduled runtime upgrade: several years."""
 
 
 def group_of(state: State, name: str) -> Record:
-    """The present figures of a group that votes may change. Raises `governance.UnknownParameter`."""
+    """Return the current parameters of a group that referenda may change. Raises `governance.UnknownParameter`."""
     network = system.parameters(state)
     groups: dict[str, Record] = {
         FEES: network.fees, MARKET: network.market, GOVERNANCE: governance.figures(state)
     }  # fmt: skip
     if name not in groups:
-        raise governance.UnknownParameter(f"there is no group {name!r:.60}; a vote may change {', '.join(groups)}")
+        raise governance.UnknownParameter(
+            f"unknown parameter group {name!r:.60}; a referendum may change {', '.join(groups)}"
+        )
     return groups[name]
 
 
 def changed_group(state: State, decision: SetParameters) -> Record:
-    """A group's figures as the decision would have them. Raises what `governance.apply_changes` does."""
+    """Return a group's parameters with the decision applied. Raises what `governance.apply_changes` does."""
     before = group_of(state, decision.group)
     return governance.apply_changes(system.parameters(state).preset, decision.group, before, decision.changes)
 
@@ -61,13 +66,15 @@ def _require_rules(ctx: Context, decision: ScheduleRules) -> None:
     is_rehearsal = decision.version == system.REHEARSAL and system.allows_rehearsal(ctx.state)
     if not (is_rehearsal or decision.version == following) or decision.height > ctx.number + MAXIMUM_AHEAD:
         raise BadRules(
-            f"version {decision.version} from block {decision.height} on; version {following} is next, and it begins "
-            f"by block {ctx.number + MAXIMUM_AHEAD}"
+            f"cannot schedule runtime version {decision.version} at block {decision.height}: the next version is "
+            f"{following}, and the latest possible block is {ctx.number + MAXIMUM_AHEAD}"
         )
     if is_rehearsal and system.UPGRADE.get(ctx.state).version == following:
-        raise BadRules(f"a rehearsal would replace the upgrade to version {following}, which is scheduled")
+        raise BadRules(f"a rehearsal would replace the scheduled upgrade to runtime version {following}")
     if system.has_one_author(ctx.state) and not is_rehearsal:
-        raise BadRules(f"version {following}: one author makes every block, and its release may lack these rules")
+        raise BadRules(
+            f"cannot vote for runtime version {following}: this chain has one author, whose release may lack it"
+        )
 
 
 def _require_open(state: State, decision: CancelReferendum) -> Referendum:
@@ -78,7 +85,7 @@ def _require_open(state: State, decision: CancelReferendum) -> Referendum:
 
 
 def enact(ctx: Context, decision: Decision) -> None:
-    """Let a decision take effect. Raises what `require_possible` does."""
+    """Enact a decision. Raises what `require_possible` does."""
     require_possible(ctx, decision)
     if isinstance(decision, SetParameters):
         _set_parameters(ctx.state, changed_group(ctx.state, decision))

@@ -1,4 +1,4 @@
-"""What happens by itself: a proposal is put to the vote, votes end, and their results take effect."""
+"""Hooks of the democracy pallet: launch proposals, close referenda, and enact their decisions."""
 
 from __future__ import annotations
 
@@ -43,7 +43,7 @@ def money_behind(proposal: Proposal) -> int:
 
 
 def ranked_proposals(state: State) -> list[tuple[int, Proposal]]:
-    """Those that wait, with the most money behind it first, and of equals the oldest."""
+    """Return the queued proposals, best-backed first, and then oldest first."""
     found = ((number, PROPOSALS.get(state, number)) for number in WAITING.get(state))
     waiting = [(number, proposal) for number, proposal in found if proposal is not None]
     return sorted(waiting, key=lambda item: (-money_behind(item[1]), item[0]))
@@ -55,7 +55,7 @@ def proposal_reason(number: int) -> bytes:
 
 
 def end_proposal(ctx: Context, number: int, proposal: Proposal, referendum: int | None) -> None:
-    """Give the deposits back."""
+    """Remove a proposal from the queue and refund its deposits."""
     for backer in sorted(set(proposal.backers)):
         amount = proposal.deposit * proposal.backers.count(backer)
         balances.release(ctx, backer, proposal_reason(number), amount)
@@ -111,7 +111,7 @@ def _end(ctx: Context, number: int, found: Referendum) -> None:
 
 
 def _enact(ctx: Context, number: int, found: Referendum) -> None:
-    """Let a result take effect, or say why that is not possible any more."""
+    """Enact a passed referendum, or emit the error that prevents it."""
     REFERENDA.put(ctx.state, number, replace(found, status=ENACTED))
     try:
         with ctx.transaction():
@@ -129,16 +129,16 @@ def check_flow(state: State) -> None:
     for number in WAITING.get(state):
         proposal = PROPOSALS.get(state, number)
         if proposal is None or not proposal.backers:
-            raise InvariantBroken(f"proposal {number} waits, and nobody is behind it")
+            raise InvariantBroken(f"queued proposal {number} has no backers")
         for backer in proposal.backers:
             amount = proposal.deposit * proposal.backers.count(backer)
             if balances.held(state, backer, proposal_reason(number)) != amount:
                 raise InvariantBroken(f"{backer.hex()} has not put up its deposit for proposal {number}")
     if len(WAITING.get(state)) != len(list(PROPOSALS.keys(state))):
-        raise InvariantBroken("a proposal does not wait")
+        raise InvariantBroken("a proposal is missing from the queue")
     pending = {(due.referendum, due.status) for _, due in DUES.pending(state)}
     for number, found in REFERENDA.items(state):
         if found.status in (VOTING, PASSED) and (number, found.status) not in pending:
-            raise InvariantBroken(f"nobody looks at referendum {number} again: {found}")
+            raise InvariantBroken(f"referendum {number} has no scheduled deadline: {found}")
         if (found.status == VOTING) != (number in RUNNING.get(state)):
             raise InvariantBroken(f"referendum {number} is {found.status}")

@@ -1,5 +1,6 @@
-"""Referenda are forgotten in the order of their numbers, a year after each has ended, and not before the longest
-conviction has been served: until then people can read what was decided, and what keeps their tokens locked.
+"""Pruning of referenda, in order of their numbers.
+
+Each is kept for a year after it ends, and at least until its longest conviction lock has expired.
 """
 
 from __future__ import annotations
@@ -12,12 +13,12 @@ from solvent.runtime.pallets.payments import KEPT
 from solvent.runtime.weights import CALLS
 
 OLDEST = PALLET.value("oldest", U63, 0)
-"""Number of the first referendum that is not forgotten."""
+"""Number of the first referendum that is not pruned."""
 
 
 @PALLET.on_initialize
 def forget_referendum(ctx: Context) -> None:
-    """Forget the oldest referendum if its time is over. One that runs holds up those after it."""
+    """Prune the oldest referendum if it is due. A running referendum delays those after it."""
     number = OLDEST.get(ctx.state)
     found = REFERENDA.get(ctx.state, number)
     if found is not None and found.status not in (VOTING, PASSED) and ctx.clock >= kept_until(found):
@@ -27,5 +28,5 @@ def forget_referendum(ctx: Context) -> None:
 
 
 def kept_until(found: Referendum) -> int:
-    """The clock height from which on nobody needs a referendum any more that is over."""
+    """Return the clock height at which a finished referendum can be pruned."""
     return found.end + found.delay + max(KEPT, max(PERIODS) * found.period)

@@ -1,4 +1,4 @@
-"""How a referendum begins and ends, and how its votes are added up."""
+"""Starting, ending and tallying referenda."""
 
 from __future__ import annotations
 
@@ -27,11 +27,11 @@ from solvent.runtime.state import State
 
 
 def begin_referendum(ctx: Context, decision: Decision, threshold: str, origin: str, is_urgent: bool = False) -> int:
-    """Put a decision to the vote; returns its number. Raises `TooManyReferenda`. The council leaves some places to
-    public proposals."""
+    """Start a referendum and return its number. Some slots are reserved for public proposals. Raises
+    `TooManyReferenda`."""
     state, figures, running = ctx.state, governance.figures(ctx.state), RUNNING.get(ctx.state)
     if len(running) >= (MAXIMUM_OF_COUNCIL if origin == "council" else MAXIMUM_REFERENDA):
-        raise TooManyReferenda(f"{len(running)} votes are being held; wait until one of them ends")
+        raise TooManyReferenda(f"{len(running)} referenda are running; wait until one of them ends")
     number = REFERENDUM_COUNT.get(state)
     end = ctx.clock + (figures.urgent_blocks if is_urgent else figures.voting_blocks)
     found = Referendum(
@@ -56,18 +56,18 @@ def begin_referendum(ctx: Context, decision: Decision, threshold: str, origin: s
 
 
 def end_referendum(state: State, number: int, found: Referendum, status: str) -> None:
-    """Let nobody vote any more."""
+    """Close voting on a referendum."""
     REFERENDA.put(state, number, replace(found, status=status, electorate=balances.ISSUANCE.get(state)))
     RUNNING.put(state, tuple(other for other in RUNNING.get(state) if other != number))
 
 
 def require_running(ctx: Context, number: int) -> Referendum:
-    """A referendum that can be voted in: until the block that ends it, for voters and for those who trust them alike.
-    Raises `UnknownReferendum`."""
+    """Return a referendum that is open for voting, as it is until the block that ends it. Raises
+    `UnknownReferendum`."""
     found = REFERENDA.get(ctx.state, number)
     if found is None or found.status != VOTING:
-        begun = f"it is {found.status}" if found else "it has not begun"
-        raise UnknownReferendum(f"nobody can vote in referendum {number}: {begun}")
+        begun = f"it is {found.status}" if found else "it has not started"
+        raise UnknownReferendum(f"referendum {number} is not open for voting: {begun}")
     return found
 
 

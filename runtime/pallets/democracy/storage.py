@@ -1,10 +1,10 @@
-"""Democracy: public proposals, referenda, and votes with conviction.
+"""Storage, events and errors of the democracy pallet.
 
-Anybody *proposes* a decision with a deposit, and others *back* it with the same sum each. Every launch period the one
-with the most money behind it is put to the vote; the council puts others to it (`council`). A *vote* weighs as much as
-the tokens that it locks, and more with *conviction*: then they stay locked after the vote, if it was won. Who does not
-want to vote *delegates* that. A delegate casts the votes of all who trust it with its own, but whoever delegates cannot
-be a delegate at the same time, so that nothing goes in a circle.
+An account *proposes* a decision with a deposit, and others *back* (second) it with the same amount. In each launch
+period the best-backed proposal becomes a referendum; the `council` can start others. A *vote* counts the tokens that it
+locks, multiplied by its *conviction*, which keeps them locked afterwards if the vote wins. An account can instead
+*delegate*. A delegate votes with its own and the delegated tokens. An account that delegates cannot be a delegate, so
+there are no cycles.
 """
 
 from __future__ import annotations
@@ -26,13 +26,13 @@ MAXIMUM_PROPOSALS = 32
 MAXIMUM_BACKERS = 64
 """Deposits behind one proposal."""
 MAXIMUM_REFERENDA = 16
-"""Votes that are held at the same time."""
+"""Most referenda that run at the same time."""
 MAXIMUM_OF_COUNCIL = 12
-"""The council begins no vote while so many are held: it shall not keep the public's proposals out."""
+"""The council cannot start a referendum while this many run, so that it cannot crowd out public proposals."""
 
 
 class ReferendumStatus(StrEnum):
-    """Where a referendum is on its way. A failed one was carried, and then was not possible."""
+    """Status of a referendum. A failed one passed, but could not be enacted."""
 
     VOTING = "voting"
     PASSED = "passed"
@@ -43,14 +43,13 @@ class ReferendumStatus(StrEnum):
 
 
 VOTING, PASSED, REJECTED, ENACTED, FAILED, CANCELLED = map(str, ReferendumStatus)
-"""The same as plain strings, which is what records hold."""
+"""The statuses as plain strings, which is what records hold."""
 CARRIED = (PASSED, ENACTED, FAILED)
 """The ayes have won in these."""
 
 
 class Proposal(Record):
-    """A decision that somebody wants to have put to the vote. Each of the ``backers``, the proposer first, has put up
-    ``deposit``."""
+    """A queued public proposal. Each of the ``backers``, the proposer first, has paid ``deposit`` units."""
 
     decision: Decision
     deposit: U63
@@ -58,10 +57,12 @@ class Proposal(Record):
 
 
 class Referendum(Record):
-    """A vote. ``threshold`` says what carries it; ``origin`` is who had it held, ``public`` or ``council``. It lasts
-    from ``begun`` to ``end`` on the clock, and takes effect ``delay`` blocks later. Convictions lock tokens for
-    multiples of ``period``. ``ayes`` and ``nays`` are units by conviction, and ``electorate`` is all money at the end,
-    0 before."""
+    """A referendum and its tally.
+
+    ``threshold`` is the vote threshold, and ``origin`` is ``public`` or ``council``. Voting lasts from clock height
+    ``begun`` to ``end``; enactment follows ``delay`` blocks later. Convictions lock tokens for multiples of ``period``.
+    ``ayes`` and ``nays`` are units by conviction. ``electorate`` is total issuance at the end, and 0 before.
+    """
 
     decision: Decision
     threshold: str
@@ -77,7 +78,7 @@ class Referendum(Record):
 
 
 class Cast(Record):
-    """A vote of one account: its tokens, and its conviction from 0 to 6."""
+    """One account's vote: the amount in units, and the conviction from 0 to 6."""
 
     referendum: U63
     aye: bool
@@ -86,8 +87,10 @@ class Cast(Record):
 
 
 class Voter(Record):
-    """An account's votes, or who casts them (``delegate``, empty if nobody does) with which ``conviction`` and
-    ``amount``. ``trusted`` are the units, by conviction, that others have delegated to it."""
+    """An account's votes, or its delegation: ``delegate`` (empty if none), ``conviction`` and ``amount``.
+
+    ``trusted`` holds the units, by conviction, that others have delegated to the account.
+    """
 
     votes: tuple[Cast, ...]
     delegate: bytes
@@ -100,7 +103,7 @@ NOBODY = Voter((), b"", 0, 0, NOTHING)
 
 
 class Due(Record):
-    """A vote ends, or its result takes effect: whatever is next at its status."""
+    """Deadline of a referendum: the end of voting or the enactment, depending on ``status``."""
 
     referendum: U63
     status: str
@@ -116,7 +119,7 @@ NEXT_LAUNCH = PALLET.value("next_launch", U63, 0)
 """The clock height at which the next public proposal is put to the vote."""
 REFERENDUM_COUNT = PALLET.value("referendum_count", U63, 0)
 REFERENDA: Map[int, Referendum] = PALLET.map("referenda", U63, Referendum)
-"""Those of the last year and longer (`forgetting`): people should be able to read what was decided."""
+"""Referenda that are not pruned yet (`forgetting`): at least those of the last year."""
 RUNNING: Value[tuple[int, ...]] = PALLET.value("running", tuple[U63, ...], ())
 """Numbers of the referenda that can be voted in."""
 VOTERS: Map[bytes, Voter] = PALLET.map("voters", AccountId, Voter)
@@ -127,7 +130,7 @@ DUES: DeadlineQueue[Due] = DeadlineQueue(PALLET, "dues", Due)
 
 @PALLET.event
 class Proposed(Record):
-    """Somebody wants a decision put to the vote."""
+    """A public proposal was queued."""
 
     proposal: U63
     proposer: AccountId
@@ -136,7 +139,7 @@ class Proposed(Record):
 
 @PALLET.event
 class Backed(Record):
-    """Somebody put another deposit behind a proposal; ``total`` is behind it."""
+    """A proposal was seconded. ``total`` is the sum of its deposits."""
 
     proposal: U63
     backer: AccountId
@@ -145,8 +148,8 @@ class Backed(Record):
 
 @PALLET.event
 class ProposalEnded(Record):
-    """A proposal waits no more, and its backers have their deposits back: it became ``referendum``, or made room for
-    another one (``launched`` is false)."""
+    """A proposal left the queue and its deposits were refunded. It became ``referendum`` if ``launched``; otherwise
+    another proposal displaced it."""
 
     proposal: U63
     launched: bool
@@ -155,7 +158,7 @@ class ProposalEnded(Record):
 
 @PALLET.event
 class ReferendumBegan(Record):
-    """A vote can be cast until ``end``."""
+    """A referendum started. Voting closes at clock height ``end``."""
 
     referendum: U63
     threshold: str
@@ -165,7 +168,7 @@ class ReferendumBegan(Record):
 
 @PALLET.event
 class Voted(Record):
-    """An account has voted, for itself and for all who trust it with that."""
+    """An account voted, with its own tokens and those delegated to it."""
 
     referendum: U63
     voter: AccountId
@@ -176,7 +179,7 @@ class Voted(Record):
 
 @PALLET.event
 class VoteWithdrawn(Record):
-    """An account has taken its vote back."""
+    """An account removed its vote."""
 
     referendum: U63
     voter: AccountId
@@ -184,7 +187,7 @@ class VoteWithdrawn(Record):
 
 @PALLET.event
 class Delegated(Record):
-    """An account has another one vote for it."""
+    """An account delegated its voting power."""
 
     voter: AccountId
     delegate: AccountId
@@ -194,7 +197,7 @@ class Delegated(Record):
 
 @PALLET.event
 class DelegationEnded(Record):
-    """An account votes for itself again; its tokens are free at clock height ``until``."""
+    """An account ended its delegation. Its tokens unlock at clock height ``until``."""
 
     voter: AccountId
     delegate: AccountId
@@ -203,7 +206,7 @@ class DelegationEnded(Record):
 
 @PALLET.event
 class ReferendumEnded(Record):
-    """The vote is over. What was ``carried`` takes effect at clock height ``effective``."""
+    """Voting closed. If ``carried``, the decision is enacted at clock height ``effective``."""
 
     referendum: U63
     carried: bool
@@ -212,14 +215,14 @@ class ReferendumEnded(Record):
 
 @PALLET.event
 class ReferendumEnacted(Record):
-    """The result has taken effect."""
+    """A referendum's decision was enacted."""
 
     referendum: U63
 
 
 @PALLET.event
 class EnactmentFailed(Record):
-    """The result was not possible any more: the error of ``pallet`` says why. Nothing has changed."""
+    """A passed referendum could not be enacted, and nothing changed. ``pallet`` and ``code`` name the error."""
 
     referendum: U63
     pallet: str
@@ -228,7 +231,7 @@ class EnactmentFailed(Record):
 
 @PALLET.event
 class ReferendumCancelled(Record):
-    """Another vote has ended this one without a result."""
+    """A referendum was cancelled by another referendum."""
 
     referendum: U63
 
@@ -238,54 +241,55 @@ class ReferendumCancelled(Record):
 
 @PALLET.error
 class UnknownProposal(DispatchError):
-    """No proposal of that number waits to be put to the vote."""
+    """The proposal does not exist or has left the queue."""
 
 
 @PALLET.error
 class DepositTooSmall(DispatchError):
-    """The deposit is below the least, or as many proposals wait with at least as much behind them."""
+    """The deposit is below the minimum, or too small to enter the full proposal queue."""
 
 
 @PALLET.error
 class TooManyBackers(DispatchError):
-    """As many deposits as the chain allows are behind the proposal."""
+    """The proposal has reached the maximum number of deposits."""
 
 
 @PALLET.error
 class UnknownReferendum(DispatchError):
-    """There is no referendum of that number, or it is over."""
+    """The referendum does not exist or has ended."""
 
 
 @PALLET.error
 class TooManyReferenda(DispatchError):
-    """As many votes as the chain allows are being held."""
+    """The maximum number of referenda is running."""
 
 
 @PALLET.error
 class BadVote(DispatchError):
-    """No tokens, or a conviction that there is not."""
+    """The amount is zero, or the conviction is out of range."""
 
 
 @PALLET.error
 class NoVote(DispatchError):
-    """This account has no vote there to take back, or no delegate."""
+    """The account has no such vote or delegation to remove."""
 
 
 @PALLET.error
 class Delegating(DispatchError):
-    """Another account votes for this one: end that first."""
+    """The account is delegating. End the delegation first."""
 
 
 @PALLET.error
 class HasVotes(DispatchError):
-    """Votes of this account count in running referenda: take them back before another account votes for it."""
+    """The account has votes in running referenda. Remove them before delegating."""
 
 
 @PALLET.error
 class BadDelegate(DispatchError):
-    """An account cannot vote for itself as a delegate, nor can one that has others vote for it."""
+    """An account cannot delegate to itself, or to an account that is delegating."""
 
 
 @PALLET.error
 class BadRules(DispatchError):
-    """The version is not the next one, the block is too far away, or the only author of the chain lacks the rules."""
+    """The runtime upgrade cannot be scheduled: the version is not the next one, the block is too far ahead, or the
+    chain has one author."""

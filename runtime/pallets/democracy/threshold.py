@@ -1,4 +1,4 @@
-"""When a vote is carried, in integers: convictions, and a majority that is the larger the fewer vote.
+"""Vote thresholds in integer arithmetic: conviction multipliers and adaptive quorum biasing.
 
 Amounts are kept apart by conviction, so that they add up exactly and never exceed all money that there is. Only here
 are they multiplied, in tenths of a vote. With A and N the votes for and against, T the tokens that voted and E all
@@ -16,8 +16,7 @@ from solvent.runtime.codec import U63, Bounds
 from solvent.runtime.parameters import PARTS
 
 APPROVE, MAJORITY, OBJECT = "approve", "majority", "object"
-"""What carries a vote: a majority that is large while few vote; more for than against; or anything but a majority
-against that is large while few vote."""
+"""Thresholds: Substrate's ``SuperMajorityApprove``, ``SimpleMajority`` and ``SuperMajorityAgainst``."""
 
 TENTHS = (1, 10, 20, 30, 40, 50, 60)
 """Votes of a token by conviction, in tenths."""
@@ -56,7 +55,7 @@ def is_carried(threshold: str, ayes: Sequence[int], nays: Sequence[int], elector
 
 
 def needed_share(threshold: str, turnout: int, electorate: int) -> int:
-    """The share of votes for it that carries a vote at that turnout, in parts, for people: the rule is `is_carried`."""
+    """Return the share of ayes needed at a turnout, in parts per 10^9. For display only: `is_carried` decides."""
     if threshold == MAJORITY or not turnout:
         return {MAJORITY: PARTS // 2, APPROVE: PARTS, OBJECT: 0}[threshold]
     voting, all_ = isqrt(turnout * PARTS * PARTS), isqrt(electorate * PARTS * PARTS)

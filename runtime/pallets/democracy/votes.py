@@ -1,4 +1,4 @@
-"""Votes and their tokens: cast, taken back, delegated, and free again."""
+"""Casting, removing and delegating votes, and unlocking their tokens."""
 
 from __future__ import annotations
 
@@ -34,17 +34,17 @@ from solvent.runtime.state import State
 
 
 def voter_of(state: State, who: bytes) -> Voter:
-    """What an account does with its votes."""
+    """Return an account's votes and delegation."""
     return VOTERS.get(state, who) or NOBODY
 
 
 def cast(ctx: Context, who: bytes, vote: Cast) -> None:
-    """Vote, or vote otherwise than before. Those who trust the account vote with it."""
+    """Cast or replace a vote. It includes the tokens delegated to the account."""
     require_running(ctx, vote.referendum)
     _require_vote(vote.amount, vote.conviction)
     voter = settle(ctx, who)
     if voter.delegate:
-        raise Delegating(f"{to_ss58(voter.delegate)} votes for this account; end the delegation first")
+        raise Delegating(f"this account delegates to {to_ss58(voter.delegate)}; end the delegation first")
     before = next((other for other in voter.votes if other.referendum == vote.referendum), None)
     if before is not None:
         _count(ctx.state, voter, before, -1)
@@ -68,21 +68,23 @@ def delegate(ctx: Context, who: bytes, to: bytes, amount: int, conviction: int) 
     _require_vote(amount, conviction)
     voter = settle(ctx, who)
     if voter.delegate:
-        raise Delegating(f"{to_ss58(voter.delegate)} votes for this account already; end the delegation first")
+        raise Delegating(f"this account already delegates to {to_ss58(voter.delegate)}; end the delegation first")
     if voter.votes:
-        raise HasVotes(f"votes in {len(voter.votes)} running referenda; take them back first")
+        raise HasVotes(f"this account has votes in {len(voter.votes)} running referenda; withdraw them first")
     if to == who or voter_of(ctx.state, to).delegate:
-        raise BadDelegate("that account has another one vote for it" if to != who else "the delegate is this account")
+        raise BadDelegate(
+            "that account delegates its own votes" if to != who else "an account cannot delegate to itself"
+        )
     governance.set_lock(ctx, who, DELEGATION, amount)
     put_voter(ctx.state, who, replace(voter, delegate=to, conviction=conviction, amount=amount))
     _trust(ctx.state, to, stakes_of(amount, conviction))
 
 
 def end_delegation(ctx: Context, who: bytes) -> tuple[bytes, int]:
-    """Vote for oneself again; returns the delegate, and when the tokens are free: a conviction is served from here."""
+    """End a delegation and start its conviction lock. Return the delegate and the clock height of the unlock."""
     voter = settle(ctx, who)
     if not voter.delegate:
-        raise NoVote("no other account votes for this one")
+        raise NoVote("this account has no delegate")
     until = ctx.clock + PERIODS[voter.conviction] * governance.figures(ctx.state).enactment_blocks
     _trust(ctx.state, voter.delegate, stakes_of(voter.amount, voter.conviction), -1)
     put_voter(ctx.state, who, replace(voter, delegate=b"", conviction=0, amount=0))
@@ -93,7 +95,7 @@ def end_delegation(ctx: Context, who: bytes) -> tuple[bytes, int]:
 
 
 def settle(ctx: Context, who: bytes) -> Voter:
-    """Forget the account's votes in referenda that are over; what won with conviction stays locked for its time."""
+    """Remove an account's votes in finished referenda. Winning votes with conviction keep their lock."""
     voter, left = voter_of(ctx.state, who), []
     for vote in voter.votes:
         found = REFERENDA.get(ctx.state, vote.referendum)
@@ -126,7 +128,10 @@ def put_voter(state: State, who: bytes, voter: Voter) -> None:
 
 def _require_vote(amount: int, conviction: int) -> None:
     if amount == 0 or conviction >= CONVICTIONS:
-        raise BadVote(f"{amount} units with conviction {conviction}; there are 0 to {CONVICTIONS - 1}")
+        raise BadVote(
+            f"the vote has {amount} units and conviction {conviction}; use a positive amount and a conviction from 0 "
+            f"to {CONVICTIONS - 1}"
+        )
 
 
 def _put_votes(ctx: Context, who: bytes, voter: Voter, votes: tuple[Cast, ...]) -> Voter:
@@ -137,13 +142,13 @@ def _put_votes(ctx: Context, who: bytes, voter: Voter, votes: tuple[Cast, ...]) 
 
 
 def _count(state: State, voter: Voter, vote: Cast, sign: int = 1) -> None:
-    """Add a vote to its side, with those who trust the voter."""
+    """Add a vote to the tally, with the tokens delegated to the voter."""
     stakes = add(stakes_of(vote.amount, vote.conviction), voter.trusted)
     count_stakes(state, vote.referendum, vote.aye, stakes, sign)
 
 
 def _trust(state: State, to: bytes, stakes: Sequence[int], sign: int = 1) -> None:
-    """Let a delegate have more votes, or fewer, also where it has voted already."""
+    """Change the tokens delegated to an account, and update the referenda in which it has voted."""
     voter, running = voter_of(state, to), RUNNING.get(state)
     for vote in voter.votes:
         if vote.referendum in running:
@@ -189,10 +194,10 @@ def check(state: State) -> None:
                 sides[vote.aye] = add(sides[vote.aye], stakes)
     for who, voter in VOTERS.items(state):
         if voter.trusted != trusted.pop(who, NOTHING):
-            raise InvariantBroken(f"{who.hex()} votes with {voter.trusted} of others")
+            raise InvariantBroken(f"the delegated votes of {who.hex()}, {voter.trusted}, do not match its delegations")
     if trusted:
         raise InvariantBroken(f"{len(trusted)} delegates are unknown")
     for number, (nays, ayes) in counted.items():
         found = REFERENDA.get(state, number)
         if found is None or found.status != VOTING or (found.ayes, found.nays) != (ayes, nays):
-            raise InvariantBroken(f"referendum {number} counts other votes than were cast: {found}")
+            raise InvariantBroken(f"the tally of referendum {number} does not match its votes: {found}")

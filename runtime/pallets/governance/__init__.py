@@ -1,8 +1,8 @@
-"""Governance: what votes go by, what they may change, and the tokens that voters lock.
+"""Governance pallet: governance parameters, the bounds on what referenda may change, and voters' locks.
 
-`storage` has the figures and errors; `bounds` is the closed list of parameters that a vote may change; `locks` are
-those on voters' and candidates' tokens. The votes themselves are in `democracy`, the council's in `council`, and what
-the treasury pays in `payments`.
+`storage` has the parameters and errors, `bounds` the parameters that a referendum may change, and `locks` the locks on
+voters' and candidates' tokens. Referenda are in `democracy`, the council in `council`, and treasury spending in
+`payments`.
 """
 
 from solvent.runtime.pallets.governance.bounds import Bound, Change, apply_changes, bounds_for

@@ -1,7 +1,7 @@
-"""What a vote may change, and how far: the closed list of parameters with their bounds.
+"""The parameters that a referendum may change, and their bounds.
 
-Whatever is not here changes only with new rules: what clocks and epochs rest on, what an account needs to exist, and
-what workers compute for themselves. No value in here stops the chain, makes money, or takes what is somebody's.
+All others need a runtime upgrade: those behind clocks and epochs, the existential deposit, and what workers compute
+locally. No value within these bounds halts the chain, mints tokens or takes an account's funds.
 """
 
 from __future__ import annotations
@@ -15,15 +15,15 @@ from solvent.runtime.pallets.governance.storage import NoChange, OutOfBounds, Un
 from solvent.runtime.parameters import PARTS, TOKEN
 
 FEES, MARKET, GOVERNANCE = "fees", "market", "governance"
-AT_ONCE = "for every extrinsic from the block on in which it takes effect"
-LATER_TASKS = "for tasks that are submitted afterwards"
-LATER_VOTES = "for what begins afterwards"
+AT_ONCE = "for every extrinsic from the block of enactment"
+LATER_TASKS = "for tasks submitted after enactment"
+LATER_VOTES = "for whatever starts after enactment"
 FACTOR = 4
-"""A vote may make a time of governance so many times as long or short as the network's first one."""
+"""A referendum may lengthen or shorten a governance period by this factor, relative to its initial value."""
 
 
 class Change(Record):
-    """Another value of a parameter."""
+    """A new value for a parameter."""
 
     name: str
     value: U63
@@ -43,31 +43,31 @@ class Bound(NamedTuple):
 
 
 _BOUNDS = (
-    Bound(FEES, "base", 1_000, TOKEN // 10, "units", AT_ONCE, "what every extrinsic costs"),
-    Bound(FEES, "per_byte", 10, 20_000, "units", AT_ONCE, "what each byte of an extrinsic costs"),
-    Bound(FEES, "weight_price", PARTS // 100, 20 * PARTS, "parts", AT_ONCE, "units for a nanosecond of computing"),
-    Bound(FEES, "target_fullness", PARTS // 10, PARTS * 3 // 4, "parts", AT_ONCE, "fuller blocks raise the price"),
-    Bound(FEES, "adjustment", 1_000, 10_000_000, "parts", AT_ONCE, "how fast the price follows the demand"),
-    Bound(FEES, "minimum_multiplier", PARTS // 100, 10 * PARTS, "parts", AT_ONCE, "the least that demand makes of it"),
-    Bound(FEES, "maximum_multiplier", 100 * PARTS, 10**6 * PARTS, "parts", AT_ONCE, "the most that demand makes of it"),
+    Bound(FEES, "base", 1_000, TOKEN // 10, "units", AT_ONCE, "base fee of an extrinsic"),
+    Bound(FEES, "per_byte", 10, 20_000, "units", AT_ONCE, "fee per byte of an extrinsic"),
+    Bound(FEES, "weight_price", PARTS // 100, 20 * PARTS, "parts", AT_ONCE, "fee per nanosecond of weight"),
+    Bound(FEES, "target_fullness", PARTS // 10, PARTS * 3 // 4, "parts", AT_ONCE, "fuller blocks raise the fees"),
+    Bound(FEES, "adjustment", 1_000, 10_000_000, "parts", AT_ONCE, "how fast the fee multiplier follows demand"),
+    Bound(FEES, "minimum_multiplier", PARTS // 100, 10 * PARTS, "parts", AT_ONCE, "minimum fee multiplier"),
+    Bound(FEES, "maximum_multiplier", 100 * PARTS, 10**6 * PARTS, "parts", AT_ONCE, "maximum fee multiplier"),
     Bound(FEES, "treasury_share", 0, PARTS * 4 // 5, "parts", AT_ONCE, "the treasury's share of all fees"),
-    Bound(MARKET, "listing_fee", TOKEN // 100, 100 * TOKEN, "units", LATER_TASKS, "what a withdrawn task costs"),
-    Bound(MARKET, "treasury_share", 0, PARTS // 5, "parts", LATER_TASKS, "what submitters add for the treasury"),
-    Bound(MARKET, "solver_lock", 2 * PARTS, 10 * PARTS, "parts", LATER_TASKS, "a solver's stake, of all fees"),
-    Bound(MARKET, "verifier_lock", 10 * PARTS, 50 * PARTS, "parts", LATER_TASKS, "a verifier's stake, of its fee"),
-    Bound(GOVERNANCE, "proposal_deposit", TOKEN, 10**5 * TOKEN, "units", LATER_VOTES, "the deposit of a proposal"),
-    Bound(GOVERNANCE, "candidacy_lock", TOKEN, 10**5 * TOKEN, "units", LATER_VOTES, "what a candidate locks"),
-    Bound(GOVERNANCE, "seats", 1, 31, "number", LATER_VOTES, "members of the council, from its next election on"),
-    Bound(GOVERNANCE, "payment_bond", PARTS // 100, PARTS // 5, "parts", LATER_VOTES, "what asking the treasury binds"),
+    Bound(MARKET, "listing_fee", TOKEN // 100, 100 * TOKEN, "units", LATER_TASKS, "fee for a withdrawn task"),
+    Bound(MARKET, "treasury_share", 0, PARTS // 5, "parts", LATER_TASKS, "the treasury's surcharge on task fees"),
+    Bound(MARKET, "solver_lock", 2 * PARTS, 10 * PARTS, "parts", LATER_TASKS, "solver stake, relative to all fees"),
+    Bound(MARKET, "verifier_lock", 10 * PARTS, 50 * PARTS, "parts", LATER_TASKS, "verifier stake, relative to its fee"),
+    Bound(GOVERNANCE, "proposal_deposit", TOKEN, 10**5 * TOKEN, "units", LATER_VOTES, "minimum deposit of a proposal"),
+    Bound(GOVERNANCE, "candidacy_lock", TOKEN, 10**5 * TOKEN, "units", LATER_VOTES, "deposit of a council candidate"),
+    Bound(GOVERNANCE, "seats", 1, 31, "number", LATER_VOTES, "council seats, from the next election"),
+    Bound(GOVERNANCE, "payment_bond", PARTS // 100, PARTS // 5, "parts", LATER_VOTES, "bond of a treasury request"),
 )  # fmt: skip
 _TIMES = {
-    "launch_blocks": "between two public proposals that are put to the vote",
-    "voting_blocks": "how long a vote lasts",
-    "urgent_blocks": "how long an urgent vote lasts",
-    "enactment_blocks": "from a vote until its result takes effect",
-    "term_blocks": "a council's term",
-    "motion_blocks": "what the council has to decide on a motion",
-    "spend_blocks": "between two days of payment",
+    "launch_blocks": "time between public referenda",
+    "voting_blocks": "voting period",
+    "urgent_blocks": "voting period of an urgent referendum",
+    "enactment_blocks": "enactment delay after a referendum",
+    "term_blocks": "council term",
+    "motion_blocks": "voting period of a council motion",
+    "spend_blocks": "the treasury's spend period",
 }
 
 
@@ -91,15 +91,17 @@ def apply_changes(preset: str, group: str, before: Record, changes: Sequence[Cha
     for change in changes:
         bound = bounds.get(change.name)
         if bound is None:
-            raise UnknownParameter(f"{group}.{change.name:.60}; a vote may change {', '.join(bounds)}")
+            raise UnknownParameter(
+                f"unknown parameter {group}.{change.name:.60}; a referendum may change {', '.join(bounds)}"
+            )
         if not bound.lowest <= change.value <= bound.highest:
             allowed = f"from {bound.lowest} to {bound.highest} {bound.unit}"
-            raise OutOfBounds(f"{group}.{change.name} = {change.value}; a vote may choose {allowed}")
+            raise OutOfBounds(f"{group}.{change.name} = {change.value} is out of bounds; choose a value {allowed}")
     after = replace(before, **{change.name: change.value for change in changes})
     if len({change.name for change in changes}) < len(changes):
         raise NoChange(f"a parameter of {group} is named twice")
     if after == before:
-        raise NoChange(f"the parameters of {group} have these values already")
+        raise NoChange(f"the {group} parameters already have these values")
     for where, lower, upper in PAIRS:
         if where == group and getattr(after, lower) > getattr(after, upper):
             raise OutOfBounds(f"{group}.{lower} would be above {group}.{upper}; change both together")

@@ -1,4 +1,4 @@
-"""Tokens that voters and candidates lock: one lock for each purpose, and they overlap.
+"""Governance locks on voters' and candidates' tokens: one lock per purpose, and they overlap.
 
 An account locks as much as the largest of its locks, as in Substrate, so the same tokens may vote in ten referenda at
 once. Bonds that back no job back the locks first (`balances.PLEDGED`); the rest is held out of its free balance.
@@ -49,7 +49,7 @@ def _join(locks: Iterable[Lock], clock: int) -> tuple[Lock, ...]:
 
 
 def refresh(ctx: Context, who: bytes) -> None:
-    """Free the tokens whose time is over."""
+    """Release an account's expired locks."""
     _put(ctx, who, _standing(ctx, who))
 
 

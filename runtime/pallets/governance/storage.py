@@ -1,4 +1,4 @@
-"""What all of governance shares: its figures, the locks on voters' tokens, and the errors about both."""
+"""Storage and errors of the governance pallet: the governance parameters and each account's locks."""
 
 from __future__ import annotations
 
@@ -35,25 +35,25 @@ LOCKS: Map[bytes, tuple[Lock, ...]] = PALLET.map("locks", AccountId, tuple[Lock,
 
 @PALLET.error
 class UnknownParameter(DispatchError):
-    """No vote may change a parameter of that name."""
+    """The parameter does not exist, or a referendum may not change it."""
 
 
 @PALLET.error
 class OutOfBounds(DispatchError):
-    """A value is below the lowest or above the highest that a vote may choose, or does not go with another one."""
+    """The value is outside the bounds that a referendum may choose, or conflicts with another parameter."""
 
 
 @PALLET.error
 class NoChange(DispatchError):
-    """The proposal names no parameter, names one twice, or gives them all the values that they have."""
+    """The proposal changes nothing, or names a parameter twice."""
 
 
 @PALLET.on_upgrade(2)
 def begin(state: State) -> None:
-    """Give the network the figures that its kind begins with."""
+    """Store the initial governance parameters of the network's preset."""
     FIGURES.put(state, first_figures(system.parameters(state).preset))
 
 
 def figures(state: State) -> GovernanceParameters:
-    """What votes that begin now go by."""
+    """Return the current governance parameters."""
     return FIGURES.get(state)

@@ -1,7 +1,7 @@
-"""Groups: whom people trust with data that not everybody may read, and who can read which task.
+"""Groups pallet: named allowlists of accounts, and the readers of private tasks.
 
-`storage` declares records, storage, events and errors; `members` is how people come to be on a group's list; `readers`
-says who can read a task, and what follows from that for the pallets that draw workers and hear challenges.
+`storage` declares records, storage, events and errors. `members` has the membership calls. `readers` decides who can
+read a private task, and so who may be drawn for it or challenge it.
 """
 
 from solvent.runtime.pallets.groups.members import Admit, Ask, Create, Disband, Remove

@@ -1,6 +1,6 @@
-"""How people come to be on a group's list, and leave it.
+"""Group membership calls: create, ask, admit, remove and disband.
 
-An owner may add whom it likes, asked or not: to belong to a group obliges nobody to anything.
+An owner may add any account without its consent, because membership carries no obligations.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from solvent.runtime.weights import CALLS
 
 
 class Create(Record):
-    """Begin a group without members."""
+    """Create an empty group."""
 
     group: str
 
@@ -47,21 +47,21 @@ class Ask(Record):
 
 
 class Admit(Record):
-    """Add an account to a group of one's own."""
+    """Add an account to a group that the caller owns."""
 
     group: str
     account: AccountId
 
 
 class Remove(Record):
-    """Take an account off the list, or turn down its request: another's as the owner, or one's own."""
+    """Remove a member or a join request. The owner may remove any account, and an account may remove itself."""
 
     group: str
     account: AccountId
 
 
 class Disband(Record):
-    """End a group of one's own."""
+    """Delete a group that the caller owns."""
 
     group: str
 
@@ -72,7 +72,7 @@ def group_reason(group: str) -> bytes:
 
 
 def request_reason(group: str) -> bytes:
-    """The reason under which the deposit is held of who asks to join."""
+    """Return the hold reason of a join request's deposit."""
     return b"join:" + group.encode()
 
 
@@ -80,24 +80,26 @@ def require_group(state: State, name: str) -> Group:
     """The group of that name. Raises `UnknownGroup`."""
     found = GROUPS.get(state, name)
     if found is None:
-        raise UnknownGroup(f"no group is called {name!r}")
+        raise UnknownGroup(f"group {name!r} does not exist")
     return found
 
 
 def _require_own(state: State, name: str, who: bytes) -> Group:
     group = require_group(state, name)
     if group.owner != who:
-        raise NotTheOwner(f"group {name!r} is another account's")
+        raise NotTheOwner(f"group {name!r} belongs to another account")
     return group
 
 
 @PALLET.call(weight=CALLS["groups.create"])
 def create(ctx: Context, origin: AccountId, args: Create) -> None:
-    """Begin a group; a deposit is held as long as there is one."""
+    """Create a group. A deposit is held until it is disbanded."""
     if not is_name(args.group):
-        raise BadGroupName(f"{args.group[:40]!r}: 1 to 32 small letters, digits, dots and hyphens are a name")
+        raise BadGroupName(
+            f"invalid group name {args.group[:40]!r}: use 1 to 32 lowercase letters, digits, dots and hyphens"
+        )
     if GROUPS.contains(ctx.state, args.group):
-        raise GroupExists(f"there is a group {args.group!r}; choose another name")
+        raise GroupExists(f"group {args.group!r} already exists; choose another name")
     balances.hold(ctx, origin, group_reason(args.group), DEPOSIT)
     GROUPS.put(ctx.state, args.group, Group(origin, ()))
     ctx.deposit(GroupCreated(args.group, origin))
@@ -105,10 +107,10 @@ def create(ctx: Context, origin: AccountId, args: Create) -> None:
 
 @PALLET.call(weight=CALLS["groups.ask"])
 def ask(ctx: Context, origin: AccountId, args: Ask) -> None:
-    """Ask to join; a deposit is held until the owner has answered, or one asks no more."""
+    """Ask to join a group. A deposit is held until the request is answered or withdrawn."""
     group, request = require_group(ctx.state, args.group), Request(args.group, origin)
     if origin in group.members or REQUESTS.contains(ctx.state, request):
-        raise AlreadyMember(f"this account belongs to group {args.group!r}, or has asked to")
+        raise AlreadyMember(f"this account is already a member of group {args.group!r}, or has asked to join")
     balances.hold(ctx, origin, request_reason(args.group), DEPOSIT)
     REQUESTS.put(ctx.state, request, ctx.clock)
     ctx.deposit(MembershipAsked(args.group, origin))
@@ -116,10 +118,10 @@ def ask(ctx: Context, origin: AccountId, args: Ask) -> None:
 
 @PALLET.call(weight=CALLS["groups.admit"])
 def admit(ctx: Context, origin: AccountId, args: Admit) -> None:
-    """Vouch for an account."""
+    """Add an account to a group. The caller must be the owner."""
     group = _require_own(ctx.state, args.group, origin)
     if args.account in group.members:
-        raise AlreadyMember(f"that account belongs to group {args.group!r}")
+        raise AlreadyMember(f"that account is already a member of group {args.group!r}")
     if len(group.members) >= MAXIMUM_MEMBERS:
         raise GroupFull(f"group {args.group!r} has {len(group.members)} members; remove one first")
     _end_request(ctx, Request(args.group, args.account))
@@ -129,14 +131,15 @@ def admit(ctx: Context, origin: AccountId, args: Admit) -> None:
 
 @PALLET.call(weight=CALLS["groups.remove"])
 def remove(ctx: Context, origin: AccountId, args: Remove) -> None:
-    """Vouch for an account no more. It is drawn for no task of the group any more; what it has begun it may end."""
+    """Remove a member or a join request. The account is no longer drawn for the group's tasks, but may finish
+    its jobs."""
     request = Request(args.group, args.account)
     group = GROUPS.get(ctx.state, args.group)
     if origin != args.account and (group is None or group.owner != origin):
-        raise NotTheOwner(f"group {args.group!r} is not this account's, and neither is that membership")
+        raise NotTheOwner(f"only the owner of group {args.group!r} can remove another account")
     is_member = group is not None and args.account in group.members
     if not is_member and not REQUESTS.contains(ctx.state, request):
-        raise NotMember(f"that account neither belongs to group {args.group!r} nor asks to")
+        raise NotMember(f"that account is not a member of group {args.group!r} and has not asked to join")
     _end_request(ctx, request)
     if group is not None and is_member:
         left = tuple(member for member in group.members if member != args.account)
@@ -146,7 +149,7 @@ def remove(ctx: Context, origin: AccountId, args: Remove) -> None:
 
 @PALLET.call(weight=CALLS["groups.disband"])
 def disband(ctx: Context, origin: AccountId, args: Disband) -> None:
-    """End a group. Who still asks to join it has to take that back, as before."""
+    """Delete a group. Accounts with pending join requests must withdraw them to get their deposits back."""
     _require_own(ctx.state, args.group, origin)
     balances.release(ctx, origin, group_reason(args.group), DEPOSIT)
     GROUPS.delete(ctx.state, args.group)

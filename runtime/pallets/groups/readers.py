@@ -1,7 +1,7 @@
-"""Who can read a task, and what follows from that: who is drawn for it, who may challenge it, who may go on from it.
+"""Readers of private tasks: who may be drawn for one, challenge it or continue it.
 
-The workers of such a task have been chosen, and nobody else can look into what they say. So it neither pays into the
-pot from which jackpots come nor draws from it: else friends could train for one another and find each other's errors.
+A private task's workers are on an allowlist, and nobody else can check their claims. So it neither pays into the
+jackpot pool nor draws from it; otherwise colluding workers could collect jackpots for each other's forced errors.
 """
 
 from __future__ import annotations
@@ -37,8 +37,8 @@ from solvent.runtime.weights import CALLS
 
 
 class ChangeKeys(Record):
-    """Give a task's readers its keys with a new one, and leave some of them out. ``public`` belongs to the new one, as
-    that of the submission to the first."""
+    """Add a new key to a private task, and send all its keys to the remaining readers. ``public`` is the new public
+    key."""
 
     task: Hash
     keys: tuple[SealedKeys, ...]
@@ -55,34 +55,38 @@ def _weigh_change(args: ChangeKeys) -> int:
 
 @PALLET.call(weight=_weigh_change)
 def change_keys(ctx: Context, origin: AccountId, args: ChangeKeys) -> None:
-    """Keep what a task's workers store from now on from some who could read it. Nobody new can be let in: workers
-    rely on who may judge them."""
+    """Rotate a private task's key, so that removed readers cannot read what its workers store from now on.
+
+    Readers cannot be added, because workers rely on knowing who may audit them.
+    """
     found = READERS.get(ctx.state, args.task)
     if found is None or found.submitter != origin:
-        raise NotAReader(f"task {args.task.hex()} is not one that this account has submitted for chosen readers")
+        raise NotAReader(f"task {args.task.hex()} is not a private task of this account")
     others = _check_keys(origin, args.keys)
     known = frozenset(one.account for one in found.keys)
     for who in others:
         if who not in known:
-            raise BadReaders(f"{who.hex()} could not read the task before; submit another one for it")
+            raise BadReaders(f"{who.hex()} is not a reader of the task; submit a new task to add readers")
     if len(found.publics) == MAXIMUM_KEYS:
-        raise BadReaders(f"the task has had {MAXIMUM_KEYS} keys, and can have no more")
+        raise BadReaders(f"the task has reached the limit of {MAXIMUM_KEYS} keys")
     if any(len(one.box) != BOX_BYTES + (len(found.publics) + 1) * KEY_BYTES for one in args.keys):
-        raise KeysOutdated(f"the task has {len(found.publics)} keys by now: every box must hold these, and one more")
+        raise KeysOutdated(
+            f"the task now has {len(found.publics)} keys; every box must hold all of them and one new key"
+        )
     READERS.put(ctx.state, args.task, replace(found, keys=args.keys, publics=(*found.publics, args.public)))
     ctx.deposit(KeysChanged(args.task, len(others)))
 
 
 def enter_readers(ctx: Context, task: bytes, readers: Readers) -> None:
-    """Let only these read a new task. Raises `BadReaders` or `UnknownGroup`."""
+    """Register the readers of a new private task. Raises `BadReaders` or `UnknownGroup`."""
     others = _check_keys(readers.submitter, readers.keys)
     if len(readers.start) > START_BLOBS:
-        raise BadReaders(f"{len(readers.start)} blobs of the state that the task starts from; at most {START_BLOBS}")
+        raise BadReaders(f"the start state has {len(readers.start)} blobs; at most {START_BLOBS} are allowed")
     if readers.group:
         members = frozenset(require_group(ctx.state, readers.group).members)
         for who in others:
             if who not in members:
-                raise BadReaders(f"{who.hex()} does not belong to group {readers.group!r}")
+                raise BadReaders(f"{who.hex()} is not a member of group {readers.group!r}")
     READERS.put(ctx.state, task, readers)
     ctx.deposit(ReadersChosen(task, readers.group, len(others)))
 
@@ -91,20 +95,20 @@ def _check_keys(submitter: bytes, keys: Sequence[SealedKeys]) -> list[bytes]:
     """The readers besides the submitter."""
     others = [one.account for one in keys if one.account != submitter]
     if not 0 < len(others) <= MAXIMUM_MEMBERS or len({one.account for one in keys}) != len(keys):
-        raise BadReaders(f"{len(others)} readers besides the submitter: 1 to {MAXIMUM_MEMBERS}, each of them once")
+        raise BadReaders(f"{len(others)} readers besides the submitter; list 1 to {MAXIMUM_MEMBERS} distinct accounts")
     for one in keys:
         if not BOX_BYTES < len(one.box) <= MAXIMUM_BOX or (len(one.box) - BOX_BYTES) % KEY_BYTES:
-            raise BadReaders(f"a box of {len(one.box)} bytes; {BOX_BYTES} and {KEY_BYTES} for each key make one")
+            raise BadReaders(f"a box has {len(one.box)} bytes; expected {BOX_BYTES} plus {KEY_BYTES} per key")
     return others
 
 
 def is_closed(state: State, task: bytes) -> bool:
-    """Whether only chosen accounts can read a task."""
+    """Return whether a task is private."""
     return READERS.contains(state, task)
 
 
 def _find(ctx: Context, task: bytes) -> Readers | None:
-    """Who can read a task, if not everybody. Going through them is more than the pallets count that ask."""
+    """Return a private task's readers, or None. Consumes the weight of scanning them, which callers do not count."""
     readers = READERS.get(ctx.state, task)
     if readers is not None:
         ctx.consume(weigh_keys(readers.keys))
@@ -125,7 +129,7 @@ def allowlist(ctx: Context, task: bytes) -> list[bytes] | None:
 
 
 def among(ctx: Context, task: bytes, asks: list[Ask]) -> list[Ask]:
-    """Of these workers, those that may be drawn for a task."""
+    """Return the asks of those workers that may be drawn for a task."""
     allowed = allowlist(ctx, task)
     return [ask for ask in asks if allowed is None or ask.account in allowed]
 
@@ -134,13 +138,15 @@ def require_reader(ctx: Context, task: bytes, who: bytes) -> None:
     """Raises `NotAReader` for an account that cannot read a task."""
     readers = _find(ctx, task)
     if readers is not None and who != readers.submitter and all(one.account != who for one in readers.keys):
-        raise NotAReader(f"task {task.hex()} is for {len(readers.keys)} chosen accounts, and this is none of them")
+        raise NotAReader(
+            f"task {task.hex()} is private, and this account is not one of its {len(readers.keys)} readers"
+        )
 
 
 def require_form(state: State, task: bytes, sealed: bool) -> None:
     """Raises `NotForHolders` unless holders are to have the states of a task in this form."""
     if is_closed(state, task) != sealed:
-        right = "may be read by some only: place them sealed" if not sealed else "are for everybody: place them plain"
+        right = "are private: place them encrypted" if not sealed else "are public: place them unencrypted"
         raise NotForHolders(f"the states of task {task.hex()} {right}")
 
 
@@ -149,7 +155,9 @@ def require_key(state: State, task: bytes, public: bytes) -> None:
     of the task's keys will do: a worker that was left out has to answer for its training, and has the older ones."""
     readers = READERS.get(state, task)
     if readers is None or public not in readers.publics:
-        raise NotForHolders(f"no key of task {task.hex()} belongs to {public.hex()}: seal the state by one of them")
+        raise NotForHolders(
+            f"{public.hex()} is not a public key of task {task.hex()}; encrypt the state with one of its keys"
+        )
 
 
 def pot_of(state: State, task: bytes) -> bytes:

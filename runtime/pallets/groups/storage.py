@@ -1,7 +1,6 @@
-"""What the chain keeps of groups, and of tasks that only chosen accounts can read.
+"""Storage, events and errors of the groups pallet.
 
-A *group* is a list of accounts under a name, which its owner keeps. It says whom the owner vouches for, and nothing
-else: there is no money in it but the deposit for the room that it takes.
+A *group* is a list of accounts under a name, which its owner keeps. It holds no funds except a storage deposit.
 
 Samples, checkpoints and the trained weights of a task with *readers* are encrypted with keys that its submitter has
 made. The chain keeps these keys in boxes, one for each reader, which only that account's secret opens.
@@ -48,7 +47,7 @@ class Group(Record):
 
 
 class Request(Record):
-    """Where somebody asks to join which group."""
+    """Storage key of an account's request to join a group."""
 
     group: str
     account: AccountId
@@ -62,10 +61,12 @@ class SealedKeys(Record):
 
 
 class Readers(Record):
-    """Who can read a task: those with ``keys``, its submitter among them. Where they come from a ``group``, only those
-    who still belong to it are drawn. ``start`` has the encrypted blobs of the state that the task starts from, if it
-    has one. ``publics`` has one for each key that the task was given, the latest last: who has that key has the secret
-    by which states are sealed that holders keep (`solvent.runtime.sealed_tensors`)."""
+    """The readers of a private task: the accounts in ``keys``, including its submitter.
+
+    If ``group`` is set, only its current members are drawn. ``start`` lists the encrypted blobs of the start state, if
+    any. ``publics`` has the public key for each of the task's keys, newest last; holders keep states encrypted with the
+    matching secret (`solvent.runtime.sealed_tensors`).
+    """
 
     submitter: AccountId
     group: str
@@ -87,7 +88,7 @@ READERS: Map[bytes, Readers] = PALLET.map("readers", Hash, Readers)
 
 @PALLET.event
 class GroupCreated(Record):
-    """There is a group of that name."""
+    """A group was created."""
 
     group: str
     owner: AccountId
@@ -95,7 +96,7 @@ class GroupCreated(Record):
 
 @PALLET.event
 class MembershipAsked(Record):
-    """Somebody asks to join a group."""
+    """An account asked to join a group."""
 
     group: str
     account: AccountId
@@ -103,7 +104,7 @@ class MembershipAsked(Record):
 
 @PALLET.event
 class Admitted(Record):
-    """The account belongs to the group."""
+    """An account was added to a group."""
 
     group: str
     account: AccountId
@@ -111,7 +112,7 @@ class Admitted(Record):
 
 @PALLET.event
 class Removed(Record):
-    """The account does not belong to the group any more, or does not ask to."""
+    """A member or a join request was removed from a group."""
 
     group: str
     account: AccountId
@@ -119,14 +120,15 @@ class Removed(Record):
 
 @PALLET.event
 class Disbanded(Record):
-    """There is no group of that name any more."""
+    """A group was deleted."""
 
     group: str
 
 
 @PALLET.event
 class ReadersChosen(Record):
-    """Only so many accounts besides its submitter can read this task; they are of a ``group``, if that is named."""
+    """A private task was submitted, with ``readers`` accounts besides its submitter, all from ``group`` if
+    that is set."""
 
     task: Hash
     group: str
@@ -135,7 +137,8 @@ class ReadersChosen(Record):
 
 @PALLET.event
 class KeysChanged(Record):
-    """What the task's workers store from now on, only so many accounts besides its submitter can read."""
+    """A private task's key was rotated. ``readers`` accounts besides its submitter can read what is stored
+    from now on."""
 
     task: Hash
     readers: U63
@@ -146,7 +149,7 @@ class KeysChanged(Record):
 
 @PALLET.error
 class BadGroupName(DispatchError):
-    """A group's name has 1 to 32 small letters of ASCII, digits, dots and hyphens, and does not begin with the last."""
+    """A group name has 1 to 32 lowercase ASCII letters, digits, dots and hyphens, and starts with a letter or digit."""
 
 
 @PALLET.error
@@ -156,45 +159,45 @@ class GroupExists(DispatchError):
 
 @PALLET.error
 class UnknownGroup(DispatchError):
-    """There is no group of this name."""
+    """The group does not exist."""
 
 
 @PALLET.error
 class GroupFull(DispatchError):
-    """The group has as many members as a task can have readers."""
+    """The group has reached the maximum number of members."""
 
 
 @PALLET.error
 class AlreadyMember(DispatchError):
-    """The account belongs to the group, or has asked to."""
+    """The account is already a member of the group, or has asked to join."""
 
 
 @PALLET.error
 class NotMember(DispatchError):
-    """The account neither belongs to the group nor asks to."""
+    """The account is not a member of the group and has not asked to join."""
 
 
 @PALLET.error
 class NotTheOwner(DispatchError):
-    """Only the group's owner may do this."""
+    """Only the group's owner may make this call."""
 
 
 @PALLET.error
 class BadReaders(DispatchError):
-    """The list of readers is empty or too long, names somebody twice or somebody outside the group, or a box has
-    another size than keys take."""
+    """The list of readers is invalid: empty, too long, with a duplicate or a non-member, or with a key box of the wrong
+    size."""
 
 
 @PALLET.error
 class KeysOutdated(DispatchError):
-    """Another change of the task's keys came first: with these boxes, no worker would have all of them."""
+    """The task's keys changed in the meantime. Rotate them again from the current ones."""
 
 
 @PALLET.error
 class NotAReader(DispatchError):
-    """Only those who can read the task may do this."""
+    """Only readers of the private task may make this call."""
 
 
 @PALLET.error
 class NotForHolders(DispatchError):
-    """Holders get a state sealed if not everybody may read it, and else as it is."""
+    """A state must be placed with holders encrypted if the task is private, and unencrypted otherwise."""

@@ -1,12 +1,11 @@
-"""Profiles: before anybody trains a tolerant task, a verifier measures whether that can be judged fairly
-(``docs/tolerance-rules.md``).
+"""Profiles pallet: a verifier measures a tolerant task's rounding noise before training (``docs/tolerance-rules.md``).
 
-The verifier initialises the model and replays the first segment exactly and with noise, which follows from a beacon
-after its acceptance. The chain judges how far apart the ends are. A task that leaves its solvers a margin goes to the
-pool; another one fails before it has cost anybody its work or its stake. What the verifier says is a list of claims,
-each a job like any other, and anybody may dispute one: a verifier that profiles falsely loses its lock.
+The verifier initialises the model and replays the first segment, exactly and with noise seeded by a later beacon. The
+chain checks how far apart the results are. A task that leaves solvers a margin enters the pool; any other fails before
+a solver risks work or stake. A profile is a list of claims, each of which anybody may dispute. A verifier with a false
+profile loses its stake.
 
-`storage` is what is kept, `claims` what a profile says in terms of jobs, `calls` what people do, `flow` the rest.
+`storage` has the records, `claims` turns a profile into jobs, `calls` has the calls, and `flow` the hooks.
 """
 
 from solvent.runtime.pallets.profiles.calls import Accept, Commit, Decline, Reveal, Submit

@@ -1,4 +1,4 @@
-"""What verifiers say about a task's noise, and how people dispute it."""
+"""Calls of the profiles pallet: accept, submit and challenge a noise profile."""
 
 from __future__ import annotations
 
@@ -44,22 +44,24 @@ Roots = tuple[Hash, ...]
 
 
 class Accept(Record):
-    """Take the job: the noise follows from the next beacon."""
+    """Accept a profiling job. Its noise is seeded by the next beacon."""
 
     task: Hash
 
 
 class Decline(Record):
-    """Turn the job down."""
+    """Decline a profiling job."""
 
     task: Hash
 
 
 class Submit(Record):
-    """What a verifier found in the first segment of a task: the roots of the tensors, sorted by name, of the state
-    after the initialisation, of the end of the exact replay and of each noisy one, one more than in an audit; and the
-    figures of their comparison, in which the first noisy end has the place of the solver's, f32 as the program leaves
-    them."""
+    """Submit the noise profile of a task's first segment.
+
+    ``start``, ``replayed`` and ``noisy`` are tensor roots, sorted by name: after initialisation, after the exact
+    replay, and after each noisy replay (one more than in an audit). ``figures`` is the f32 output of their comparison,
+    in which the first noisy replay stands in for the solver.
+    """
 
     task: Hash
     start: Roots
@@ -69,14 +71,14 @@ class Submit(Record):
 
 
 class Commit(Record):
-    """Commit to a challenge of the profile of ``task``: `challenge_of` verifier, claim, a salt and the own account."""
+    """Commit to a challenge of a task's profile. ``commitment`` is the hash that `challenge_of` returns."""
 
     task: Hash
     commitment: Hash
 
 
 class Reveal(Record):
-    """Open the dispute of a profile that commitment ``number`` of this account hides."""
+    """Reveal the caller's commitment ``number``, to dispute claim ``part`` of a profile."""
 
     number: U63
     verifier: AccountId
@@ -90,7 +92,7 @@ def require_profile(state: State, task: bytes, verifier: bytes, status: str) -> 
     if profile is None:
         raise NotTheProfiler(f"{verifier.hex()} was not drawn to profile task {task.hex()}")
     if profile.status != status:
-        raise WrongProfileStatus(f"the profile is {profile.status}; this needs it {status}")
+        raise WrongProfileStatus(f"the profile is {profile.status}; this call needs it to be {status}")
     return profile
 
 
@@ -106,7 +108,7 @@ def _owes(status: str) -> Callable[[State, bytes, Any], bool]:
 
 @PALLET.call(weight=CALLS["profiles.accept"], operational=_owes(DRAWN))
 def accept(ctx: Context, origin: AccountId, args: Accept) -> None:
-    """Promise a profile. Its noise follows from the beacon of this very block, so that nobody knows it yet."""
+    """Accept a profiling job. Its noise is seeded by the beacon after this block, which nobody knows yet."""
     profile = require_profile(ctx.state, args.task, origin, DRAWN)
     accepted = replace(profile, status=ACCEPTED, accepted=ctx.number, deadline=ctx.number)
     put_profile(ctx, ProfileKey(args.task, origin), accepted)
@@ -115,7 +117,7 @@ def accept(ctx: Context, origin: AccountId, args: Accept) -> None:
 
 @PALLET.call(weight=CALLS["profiles.decline"], operational=_owes(DRAWN))
 def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
-    """Turn the job down, for nothing: who cannot get the task's data cannot help it. Another verifier is drawn."""
+    """Decline a profiling job without penalty, since the task's data may be unavailable. Another verifier is drawn."""
     profile = require_profile(ctx.state, args.task, origin, DRAWN)
     put_profile(ctx, ProfileKey(args.task, origin), replace(profile, status=SILENT, deadline=0))
     workers.unlock(ctx, origin, args.task)
@@ -132,19 +134,21 @@ def _submission_weight(args: Submit) -> int:
     weight=_submission_weight, operational=_owes(OPENED), load=lambda state, args: weigh_audit(state, args.task)
 )
 def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
-    """Judge a task's noise by a verifier's figures, and keep what it takes to dispute them."""
+    """Submit a noise profile. The chain decides whether the task is fit, and stores the claims for disputes."""
     profile = require_profile(ctx.state, args.task, origin, OPENED)
     task, programs = tasks.require_task(ctx.state, args.task), tasks.AUDIT_PROGRAMS.get(ctx.state, args.task)
     assert programs is not None
     program, distance = (tasks.checked_program(ctx, one) for one in (task.spec.program, programs.distance))
     tensors, replays = len(program.state), count_replays(program, distance)
     if len(args.noisy) != replays + 1 or any(len(one) != tensors for one in (args.start, args.replayed, *args.noisy)):
-        raise BadProfile(f"a profile has {3 + replays} states of {tensors} tensors each")
+        raise BadProfile(f"a profile needs {3 + replays} states of {tensors} tensors each")
     if len(args.figures) != distance.state[0][2].bytes:
-        raise BadProfile(f"{len(args.figures)} bytes of figures; the comparison leaves {distance.state[0][2].bytes}")
+        raise BadProfile(f"figures has {len(args.figures)} bytes; expected {distance.state[0][2].bytes}")
     start = tasks.state_root_of(program, args.start)
     if not task.spec.init_program and start != task.spec.start:
-        raise BadProfile(f"state {start.hex()}; the task starts from {task.spec.start.hex()}")
+        raise BadProfile(
+            f"the profile starts from state {start.hex()}, but the task starts from {task.spec.start.hex()}"
+        )
     worst = judge_noise(args.figures, tensors, replays, task.spec.tau_max)
     states = (args.start, args.noisy[0], args.replayed, *args.noisy[1:])
     found = Finding(
@@ -173,13 +177,15 @@ def may_commit(state: State, origin: bytes, args: Commit) -> bool:
 
 @PALLET.call(weight=CALLS["disputes.commit"], operational=may_commit)
 def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
-    """Commit to a challenge of what the latest profile says: hold the bond that the longest replay takes."""
+    """Commit to a challenge of a task's latest profile. This holds a bond that covers the longest replay."""
     task, verifier = tasks.require_task(ctx.state, args.task), LATEST.get(ctx.state, args.task)
     if verifier is None or verifier == origin:
-        raise NotTheProfiler("nobody profiles this task" if verifier is None else "this account made the profile")
+        raise NotTheProfiler(
+            "this task has no profiler" if verifier is None else "an account cannot challenge its own profile"
+        )
     profile = require_profile(ctx.state, args.task, verifier, REPORTED)
     if profile.heard or ctx.clock >= profile.deadline:
-        raise WrongTime(f"people could commit until {profile.deadline}, it is {ctx.clock}")
+        raise WrongTime(f"the challenge window closed at {profile.deadline}; the clock is at {ctx.clock}")
     replaying = task.price * max(tasks.replayed_gas(task.spec, task.estimate, (one,)) for one in (0, SEGMENT))
     where = (args.task, disputes.BEFORE_ANY, origin, args.commitment)
     disputes.hold_commitment(ctx, *where, replaying, profile.deadline)
@@ -188,13 +194,16 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
 
 @PALLET.call(weight=CALLS["profiles.reveal"], operational=disputes.may_reveal, load=weigh_hidden)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
-    """Dispute a claim of a profile, once nobody can commit to a challenge of it any more."""
+    """Reveal a challenge of a profile after its challenge window has closed, and open the dispute."""
     found = disputes.require_commitment(ctx, args.number, origin)
     hidden = challenge_of(found.task, args.verifier, args.part, args.salt, origin)
     disputes.end_commitment(ctx, args.number, found, hidden)
     profile = require_profile(ctx.state, found.task, args.verifier, REPORTED)
     if not is_heard(ctx, profile):
-        raise WrongTime(f"people may commit until {profile.deadline}, be it on a fork, it is {ctx.clock}")
+        raise WrongTime(
+            f"too early to reveal: the challenge window ends at {profile.deadline}, and that must be final; the clock "
+            f"is at {ctx.clock}"
+        )
     key = ProfileKey(found.task, args.verifier)
     task, programs = tasks.require_task(ctx.state, found.task), tasks.AUDIT_PROGRAMS.get(ctx.state, found.task)
     finding = FINDINGS.get(ctx.state, key)
@@ -202,7 +211,7 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     assert finding is not None
     claims = claims_of(task.spec, programs, profile.beacon, args.verifier, finding)
     if args.part >= len(claims):
-        raise UnknownClaim(f"claim {args.part} of {len(claims)}")
+        raise UnknownClaim(f"claim {args.part} is out of range: the profile has {len(claims)}")
     segment = min(tasks.first_segment(task.spec) + args.part, SEGMENT)
     where = (found.task, disputes.PROFILE, segment, claims[args.part], origin, args.verifier)
     number = disputes.start(ctx, *where, part=args.part)

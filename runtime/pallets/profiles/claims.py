@@ -1,4 +1,4 @@
-"""What a profile claims: a few jobs and where they end, so that the dispute game can decide about each of them.
+"""The claims of a profile: jobs and their end states, each of which the dispute game can decide.
 
 The first is the initialisation, unless the task starts from a proven state; the next is the exact replay of the first
 segment. Then come the *perturbed* replays, whose noise follows from the chain's randomness and the verifier, one more

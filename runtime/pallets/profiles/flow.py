@@ -1,7 +1,7 @@
-"""How profiles move: verifiers are drawn, awaited, replaced and paid, and the task goes on or ends.
+"""Lifecycle of a profile: draw, replace and pay the verifier, then pool or fail the task.
 
-A task is in the hands of one verifier at a time. The disputes about its profile are all over before it goes to the
-pool, so that none of them ever meets one about a proof.
+A task has one profiling verifier at a time. All disputes about its profile end before it enters the pool, so they never
+overlap with disputes about a proof.
 """
 
 from __future__ import annotations
@@ -169,7 +169,7 @@ def _conclude(ctx: Context, key: ProfileKey, task: Task, profile: Profile) -> No
 
 
 def explain_unfit(task: Task, found: Finding) -> str:
-    """Why nobody should train a task as it is, and what its submitter can do about it."""
+    """Return why a task is unfit for tolerant mode, and what its submitter can do. The text is stored on chain."""
     worst, steps = found.worst, tasks.segment_steps(task.spec, 1)
     if worst.distance == MAX_DISTANCE:
         return (
@@ -239,4 +239,4 @@ def check(state: State) -> None:
             raise InvariantBroken(f"profile {key} is {profile.status} without a lock")
         is_disputed = profile.status == REPORTED and disputes.LINES.contains(state, key.task)
         if at_work and not is_disputed and (key, profile.status) not in waiting:
-            raise InvariantBroken(f"nobody looks at profile {key}, which is {profile.status}")
+            raise InvariantBroken(f"profile {key} is {profile.status} and has no scheduled deadline")

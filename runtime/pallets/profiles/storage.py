@@ -1,4 +1,4 @@
-"""What the chain keeps about profiles of tolerant tasks: records, storage, events and errors of the pallet."""
+"""Records, storage, events and errors of the profiles pallet."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ PALLET = Pallet("profiles")
 
 
 class ProfileStatus(StrEnum):
-    """Where the profile of a task is: `Profile` says what each means."""
+    """Status of a profile. `Profile` explains each."""
 
     DRAWN = "drawn"
     ACCEPTED = "accepted"
@@ -27,21 +27,21 @@ class ProfileStatus(StrEnum):
 
 
 DRAWN, ACCEPTED, OPENED, REPORTED, STOOD, REFUTED, SILENT = map(str, ProfileStatus)
-"""The same as plain strings, which is what records hold."""
+"""The statuses as plain strings, which is what records hold."""
 
 AT_WORK = (DRAWN, ACCEPTED, OPENED, REPORTED)
 """The verifier's bond is locked in these, and the task waits for it."""
 
 
 class ProfileKey(Record):
-    """Whose profile of which task. Nobody profiles a task twice."""
+    """Storage key of a profile. A verifier profiles a task at most once."""
 
     task: Hash
     verifier: AccountId
 
 
 class Profile(Record):
-    """Where the profile of a task is.
+    """The status and deadlines of one verifier's profile of a task.
 
     ``drawn``: the verifier must accept; ``accepted``, in block ``accepted``: the ``beacon`` that its noise follows from
     is awaited; ``opened``: a report is due; ``reported``: people may commit to challenges of what it found
@@ -59,7 +59,7 @@ class Profile(Record):
 
 
 class Finding(Record):
-    """What a verifier says of a task, as far as disputes need it, and what the chain made of it.
+    """A profile's claims, as far as disputes need them, and the chain's judgement.
 
     ``start`` is the root of the state after the initialisation, ``replayed`` that of the end of the first segment's
     exact replay, ``noisy`` those of the perturbed ones. ``compared`` is the root of all states that the comparison
@@ -95,8 +95,8 @@ APPOINTMENTS: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "appointments",
 
 @PALLET.event
 class ProfilerDrawn(Record):
-    """A verifier was drawn of ``candidates`` to measure the task's noise; ``lock`` of its bond is locked, and it must
-    accept by ``deadline``."""
+    """A verifier was drawn from ``candidates`` to profile the task's noise. ``lock`` units of its bond are locked, and
+    it must accept by ``deadline``."""
 
     task: Hash
     verifier: AccountId
@@ -107,7 +107,7 @@ class ProfilerDrawn(Record):
 
 @PALLET.event
 class ProfileAccepted(Record):
-    """The verifier will measure; its noise follows from the next beacon."""
+    """The verifier accepted the profiling job. Its noise is seeded by the next beacon."""
 
     task: Hash
     verifier: AccountId
@@ -115,7 +115,7 @@ class ProfileAccepted(Record):
 
 @PALLET.event
 class ProfileOpened(Record):
-    """The beacon is there: the verifier owes its report by ``deadline``."""
+    """The beacon is final. The verifier must submit the profile by ``deadline``."""
 
     task: Hash
     verifier: AccountId
@@ -125,11 +125,11 @@ class ProfileOpened(Record):
 
 @PALLET.event
 class TaskProfiled(Record):
-    """A verifier has measured how far apart rounding drives replays of the first segment: the task is ``fit`` or not.
+    """A verifier measured the rounding noise of the first segment. ``fit`` is whether tolerant mode suits the task.
 
-    ``distance`` and ``threshold`` are those of the ``tensor`` that comes closest to what the task tolerates, in parts
-    of the way that the state moved; without a name, of the whole state. It stands unless somebody refutes it who has
-    committed to that before clock height ``until``.
+    ``distance`` and ``threshold`` are relative errors, in parts per 10^9 of the segment's update, for the ``tensor``
+    closest to its limit; an empty name means the whole state. Challenges must be committed before clock height
+    ``until``.
     """
 
     task: Hash
@@ -143,7 +143,7 @@ class TaskProfiled(Record):
 
 @PALLET.event
 class ProfileStood(Record):
-    """Nobody refuted the profile: its verifier received ``fee``, and the task goes to the pool if it is ``fit``."""
+    """The profile was not refuted. Its verifier was paid ``fee``, and the task enters the pool if it is ``fit``."""
 
     task: Hash
     verifier: AccountId
@@ -153,8 +153,8 @@ class ProfileStood(Record):
 
 @PALLET.event
 class ProfileContested(Record):
-    """Somebody disputes claim ``part`` of a profile: the initialisation, if the task has one, the exact replay, the
-    noisy ones, the comparison."""
+    """Claim ``part`` of a profile is disputed. The claims are the initialisation (if any), the exact replay, the noisy
+    replays and the comparison."""
 
     task: Hash
     verifier: AccountId
@@ -165,8 +165,8 @@ class ProfileContested(Record):
 
 @PALLET.event
 class ProfileRefuted(Record):
-    """A claim of the profile was false, or not defended: the verifier lost its lock of ``slashed`` units, of which each
-    of the ``winners`` received ``share``."""
+    """A claim of the profile was false or undefended. The verifier lost ``slashed`` units, and each of the ``winners``
+    received ``share``."""
 
     task: Hash
     verifier: AccountId
@@ -177,7 +177,7 @@ class ProfileRefuted(Record):
 
 @PALLET.event
 class ProfilerReplaced(Record):
-    """A verifier lost ``penalty`` and the job; ``reason`` says why. Another one is drawn."""
+    """A profiling verifier lost the job and ``penalty`` units, for ``reason``. Another verifier is drawn."""
 
     task: Hash
     verifier: AccountId
@@ -195,20 +195,20 @@ class NotTheProfiler(DispatchError):
 
 @PALLET.error
 class WrongProfileStatus(DispatchError):
-    """The profile is at another point of its life."""
+    """The profile's status does not allow this call."""
 
 
 @PALLET.error
 class BadProfile(DispatchError):
-    """The report does not have one root for each tensor and state, or other figures than the comparison leaves."""
+    """The profile has the wrong number of tensor roots, the wrong start state, or comparison output of the
+    wrong size."""
 
 
 @PALLET.error
 class UnknownClaim(DispatchError):
-    """A profile claims the initialisation, if the task has one, the exact replay, the noisy ones, and the
-    comparison."""
+    """The profile has no claim with this index."""
 
 
 @PALLET.error
 class WrongTime(DispatchError):
-    """Challenges of a profile are committed to before its deadline, and opened after it."""
+    """Challenges of a profile must be committed before its deadline and revealed after it."""

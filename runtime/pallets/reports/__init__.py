@@ -1,13 +1,12 @@
-"""Reports: what verifiers say about the segments of tolerant tasks, and how they answer for it
-(``docs/tolerance-rules.md``).
+"""Reports pallet: verifiers' audits of tolerant tasks, and disputes about them (``docs/tolerance-rules.md``).
 
-In tolerant mode no replay ends in the solver's bits, so that the solver claims nothing about a training segment that
-could be disputed. A verifier does: that the exact replay ends here, perturbed ones there, and that their comparison has
-these figures. The chain judges the figures. A report that passes its segment can be disputed as long as the proof; one
-that does not is an accusation, and if no claim of it is refuted in time, the solver loses its stake.
+In tolerant mode no replay matches the solver bit for bit, so the solver makes no disputable claim about a training
+segment. The verifier does: it claims the end states of the exact and the perturbed replays, and the output of their
+comparison, which the chain judges. A passing report can be disputed as long as the proof. A failing report is an
+accusation: unless one of its claims is refuted in time, the solver loses its stake.
 
-`storage` is what is kept, `claims` what a report says in terms of jobs, `calls` is what people do, `outcome` decides,
-and `forgetting` says how long one can read of it.
+`storage` has the records, `claims` turns a report into jobs, `calls` has the calls, `outcome` decides, and `forgetting`
+prunes.
 """
 
 from solvent.runtime.pallets.reports.calls import Contest, Reveal, Submit

@@ -1,4 +1,4 @@
-"""What verifiers report, and how their reports are disputed."""
+"""Calls of the reports pallet: submit and dispute a verifier's report."""
 
 from __future__ import annotations
 
@@ -37,9 +37,12 @@ Roots = tuple[Hash, ...]
 
 
 class Submit(Record):
-    """What a verifier found in a segment that it drew with ``secret``: the roots of the tensors, sorted by name, of the
-    state that the segment starts from, of the solver's end of it, of the end of the exact replay and of each perturbed
-    one; and the figures of their comparison, f32 as the distance program leaves them."""
+    """Report on a segment that the verifier drew with ``secret``.
+
+    ``start``, ``claimed``, ``replayed`` and ``noisy`` are tensor roots, sorted by name: of the start state, the
+    solver's end state, the exact replay and each perturbed replay. ``figures`` is the f32 output of the distance
+    program.
+    """
 
     task: Hash
     secret: Hash
@@ -61,7 +64,7 @@ class Contest(Record):
 
 
 class Reveal(Record):
-    """Open the dispute of a report that commitment ``number`` of this account hides."""
+    """Reveal the caller's commitment ``number``, to dispute claim ``part`` of a report."""
 
     number: U63
     verifier: AccountId
@@ -89,7 +92,8 @@ def _weigh_named(state: State, args: Submit | Contest) -> int:
 
 @PALLET.call(weight=_submission_weight, operational=owes(OPENED), load=_weigh_named)
 def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
-    """Judge a segment of a tolerant task by a verifier's figures, and keep what it takes to dispute them."""
+    """Report on a segment of a tolerant task. The chain decides whether it passes, and stores the claims for
+    disputes."""
     task, proof, _ = require_reporter(ctx.state, args.task, origin, args.secret, args.segment)
     program = tasks.checked_program(ctx, task.spec.program)
     replays = _require_parts(ctx, program, proof, args)
@@ -129,12 +133,12 @@ def _require_parts(ctx: Context, program: CheckedProgram, proof: Proof, args: Su
     replays = count_replays(program, distance)
     states = (args.start, args.claimed, args.replayed, *args.noisy)
     if len(args.noisy) != replays or any(len(roots) != tensors for roots in states):
-        raise BadReport(f"a report has {3 + replays} states of {tensors} tensors each")
+        raise BadReport(f"a report needs {3 + replays} states of {tensors} tensors each")
     if len(args.figures) != distance.state[0][2].bytes:
-        raise BadReport(f"{len(args.figures)} bytes of figures; the comparison leaves {distance.state[0][2].bytes}")
+        raise BadReport(f"figures has {len(args.figures)} bytes; expected {distance.state[0][2].bytes}")
     for roots, checkpoint in ((args.start, args.segment - 1), (args.claimed, args.segment)):
         if tasks.state_root_of(program, roots) != proof.checkpoints[checkpoint]:
-            raise BadReport(f"the tensors said to be those of checkpoint {checkpoint} are others")
+            raise BadReport(f"the tensor roots do not match checkpoint {checkpoint}")
     return replays
 
 
@@ -149,11 +153,11 @@ def may_contest(state: State, origin: bytes, args: Contest) -> bool:
 
 @PALLET.call(weight=CALLS["reports.contest"], operational=may_contest, load=_weigh_named)
 def contest(ctx: Context, origin: AccountId, args: Contest) -> None:
-    """Defend one's proof: dispute a claim of a report against it."""
+    """Dispute a claim of a report that accuses the caller, who must be the task's solver."""
     found = _require_report(ctx.state, args.task, args.verifier, args.segment)
     tasks.require_solver(found.task, origin)
     if found.report.passed:
-        raise NotAccused(f"the report has passed segment {args.segment}")
+        raise NotAccused(f"the report passed segment {args.segment}")
     _begin(ctx, origin, found, args.part)
 
 
@@ -165,7 +169,7 @@ def weigh_hidden(state: State, args: Any) -> int:
 
 @PALLET.call(weight=CALLS["reports.reveal"], operational=disputes.may_reveal, load=weigh_hidden)
 def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
-    """Dispute a claim of a report that was committed to, in the hearing."""
+    """Reveal a challenge of a report during the hearing, and open the dispute."""
     found = disputes.require_commitment(ctx, args.number, origin)
     hidden = challenge_of(found.task, args.verifier, args.segment, args.part, args.salt, origin)
     disputes.end_commitment(ctx, args.number, found, hidden)
@@ -189,7 +193,7 @@ def _require_report(state: State, name: bytes, verifier: bytes, segment: int) ->
     key = ReportKey(name, board.attempt, verifier, segment)
     report = REPORTS.get(state, key)
     if place is None or report is None or board.audits[place].status in (REPLACED, VOIDED):
-        raise UnknownReport(f"no report of {verifier.hex()} on segment {segment} stands")
+        raise UnknownReport(f"{verifier.hex()} has no current report on segment {segment}")
     return _Standing(task, proof, board.audits[place], key, report)
 
 
@@ -197,12 +201,12 @@ def _begin(ctx: Context, who: bytes, found: _Standing, part: int) -> None:
     """Open the dispute about claim ``part`` of a report, with the verifier as the defender."""
     task, proof, audit, key, report = found
     if not report.passed and ctx.clock >= report.until:
-        raise AccusationOver(f"the accusation could be disputed before {report.until}, it is {ctx.clock}")
+        raise AccusationOver(f"the time to dispute the accusation ended at {report.until}; the clock is at {ctx.clock}")
     programs = tasks.AUDIT_PROGRAMS.get(ctx.state, key.task)
     assert programs is not None
     claims = claims_of(task.spec, programs, proof.checkpoints, audit.beacon, key, report)
     if part >= len(claims):
-        raise UnknownClaim(f"claim {part} of {len(claims)}")
+        raise UnknownClaim(f"claim {part} is out of range: the report has {len(claims)}")
     where = (key.task, disputes.REPORT, key.segment, claims[part], who, key.verifier)
     number = disputes.start(ctx, *where, part=part, is_duty=who == task.solver and not report.contested)
     REPORTS.put(ctx.state, key, replace(report, contested=report.contested + 1))

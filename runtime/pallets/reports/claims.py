@@ -1,4 +1,4 @@
-"""What a report claims: a few jobs and where they end, so that the dispute game can decide about each of them.
+"""The claims of a report: jobs and their end states, each of which the dispute game can decide.
 
 Claim 0 is the exact replay of the segment from the registered checkpoint before it. Claims 1 to M are the *perturbed*
 replays, whose noise follows from the chain's randomness and the verifier. The last one is the *comparison* of all the

@@ -1,4 +1,4 @@
-"""Reports are forgotten a week after they were made, as soon as their proof neither stands nor falls any more."""
+"""Pruning of reports: a week after they were made, once their proof is decided."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from solvent.runtime.sweeps import Sweep
 from solvent.runtime.weights import CALLS
 
 OLD: Sweep[ReportKey, Report] = Sweep(PALLET, REPORTS)
-"""Through the reports of the first version of the rules, which forgot none."""
+"""Sweep over the reports of runtime version 1, which pruned none."""
 
 
 @PALLET.on_initialize

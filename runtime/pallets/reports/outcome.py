@@ -1,4 +1,5 @@
-"""How reports end: an accusation stands and dooms the proof, or a claim is refuted and the verifier will pay for it."""
+"""Outcomes of reports: an accusation stands and refutes the proof, or a claim is refuted and the verifier is
+slashed."""
 
 from __future__ import annotations
 
@@ -36,7 +37,7 @@ def process_accusations(ctx: Context) -> None:
 
 
 def live_board(state: State, key: ReportKey) -> Board | None:
-    """The board that a report belongs to, while its proof stands or falls."""
+    """Return the board that a report belongs to, while its proof is undecided."""
     board = proofs.AUDITS.get(state, key.task)
     return board if board is not None and board.attempt == key.attempt and proofs.is_live(board) else None
 
@@ -101,4 +102,4 @@ def check(state: State) -> None:
             found = REPORTS.get(state, key)
             is_open = found is not None and not found.passed and (found.contested > 0 or key in waiting)
             if not is_open and not LOSSES.contains(state, LossKey(name, board.attempt, audit.verifier)):
-                raise InvariantBroken(f"nobody decides about the accusation {key}")
+                raise InvariantBroken(f"the accusation {key} has neither a deadline nor an open dispute")

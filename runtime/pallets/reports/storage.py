@@ -1,4 +1,4 @@
-"""What the chain keeps about verifiers' reports: records, storage, events and errors of the pallet."""
+"""Records, storage, events and errors of the reports pallet."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ PALLET = Pallet("reports")
 
 
 class ReportKey(Record):
-    """What a verifier says of one segment of the proof of an attempt."""
+    """Storage key of a report: task, attempt, verifier and segment."""
 
     task: Hash
     attempt: U32
@@ -47,18 +47,18 @@ REPORTS: Map[ReportKey, Report] = PALLET.map("reports", ReportKey, Report)
 ACCUSATIONS: DeadlineQueue[ReportKey] = DeadlineQueue(PALLET, "accusations", ReportKey)
 """Reports that did not pass, by the height at which they stand unless they are contested."""
 PAST: DeadlineQueue[ReportKey] = DeadlineQueue(PALLET, "past", ReportKey)
-"""All reports, by the height at which they are forgotten unless their proof still stands or falls."""
+"""All reports, by the height at which they are pruned unless their proof is still undecided."""
 
 # --- events
 
 
 @PALLET.event
 class SegmentReported(Record):
-    """A verifier has replayed a segment exactly and with noise: the solver's end of it ``passed`` or not. ``distance``
-    is how far off it is and ``threshold`` how far it may be, in parts of the way that the state moved: those of the
-    ``tensor`` that comes closest to failing, or fails most; without a name, of the whole state.
+    """A verifier replayed a segment exactly and with noise, and the solver's checkpoint ``passed`` or failed.
 
-    If it did not pass, the report is an accusation that must be disputed before clock height ``until``.
+    ``distance`` and ``threshold`` are relative errors, in parts per 10^9 of the segment's update, for the worst
+    ``tensor``; an empty name means the whole state. A failed report is an accusation, which must be disputed before
+    clock height ``until``.
     """
 
     task: Hash
@@ -73,7 +73,7 @@ class SegmentReported(Record):
 
 @PALLET.event
 class ReportContested(Record):
-    """Somebody disputes claim ``part`` of a report: 0 the exact replay, then the noisy ones, the comparison last."""
+    """Claim ``part`` of a report is disputed: 0 is the exact replay, then come the noisy replays and the comparison."""
 
     task: Hash
     verifier: AccountId
@@ -85,7 +85,8 @@ class ReportContested(Record):
 
 @PALLET.event
 class AccusationStood(Record):
-    """Nobody refuted the report in time: the solver has lost to the verifier, as by silence in a dispute."""
+    """An accusation was not refuted in time. The solver loses to the verifier, as after a missed deadline in
+    a dispute."""
 
     task: Hash
     verifier: AccountId
@@ -98,22 +99,22 @@ class AccusationStood(Record):
 
 @PALLET.error
 class BadReport(DispatchError):
-    """The report does not have one root for each tensor and state, or is about other states than the checkpoints."""
+    """The report has the wrong number of tensor roots or output bytes, or does not match the checkpoints."""
 
 
 @PALLET.error
 class UnknownReport(DispatchError):
-    """The verifier has made no such report on the proof that stands, or was replaced."""
+    """The verifier has no such report on the current proof, or was replaced."""
 
 
 @PALLET.error
 class UnknownClaim(DispatchError):
-    """A report claims the exact replay (0), one end for each perturbed replay, and the comparison."""
+    """The report has no claim with this index."""
 
 
 @PALLET.error
 class NotAccused(DispatchError):
-    """The report has passed the segment: challengers must commit first."""
+    """The report passed the segment, so a challenge of it needs a commitment first."""
 
 
 @PALLET.error

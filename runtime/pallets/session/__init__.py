@@ -1,8 +1,7 @@
-"""Session: whose keys make and finalize blocks, for how long, and the proof of it afterwards.
+"""Session pallet: session keys, the active validator set, and key ownership proofs.
 
-`storage` explains the vocabulary and declares records, storage, events and errors; `calls` is what a validator may do
-with its keys; `members` is what other pallets and nodes read; `rotation` is how one session follows another;
-`readiness` is who could follow newer rules.
+`storage` defines the terms and declares records, storage, events and errors. `calls` manages keys, `members` has the
+queries, `rotation` starts sessions, and `readiness` tracks which validators support the next runtime version.
 """
 
 from solvent.runtime.pallets.session.calls import PurgeKeys, SetKeys, possession_message

@@ -1,4 +1,4 @@
-"""What a validator may do with its session keys."""
+"""Calls of the session pallet: set and purge session keys."""
 
 from __future__ import annotations
 
@@ -30,25 +30,25 @@ from solvent.runtime.weights import CALLS
 
 
 class SetKeys(Record):
-    """Use the session key ``key``; ``possession`` is its signature of `possession_message`."""
+    """Set the session key ``key``. ``possession`` is that key's signature of `possession_message`."""
 
     key: AccountId
     possession: Signature
 
 
 class PurgeKeys(Record):
-    """Forget this account's session keys."""
+    """Remove the caller's session keys."""
 
 
 @PALLET.call(weight=CALLS["session.set_keys"])
 def set_keys(ctx: Context, origin: AccountId, args: SetKeys) -> None:
-    """Announce the key of the node that validates for this account; a key not yet in use is replaced."""
+    """Set the session key of the node that validates for the caller. This replaces a key that is not in use yet."""
     state = ctx.state
     require_sessions(state)
     if not crypto.verify(args.key, args.possession, possession_message(system.GENESIS_HASH.get(state), origin)):
-        raise BadPossession("the proof is no signature of this account's id on this chain by the session key")
+        raise BadPossession("the proof is not the session key's signature of this account and chain")
     if args.key == NO_KEY or KEY_OWNERS.contains(state, args.key):
-        raise KeyTaken(f"the key {args.key.hex()} has been announced before")
+        raise KeyTaken(f"the session key {args.key.hex()} is already registered")
     known = KEYS.get(state, origin)
     effective, old = INDEX.get(state) + KEY_DELAY, NO_KEY
     if known is not None:
@@ -62,12 +62,12 @@ def set_keys(ctx: Context, origin: AccountId, args: SetKeys) -> None:
 
 @PALLET.call(weight=CALLS["session.purge_keys"])
 def purge_keys(ctx: Context, origin: AccountId, args: PurgeKeys) -> None:
-    """Give the session keys up, after the last session that needs them."""
+    """Remove the caller's session keys, once it has left the active and the queued validator set."""
     known = KEYS.get(ctx.state, origin)
     if known is None:
-        raise NoKeys("this account has announced no session key")
+        raise NoKeys("this account has no session key")
     if any(member.account == origin for member in (*MEMBERS.get(ctx.state), *QUEUED.get(ctx.state))):
-        raise StillValidating("this account is in the present or the announced set")
+        raise StillValidating("this account is in the active or the queued validator set")
     KEYS.delete(ctx.state, origin)
     KNOWN_RULES.delete(ctx.state, origin)
     for key in (known.old, known.key):
@@ -76,5 +76,5 @@ def purge_keys(ctx: Context, origin: AccountId, args: PurgeKeys) -> None:
 
 
 def possession_message(genesis_hash: bytes, account: bytes) -> bytes:
-    """What a session key signs to show that its holder agrees to validate for the account on this chain."""
+    """Return the message that a session key signs as its proof of possession for an account on this chain."""
     return hash_tagged(b"solvent:possess", encode((genesis_hash, account)))

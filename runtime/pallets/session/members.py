@@ -1,4 +1,4 @@
-"""Who is a member when, under which key, and how that is proved: what other pallets and nodes read."""
+"""Queries of the session pallet: validator sets, their keys, and key ownership proofs."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ from solvent.runtime.trees import Tree, hash_tagged, verify_path
 def require_sessions(state: State) -> None:
     """Raises `NoSessions` where one author makes every block."""
     if system.has_one_author(state):
-        raise NoSessions("one author makes every block of this network")
+        raise NoSessions("this chain has one block author and no validators")
 
 
 def epoch_of(state: State, slot: int) -> int:
@@ -45,7 +45,7 @@ def current(state: State) -> Session:
     """The session of the last block."""
     session = SESSIONS.get(state, INDEX.get(state))
     if session is None:
-        raise NoSessions("one author makes every block of this network")
+        raise NoSessions("this chain has one block author and no validators")
     return session
 
 
@@ -138,10 +138,12 @@ def validate_ownership(state: State, proof: KeyOwnership) -> Session:
     """The punishable session that a proof leads to. Raises `UnknownSession` or `FalseOwnership`."""
     session = SESSIONS.get(state, proof.session)
     if session is None or not is_punishable(state, session):
-        raise UnknownSession(f"session {proof.session}; {OLDEST.get(state)} to {INDEX.get(state)} can be punished")
+        raise UnknownSession(
+            f"session {proof.session} is outside the slashable range {OLDEST.get(state)} to {INDEX.get(state)}"
+        )
     if not verify_path(session.root, session.count, proof.position, leaf_of(proof.member), proof.path):
         raise FalseOwnership(
-            f"session {proof.session} had another member number {proof.position}, or the path is wrong"
+            f"the Merkle path does not prove this validator at position {proof.position} of session {proof.session}"
         )
     return session
 

@@ -1,8 +1,8 @@
-"""Which validators have a release that knows the next rules, and when a decided upgrade happens.
+"""Readiness for runtime upgrades: which validators support the next version, and when a scheduled upgrade happens.
 
-A chain that changes to rules that a third of its stake lacks stops being final. So each author notes the newest rules
-that its release has, whenever that has changed, and a decided upgrade waits for two thirds of the stake. Where one
-author makes every block it decides alone: it notes the rules in the first block that they make.
+If a third of the stake lacks the new runtime, finality stalls. So each author notes the newest runtime version that it
+supports whenever that changes, and an upgrade waits for two thirds of the stake. A chain's only author decides alone:
+it notes the version in that version's first block.
 """
 
 from __future__ import annotations
@@ -17,26 +17,26 @@ from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
 SINCE = 2
-"""The first version of the rules that has this."""
+"""The first runtime version with readiness notes."""
 
 
 class NoteRules(Record):
-    """The newest version of the rules that the author's release has; where it is the only one, those of this block."""
+    """The newest runtime version that the author's release supports. With one author, the version of this block."""
 
     version: U32
 
 
 @PALLET.inherent(weight=CALLS["session.note_rules"])
 def note_rules(ctx: Context, args: NoteRules) -> None:
-    """Remember which rules this block's author could follow."""
+    """Record the newest runtime version that this block's author supports."""
     version = system.RUNTIME_VERSION.get(ctx.state)
     if system.has_one_author(ctx.state) and args.version != version:
-        raise OtherRules(f"the only author notes version {args.version} in a block of version {version}")
+        raise OtherRules(f"the only author notes runtime version {args.version} in a block of version {version}")
     KNOWN_RULES.put(ctx.state, ctx.author, args.version)
 
 
 def build_note(ctx: Context, newest: int) -> bytes | None:
-    """The inherent by which this block's author says that its release has rules up to ``newest``, if that is news."""
+    """Return the inherent that notes support for runtime version ``newest``, or None if that is already on chain."""
     version = system.RUNTIME_VERSION.get(ctx.state)
     noted = version if system.has_one_author(ctx.state) else newest
     if version < SINCE or KNOWN_RULES.get(ctx.state, ctx.author) == noted:
@@ -45,7 +45,7 @@ def build_note(ctx: Context, newest: int) -> bytes | None:
 
 
 def read_note(block: Block) -> int:
-    """The rules that a block's author notes in it, 0 where it notes none. What is malformed is for others to refuse."""
+    """Return the runtime version that a block's author notes, or 0. Malformed blocks are rejected elsewhere."""
     for raw in block.body:
         try:
             item = decode_extrinsic(raw)
@@ -59,7 +59,7 @@ def read_note(block: Block) -> int:
 
 
 def newest_rules(state: State, member: Member) -> int:
-    """The newest rules that a validator has noted that its release has. All have those in force."""
+    """Return the newest runtime version that a validator supports: at least the current one."""
     return max(KNOWN_RULES.get(state, member.account) or 0, system.RUNTIME_VERSION.get(state))
 
 

@@ -1,4 +1,4 @@
-"""How sessions follow one another: the hook, the first session, and the invariants."""
+"""Session rotation: the hook that starts sessions, the genesis session, and the invariants."""
 
 from __future__ import annotations
 
@@ -55,13 +55,13 @@ def begin_block(ctx: Context) -> None:
     if ctx.slot <= SLOT.get(state):
         raise InvalidBlock(f"slot {ctx.slot} does not come after the parent's slot {SLOT.get(state)}")
     if len(ctx.output) != VRF_OUTPUT_BYTES:
-        raise InvalidBlock(f"the digest states a VRF output of {len(ctx.output)} bytes, not {VRF_OUTPUT_BYTES}")
+        raise InvalidBlock(f"the digest has a VRF output of {len(ctx.output)} bytes, not {VRF_OUTPUT_BYTES}")
     SLOT.put(state, ctx.slot)
     if epoch_of(state, ctx.slot) > current(state).epoch:
         _rotate(ctx)
     owner = next((member.account for member in MEMBERS.get(state) if member.key == ctx.author), None)
     if owner is None:
-        raise InvalidBlock(f"{crypto.to_ss58(ctx.author)} is no session key of the present set")
+        raise InvalidBlock(f"{crypto.to_ss58(ctx.author)} is not a session key of the active validator set")
     ctx.author = owner
 
 
@@ -125,13 +125,13 @@ def build(state: State, config: dict[str, Any]) -> None:
 def parse_authority(item: Any) -> Member:
     """An authority of the genesis file. Raises `ValueError` or `KeyFormatError`."""
     if not isinstance(item, dict) or sorted(item) != ["account", "session_key", "stake"]:
-        raise ValueError("an authority is an object with exactly the fields account, session_key and stake")
+        raise ValueError("an authority must be an object with exactly the fields account, session_key and stake")
     stake = item["stake"]
     if not isinstance(stake, str) or not stake.isdecimal() or not 0 < int(stake) < 2**63:
-        raise ValueError(f"{item['account']} has the stake {stake!r}, which is no decimal string of units")
+        raise ValueError(f"the stake of {item['account']} must be a positive decimal string of units, not {stake!r}")
     member = Member(from_ss58(item["account"]), from_ss58(item["session_key"]), int(stake))
     if member.key == NO_KEY:
-        raise ValueError(f"the session key of {item['account']} is nobody's")
+        raise ValueError(f"the session key of {item['account']} is all zeros; generate a real key")
     return member
 
 

@@ -1,4 +1,4 @@
-"""Session: whose keys make and finalize blocks, for how long, and the proof of it afterwards.
+"""Records, storage, events and errors of the session pallet.
 
 A *session* is the time from the first block of an *epoch* (a fixed number of slots) to the first block of the next one
 that has any. Epochs without blocks are skipped: the set that was announced for the next session then holds for the
@@ -27,7 +27,7 @@ KEY_DELAY = 3
 NO_KEY = bytes(32)
 VRF_OUTPUT_BYTES = 64
 PRUNED_AT_ONCE = 64
-"""Sessions that one boundary forgets at most."""
+"""Most sessions pruned at one session boundary."""
 
 
 class Keys(Record):
@@ -94,14 +94,14 @@ CHANGED = PALLET.value("changed", U63, 0)
 KEYS: Map[bytes, Keys] = PALLET.map("keys", AccountId, Keys)
 KEY_OWNERS: Map[bytes, bytes] = PALLET.map("key_owners", AccountId, AccountId)
 KNOWN_RULES: Map[bytes, int] = PALLET.map("known_rules", AccountId, U32)
-"""Validator -> the newest rules that its release has, as it noted last in a block of its own (`readiness`)."""
+"""Validator -> the newest runtime version that it supports, as last noted in one of its blocks (`readiness`)."""
 
 # --- events
 
 
 @PALLET.event
 class SessionStarted(Record):
-    """The first block of a session; ``set_id`` is the set that follows from it."""
+    """A new session started, with authority set ``set_id``."""
 
     index: U63
     epoch: U63
@@ -112,7 +112,7 @@ class SessionStarted(Record):
 
 @PALLET.event
 class KeysSet(Record):
-    """A validator will use another session key from session ``effective`` on."""
+    """A validator set a session key, which is used from session ``effective``."""
 
     account: AccountId
     key: AccountId
@@ -121,14 +121,14 @@ class KeysSet(Record):
 
 @PALLET.event
 class KeysPurged(Record):
-    """A validator's session keys were forgotten."""
+    """A validator's session keys were removed."""
 
     account: AccountId
 
 
 @PALLET.event
 class Disabled(Record):
-    """A validator is left out of the coming sessions until it is elected again."""
+    """A validator was disabled for the coming sessions, until it is elected again."""
 
     account: AccountId
 
@@ -138,17 +138,18 @@ class Disabled(Record):
 
 @PALLET.error
 class NoSessions(DispatchError):
-    """One author makes every block of this network: there is nothing to validate."""
+    """This chain has one block author, so it has no sessions or validators."""
 
 
 @PALLET.error
 class BadPossession(DispatchError):
-    """The proof is no signature of this account by the session key: rotate the keys on the node that holds them."""
+    """The proof of possession does not match this account and session key. Rotate the keys on the node that
+    holds them."""
 
 
 @PALLET.error
 class KeyTaken(DispatchError):
-    """The session key is, or was until now, some validator's: generate another."""
+    """The session key is already registered. Generate another."""
 
 
 @PALLET.error
@@ -158,19 +159,19 @@ class NoKeys(DispatchError):
 
 @PALLET.error
 class StillValidating(DispatchError):
-    """The account is in the present or the announced set: chill and wait for the next era."""
+    """The account is in the active or the queued validator set. Chill, and wait for the next era."""
 
 
 @PALLET.error
 class UnknownSession(DispatchError):
-    """The session lies in the future, or too far in the past to punish anything in it."""
+    """The session is in the future, or too old for its offences to be slashed."""
 
 
 @PALLET.error
 class FalseOwnership(DispatchError):
-    """The path does not lead from this member to the session's root."""
+    """The key ownership proof does not match the session's Merkle root."""
 
 
 @PALLET.error
 class OtherRules(DispatchError):
-    """The only author of a chain notes other rules than those that make the block. Such a block is invalid."""
+    """The chain's only author noted another runtime version than that of its block. The block is invalid."""

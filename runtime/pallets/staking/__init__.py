@@ -1,8 +1,7 @@
-"""Staking: whose money stands behind the blocks, the election of validators by it, and what a slash takes.
+"""Staking pallet: validator stakes, elections, slashing and rewards.
 
-`storage` explains the rules and declares records, storage, events and errors; `calls` is what an account may do with
-its stake; `stakes` are the functions with which stakes elect and are slashed; `elections` runs them once an era;
-`rewards` pays validators for their blocks.
+`storage` explains the rules and declares records, storage, events and errors. `calls` has the calls, `stakes` ranks and
+slashes stakes, `elections` runs once per era, and `rewards` pays validators for their blocks.
 """
 
 from solvent.runtime.pallets.staking.calls import Bond, BondMore, Chill, Unbond, Validate, Withdraw

@@ -1,4 +1,4 @@
-"""What an account may do with its stake: bond, unbond, withdraw, and stand for election."""
+"""Calls of the staking pallet: bond, unbond, withdraw, validate and chill."""
 
 from __future__ import annotations
 
@@ -38,66 +38,70 @@ from solvent.runtime.weights import CALLS
 
 
 class Bond(Record):
-    """Stake ``amount`` for the first time."""
+    """Bond ``amount`` units as a first stake."""
 
     amount: U63
 
 
 class BondMore(Record):
-    """Add ``amount`` to the stake. It counts from the next election on."""
+    """Add ``amount`` units to the stake (Substrate's ``bond_extra``). They count from the next election."""
 
     amount: U63
 
 
 class Unbond(Record):
-    """Take ``amount`` out of the stake, down to the minimum or to nothing."""
+    """Start unbonding ``amount`` units. What remains must be at least the minimum stake, or zero."""
 
     amount: U63
 
 
 class Withdraw(Record):
-    """Free what was unbonded long enough ago."""
+    """Withdraw stake whose unbonding period has ended (Substrate's ``withdraw_unbonded``)."""
 
 
 class Validate(Record):
-    """Stand for election."""
+    """Become a validator candidate."""
 
 
 class Chill(Record):
-    """Stand for election no more; a set in office is served to its end."""
+    """Stop being a validator candidate. An active validator serves until the set changes."""
 
 
 @PALLET.call(weight=CALLS["staking.bond"])
 def bond(ctx: Context, origin: AccountId, args: Bond) -> None:
-    """Put up a stake."""
+    """Bond a first stake."""
     session.require_sessions(ctx.state)
     known = LEDGERS.get(ctx.state, origin)
     if known is not None:
-        raise AlreadyBonded(f"this account has a stake of {known.stake} units and {len(known.chunks)} withdrawals")
+        raise AlreadyBonded(
+            f"this account already has a stake of {known.stake} units and {len(known.chunks)} unbonding chunks"
+        )
     add_stake(ctx, origin, Ledger(0, (), 0), args.amount)
 
 
 @PALLET.call(weight=CALLS["staking.bond_more"])
 def bond_more(ctx: Context, origin: AccountId, args: BondMore) -> None:
-    """Raise the stake."""
+    """Add to the caller's stake."""
     add_stake(ctx, origin, require_ledger(ctx.state, origin), args.amount)
 
 
 @PALLET.call(weight=CALLS["staking.unbond"])
 def unbond(ctx: Context, origin: AccountId, args: Unbond) -> None:
-    """Lower the stake. Without any left, the account stands for election no more."""
+    """Start unbonding stake. Unbonding all of it also chills the account."""
     state, ledger = ctx.state, require_ledger(ctx.state, origin)
     if not 0 < args.amount <= ledger.stake:
-        raise NothingToUnbond(f"{args.amount} units of a stake of {ledger.stake}")
+        raise NothingToUnbond(f"cannot unbond {args.amount} units from a stake of {ledger.stake} units")
     left, minimum = ledger.stake - args.amount, parameters(state).minimum_stake
     if 0 < left < minimum:
-        raise StakeTooSmall(f"{left} units would be left; at least {minimum} are needed, or none")
+        raise StakeTooSmall(f"{left} units would be left; leave at least {minimum} units, or unbond everything")
     release = session.current(state).era + parameters(state).unbonding_eras
     chunks, amount = ledger.chunks, args.amount
     if chunks and chunks[-1].release == release:
         chunks, amount = chunks[:-1], amount + chunks[-1].amount
     if len(chunks) >= MAXIMUM_CHUNKS:
-        raise TooManyChunks(f"{len(chunks)} withdrawals are waiting, the first until era {chunks[0].release}")
+        raise TooManyChunks(
+            f"{len(chunks)} chunks are unbonding; the first can be withdrawn in era {chunks[0].release}"
+        )
     LEDGERS.put(state, origin, replace(ledger, stake=left, chunks=(*chunks, Chunk(amount, release))))
     if left == 0:
         stop_validating(ctx, origin)
@@ -106,13 +110,13 @@ def unbond(ctx: Context, origin: AccountId, args: Unbond) -> None:
 
 @PALLET.call(weight=CALLS["staking.withdraw"])
 def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
-    """Free unbonded stake; an account without any other is forgotten with the last of it."""
+    """Withdraw stake whose unbonding period has ended. An empty ledger is removed."""
     ledger = require_ledger(ctx.state, origin)
     era = session.current(ctx.state).era
     ready = sum(chunk.amount for chunk in ledger.chunks if chunk.release <= era)
     left = tuple(chunk for chunk in ledger.chunks if chunk.release > era)
     if len(left) == len(ledger.chunks) and (left or ledger.stake):
-        raise NothingToWithdraw(f"{len(left)} withdrawals are waiting in era {era}")
+        raise NothingToWithdraw(f"{len(left)} chunks are still unbonding in era {era}")
     balances.release(ctx, origin, REASON, ready)
     if left or ledger.stake:
         LEDGERS.put(ctx.state, origin, replace(ledger, chunks=left))
@@ -123,19 +127,21 @@ def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
 
 @PALLET.call(weight=CALLS["staking.validate"])
 def validate(ctx: Context, origin: AccountId, args: Validate) -> None:
-    """Stand for election. Where the list is full, the smallest stake on it gives way to a larger one."""
+    """Become a validator candidate. If the list is full, this replaces a candidate with a smaller stake."""
     state, ledger = ctx.state, require_ledger(ctx.state, origin)
     candidates, limits = CANDIDATES.get(state), parameters(state)
     if origin in candidates:
-        raise AlreadyValidating("this account stands for election already")
+        raise AlreadyValidating("this account is already a validator candidate")
     if ledger.stake < limits.minimum_stake:
-        raise StakeTooSmall(f"a stake of {ledger.stake} units; at least {limits.minimum_stake} are needed")
+        raise StakeTooSmall(f"the stake is {ledger.stake} units; the minimum is {limits.minimum_stake} units")
     if not session.KEYS.contains(state, origin):
-        raise session.NoKeys("this account has announced no session key: set one first")
+        raise session.NoKeys("this account has no session key; set one first")
     if len(candidates) >= limits.maximum_candidates:
         smallest = elect(candidate_stakes(state), len(candidates))[-1]
         if stake_of(state, smallest) >= ledger.stake:
-            raise StakesTooLarge(f"{len(candidates)} accounts stand with at least {stake_of(state, smallest)} units")
+            raise StakesTooLarge(
+                f"all {len(candidates)} candidate slots are taken; bond more than {stake_of(state, smallest)} units"
+            )
         stop_validating(ctx, smallest)
     CANDIDATES.put(state, (*CANDIDATES.get(state), origin))
     ctx.deposit(Validating(origin, ledger.stake))
@@ -143,7 +149,7 @@ def validate(ctx: Context, origin: AccountId, args: Validate) -> None:
 
 @PALLET.call(weight=CALLS["staking.chill"])
 def chill(ctx: Context, origin: AccountId, args: Chill) -> None:
-    """Stand for election no more."""
+    """Stop being a validator candidate."""
     if origin not in CANDIDATES.get(ctx.state):
-        raise NotValidating("this account does not stand for election")
+        raise NotValidating("this account is not a validator candidate")
     stop_validating(ctx, origin)

@@ -1,4 +1,4 @@
-"""The election of an era's validators, the first stakes, and the invariants."""
+"""Validator elections, the genesis stakes, and the staking invariants."""
 
 from __future__ import annotations
 
@@ -43,12 +43,16 @@ def build(state: State, config: dict[str, Any]) -> None:
     ctx = Context(state, 0, 0, bytes(32), bytes(32))
     limits, members = parameters(state), session.MEMBERS.get(state)
     if limits.unbonding_eras < 2 or min(limits.epoch_slots, limits.era_sessions, limits.maximum_validators) < 1:
-        raise ValueError("stake is unbonded for at least two eras, and eras, epochs and sets are not empty")
+        raise ValueError(
+            "unbonding_eras must be at least 2, and epoch_slots, era_sessions and maximum_validators at least 1"
+        )
     if len(members) > limits.maximum_candidates:
-        raise ValueError(f"{len(members)} authorities, where {limits.maximum_candidates} may stand for election")
+        raise ValueError(f"there are {len(members)} authorities, but maximum_candidates is {limits.maximum_candidates}")
     for member in members:
         if member.weight < limits.minimum_stake or balances.spendable(state, member.account) < member.weight:
-            raise ValueError(f"an authority stakes {member.weight} units: below the minimum, or more than it has")
+            raise ValueError(
+                f"an authority stakes {member.weight} units, which is below minimum_stake or above its balance"
+            )
         balances.hold(ctx, member.account, REASON, member.weight)
         LEDGERS.put(state, member.account, Ledger(member.weight, (), 0))
     CANDIDATES.put(state, tuple(member.account for member in members))
@@ -69,4 +73,4 @@ def check(state: State) -> None:
         raise InvariantBroken("an account stands for election twice, or without a stake")
     for (account, reason), _ in balances.HOLDS.items(state):
         if reason == REASON and not LEDGERS.contains(state, account):
-            raise InvariantBroken("stake is held that no ledger knows")
+            raise InvariantBroken("stake is held for an account without a ledger")

@@ -1,4 +1,4 @@
-"""Stakes at work: elections by them, and what a slash takes."""
+"""Staking helpers: rank candidates by stake, add stake, and slash."""
 
 from __future__ import annotations
 
@@ -79,7 +79,7 @@ def slash(ctx: Context, account: bytes, amount: int, reporter: bytes) -> tuple[i
 def add_stake(ctx: Context, account: bytes, ledger: Ledger, amount: int) -> None:
     stake, minimum = ledger.stake + amount, parameters(ctx.state).minimum_stake
     if stake < minimum:
-        raise StakeTooSmall(f"the stake would be {stake} units; at least {minimum} are needed")
+        raise StakeTooSmall(f"the stake would be {stake} units; the minimum is {minimum} units")
     balances.hold(ctx, account, REASON, amount)
     LEDGERS.put(ctx.state, account, replace(ledger, stake=stake))
     ctx.deposit(Bonded(account, amount, stake))

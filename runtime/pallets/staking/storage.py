@@ -1,4 +1,4 @@
-"""Staking: whose money stands behind the blocks, the election of validators by it, and what a slash takes.
+"""Records, storage, events and errors of the staking pallet.
 
 An account *bonds* part of its balance as its *stake*. With a session key it may *validate*, that is stand for
 election; `chill` withdraws that. Each era the accounts with the largest own stakes are elected, and the stake they
@@ -7,7 +7,8 @@ ranked by account id. If nobody stands, the set goes on and its era does not end
 
 *Unbonded* stake backs nothing new, but can be slashed until it is withdrawn, eras later: longer than an offence of any
 set that it was part of can be reported (`session.is_punishable`). Eras, not blocks, are counted, and an era ends only
-with its successor in office, so a long stop of the chain or of finality sets no stake free that still has weight.
+with its successor in the active set, so a long stop of the chain or of finality sets no stake free that still has
+weight.
 """
 
 from __future__ import annotations
@@ -62,7 +63,7 @@ class Bonded(Record):
 
 @PALLET.event
 class Unbonded(Record):
-    """Part of a stake will count no more in elections, and can be withdrawn from era ``release`` on."""
+    """Stake started unbonding. It no longer counts in elections, and can be withdrawn from era ``release``."""
 
     account: AccountId
     amount: U63
@@ -72,7 +73,7 @@ class Unbonded(Record):
 
 @PALLET.event
 class Withdrawn(Record):
-    """Unbonded stake is free again."""
+    """Unbonded stake was withdrawn to the free balance."""
 
     account: AccountId
     amount: U63
@@ -80,7 +81,7 @@ class Withdrawn(Record):
 
 @PALLET.event
 class Validating(Record):
-    """An account stands for election."""
+    """An account became a validator candidate."""
 
     account: AccountId
     stake: U63
@@ -88,14 +89,14 @@ class Validating(Record):
 
 @PALLET.event
 class Chilled(Record):
-    """An account stands for election no more."""
+    """An account stopped being a validator candidate."""
 
     account: AccountId
 
 
 @PALLET.event
 class Elected(Record):
-    """The validators of the coming era: how many, and their stakes together."""
+    """The next era's validators were elected. ``validators`` is their number, and ``total`` their stake."""
 
     era: U63
     validators: U63
@@ -116,7 +117,7 @@ class Slashed(Record):
 
 @PALLET.error
 class AlreadyBonded(DispatchError):
-    """The account has a stake: bond more, or wait until the last of it is withdrawn."""
+    """The account is already bonded. Use bond_more, or withdraw all of its stake first."""
 
 
 @PALLET.error
@@ -126,7 +127,7 @@ class NotBonded(DispatchError):
 
 @PALLET.error
 class StakeTooSmall(DispatchError):
-    """The stake would be below the minimum: bond more, or unbond all of it."""
+    """The stake would be below the minimum. Bond more, or unbond all of it."""
 
 
 @PALLET.error
@@ -136,27 +137,27 @@ class NothingToUnbond(DispatchError):
 
 @PALLET.error
 class TooManyChunks(DispatchError):
-    """Too many withdrawals are waiting: withdraw the oldest first."""
+    """Too many chunks are unbonding. Withdraw the oldest first."""
 
 
 @PALLET.error
 class NothingToWithdraw(DispatchError):
-    """No unbonded stake has waited long enough."""
+    """No stake has finished unbonding."""
 
 
 @PALLET.error
 class AlreadyValidating(DispatchError):
-    """The account stands for election already."""
+    """The account is already a validator candidate."""
 
 
 @PALLET.error
 class NotValidating(DispatchError):
-    """The account does not stand for election."""
+    """The account is not a validator candidate."""
 
 
 @PALLET.error
 class StakesTooLarge(DispatchError):
-    """As many accounts as the chain allows stand for election, none with a smaller stake."""
+    """The candidate list is full, and no candidate has a smaller stake."""
 
 
 # --- what every part of staking reads
