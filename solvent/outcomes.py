@@ -24,6 +24,8 @@ ABOUT_MONEY = (
     "NothingToUnbond",
 )
 """Errors in whose messages every number is an amount in units."""
+AMOUNT = r"\b(\d{1,20}(?:,\d{3})*)(?: units(?! of gas)|(?= to \d+ units)|(?= are held)|(?<=\d{7})(?= are needed))"
+"""An amount in any other message: "5 units", or one of the forms in which runtime version 2 leaves out the unit."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,13 +84,19 @@ def _failure(error: dict[str, Any] | None) -> Failure | None:
 
 
 def describe_failure(failure: Failure | None) -> str:
-    """Format a call's error for display. Amounts are exact, since the call may have missed a limit by one unit."""
+    """Return why a call failed: the error's name, its documentation, and the runtime's message with amounts in SOLV.
+
+    The documentation is that of this release. The message comes from the chain's runtime, which may be an older one.
+    Amounts are exact, since the call may have missed a limit by one unit.
+    """
     if failure is None:
         return "no reason given"
-    message = failure.message
-    if failure.code in ABOUT_MONEY:
-        message = re.sub(r"(\d+)( units)?", lambda found: format_amount(int(found[1])), message)
-    return f"{failure.pallet}.{failure.code}: {message}"
+    pallet = registry.BY_NAME.get(failure.pallet)
+    error = pallet.errors.get(failure.code) if pallet else None
+    summary = " ".join(error.__doc__.split("\n\n")[0].replace("`", "").split()) if error and error.__doc__ else ""
+    amount = r"(\d+)(?: units)?" if failure.code in ABOUT_MONEY else AMOUNT
+    details = re.sub(amount, lambda found: format_amount(int(found[1].replace(",", ""))), failure.message)
+    return f"{failure.pallet}.{failure.code}: " + (f"{summary} Details: {details}" if summary else details)
 
 
 def decode_event(event: dict[str, Any]) -> tuple[str, str, Record]:

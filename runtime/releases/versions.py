@@ -106,7 +106,7 @@ def describe_version(version: int) -> str:
 def advise(version: int) -> str:
     """Return what to do about a version that this process does not know."""
     if not system.is_draft(version):
-        return f"install Solvent {release_of(version)} or later"
+        return f"install Solvent {release_of(version)} or a later one"
     if version == draft_version():
         return f"run this build with solvent --draft-runtime, or with {DRAFT_VARIABLE}=1"
     return "use the build that has this draft, or start over with solvent purge-chain"

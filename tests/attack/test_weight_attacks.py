@@ -109,7 +109,7 @@ def test_a_move_about_a_program_fits_only_with_its_check() -> None:
     check, limit = weight_of(training_program()), system.parameters(court.state).block.weight_limit
     ctx = court.start_block()
     ctx.weight = limit - stated - check + 1
-    with pytest.raises(InvalidExtrinsic, match="no room"):
+    with pytest.raises(InvalidExtrinsic, match="block is full"):
         apply_extrinsic(ctx, raw)
     ctx.weight = limit - stated - check
     assert apply_extrinsic(ctx, raw).ok

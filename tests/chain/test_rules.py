@@ -128,7 +128,7 @@ def test_unknown_rules_are_named_with_what_to_do() -> None:
 
 @pytest.mark.parametrize(
     ("upgrades", "complaint"),
-    [({"1": 5}, "'1' is no version"), ({"zwei": 5}, "'zwei' is no version"), ({"2": "5"}, "upgrades.2: is the height")],
+    [({"1": 5}, "upgrades: '1'"), ({"zwei": 5}, "upgrades: 'zwei'"), ({"2": "5"}, "upgrades.2: .*'5'")],
 )
 def test_a_genesis_file_with_impossible_upgrades_is_refused(upgrades: dict[str, object], complaint: str) -> None:
     with pytest.raises(GenesisError, match=complaint):

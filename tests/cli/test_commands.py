@@ -77,7 +77,7 @@ def test_what_is_missing_is_said_in_tokens_also_where_no_node_tries_calls_out(
         done = CliRunner().invoke(tx.command, [*arguments, "--url", url])
         return f"{done.output}{done.exception}"
 
-    assert "0.000000001 SOLV do not open" in send("transfer", "--from", "//Alice", "--to", "//Nobody", "0.000000001")
+    assert "0.000000001 SOLV is too little" in send("transfer", "--from", "//Alice", "--to", "//Nobody", "0.000000001")
     empty = send("remark", "--from", "//Nobody", "hello")
     assert "has 0 SOLV, too little for fees: send it 0.05 SOLV" in empty
     assert empty.endswith(f" 1 --url {url})")

@@ -74,7 +74,7 @@ def test_the_council_its_runners_up_and_the_treasurys_money_are_drawn(assembly: 
 def test_a_referendum_has_a_page_that_shows_its_way_and_what_it_takes(assembly: Assembly, window: Browser) -> None:
     window.open("governance")
     window.one("td a[href='#/referendum/0']").click()
-    window.wait_for("enacted", "Took effect", "What every extrinsic costs", "The fewer vote")
+    window.wait_for("enacted", "Took effect", "Base fee of an extrinsic", "The fewer vote")
     assert [one.get_attribute("class") for one in window.all(".station")] == ["station done"] * 3
     assert window.one("#nav a[aria-current]").text == "Governance"
     window.open("referendum/9")

@@ -76,7 +76,7 @@ def test_a_reader_sends_tokens_votes_and_bonds(client: Client, window: Browser) 
     confirm(window, "send-transfer")
     assert free(client, BOB) == before + 1_250_000_000
     fill(window, "send-bond", role="validator", amount="5000")
-    said(window, "#send-bond .said", "one author makes every block")
+    said(window, "#send-bond .said", "one block author")
     fill(window, "send-bond", role="solver", amount="500")
     confirm(window, "send-bond")
     assert client.read(workers.WORKERS, (ALICE, "solver")).bond == 5500 * 10**9

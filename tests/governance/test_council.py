@@ -245,5 +245,5 @@ def test_the_genesis_file_may_name_the_first_council() -> None:
     assert council.TERM_END.get(state) == governance.figures(state).term_blocks
     with pytest.raises(GenesisError, match=r"council\[0\]"):
         parse_genesis(json.dumps({**config, "council": ["nobody"]}))
-    with pytest.raises(GenesisError, match=r"council\[1\]: \w+ has a seat already"):
+    with pytest.raises(GenesisError, match=r"council\[1\]: \w+ is listed twice"):
         parse_genesis(json.dumps({**config, "council": config["council"][:1] * 2}))

@@ -146,7 +146,7 @@ def test_a_founder_fills_in_a_template(tmp_path: Path) -> None:
     genesis["authorities"] = [{"account": alice, "session_key": key, "stake": str(10**13)}]
     path.write_text(json.dumps(genesis))
     poor = solvent("build-spec", "--chain", str(path))
-    assert (poor.returncode, "more than it has" in poor.stderr) == (1, True), poor.stderr
+    assert (poor.returncode, "above its balance" in poor.stderr) == (1, True), poor.stderr
     genesis["balances"] = {alice: str(2 * 10**13)}
     path.write_text(json.dumps(genesis))
     assert solvent("build-spec", "--chain", str(path)).stderr.startswith("Genesis 0x")

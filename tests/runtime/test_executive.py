@@ -103,9 +103,9 @@ def test_a_share_of_every_block_is_for_operational_calls_whatever_the_tips(probe
     limit = system.parameters(probed.state).block.weight_limit
     ctx = probed.start_block()
     apply_extrinsic(ctx, probed.sign("//Alice", probe.Weigh(limit * 74 // 100), tip=10**12))
-    with pytest.raises(InvalidExtrinsic, match="no room"):
+    with pytest.raises(InvalidExtrinsic, match="block is full"):
         apply_extrinsic(ctx, probed.sign("//Charlie", probe.Weigh(limit // 10), tip=10**13))
-    with pytest.raises(InvalidExtrinsic, match="no room"):
+    with pytest.raises(InvalidExtrinsic, match="block is full"):
         apply_extrinsic(ctx, probed.sign("//Charlie", probe.Move(limit // 10), tip=10**13))
     assert apply_extrinsic(ctx, probed.sign("//Bob", probe.Move(limit // 10))).ok
     probed.finish_block(ctx)

@@ -159,7 +159,7 @@ def test_a_forged_justification_convinces_nobody(node: Node) -> None:
     for change, words in (
         (with_forged_head, "signature"),
         (with_one_voter, "quorum"),
-        (with_another_header, "not of block"),
+        (with_another_header, "not for block"),
     ):
         light = light_of(node)
         node.lie = lying(change)

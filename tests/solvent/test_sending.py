@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -33,7 +34,7 @@ def client(tmp_path: Path) -> Iterator[Client]:
 def test_a_call_that_would_fail_costs_nothing(client: Client) -> None:
     before = client.read(balances.ACCOUNTS, public_key(ALICE))
     outcome = send_and_wait(client, ALICE, "tasks", tasks.Cancel(bytes(32)))
-    assert describe_refusal(outcome) == f"tasks.UnknownTask: task {'00' * 32} (not sent, no fee paid)"
+    assert re.fullmatch(rf"tasks\.UnknownTask: .*{'00' * 32}.* \(not sent, no fee paid\)", describe_refusal(outcome))
     assert client.read(balances.ACCOUNTS, public_key(ALICE)) == before
 
 

@@ -135,11 +135,11 @@ def test_a_block_carries_one_report_and_before_any_extrinsic(network: Network) -
     bob, charlie = (offences.build_inherent(network.headers_report(suri)) for suri in ("//Bob", "//Charlie"))
     ctx = network.start_block()
     apply_extrinsic(ctx, bob)
-    with pytest.raises(InvalidBlock, match="comes twice"):
+    with pytest.raises(InvalidBlock, match="twice"):
         apply_extrinsic(ctx, charlie)
     ctx = network.start_block()
     apply_extrinsic(ctx, network.sign("//Submitter", network.headers_report("//Dave")))
-    with pytest.raises(InvalidBlock, match="too late"):
+    with pytest.raises(InvalidBlock, match="out of order"):
         apply_extrinsic(ctx, charlie)
 
 

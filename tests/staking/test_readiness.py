@@ -92,7 +92,7 @@ def test_an_author_alone_notes_the_rules_of_the_block() -> None:
     chain = TestChain()
     ctx = chain.start_block()
     note = encode(Inherent(Call("session", "note_rules", encode(session.NoteRules(NEXT)))))
-    with pytest.raises(InvalidBlock, match=f"notes version {NEXT} in a block of version {system.RULES_VERSION}"):
+    with pytest.raises(InvalidBlock, match=f"version {NEXT} in a block of version {system.RULES_VERSION}"):
         apply_extrinsic(ctx, note)
     note = session.build_note(ctx, NEXT) or b""
     apply_extrinsic(ctx, note)

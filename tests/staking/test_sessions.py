@@ -116,8 +116,8 @@ def test_the_set_changes_again_only_once_the_last_change_is_final(network: Netwo
     [
         ({"slot": 0}, "after the parent"),
         ({"slot": -1}, "after the parent"),
-        ({"author": account("//Alice")}, "no session key"),
-        ({"author": key_of("//Dave")}, "no session key"),
+        ({"author": account("//Alice")}, "not a session key"),
+        ({"author": key_of("//Dave")}, "not a session key"),
         ({"output": bytes(32)}, "VRF output"),
         ({"output": None}, "VRF output"),
     ],

@@ -121,7 +121,7 @@ def test_nodes_of_other_attributes_or_types_are_distinct() -> None:
 def test_a_check_stops_at_more_distinct_nodes_than_are_paid_for() -> None:
     data = encode(deep(100))
     assert check_encoded(data, 3).distinct_nodes == 3
-    with pytest.raises(ProgramError, match="at least 3 distinct nodes, of which the submission pays for 2"):
+    with pytest.raises(ProgramError, match="3 distinct nodes.* pays for 2"):
         check_encoded(data, 2)
 
 
@@ -131,7 +131,7 @@ def test_a_glance_at_the_bytes_never_finds_fewer_nodes_than_there_are() -> None:
 
 
 STRUCTURE = {
-    "version 2 is not 1": changed(version=2),
+    "program version 2": changed(version=2),
     "input 0 ('batch ', 'bias'): kind is not one of": changed(inputs=(Input("batch ", "bias", "f32", (4,)),)),
     "dtype 'f64' is not one of": changed(inputs=(Input("state", "x", "f64", (4,)),)),
     "name needs 1 to 128": changed(inputs=(Input("state", "", "f32", (4,)),)),
@@ -155,7 +155,7 @@ STRUCTURE = {
     "state 'bias': value 27 does not exist": changed(state=(Named("bias", 27),)),
     "metrics 'loss': value -1 does not exist": changed(metrics=(Named("loss", -1),)),
     "metrics 'a\\n'": changed(metrics=(Named("a\n", 0),)),
-    "leaves neither state nor metrics": changed(state=(), metrics=()),
+    "neither state nor metrics": changed(state=(), metrics=()),
 }  # fmt: skip
 
 
@@ -169,7 +169,7 @@ def test_a_step_follows_only_one_that_leaves_what_it_reads() -> None:
     fewer = check_program(changed(state=BASE.state[1:]))
     for checked, job in ((turned, job_for), (fewer, classifier_job)):
         check_job(checked, job(checked, steps=1))
-        with pytest.raises(ProgramError, match="2 steps of a program that leaves another state than it reads"):
+        with pytest.raises(ProgramError, match="2 steps.* state differs"):
             check_job(checked, job(checked, steps=2))
 
 
@@ -362,10 +362,10 @@ def test_a_job_must_supply_what_its_program_reads() -> None:
         "4 rows of scalars for 5 steps": {"first_step": 1},
         "does not fit a Philox counter": {"first_step": 1 << 32},
         "input 4 ('batch', 'label'): the samples have no such field": data(extra, pixels),
-        "input 4 ('batch', 'label'): a batch of this field is i32[4]": data(label, pixels, batch=4),
-        "input 5 ('batch', 'pixels'): a batch of this field is u8[3]": data(label, Field("pixels", "u8", ())),
-        "input 5 ('batch', 'pixels'): a batch of this field is i32[3, 5]": data(label, Field("pixels", "i32", (5,))),
-        "names of fields or scalars repeat": data(label, pixels, label),
+        "input 4 ('batch', 'label'): expected a batch of type i32[4]": data(label, pixels, batch=4),
+        "input 5 ('batch', 'pixels'): expected a batch of type u8[3]": data(label, Field("pixels", "u8", ())),
+        "input 5 ('batch', 'pixels'): expected a batch of type i32[3, 5]": data(label, Field("pixels", "i32", (5,))),
+        "duplicate field or scalar names": data(label, pixels, label),
         "scalars repeat": {"scalar_names": ("lr", "lr")},
         "the data source is empty": data(label, pixels, samples=0),
     }

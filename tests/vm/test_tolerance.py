@@ -81,8 +81,8 @@ def refuse(message: str, training: CheckedProgram, precision: str = "fp32") -> N
 def test_what_cannot_be_perturbed_is_refused() -> None:
     refuse("precision 'fp8' is not one of fp32, tf32, bf16", TRAINING, "fp8")
     negated = Program(1, (Input("state", "x", "f32", (3,)),), (Node("neg", (), (0,)),), (Named("x", 1),), ())
-    refuse("no product to round", check_program(negated))
-    refuse("noise of its own", check_program(perturb_program(TRAINING, "fp32")))
+    refuse("no matmul", check_program(negated))
+    refuse("noise input", check_program(perturb_program(TRAINING, "fp32")))
 
 
 def keeping(*sources: Input) -> CheckedProgram:
@@ -206,5 +206,5 @@ def test_a_tensor_that_did_not_move_must_be_claimed_so() -> None:
 
 
 def test_a_comparison_of_another_state_is_refused() -> None:
-    with pytest.raises(ProgramError, match="24 bytes of figures for 2 tensors"):
+    with pytest.raises(ProgramError, match="24 bytes.* 2 tensors"):
         judge_figures(bytes(24), 2, 1, TAU)

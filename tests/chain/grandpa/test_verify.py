@@ -93,7 +93,7 @@ def test_every_way_to_bend_a_justification_is_refused(story: Story) -> None:
     wrong_number = vote(0, "precommit", 4, story.chain[2], 4)
     astray = vote(0, "precommit", 4, story.fork, 2)
     bends = {
-        "the set 1": replace(whole, set_id=1),
+        "set 1": replace(whole, set_id=1),
         "not sorted": replace(whole, precommits=votes[::-1]),
         "not sorted by voter": replace(whole, precommits=(votes[0], *votes)),
         "not in the authority set": replace(whole, precommits=(*votes[1:], stranger)),
@@ -101,14 +101,14 @@ def test_every_way_to_bend_a_justification_is_refused(story: Story) -> None:
         "round 5": replace(whole, precommits=(other_round, *votes[1:])),
         "a prevote": replace(whole, precommits=(prevote, *votes[1:])),
         "block number": replace(whole, precommits=(wrong_number, *votes[1:])),
-        "not shown": replace(whole, precommits=(astray, *votes[1:])),
-        "is not shown": replace(whole, ancestry=headers[:1]),
-        "prove nothing": replace(whole, ancestry=(story.blocks.headers[story.chain[0]], *headers)),
+        "descendant": replace(whole, precommits=(astray, *votes[1:])),
+        "proven descendant": replace(whole, ancestry=headers[:1]),
+        "unused headers": replace(whole, ancestry=(story.blocks.headers[story.chain[0]], *headers)),
         "number and hash": replace(whole, ancestry=headers[::-1]),
         "sorted by number": replace(whole, ancestry=(*headers, headers[1])),
-        "not shown to be": replace(whole, target_hash=story.fork),
-        "for the target": replace(whole, target_number=2),
-        "precommits of 4 voters": replace(whole, precommits=votes * 3),
+        "not for the target": replace(whole, target_hash=story.fork),
+        "block number .*, not 2": replace(whole, target_number=2),
+        "for 4 voters": replace(whole, precommits=votes * 3),
         "headers; at most": replace(whole, ancestry=headers * 513),
     }
     for message, bent in bends.items():

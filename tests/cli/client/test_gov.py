@@ -52,7 +52,7 @@ def until(url: str, status: str) -> None:
 @pytest.mark.slow
 def test_a_newcomer_lowers_a_fee_and_has_the_tokens_back(url: str) -> None:
     told = gov(url, "propose", "set", "fees.base=0.00005", *ALICE)
-    assert "fees.base (what every extrinsic costs): 0.0001 SOLV -> 0.00005 SOLV" in told
+    assert "fees.base (base fee of an extrinsic): 0.0001 SOLV -> 0.00005 SOLV" in told
     until(url, "voting")
     assert "100 SOLV for referendum 0: unlocks in" in gov(url, "vote", "0", "yes", "100", "--from", "//Bob")
     assert "would pass" in gov(url, "show", "0")
@@ -109,7 +109,7 @@ def test_a_chain_without_votes_says_why(height: int, words: str, capsys: pytest.
         (("propose", "set", "block.weight_limit=0", *ALICE), "cannot change 'block.weight_limit'"),
         (("propose", "set", "governance.seats=many", *ALICE), "integer, not 'many'"),
         (("propose", "set", "governance.seats=5", "fees.base=0.00002", *ALICE), "not fees and governance"),
-        (("propose", "rules", "9", *ALICE), f"version {draft_version() + 1} is next"),
+        (("propose", "rules", "9", *ALICE), f"next version is {draft_version() + 1}"),
         (("propose", "cancel", "99", *ALICE), "referendum 99 is unknown"),
         (("elect", "//Bob", *ALICE), "solvent gov elect --amount 100"),
         (("show", "99"), "there is no referendum 99"),

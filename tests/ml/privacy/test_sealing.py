@@ -68,6 +68,6 @@ def test_only_readers_open_the_keys_of_a_task() -> None:
         open_keys(readers, seeds[2])
     with pytest.raises(ArtifactError, match="do not match"):
         open_keys(replace(readers, publics=(submitter,)), seeds[0])
-    with pytest.raises(NotForThisKey, match="no public key"):
+    with pytest.raises(NotForThisKey, match="public key"):
         seal_keys(keys, (bytes([2]) + bytes(31),))
     assert stranger not in {one.account for one in readers.keys}

@@ -49,8 +49,7 @@ def hall(tmp_path: Path) -> Townhall:
 def test_a_preview_says_what_changes_from_what_to_what_and_for_whom(hall: Townhall) -> None:
     shown = hall.preview(LOWER_FEE)
     assert shown["summary"] == (
-        "fees.base (what every extrinsic costs): 0.0001 SOLV -> 0.00005 SOLV, for every extrinsic from the block on in "
-        "which it takes effect"
+        "fees.base (base fee of an extrinsic): 0.0001 SOLV -> 0.00005 SOLV, for every extrinsic from the block of enactment"
     )
     assert (shown["changes"][0]["before"], shown["changes"][0]["after"], shown["problem"]) == ("100000", "50000", None)
     pay = Pay(account("//Bob"), (Part(TOKEN, 0), Part(2 * TOKEN, 600)), "a kernel")
@@ -59,7 +58,7 @@ def test_a_preview_says_what_changes_from_what_to_what_and_for_whom(hall: Townha
 
 
 def test_a_preview_says_why_something_is_not_possible(hall: Townhall) -> None:
-    assert "a vote may choose from 1000 to" in hall.preview(SetParameters("fees", (Change("base", 0),)))["problem"]
+    assert "from 1000 to" in hall.preview(SetParameters("fees", (Change("base", 0),)))["problem"]
     assert hall.preview(SetParameters("nothing", (Change("base", 0),)))["problem"].startswith("governance.Unknown")
     assert hall.preview(ScheduleRules(9, 5))["problem"].startswith("democracy.BadRules")
     assert hall.preview(democracy.CancelReferendum(3))["problem"].startswith("democracy.UnknownReferendum")
