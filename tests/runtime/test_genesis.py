@@ -202,7 +202,7 @@ def test_a_raw_file_that_was_changed_is_refused(config: dict[str, Any]) -> None:
         parse_genesis(json.dumps({**raw, "raw": {**raw["raw"], "state": {key: "xyz"}}}))
     with pytest.raises(GenesisError, match=r"raw\.root"):
         parse_genesis(json.dumps({**raw, "raw": {**raw["raw"], "root": value}}))
-    with pytest.raises(GenesisError, match="id: .* chain 'dev'"):
+    with pytest.raises(GenesisError, match=r"id: .* chain 'dev'"):
         build_genesis({**raw, "id": "other"})
 
 

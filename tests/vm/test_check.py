@@ -121,7 +121,7 @@ def test_nodes_of_other_attributes_or_types_are_distinct() -> None:
 def test_a_check_stops_at_more_distinct_nodes_than_are_paid_for() -> None:
     data = encode(deep(100))
     assert check_encoded(data, 3).distinct_nodes == 3
-    with pytest.raises(ProgramError, match="3 distinct nodes.* pays for 2"):
+    with pytest.raises(ProgramError, match=r"3 distinct nodes.* pays for 2"):
         check_encoded(data, 2)
 
 
@@ -169,7 +169,7 @@ def test_a_step_follows_only_one_that_leaves_what_it_reads() -> None:
     fewer = check_program(changed(state=BASE.state[1:]))
     for checked, job in ((turned, job_for), (fewer, classifier_job)):
         check_job(checked, job(checked, steps=1))
-        with pytest.raises(ProgramError, match="2 steps.* state differs"):
+        with pytest.raises(ProgramError, match=r"2 steps.* state differs"):
             check_job(checked, job(checked, steps=2))
 
 
@@ -366,7 +366,7 @@ def test_a_job_must_supply_what_its_program_reads() -> None:
         "input 5 ('batch', 'pixels'): expected a batch of type u8[3]": data(label, Field("pixels", "u8", ())),
         "input 5 ('batch', 'pixels'): expected a batch of type i32[3, 5]": data(label, Field("pixels", "i32", (5,))),
         "duplicate field or scalar names": data(label, pixels, label),
-        "scalars repeat": {"scalar_names": ("lr", "lr")},
+        "scalar names": {"scalar_names": ("lr", "lr")},
         "the data source is empty": data(label, pixels, samples=0),
     }
     for message, change in wrong.items():

@@ -206,5 +206,5 @@ def test_a_tensor_that_did_not_move_must_be_claimed_so() -> None:
 
 
 def test_a_comparison_of_another_state_is_refused() -> None:
-    with pytest.raises(ProgramError, match="24 bytes.* 2 tensors"):
+    with pytest.raises(ProgramError, match=r"24 bytes.* 2 tensors"):
         judge_figures(bytes(24), 2, 1, TAU)

@@ -318,31 +318,31 @@ export interface SubscriptionTypes {
 
 /** Each call that an account can sign: its arguments. */
 export interface CallTypes {
-  /** Bytes of any meaning, at most 64 KiB. */
+  /** Make an on-chain remark of at most 64 KiB. */
   "system.remark": { data: Bytes };
-  /** `amount` units to account `to`; the sender's account may be closed by it. */
+  /** Transfer `amount` units to `to`. This may reap the sender's account. */
   "balances.transfer": { to: AccountId; amount: Integer };
-  /** As `Transfer`, but fails rather than close the sender's account. */
+  /** Transfer `amount` units to `to`, but fail rather than reap the sender's account. */
   "balances.transfer_keep_alive": { to: AccountId; amount: Integer };
-  /** Everything free to account `to`; with `keep_alive` all but the existential deposit. */
+  /** Transfer the whole free balance to `to`. With `keep_alive`, keep the existential deposit. */
   "balances.transfer_all": { to: AccountId; keep_alive: boolean };
-  /** Use the session key `key`; `possession` is its signature of `possession_message`. */
+  /** Set the session key `key`. `possession` is that key's signature of `possession_message`. */
   "session.set_keys": { key: AccountId; possession: Bytes };
-  /** Forget this account's session keys. */
+  /** Remove the caller's session keys. */
   "session.purge_keys": {};
-  /** Stake `amount` for the first time. */
+  /** Bond `amount` units as a first stake. */
   "staking.bond": { amount: Integer };
-  /** Add `amount` to the stake. It counts from the next election on. */
+  /** Add `amount` units to the stake (Substrate's `bond_extra`). They count from the next election. */
   "staking.bond_more": { amount: Integer };
-  /** Take `amount` out of the stake, down to the minimum or to nothing. */
+  /** Start unbonding `amount` units. What remains must be at least the minimum stake, or zero. */
   "staking.unbond": { amount: Integer };
-  /** Free what was unbonded long enough ago. */
+  /** Withdraw stake whose unbonding period has ended (Substrate's `withdraw_unbonded`). */
   "staking.withdraw": {};
-  /** Stand for election. */
+  /** Become a validator candidate. */
   "staking.validate": {};
-  /** Stand for election no more; a set in office is served to its end. */
+  /** Stop being a validator candidate. An active validator serves until the set changes. */
   "staking.chill": {};
-  /** An equivocation, and the proof of whose key signed it. */
+  /** Report an equivocation, with a key ownership proof for the offender. */
   "offences.report_equivocation": { evidence: { tag: "HeaderEquivocation"; first: { parent: Bytes; number: Integer; state_root: Bytes; extrinsics_root: Bytes; digest: Array<{ tag: "Slot"; slot: Integer; author: AccountId } | { tag: "BeaconOutput"; output: Bytes; proof: Bytes } | { tag: "NextAuthorities"; set_id: Integer; authorities: Array<{ key: AccountId; weight: Integer }> } | { tag: "Seal"; signature: Bytes }> }; second: { parent: Bytes; number: Integer; state_root: Bytes; extrinsics_root: Bytes; digest: Array<{ tag: "Slot"; slot: Integer; author: AccountId } | { tag: "BeaconOutput"; output: Bytes; proof: Bytes } | { tag: "NextAuthorities"; set_id: Integer; authorities: Array<{ key: AccountId; weight: Integer }> } | { tag: "Seal"; signature: Bytes }> } } | { tag: "VoteEquivocation"; first: { vote: { stage: "prevote" | "precommit"; set_id: Integer; round: Integer; target_hash: Bytes; target_number: Integer }; voter: AccountId; signature: Bytes }; second: { vote: { stage: "prevote" | "precommit"; set_id: Integer; round: Integer; target_hash: Bytes; target_number: Integer }; voter: AccountId; signature: Bytes } }; ownership: { session: Integer; position: Integer; member: { account: AccountId; key: AccountId; weight: Integer }; path: Array<Bytes> } };
   /** Offer to keep blobs for others, or add to the bond; the account's node should run with `--holder`. */
   "blobs.register_holder": { bond: Integer };
@@ -372,20 +372,17 @@ export interface CallTypes {
   "workers.unbond": { role: string; amount: Integer };
   /** Free everything that was unbonded long enough ago. */
   "workers.withdraw": { role: string };
-  /** Begin a group without members. */
+  /** Create an empty group. */
   "groups.create": { group: string };
   /** Ask to join a group. */
   "groups.ask": { group: string };
-  /** Add an account to a group of one's own. */
+  /** Add an account to a group that the caller owns. */
   "groups.admit": { group: string; account: AccountId };
-  /** Take an account off the list, or turn down its request: another's as the owner, or one's own. */
+  /** Remove a member or a join request. The owner may remove any account, and an account may remove itself. */
   "groups.remove": { group: string; account: AccountId };
-  /** End a group of one's own. */
+  /** Delete a group that the caller owns. */
   "groups.disband": { group: string };
-  /**
-   * Give a task's readers its keys with a new one, and leave some of them out. `public` belongs to the new one, as
-   * that of the submission to the first.
-   */
+  /** Add a new key to a private task, and send all its keys to the remaining readers. `public` is the new public key. */
   "groups.change_keys": { task: Bytes; keys: Array<{ account: AccountId; box: Bytes }>; public: Bytes };
   /** What a task is to be called. */
   "tasks.name": { task: Bytes; name: string };
@@ -480,35 +477,26 @@ export interface CallTypes {
    * which the tensor's root names.
    */
   "disputes.reject_state": { task: Bytes; segment: Integer; item: Integer; part: Integer; parts: Array<{ data: Bytes; path: Array<Bytes>; proof: Bytes }> };
-  /**
-   * What a verifier found in a segment that it drew with `secret`: the roots of the tensors, sorted by name, of the
-   * state that the segment starts from, of the solver's end of it, of the end of the exact replay and of each
-   * perturbed one; and the figures of their comparison, f32 as the distance program leaves them.
-   */
+  /** Report on a segment that the verifier drew with `secret`. */
   "reports.submit": { task: Bytes; secret: Bytes; segment: Integer; start: Array<Bytes>; claimed: Array<Bytes>; replayed: Array<Bytes>; noisy: Array<Array<Bytes>>; figures: Bytes };
   /** Dispute claim `part` of a report that accuses this account. */
   "reports.contest": { task: Bytes; verifier: AccountId; segment: Integer; part: Integer };
-  /** Open the dispute of a report that commitment `number` of this account hides. */
+  /** Reveal the caller's commitment `number`, to dispute claim `part` of a report. */
   "reports.reveal": { number: Integer; verifier: AccountId; segment: Integer; part: Integer; salt: Bytes };
   /**
-   * Open the dispute of a segment's magnitude that commitment `number` of this account hides. `start` and `end` are
-   * the roots of the tensors, sorted by name, of the states that the segment starts from and ends in.
+   * Reveal the caller's commitment `number`, to dispute a segment's magnitude. `start` and `end` are the tensor roots,
+   * sorted by name, of the segment's start and end states.
    */
   "magnitudes.reveal": { number: Integer; segment: Integer; salt: Bytes; start: Array<Bytes>; end: Array<Bytes> };
-  /** Take the job: the noise follows from the next beacon. */
+  /** Accept a profiling job. Its noise is seeded by the next beacon. */
   "profiles.accept": { task: Bytes };
-  /** Turn the job down. */
+  /** Decline a profiling job. */
   "profiles.decline": { task: Bytes };
-  /**
-   * What a verifier found in the first segment of a task: the roots of the tensors, sorted by name, of the state after
-   * the initialisation, of the end of the exact replay and of each noisy one, one more than in an audit; and the
-   * figures of their comparison, in which the first noisy end has the place of the solver's, f32 as the program leaves
-   * them.
-   */
+  /** Submit the noise profile of a task's first segment. */
   "profiles.submit": { task: Bytes; start: Array<Bytes>; replayed: Array<Bytes>; noisy: Array<Array<Bytes>>; figures: Bytes };
-  /** Commit to a challenge of the profile of `task`: `challenge_of` verifier, claim, a salt and the own account. */
+  /** Commit to a challenge of a task's profile. `commitment` is the hash that `challenge_of` returns. */
   "profiles.commit": { task: Bytes; commitment: Bytes };
-  /** Open the dispute of a profile that commitment `number` of this account hides. */
+  /** Reveal the caller's commitment `number`, to dispute claim `part` of a profile. */
   "profiles.reveal": { number: Integer; verifier: AccountId; part: Integer; salt: Bytes };
   /** Commit to the witness that one finds in a verifier's segments: `commitment_of`. */
   "jackpot.commit": { task: Bytes; verifier: AccountId; commitment: Bytes };
@@ -518,33 +506,33 @@ export interface CallTypes {
   "jackpot.reveal": { task: Bytes; verifier: AccountId; witness: Bytes; salt: Bytes; leaf: Integer };
   /** Dispute a verifier's pass of a segment about which this account has an open dispute with the solver. */
   "jackpot.contest_pass": { task: Bytes; verifier: AccountId; segment: Integer };
-  /** Ask the council for money of the treasury. */
+  /** Request a treasury payment from the council. */
   "payments.ask": { payment: { to: AccountId; parts: Array<{ amount: Integer; after: Integer }>; purpose: string } };
-  /** Ask no more, and have the bond back. */
+  /** Withdraw a treasury request and recover its bond. */
   "payments.withdraw": { request: Integer };
-  /** Want a decision put to the vote, with a deposit behind it. */
+  /** Propose a decision for a public referendum, with a `deposit` in units. */
   "democracy.propose": { decision: { tag: "SetParameters"; group: string; changes: Array<{ name: string; value: Integer }> } | { tag: "ScheduleRules"; version: Integer; height: Integer } | { tag: "Pay"; to: AccountId; parts: Array<{ amount: Integer; after: Integer }>; purpose: string } | { tag: "CancelReferendum"; referendum: Integer }; deposit: Integer };
-  /** Put the same deposit as its proposer behind a proposal. */
+  /** Second a proposal, with the same deposit as its proposer. */
   "democracy.back": { proposal: Integer };
-  /** Vote with `amount` units and a conviction from 0 to 6; it replaces an earlier vote. */
+  /** Vote with `amount` units and a conviction from 0 to 6, replacing any earlier vote. */
   "democracy.vote": { referendum: Integer; aye: boolean; conviction: Integer; amount: Integer };
-  /** Take a vote back while the referendum runs. */
+  /** Remove a vote from a running referendum. */
   "democracy.take_back": { referendum: Integer };
-  /** Have another account vote with `amount` units of this one. */
+  /** Delegate the voting power of `amount` units to another account. */
   "democracy.delegate": { to: AccountId; conviction: Integer; amount: Integer };
-  /** Vote for oneself again. */
+  /** End the account's delegation (Substrate's `undelegate`). */
   "democracy.end_delegation": {};
-  /** Free the tokens of votes that are over, as far as no conviction keeps them. */
+  /** Unlock the tokens of finished votes whose conviction lock has expired. */
   "democracy.unlock": {};
-  /** Stand for the council, in every election until `Retire`. */
+  /** Become a council candidate, in every election until `Retire`. */
   "council.stand": {};
-  /** Stand no more, and leave the council. */
+  /** Renounce the candidacy and any council seat. */
   "council.retire": {};
-  /** Split `amount` among these accounts, in place of an earlier ballot; no names take it back. */
+  /** Vote for council candidates, splitting `amount` units among `names`. No names and 0 withdraw the ballot. */
   "council.elect": { names: Array<AccountId>; amount: Integer };
-  /** Want the council to do something. The mover is for it. */
+  /** Propose a council motion. The proposer counts as an aye. */
   "council.move": { action: { tag: "PutToVote"; decision: { tag: "SetParameters"; group: string; changes: Array<{ name: string; value: Integer }> } | { tag: "ScheduleRules"; version: Integer; height: Integer } | { tag: "Pay"; to: AccountId; parts: Array<{ amount: Integer; after: Integer }>; purpose: string } | { tag: "CancelReferendum"; referendum: Integer }; urgent: boolean } | { tag: "ApprovePayment"; request: Integer } | { tag: "RejectPayment"; request: Integer } };
-  /** Be for or against a motion; it replaces what the member said before. */
+  /** Vote aye or nay on a council motion, replacing any earlier vote. */
   "council.speak": { motion: Integer; aye: boolean };
 }
 

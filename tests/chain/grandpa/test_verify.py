@@ -99,7 +99,7 @@ def test_every_way_to_bend_a_justification_is_refused(story: Story) -> None:
         "not in the authority set": replace(whole, precommits=(*votes[1:], stranger)),
         "signature": replace(whole, precommits=(forged, *votes[1:])),
         "round 5": replace(whole, precommits=(other_round, *votes[1:])),
-        "a prevote": replace(whole, precommits=(prevote, *votes[1:])),
+        "unexpected prevote": replace(whole, precommits=(prevote, *votes[1:])),
         "block number": replace(whole, precommits=(wrong_number, *votes[1:])),
         "descendant": replace(whole, precommits=(astray, *votes[1:])),
         "proven descendant": replace(whole, ancestry=headers[:1]),

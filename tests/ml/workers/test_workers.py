@@ -153,7 +153,7 @@ def test_a_call_that_cannot_succeed_costs_no_fee() -> None:
     object.__setattr__(session, "chain", Foreseeing())
     before = session.chain.read(balances.ACCOUNTS, session.account)
     for _ in range(2):
-        with pytest.raises(CallFailed, match="UnknownTask: .*there is none"):
+        with pytest.raises(CallFailed, match=r"UnknownTask: .*there is none"):
             session.call("tasks", tasks.Accept(bytes(32)))
     assert session.chain.read(balances.ACCOUNTS, session.account) == before
 
