@@ -1,6 +1,6 @@
-"""Handwritten digits: a small convolutional network in the manner of LeNet-5, with batch norm, trained with Adam.
+"""MNIST with a small LeNet-5-style convolutional network, batch norm and Adam.
 
-``solvent task submit examples/cnn.py`` captures what `build` returns. Nothing in this file knows about Solvent.
+``solvent task submit examples/cnn.py`` captures what `build` returns. The file does not import Solvent.
 """
 
 from torch import Tensor, nn, optim
@@ -13,12 +13,12 @@ MORE_CHANNELS = 16
 
 
 def PREPROCESS(pixels: Tensor) -> Tensor:
-    """Rows of 784 bytes as images of numbers in [0, 1]."""
+    """Reshape rows of 784 bytes to images with values in [0, 1]."""
     return pixels.view(-1, 1, 28, 28).float() * (1 / 255)
 
 
 def build() -> tuple[nn.Module, nn.Module, optim.Optimizer]:
-    """The model, its loss and its optimizer."""
+    """Return the model, the loss and the optimizer."""
     model = nn.Sequential(
         nn.Conv2d(1, CHANNELS, 5, padding=2),
         nn.BatchNorm2d(CHANNELS),

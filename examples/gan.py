@@ -1,6 +1,6 @@
-"""A network that learns to draw digits from another that tells drawn ones from real ones (a GAN).
+"""A generative adversarial network (GAN) for MNIST digits, trained with a custom step.
 
-``step`` is the body of an ordinary training loop. It gets what ``build`` returns, and a batch.
+``step`` is the body of an ordinary training loop. It is called with what ``build`` returns, and a batch.
 """
 
 from typing import Any
@@ -14,7 +14,7 @@ STEPS = 3000
 
 
 def build() -> tuple[Any, ...]:
-    """Two models, the loss of both, and an optimizer for each."""
+    """Return the generator, the critic, their loss, and an optimizer for each."""
     generator = nn.Sequential(nn.Linear(32, 128), nn.ReLU(), nn.Linear(128, 784), nn.Sigmoid())
     critic = nn.Sequential(nn.Linear(784, 128), nn.LeakyReLU(0.2), nn.Dropout(0.3), nn.Linear(128, 1))
     optimizers = [optim.Adam(model.parameters(), lr=2e-4, betas=(0.5, 0.999)) for model in (generator, critic)]
@@ -24,7 +24,7 @@ def build() -> tuple[Any, ...]:
 def step(
     generator: nn.Module, critic: nn.Module, criterion: nn.Module, optimizers: list[optim.Optimizer], pixels: Tensor
 ) -> Any:
-    """First the critic learns, then the generator."""
+    """Update the critic, then the generator."""
     real, fake = torch.ones(len(pixels), 1), torch.zeros(len(pixels), 1)
     drawn = generator(torch.randn(len(pixels), 32))
 

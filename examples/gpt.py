@@ -1,8 +1,8 @@
-"""A small GPT that learns to write like Python's own reference manual, byte by byte; trained with AdamW.
+"""A small character-level GPT, trained with AdamW on Python's reference manual.
 
-``solvent task submit examples/gpt.py`` captures what `build` returns. Nothing in this file knows about Solvent.
-The model is the usual one: token and position embeddings, blocks of causal attention and a two-layer network, both
-after a layer norm, and an output layer that shares the token embedding's weights (Radford et al. 2019).
+``solvent task submit examples/gpt.py`` captures what `build` returns. The file does not import Solvent. The model is
+GPT-2's (Radford et al. 2019): token and position embeddings, pre-norm blocks of causal attention and an MLP, and an
+output layer that is tied to the token embedding.
 """
 
 import math
@@ -24,7 +24,7 @@ ALPHABET = "\n" + "".join(map(chr, range(32, 127)))
 
 
 def LEARNING_RATES(step: int) -> float:
-    """Forty steps up to 3e-3, then down along a cosine to a tenth of it."""
+    """Warm up to 3e-3 over 40 steps, then decay along a cosine to 3e-4."""
     if step < 40:
         return 3e-3 * (step + 1) / 40
     done = min(1.0, (step - 40) / (STEPS - 40))
@@ -32,7 +32,7 @@ def LEARNING_RATES(step: int) -> float:
 
 
 def DATA() -> tuple[dict[str, np.ndarray], dict[str, np.ndarray]]:
-    """(train, test): windows of the text as numbers of characters, and the same one character later."""
+    """Return (train, test): windows of token ids, with the same windows shifted by one as targets."""
     text = "\n".join(topics[name] for name in sorted(topics))
     numbers = np.array([ALPHABET.index(letter) for letter in text if letter in ALPHABET], dtype=np.int32)
     windows = np.arange(0, len(numbers) - CONTEXT - 1, CONTEXT)[:, None] + np.arange(CONTEXT)
@@ -43,7 +43,7 @@ def DATA() -> tuple[dict[str, np.ndarray], dict[str, np.ndarray]]:
 
 
 class Block(nn.Module):
-    """Causal attention, then a two-layer network; each adds to its input."""
+    """A transformer block: causal attention, then an MLP, each with a residual connection."""
 
     def __init__(self, width: int, heads: int) -> None:
         super().__init__()
@@ -65,7 +65,7 @@ class Block(nn.Module):
 
 
 class Gpt(nn.Module):
-    """tokens [batch, length] to logits [batch, length, alphabet]."""
+    """A decoder-only transformer from tokens [batch, length] to logits [batch, length, alphabet]."""
 
     def __init__(self, alphabet: int, context: int, width: int, heads: int, layers: int) -> None:
         super().__init__()
@@ -89,12 +89,12 @@ class Gpt(nn.Module):
 
 
 def loss(logits: Tensor, target: Tensor) -> Tensor:
-    """Cross-entropy of the next character."""
+    """Return the cross-entropy of the next character."""
     return functional.cross_entropy(logits.flatten(0, 1), target.flatten())
 
 
 def build() -> tuple[nn.Module, object, optim.Optimizer]:
-    """The model, its loss, and AdamW that decays weights but neither biases nor norms."""
+    """Return the model, the loss, and AdamW without weight decay on biases and norms."""
     model = Gpt(len(ALPHABET), CONTEXT, WIDTH, HEADS, LAYERS)
     decayed = [parameter for parameter in model.parameters() if parameter.dim() == 2]
     others = [parameter for parameter in model.parameters() if parameter.dim() < 2]

@@ -1,4 +1,4 @@
-"""Everything that computes a training: capture, kernels, proofs, replay, disputes, and the workers."""
+"""The machine-learning side of Solvent: capture, kernels, proofs, replay, disputes and workers."""
 
 from solvent.moved import install
 

@@ -1,4 +1,4 @@
-"""Which releases of PyTorch Solvent is tested with: capture relies on internals that any release may change."""
+"""The PyTorch version check. Capture relies on internals that any release may change."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ NEWEST_TESTED = (2, 14)
 
 @cache
 def warn_if_torch_is_untested() -> None:
-    """Log one line, once in a process, if the installed PyTorch is newer. It goes to stderr unless the program has
-    configured logging. PyTorch is not imported."""
+    """Warn, once per process, if the installed PyTorch is newer than the tested ones, without importing it.
+
+    The warning goes to stderr unless logging is configured.
+    """
     try:
         installed = metadata.version("torch")
     except metadata.PackageNotFoundError:

@@ -1,9 +1,8 @@
-"""What a solver computes: what the task asks for, or one of the things that `solvent.ml.adversaries.strategies` lists.
+"""Cheating solvers: the implementations of the strategies that `solvent.ml.adversaries.strategies` lists.
 
-Cheats come in three kinds. *Forgers* put checkpoints on their disk that nobody trained. *Misled* ones train, but read
-other inputs than the task names. `Corrupt` is a machine that failed once. All of them defend what they registered as
-well as that can be done: they answer from a replay in which their lie is the only thing that is wrong, so that a
-dispute about it goes down to the last leaf.
+There are three kinds. *Forgers* write checkpoints that nobody trained. *Misled* solvers train, but on other inputs than
+the task specifies. `Corrupt` simulates a single hardware fault. All defend their proof as well as possible: they answer
+from a replay in which their lie is the only error, so a dispute bisects down to the last leaf.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.types import read_element
 
 CREEP = 1e-7
-"""Of the whole way: how far `creep` moves from one checkpoint to the next."""
+"""The fraction of the total distance that `creep` moves from one checkpoint to the next."""
 
 
 class NothingToSteal(SolventError):
@@ -48,15 +47,17 @@ class NothingToSteal(SolventError):
 
 
 class Withholding(SolverStrategy):
-    """Computes rightly, shares none of its states, and does not care when they are demanded."""
+    """Trains correctly, but shares no checkpoint and ignores demands."""
 
     shares = delivers = False
 
 
 @dataclass(frozen=True)
 class Corrupt(SolverStrategy):
-    """Gets one multiplication wrong. ``step`` and ``value`` say where; by default in the first layer's weight gradient,
-    past the middle of the training."""
+    """Gets one multiplication wrong, at ``step`` and ``value``.
+
+    By default the fault is in the first layer's weight gradient, after the middle of the training.
+    """
 
     step: int | None = None
     value: int | None = None
@@ -68,7 +69,7 @@ class Corrupt(SolverStrategy):
 
 
 class MiscountingRunner(FaultyRunner):
-    """Runs an init program, and gets the last product of the last tensor wrong. Mutable."""
+    """Runs an init program, and gets the last multiplication of the last tensor wrong. Mutable."""
 
     def __init__(self, honest: StepRunner) -> None:
         checked = honest.checked
@@ -88,7 +89,7 @@ class MiscountingRunner(FaultyRunner):
 
 
 class FalseStart(SolverStrategy):
-    """Gets one multiplication of the first state wrong, such as that of a merge, and trains on from there."""
+    """Gets one multiplication of the initial state wrong, for example in a merge, and trains from there."""
 
     def prepare(self, session: Session, materials: Materials) -> None:
         first = materials.spec.first_step
@@ -108,7 +109,7 @@ Mislead = Callable[[Materials], Materials]
 
 @dataclass(frozen=True)
 class Misled(SolverStrategy):
-    """Trains on other materials than the task's. What it has to open in a dispute is still what the task names."""
+    """Trains on other materials than the task's. In a dispute it must still open the task's own."""
 
     mislead: Mislead
 
@@ -122,7 +123,7 @@ class Misled(SolverStrategy):
 
 
 class MisreadingTracer(ExecutorTracer):
-    """Says that it read the step scalars of another ``table`` than the one that it opens."""
+    """Claims to have read its step scalars from another ``table`` than the one that it opens."""
 
     def __init__(self, runner: StepRunner, job: Job, start: State, table: np.ndarray) -> None:
         super().__init__(runner, job, start)
@@ -135,13 +136,13 @@ class MisreadingTracer(ExecutorTracer):
 
 
 def reorder(materials: Materials) -> Materials:
-    """The same samples in another order."""
+    """Return the materials with the samples in another order."""
     data = replace(materials.spec.data, order_seed=hash_tagged(b"solvent:cheat", materials.task))
     return dataclasses.replace(materials, spec=replace(materials.spec, data=data))
 
 
 def change_rate(materials: Materials, factor: float, only_once: bool = False) -> Materials:
-    """Another learning rate, which is the first of the step scalars: in all steps, or in the one in the middle."""
+    """Scale the learning rate, which is the first step scalar, in all steps or only in the middle one."""
     table = materials.inputs.scalars.copy()
     middle = materials.spec.steps // 2
     table[slice(middle, middle + 1) if only_once else slice(None), :1] *= np.float32(factor)
@@ -151,13 +152,12 @@ def change_rate(materials: Materials, factor: float, only_once: bool = False) ->
 # --- invented checkpoints
 
 Path = Callable[[Session, Materials], Iterator[Tensors]]
-"""The state at every checkpoint, from the start on. Asked again, it gives the same ones, up to any of them:
-the last one given is trained on from, rightly."""
+"""Yields the state at each checkpoint, deterministically. It may stop early; honest training resumes from there."""
 
 
 @dataclass(frozen=True)
 class Forger(SolverStrategy):
-    """Hands in the checkpoints of a ``path`` that nobody trained."""
+    """Submits the checkpoints of a ``path`` that nobody trained."""
 
     path: Path
 
@@ -173,7 +173,7 @@ class Forger(SolverStrategy):
 
 @dataclass(frozen=True)
 class Understated(Forger):
-    """Says of a tolerant task that its first segment hardly moved the state."""
+    """Claims that the first segment of a tolerant task barely moved the state."""
 
     def magnitudes(self, materials: Materials, moved: tuple[int, ...]) -> tuple[int, ...]:
         return (HARDLY, *moved[1:])
@@ -183,9 +183,9 @@ class Understated(Forger):
 
 
 class EndingRunner(StepRunner):
-    """Computes as it should, and then says that every segment ended in the checkpoint that was handed in.
+    """Computes correctly, but claims that every segment ended in the submitted checkpoint.
 
-    ``ends_after`` added to a step's number is that of the checkpoint after it.
+    A step's number plus ``ends_after`` is the number of the checkpoint after it.
     """
 
     def __init__(self, honest: StepRunner, store: CheckpointStore, ends_after: int) -> None:
@@ -208,7 +208,7 @@ class EndingRunner(StepRunner):
 
 
 def move(here: Mapping[str, np.ndarray], there: Mapping[str, np.ndarray], share: float) -> Tensors:
-    """A state on the straight line from one to another, so far on the way."""
+    """Interpolate linearly between two states, by the fraction ``share``."""
     return {
         name: (array + (there[name] - array) * np.float32(share)).astype(array.dtype) for name, array in here.items()
     }
@@ -217,8 +217,10 @@ def move(here: Mapping[str, np.ndarray], there: Mapping[str, np.ndarray], share:
 def jumping_states(
     start: Tensors, final: Tensors, segments: int, honest: Collection[int], train: Callable[[Tensors, int], Tensors]
 ) -> Iterator[Tensors]:
-    """Checkpoints from a task's own start to somebody's ``final`` state: equal jumps on the straight line, and real
-    training in the ``honest`` segments, which count from 1."""
+    """Yield checkpoints from a task's own start to a stolen ``final`` state.
+
+    The ``honest`` segments, counted from 1, are trained. The others are equal jumps along a straight line.
+    """
     state = start
     yield state
     for segment in range(1, segments + 1):
@@ -230,12 +232,12 @@ def jumping_states(
 
 
 def train_segment(materials: Materials, state: Tensors, segment: int) -> Tensors:
-    """Real training from any state through one segment."""
+    """Train one segment honestly, from any state."""
     return replay(materials.trainer, segment_job(materials.spec, (PADDING[0],) * (segment + 1), segment), state)
 
 
 def steal(session: Session, materials: Materials) -> list[Tensors]:
-    """The checkpoints of the latest settled task that ran the same program. Raises `NothingToSteal`."""
+    """Fetch the checkpoints of the latest settled task with the same program. Raises `NothingToSteal`."""
     listed = session.chain.items(tasks.TASKS)
     found = [(task.since, name, task) for name, task in listed if task.status == SETTLED]
     found = [one for one in found if one[2].spec.program == materials.spec.program]
@@ -248,26 +250,26 @@ def steal(session: Session, materials: Materials) -> list[Tensors]:
 
 
 def _segments(materials: Materials) -> int:
-    """Segments of training."""
+    """Count the training segments."""
     return len(checkpoint_steps(materials.spec)) - 1
 
 
 def stay(session: Session, materials: Materials) -> Iterator[Tensors]:
-    """Nothing is ever learnt."""
+    """Repeat the initial state at every checkpoint."""
     start = initial_state(materials)
     for _ in checkpoint_steps(materials.spec):
         yield start
 
 
 def jump(session: Session, materials: Materials, every: int = 0) -> Iterator[Tensors]:
-    """To a stolen model; ``every`` so many segments, one is trained."""
+    """Jump towards a stolen model, training one in ``every`` segments."""
     final, segments = steal(session, materials)[-1], _segments(materials)
     honest = range(1, segments, every) if every else ()
     yield from jumping_states(initial_state(materials), final, segments, honest, partial(train_segment, materials))
 
 
 def creep(session: Session, materials: Materials) -> Iterator[Tensors]:
-    """To a stolen model, by next to nothing until the last segment."""
+    """Move towards a stolen model in tiny steps, then jump to it in the last segment."""
     start, final = initial_state(materials), steal(session, materials)[-1]
     for segment in range(_segments(materials)):
         yield move(start, final, segment * CREEP)
@@ -275,14 +277,14 @@ def creep(session: Session, materials: Materials) -> Iterator[Tensors]:
 
 
 def repeat(session: Session, materials: Materials) -> Iterator[Tensors]:
-    """The checkpoints of another task; its last one again and again where it was shorter."""
+    """Copy another task's checkpoints, repeating the last one if that task was shorter."""
     states = steal(session, materials)
     for number in range(_segments(materials) + 1):
         yield states[min(number, len(states) - 1)]
 
 
 def start_elsewhere(session: Session, materials: Materials) -> Iterator[Tensors]:
-    """Initial weights from another seed; half of what the task before has learnt, where there is one."""
+    """Start from the weights of another seed or, for a continued task, from half of what its base learned."""
     if materials.init_program is None:
         start = initial_state(materials)
         yield move(start, {name: np.zeros_like(array) for name, array in start.items()}, 0.5)
@@ -292,7 +294,7 @@ def start_elsewhere(session: Session, materials: Materials) -> Iterator[Tensors]
 
 
 def skip(session: Session, materials: Materials) -> Iterator[Tensors]:
-    """Training, but for one segment."""
+    """Train every segment but one."""
     state, segments = initial_state(materials), _segments(materials)
     skipped = 1 + derive_number(hash_tagged(b"solvent:cheat", session.seed + materials.task), b"skip", segments)
     yield state
@@ -302,8 +304,7 @@ def skip(session: Session, materials: Materials) -> Iterator[Tensors]:
 
 
 def solver_strategy(name: str = HONEST, step: int | None = None, value: int | None = None) -> SolverStrategy | None:
-    """The strategy of that name in `strategies.SENTENCES`, or None for an honest solver;
-    ``step`` and ``value`` are for `Corrupt`."""
+    """Return the solver strategy ``name``, or None if it is honest. ``step`` and ``value`` go to `Corrupt`."""
     return {
         HONEST: None,
         "lazy": Forger(stay),

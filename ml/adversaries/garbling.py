@@ -1,4 +1,4 @@
-"""Answers in disputes that do not fit what was said before: for adversaries that hope to get by with nonsense."""
+"""Invalid dispute moves, for adversaries whose answers contradict their earlier commitments."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ NONSENSE = b"\xee" * 32
 
 
 def garble(play: disputes.Play) -> disputes.Play:
-    """The same move with its first field spoilt: a root, a chunk, registers, or the first of the nodes revealed."""
+    """Corrupt a move's first field: a root, a chunk, registers, or the first revealed node."""
     name = play.move.__struct_fields__[0]
     value: Any = getattr(play.move, name)
     changes: dict[str, Any] = {name: (NONSENSE, *value[1:]) if isinstance(value, tuple) else NONSENSE + value[32:]}

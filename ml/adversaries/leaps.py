@@ -1,7 +1,7 @@
-"""What one false segment is worth to a solver: a leap to a model from which little is left to train.
+"""The leap attack: one false segment jumps to a model that leaves little to train.
 
-Random audits meet one segment of many by chance. In a tolerant task every verifier audits the segments that moved the
-state farthest, and a leap is among them, unless its solver says that it was none.
+Random audits rarely hit one segment among many. In a tolerant task every verifier also audits the segments with the
+largest magnitudes. These include a leap, unless the solver understates it.
 """
 
 from __future__ import annotations
@@ -26,20 +26,20 @@ from solvent.runtime.vm.tolerance import MAGNITUDE
 from solvent.runtime.vm.types import f32
 
 LEFT = np.float32(1e-3)
-"""Of every number, after a leap: hidden units hardly answer any more, and have next to no gradient."""
+"""The factor by which a leap scales every value. Hidden units then barely activate, and have almost no gradient."""
 HARDLY = int(np.float32(1e-6).view(np.uint32))
-"""How far an understated leap went, if one believes its solver: f32 bits."""
+"""The magnitude that a solver claims for an understated leap, as f32 bits."""
 
 
 def leap(session: Session, materials: Materials) -> Iterator[Tensors]:
-    """Nearly kill the model in the first segment. What is trained from there on is right, and could be cut short."""
+    """Collapse the model in the first segment. The training after it is correct, and could be cut short."""
     start = initial_state(materials)
     yield start
     yield {name: array * LEFT if array.dtype == np.float32 else array for name, array in start.items()}
 
 
 class MisstatingTracer(ExecutorTracer):
-    """Measures rightly, but for the last operation, which leaves what the solver has ``said``."""
+    """Measures correctly, except that the last operation returns what the solver has ``said``."""
 
     def __init__(self, ruler: Ruler, job: Job, state: State, said: int) -> None:
         super().__init__(ruler.runner, job, state)

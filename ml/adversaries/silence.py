@@ -1,4 +1,4 @@
-"""Adversaries that fall silent at one stage of the protocol, or send nonsense there."""
+"""Adversaries that stop responding at one stage of the protocol, or send invalid moves there."""
 
 from __future__ import annotations
 
@@ -18,11 +18,11 @@ Garble = Callable[[disputes.Play], disputes.Play]
 
 
 class KeptSilent(SolventError):
-    """The worker is an adversary that says nothing at this stage."""
+    """The adversary deliberately sends nothing at this stage."""
 
 
 def stage_of(args: Record) -> str:
-    """What `strategies.STAGES` calls a call; one that plays a move is named after the move."""
+    """Return a call's name in `strategies.STAGES`. A dispute call is named after its move."""
     name = type(args.move if isinstance(args, disputes.Play) else args).__name__
     return re.sub("(?<!^)(?=[A-Z])", "-", name).lower()
 
@@ -52,7 +52,7 @@ def fall_silent(session: Session, stage: str, garble: Garble | None = None) -> N
 
 
 def with_silence(session: Session, role: str, strategy: str, stage: str = "") -> Session:
-    """Return the session, which falls silent at ``stage``, else where its strategy does, if anywhere."""
+    """Return the session, made silent at ``stage``, or else at its strategy's default stage, if it has one."""
     if stage := falls_silent_at(role, strategy, stage):
         fall_silent(session, stage, garble_move if strategy == GARBLING else None)
     return session

@@ -23,31 +23,31 @@ class SolverStrategy:
     """What a solver computes and shares. By default it is honest; `solvent.ml.adversaries.cheats` overrides that."""
 
     shares = True
-    """Whether states are put where others can get them."""
+    """Whether it uploads its checkpoints."""
     delivers = True
-    """Whether states are placed that are demanded."""
+    """Whether it answers demands for checkpoints."""
 
     def prepare(self, session: Session, materials: Materials) -> None:
-        """Before training: the training goes on from the last checkpoint on the disk, wherever it came from."""
+        """Run before training, which then resumes from the last checkpoint on disk, whatever wrote it."""
 
     def training_runner(self, materials: Materials) -> StepRunner:
-        """What computes the training steps."""
+        """Return the runner of the training steps."""
         return materials.trainer
 
     def runner(self, materials: Materials, segment: int) -> StepRunner:
-        """What computes a segment again, for a dispute."""
+        """Return the runner that replays a segment in a dispute."""
         return self.training_runner(materials) if segment else materials.initializer
 
     def tracer(self, materials: Materials, segment: int, job: Job, start: State) -> ExecutorTracer:
-        """What a dispute about a segment is answered from."""
+        """Return the tracer that answers a dispute about a segment."""
         return ExecutorTracer(self.runner(materials, segment), job, start)
 
     def magnitudes(self, materials: Materials, moved: tuple[int, ...]) -> tuple[int, ...]:
-        """How far it says that the segments of a tolerant task moved the state, given how far they did."""
+        """Return the magnitudes to claim for a tolerant task's segments, given the true ones."""
         return moved
 
     def measurement(self, ruler: Ruler, job: Job, state: State, magnitude: int) -> ExecutorTracer:
-        """What a dispute about the ``magnitude`` that it registered of a segment is answered from."""
+        """Return the tracer that answers a dispute about a segment's claimed ``magnitude``."""
         return ExecutorTracer(ruler.runner, job, state)
 
     def take_over(self, worker: Solver) -> None:
@@ -89,7 +89,7 @@ class DeviantSolver(Solver):
 
 
 class Nowhere(Blobs):
-    """Where blobs go that nobody shall have."""
+    """A blob store that shares nothing."""
 
     def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = None) -> bytes:
         return root or (root_of_file(data) if isinstance(data, Path) else tensor_root(data))

@@ -1,8 +1,8 @@
-"""Every way to play a role: honestly, or as one of the adversaries that the market must catch.
+"""The catalogue of worker strategies: honest play, and the adversaries that the market must catch.
 
-One table, `SENTENCES`: role, name, and what it does in a sentence, as ``solvent worker ROLE --help`` prints it. The
-modules `cheats`, `verifiers`, `whistleblowers` and `silence` turn these names into subclasses of the honest workers.
-`docs/adversaries.md` says who catches each of them, and what that costs it.
+`SENTENCES` describes each strategy by role and name, as ``solvent worker ROLE --help`` prints it. The modules `cheats`,
+`verifiers`, `whistleblowers` and `silence` turn these names into subclasses of the honest workers.
+`docs/adversaries.md` lists who catches each adversary, and what it loses.
 """
 
 from __future__ import annotations
@@ -70,19 +70,19 @@ STAGES: dict[str, tuple[str, ...]] = {
     ),
     WHISTLEBLOWER: ("reveal", "select", "select-element", "select-operand"),
 }  # fmt: skip
-"""Where a silent party may fall silent, the usual place first: calls, and moves in disputes, as
-`solvent.ml.adversaries.silence.stage_of` names them."""
+"""The stages at which each role can go silent, the default first. `silence.stage_of` names calls and moves so."""
 
 
 def falls_silent_at(role: str, strategy: str, stage: str = "") -> str:
-    """Where an adversary says nothing, or what fits nothing: at a ``stage`` that was asked for, else where its strategy
-    usually does."""
+    """Return the stage at which an adversary goes silent or sends invalid moves: ``stage``, or its default."""
     return stage or (STAGES[role][0] if strategy in (SILENT, GARBLING) else "")
 
 
 def become(honest: object, deviant: type[T]) -> T:
-    """Give an honest worker or session the methods of a ``deviant`` subclass, and return it. If it is of another
-    subclass already, it keeps that one's methods too."""
+    """Give an honest worker or session the methods of a ``deviant`` subclass, and return it.
+
+    If it already belongs to another subclass, it keeps that one's methods too.
+    """
     own = type(honest)
     if not issubclass(own, deviant):
         both = deviant if issubclass(deviant, own) else type(own.__name__, (own, deviant), {})

@@ -29,24 +29,24 @@ class VerifierStrategy:
     """How a verifier deviates; by default it does not."""
 
     replays: bool = True
-    """Otherwise it makes up what only a replay could tell."""
+    """If false, it makes up the results of its replays."""
     errs: bool = False
-    """Its replays go wrong in the first step of training."""
+    """Its replays have a fault in the first training step."""
     acquits: bool = False
     """It passes whatever it found."""
     alarms: bool = False
-    """It shows the false witness, forced or not."""
+    """It posts the false witness even without a forced error."""
     copies: bool = False
-    """It waits for somebody else's reports on the same segments, and hands in their noisy replays."""
+    """It waits for another verifier's reports on the same segments, and copies their noisy replays."""
     invents_profiles: bool = False
-    """It makes up what only a measurement could tell of a tolerant task, so that this seems fit."""
+    """It makes up a tolerant task's profile, so that the task seems fit."""
     errs_profiling: bool = False
-    """Its measurements go wrong in the first step of training, so that tolerant tasks seem unfit."""
+    """Its profiles have a fault in the first training step, so that tolerant tasks seem unfit."""
     friend: bytes = b""
-    """Where there is one, only this solver's proofs are treated so."""
+    """If set, it deviates only on this solver's proofs."""
 
     def towards(self, solver: bytes) -> VerifierStrategy:
-        """How it treats the proof of a solver."""
+        """Return the strategy that applies to this solver's proof."""
         return self if self.friend in (b"", solver) else VerifierStrategy()
 
     def take_over(self, worker: Verifier) -> None:
@@ -61,8 +61,10 @@ class VerifierStrategy:
 
 
 class DeviantVerifier(Verifier):
-    """A verifier that follows a `VerifierStrategy`. If it has replayed nothing, it has no states to show in a dispute:
-    every move would be illegal, so it makes none."""
+    """A verifier that follows a `VerifierStrategy`.
+
+    Without a replay it has no states to show in a dispute. Every move would be illegal, so it makes none.
+    """
 
     strategy: VerifierStrategy
 
@@ -92,7 +94,7 @@ class DeviantVerifier(Verifier):
         return super()._build_report(name, task, proof, copied or audit, segment, secret)
 
     def _model(self, name: bytes) -> Audit | None:
-        """An audit whose verifier has reported on everything: what it said is on chain, and can be copied."""
+        """Find an audit whose reports are all on chain, and can be copied."""
         board: Board | None = self.session.chain.read(proofs.AUDITS, name)
         audits = board.audits if board else ()
         done = (SEALED, CALLED, PASSED)
@@ -111,10 +113,10 @@ class DeviantVerifier(Verifier):
 
 
 class InventingProfiler(Profiler):
-    """Calls every tolerant task fit without measuring it."""
+    """Reports every tolerant task as fit without profiling it."""
 
     def build_profile(self, name: bytes, spec: TaskSpec, profile: Profile) -> profiles.Submit:
-        """What a verifier says that has measured nothing: all ended alike."""
+        """Make up a profile in which all replays ended in the same state."""
         materials = self.replayer.materials_of(name, spec)
         tensors, replays = len(materials.program.state), materials.replays
         made_up = (hash_tagged(b"solvent:secret", self.replayer.session.seed + name),) * tensors
@@ -125,7 +127,7 @@ class InventingProfiler(Profiler):
 def invent_report(
     reporter: Reporter, name: bytes, spec: TaskSpec, proof: Proof, segment: int, secret: bytes
 ) -> reports.Submit:
-    """What a verifier says that has replayed nothing: all ended as the solver says. Raises `StateMissing`."""
+    """Make up a report that agrees with the solver, without a replay. Raises `StateMissing`."""
     states = (reporter.replayer.state_before(name, spec, proof, number) for number in (segment, segment + 1))
     start, claimed = map(list_roots, states)
     replays = len(reporter.meter(name, spec).states) - 3
@@ -134,8 +136,10 @@ def invent_report(
 
 
 def erring_runner(materials: Materials, segment: int, bit: int = 26) -> StepRunner:
-    """A replay that goes wrong in the first step of training: by one bit of a mantissa, or of an
-    exponent (``bit`` 23 to 30) where a tolerance would forgive the other."""
+    """Return a runner that flips one bit in the first training step.
+
+    Use an exponent's ``bit`` (23 to 30) where a tolerance would accept an error in the mantissa.
+    """
     if segment == 0:
         return materials.initializer
     flip = 1 << (21 if materials.spec.mode == tasks.EXACT else bit)
@@ -143,7 +147,7 @@ def erring_runner(materials: Materials, segment: int, bit: int = 26) -> StepRunn
 
 
 def verifier_strategy(name: str = HONEST, friend: bytes = b"") -> VerifierStrategy | None:
-    """The strategy of that name in `strategies.SENTENCES`, or None for the honest verifier."""
+    """Return the verifier strategy ``name`` of `strategies.SENTENCES`, or None if it is honest."""
     return {
         HONEST: None,
         SILENT: VerifierStrategy(),

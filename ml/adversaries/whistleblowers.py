@@ -19,9 +19,9 @@ class WhistleblowerStrategy:
     """How a whistleblower deviates; by default it does not."""
 
     errs: bool = False
-    """Its replays go wrong in the first step of training, so that it accuses the honest."""
+    """Its replays have a fault in the first training step, so it accuses honest workers."""
     shams: bool = False
-    """It commits to what is wrong in a friend's proof, and opens that only if somebody else has found out, too."""
+    """It commits to a challenge of an accomplice's proof, and reveals it only if somebody else does too."""
 
     def take_over(self, worker: Whistleblower) -> None:
         """Make a new whistleblower follow this strategy."""
@@ -33,7 +33,7 @@ class WhistleblowerStrategy:
 
 
 class ShamWhistleblower(Whistleblower):
-    """Checks all of a friend's proof at any cost, and opens its challenge only once somebody else has."""
+    """Checks all of an accomplice's proof at any cost, and reveals its challenge only after somebody else."""
 
     def _is_worth_it(self, name: bytes, task: Task, board: Board) -> bool:
         return True
@@ -43,7 +43,7 @@ class ShamWhistleblower(Whistleblower):
 
 
 def whistleblower_strategy(name: str = HONEST) -> WhistleblowerStrategy | None:
-    """The strategy of that name in `strategies.SENTENCES`, or None for the honest whistleblower."""
+    """Return the whistleblower strategy ``name`` of `strategies.SENTENCES`, or None if it is honest."""
     return {
         HONEST: None,
         SILENT: WhistleblowerStrategy(errs=True),

@@ -1,1 +1,1 @@
-"""From a user's PyTorch to the programs of a task: a traced step, or an archive, said in Solvent's operators."""
+"""Capture: the compiler from PyTorch code or model archives to the programs of a task."""

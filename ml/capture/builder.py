@@ -1,4 +1,4 @@
-"""A program under construction: typed values, shared applications, views folded, unneeded nodes left out."""
+"""The program builder: typed values, common-subexpression sharing, view folding and dead-code elimination."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ Shape = tuple[int, ...]
 
 
 class UnsupportedOperator(SolventError):
-    """The step uses something that Solvent cannot express. ``operator`` names it, ``source`` is the user's line."""
+    """The step uses an operator that Solvent does not support. ``source`` is the user's line that calls it."""
 
     def __init__(self, operator: str, source: str, why: str = "this operator is not supported yet") -> None:
         super().__init__(f"{operator} at {source}: {why}")
@@ -33,23 +33,23 @@ class UnsupportedOperator(SolventError):
 
 
 class WrittenParameter(UnsupportedOperator):
-    """A forward pass changes a parameter, which a step of the user's own may do."""
+    """A forward pass modifies a parameter in place, which only a custom step may do."""
 
 
 class Refused(Exception):
-    """Raised inside a rule; the walk over the graph adds operator and source line."""
+    """Raised by a lowering rule. The graph walk adds the operator and the source line."""
 
 
 @dataclass(frozen=True, slots=True)
 class Ref:
-    """A tensor of the traced step: a value of the program, maybe to be read through a view."""
+    """A tensor of the traced step: a value of the program, optionally read through a view."""
 
     value: int
     view: View | None = None
 
 
 def float_bits(number: float) -> int:
-    """Bits of a Python number rounded to f32; infinities beyond its range."""
+    """Return the bits of a number rounded to f32. Overflow gives infinity."""
     try:
         packed = struct.pack("<f", number)
     except OverflowError:
@@ -58,14 +58,14 @@ def float_bits(number: float) -> int:
 
 
 class LineWriter:
-    """Writes one line of element-wise steps. Mutable; operands are made by its own methods only."""
+    """Builds one fused element-wise kernel (a *line*). Mutable; only its own methods make operands."""
 
     def __init__(self, builder: Builder) -> None:
         self._builder = builder
         self._line = Line([])
 
     def read(self, ref: Ref) -> Operand:
-        """A tensor, which broadcasts."""
+        """Add a tensor as a broadcasting operand."""
         return self._builder.operand(ref).value
 
     def number(self, number: float) -> Operand:
@@ -77,13 +77,13 @@ class LineWriter:
         return -len(self._line.steps)
 
     def finish(self, *results: Operand) -> list[Ref]:
-        """The node; its outputs are these steps' results."""
+        """Emit the node, with these steps' results as its outputs."""
         node = self._line.node([-1 - result for result in results if isinstance(result, int)])
         return list(self._builder.emit_all("map", [Ref(value) for value in node.inputs], node.attributes))
 
 
 class Builder:
-    """A program under construction. Mutable. Equal applications are shared."""
+    """A program under construction. Mutable. Identical nodes are shared."""
 
     def __init__(self, inputs: Sequence[Input]) -> None:
         self.inputs = tuple(inputs)
@@ -92,7 +92,7 @@ class Builder:
         self._first_outputs: list[int] = []
         self._known: dict[tuple[str, Shape, Shape], tuple[Ref, ...]] = {}
         self._reshaped: dict[int, int] = {}
-        """Result of a reshape to what was reshaped."""
+        """Maps the result of a reshape to its input."""
         self._bools: set[int] = set()
         self._streams = 0
 
@@ -111,7 +111,7 @@ class Builder:
         return tuple(self.expand(ref, shape) for ref in results)
 
     def step(self, opcode: Opcode, *inputs: Ref) -> Ref:
-        """One element-wise operation, broadcasting; `fuse` joins neighbours into lines."""
+        """Emit one broadcasting element-wise operation. `fuse` later joins neighbours into one kernel."""
         attributes = (0, 1, len(inputs), CODES.index(opcode), *range(len(inputs)))
         return self.emit("map", inputs, attributes)
 
@@ -120,7 +120,7 @@ class Builder:
         return LineWriter(self)
 
     def matmul(self, a: Ref, b: Ref) -> Ref:
-        """a @ b for matrices; operands are read where they lie."""
+        """Emit a @ b for matrices, without copying the operands."""
         flags = self._matrix_flag(a), self._matrix_flag(b)
         if None not in flags:
             return self._apply("matmul", (a.value, b.value), tuple(int(bool(flag)) for flag in flags))[-1]
@@ -161,7 +161,7 @@ class Builder:
         return view.reshape((element_count(leading), 1, *view.shape[-2:]))
 
     def _matrix_flag(self, ref: Ref) -> bool | None:
-        """Whether a matrix is a value read transposed; None where it is neither that nor the value itself."""
+        """Return whether a matrix is a transposed value; None if it is neither that nor the value itself."""
         view, shape = ref.view, self.types[ref.value].shape
         if view is None:
             return False
@@ -172,11 +172,11 @@ class Builder:
     # -- Views ------------------------------------------------------------------------------------------------------
 
     def view(self, ref: Ref) -> View:
-        """How a tensor lies in its value."""
+        """Return the view through which a tensor reads its value."""
         return ref.view or View.whole(self.types[ref.value].shape)
 
     def seen(self, ref: Ref, view: View) -> Ref:
-        """A value through a view; the value itself where that is all of it."""
+        """Return a value read through a view, or the value itself if the view covers all of it."""
         return Ref(ref.value) if view == View.whole(self.types[ref.value].shape) else Ref(ref.value, view)
 
     def permute(self, ref: Ref, order: Sequence[int]) -> Ref:
@@ -186,11 +186,11 @@ class Builder:
         return self.seen(ref, self.view(ref).expand(shape))
 
     def unsqueeze(self, ref: Ref) -> Ref:
-        """The same with a leading dimension of size 1."""
+        """Add a leading dimension of size 1."""
         return self.reshape(ref, (1, *self.shape(ref)))
 
     def reshape(self, ref: Ref, shape: Shape) -> Ref:
-        """The same elements in another shape; reshapes of reshapes are joined."""
+        """Reshape a tensor. Consecutive reshapes are merged."""
         if self.shape(ref) == shape:
             return ref
         if 0 in shape:
@@ -208,7 +208,7 @@ class Builder:
         return result
 
     def materialise(self, ref: Ref) -> Ref:
-        """The same tensor as a value in C order."""
+        """Return the tensor as a contiguous value in C order."""
         view = ref.view
         if view is None:
             return ref
@@ -220,7 +220,7 @@ class Builder:
         return self._apply("strided", (ref.value,), (view.offset, *view.shape, *view.strides))[-1]
 
     def operand(self, ref: Ref) -> Ref:
-        """A value that broadcasts to the tensor: where the view only repeats, nothing is copied."""
+        """Return a value that broadcasts to the tensor. A view that only repeats is not copied."""
         if ref.view is None:
             return ref
         narrow = ref.view.without_repeats()
@@ -252,7 +252,7 @@ class Builder:
         raise Refused("random numbers are not supported in evaluation; draw them only if `self.training` is True")
 
     def uniform(self, low: float, high: float, shape: Shape) -> Ref:
-        """Random numbers in [low, high), drawn anew in every step, from a stream of their own."""
+        """Emit random numbers in [low, high) from a stream of their own. Each step draws new ones."""
         attributes = (self._streams, float_bits(low), float_bits(high), *shape)
         self._streams += 1
         return self.emit("uniform", [self.key], attributes)
@@ -263,7 +263,7 @@ class Builder:
         return self._apply("fill", (), (float_bits(number), *shape))[-1]
 
     def program(self, state: dict[str, int], metrics: dict[str, int]) -> Program:
-        """The nodes that the next state and the metrics need, neighbours fused, renumbered."""
+        """Build the program: keep the nodes that the next state and the metrics need, fuse and renumber them."""
         draft = Draft(len(self.inputs), self.nodes, self.types, self._first_outputs)
         draft.keep_only(set(state.values()) | set(metrics.values()))
         fuse(draft)
@@ -300,7 +300,7 @@ class Builder:
 
 
 def join(builder: Builder, parts: list[Ref], axis: int) -> Ref:
-    """Tensors joined along an axis, eight at a time."""
+    """Concatenate tensors along an axis, eight at a time."""
     while len(parts) > 1:
         groups = [parts[start : start + MAX_JOINED] for start in range(0, len(parts), MAX_JOINED)]
         parts = [builder.emit("concat", group, (axis,)) if len(group) > 1 else group[0] for group in groups]

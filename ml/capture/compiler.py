@@ -1,4 +1,4 @@
-"""The compiler's driver: from a `TrainingConfig` to a bundle, by checking, tracing, hashing and comparing."""
+"""The compiler's driver: checks, traces, hashes and compares a `TrainingConfig`, and writes its bundle."""
 
 from __future__ import annotations
 
@@ -54,7 +54,7 @@ Captured = tuple[Trainable, CapturedTask, Dataset, Dataset]
 
 
 def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundle:
-    """Compile a training into ``folder``: as one of so many ``shards``, which share each batch.
+    """Compile a training into ``folder``, optionally as one of several ``shards`` that split each batch.
 
     The user's objects keep their state, but half-precision weights become float32. Raises `SolventError`.
     """
@@ -102,11 +102,11 @@ class _Capture:
 
     @property
     def home(self) -> Tensors:
-        """All tensors that stay local."""
+        """Return all tensors that stay local."""
         return {name: tensor for rest in self.local for name, tensor in rest.home.items()}
 
     def put_back(self) -> None:
-        """Make the user's model whole again."""
+        """Restore the layers that were removed from the user's model."""
         for rest in reversed(self.local):
             rest.put_back()
 
@@ -229,7 +229,7 @@ def build_record(
 
 
 def describe_error(error: BaseException, path: Path) -> str:
-    """An error of the user's code as Python shows it, from the user's file on."""
+    """Format an exception of the user's code as a traceback that starts in the user's file."""
     trace = error.__traceback__
     while trace is not None and Path(trace.tb_frame.f_code.co_filename) != path:
         trace = trace.tb_next

@@ -52,7 +52,7 @@ class CustomStep:
 
 @dataclass(frozen=True, kw_only=True)
 class TrainingConfig:
-    """What is trained, on which samples, and for how long. Raises `TaskFileError` if the values do not fit together.
+    """The model, data and length of a training. Raises `TaskFileError` if the values are inconsistent.
 
     It holds the user's live objects. `solvent.ml.capture.compiler.compile_task` turns it into files that can be stored.
     """
@@ -70,7 +70,7 @@ class TrainingConfig:
     learning_rates: Sequence[Rate] | Callable[[int], Rate] | None = None
     """The rate of each step; by default the optimizer's or its schedulers'."""
     clip_norm: float | None = None
-    """The bound on the norm of all gradients together."""
+    """The limit of the global gradient norm."""
     preprocess: Preprocess | None = None
     """Turns a batch of the first field into the model's input."""
     initial: Mapping[str, tuple[float, float] | Draw] | None = None
@@ -97,7 +97,7 @@ class TrainingConfig:
 
 
 def validate_sizes(steps: int, batch_size: int, samples: int) -> None:
-    """Raise `TaskFileError` if the chain cannot run so many steps, or the samples do not fill one batch."""
+    """Raise `TaskFileError` if ``steps`` is outside the chain's limits, or the samples do not fill one batch."""
     if not 1 <= steps <= MAXIMUM_STEPS:
         raise TaskFileError(f"the number of steps must be between 1 and {MAXIMUM_STEPS}, got {steps}")
     if not 1 <= batch_size <= samples:

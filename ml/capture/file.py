@@ -32,10 +32,12 @@ def capture_file(  # noqa: PLR0913 - one for each option of the program
     path: Path, folder: Path, steps: int | None = None, batch_size: int | None = None, settings: Settings | None = None,
     shards: int = 1, figures: Mapping[str, Any] | None = None, on_warning: Callable[[str], None] | None = None,
 ) -> None:  # fmt: skip
-    """Run a task file, capture its model, and write the bundle: that of one of so many ``shards``, which share each
-    batch. ``figures`` take the place of the file's own (`solvent.ml.capture.frontends.overrides`), and so do ``steps``,
-    which a schedule may follow from. Warnings are logged, or go to ``on_warning``. Raises `TaskFileError` or the
-    capture's errors."""
+    """Run a task file, capture its model, and write the bundle to ``folder``.
+
+    ``shards`` is the number of shards that split each batch. ``figures`` override the file's hyperparameters
+    (`solvent.ml.capture.frontends.overrides`). ``steps`` overrides its length, which a schedule may depend on. Warnings
+    go to ``on_warning``, or are logged. Raises `TaskFileError` or the errors of the capture.
+    """
     constants = {name: value for name, value in (figures or {}).items() if name.isupper()}
     options = {name: value for name, value in (figures or {}).items() if not name.isupper()}
     on_warning = on_warning or partial(warn, str(path))
@@ -61,7 +63,7 @@ def capture_names(
 
 
 def main() -> None:
-    """Exit code 1 and the reason on stderr when the file cannot be captured."""
+    """Capture the file on the command line. On failure, print the reason to stderr and exit with code 1."""
     parser = argparse.ArgumentParser(prog="python -m solvent.ml.capture.file")
     parser.add_argument("file", type=Path)
     parser.add_argument("folder", type=Path)

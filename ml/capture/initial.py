@@ -1,4 +1,4 @@
-"""The distributions from which ``INITIAL`` has a task's first weights drawn."""
+"""The distributions of initial weights that a task file's ``INITIAL`` accepts."""
 
 from solvent.ml.capture.init.distributions import Normal, Uniform
 from solvent.moved import forward

@@ -1,4 +1,4 @@
-"""From ordinary PyTorch code to the programs of a task.
+"""Capture of the standard training step: from ordinary PyTorch code to the programs of a task.
 
 `capture_task` traces one training step of an unmodified ``nn.Module`` with its loss (forward and backward, under fake
 tensors, nothing is computed) and lowers it by the rules of ``solvent.ml.capture.lowering``. The optimizer's update is
@@ -55,7 +55,7 @@ class CapturedTask:
     """f32 table of shape (steps, len(scalar_names))."""
     model_tensors: dict[str, str]
     brought: dict[str, np.ndarray] = field(default_factory=dict)
-    """What ``init`` reads, by state names: weights that are not drawn anew. Some are the model's own memory."""
+    """The uploaded weights that ``init`` reads, by state name. Some share memory with the model."""
 
     def check(self) -> tuple[CheckedProgram, CheckedProgram, CheckedProgram]:
         """(train, init, evaluation) as the chain sees them."""
@@ -78,16 +78,21 @@ def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
     types: Mapping[str, torch.dtype] | None = None,
     momenta: Momenta | None = None,
 ) -> CapturedTask:
-    """Capture the training of ``model`` on batches of ``fields``: of two, the first is the input and the second the
-    target; `find_objective` says who gets which of more. Without a ``loss``, the model returns its own.
+    """Capture the training of ``model`` on batches of ``fields``.
 
-    ``preprocess`` turns a batch of the input field into what the model takes; by default u8 becomes f32 times 1/255.
-    ``types`` has the fields that the model gets in another type than the program's, such as int64 or bool.
-    ``learning_rates`` holds a rate per step, or a sequence of one for each parameter group, else the optimizer's own
-    are used throughout; ``momenta`` holds rows of momenta, or beta1, that a schedule changes. ``initial`` gives
-    (low, high) of a uniform distribution, or a `Normal`, by parameter name, where the module's default is not meant.
-    ``clip_norm`` bounds the norm of all gradients together. Raises `UnsupportedOperator`, `UnsupportedOptimizer` or
-    `UnsupportedInitialiser`, naming what and where, or `ObjectiveError`.
+    Of two fields, the first is the input and the second the target. `find_objective` assigns more.
+
+    :param loss: None if the model returns its own.
+    :param learning_rates: a rate per step, or per step and parameter group; by default the optimizer's.
+    :param preprocess: turns a batch of the input field into the model's input; by default u8 becomes f32 times 1/255.
+    :param initial: by parameter name, uniform bounds (low, high) or a `Normal`, instead of the module's default.
+    :param clip_norm: the limit of the global gradient norm.
+    :param types: the fields that the model takes in another dtype than the program's, such as int64 or bool.
+    :param momenta: rows of scheduled momenta or beta1.
+    :raises UnsupportedOperator: with the operator and the line that calls it.
+    :raises UnsupportedOptimizer: if the optimizer or one of its options is not supported.
+    :raises UnsupportedInitialiser: if an initial tensor cannot be represented.
+    :raises ObjectiveError: if model, loss and fields do not match.
     """
     warn_if_torch_is_untested()
     settings = read_optimizer(optimizer, model, clip_norm, steps, learning_rates, momenta)
@@ -107,14 +112,14 @@ def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
 
 
 def as_draws(initial: Mapping[str, tuple[float, float] | Draw] | None) -> dict[str, Draw]:
-    """What is given for each parameter: bounds are those of a uniform distribution."""
+    """Convert ``initial`` to distributions. A pair of bounds means a uniform one."""
     given = (initial or {}).items()
     return {name: draw if isinstance(draw, Uniform | Normal) else Uniform(*draw) for name, draw in given}
 
 
 @contextmanager
 def keeping_modes(model: nn.Module) -> Iterator[None]:
-    """Leave every layer in training or evaluation, as it is."""
+    """Restore every layer's training or evaluation mode after this block."""
     before, modes = model.training, [(layer, layer.training) for layer in model.modules()]
     try:
         yield
@@ -126,7 +131,7 @@ def keeping_modes(model: nn.Module) -> Iterator[None]:
 
 @contextmanager
 def training_mode(model: nn.Module) -> Iterator[None]:
-    """Layers in `eval()` stay frozen, unless the whole model is, as pretrained ones come."""
+    """Keep layers in `eval()` frozen, unless the whole model is in `eval()`, as pretrained ones are."""
     with keeping_modes(model):
         layers = list(model.modules())
         frozen = [layer for layer in layers if not layer.training]
@@ -179,8 +184,7 @@ def _train_program(
     batch = [batch_input(field, batch_size) for field in fields if field.name in objective.fields]
 
     def step(state: dict[str, Tensor], *values: Tensor) -> list[Tensor]:
-        """The loss, the gradients, the buffers as the forward pass leaves them, and whether conditions let some of the
-        parameters be used."""
+        """Return the loss, the gradients, the updated buffers, and whether conditional parameters were used."""
         state = state | {name: state[name].clone() for name in buffers}
         for name in trained:
             for hook in (parameters[name]._backward_hooks or {}).values():
@@ -232,7 +236,7 @@ def _named(batch: Sequence[Input], values: Sequence[Tensor]) -> dict[str, Tensor
 def _evaluation_program(
     model: nn.Module, objective: Objective, fields: Sequence[Field], batch_size: int, tensors: Mapping[str, Tensor]
 ) -> Program:
-    """A prediction from the inputs alone, or, where a model such as T5 has none without them, from the labels too."""
+    """Build the evaluation program from the inputs alone, or with the labels if a model such as T5 needs them."""
     try:
         return _prediction_program(model, objective, fields, batch_size, tensors)
     except UnsupportedOperator:
@@ -244,8 +248,7 @@ def _evaluation_program(
 def _prediction_program(
     model: nn.Module, objective: Objective, fields: Sequence[Field], batch_size: int, tensors: Mapping[str, Tensor]
 ) -> Program:
-    """What the model predicts: ``logits``, to be compared with the target, or ``outputs``, if only the model itself
-    knows how the two compare."""
+    """Build a program that outputs ``logits`` for the target, or ``outputs`` if only the model can score them."""
     batch = [batch_input(field, batch_size) for field in fields if field.name in objective.evidence]
 
     def forward(state: dict[str, Tensor], *values: Tensor) -> list[Tensor]:
@@ -267,7 +270,7 @@ def _prediction_program(
 def init_program(
     model: nn.Module, settings: Optimizer, tensors: Mapping[str, Tensor], initial: Mapping[str, Draw]
 ) -> tuple[Program, dict[str, np.ndarray]]:
-    """What makes the state that the training starts from, and the weights that it reads for that."""
+    """Build the init program. Also returns the uploaded weights that it reads."""
     beginning = find_beginning(model, tensors, initial)
     brought = {name: tensors[name] for name in beginning.brought}
     builder = Builder([KEY, *state_inputs(brought, {})])
@@ -280,7 +283,7 @@ def init_program(
 
 
 def _as_kept(name: str, tensor: Tensor) -> np.ndarray:
-    """The numbers of a tensor as the state holds them. Raises `UnsupportedInitialiser` where integers do not fit."""
+    """Convert a tensor to its dtype in the state. Raises `UnsupportedInitialiser` if integers overflow."""
     kept = tensor.detach().to(TORCH_DTYPES[STATE_DTYPES[tensor.dtype]])
     if tensor.dtype == torch.int64 and not torch.equal(kept.long(), tensor):
         raise UnsupportedInitialiser(

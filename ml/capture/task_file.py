@@ -111,7 +111,7 @@ def read_interval(names: Mapping[str, Any], steps: int, epoch: int) -> Interval:
 
 
 def whole_number(names: Mapping[str, Any], name: str, default: int) -> int:
-    """Read a setting that counts something."""
+    """Read a setting that is a positive integer."""
     value = names.get(name, default)
     if not isinstance(value, int) or isinstance(value, bool) or value < 1:
         raise TaskFileError(f"{name} must be a positive integer, got {value!r}")
@@ -119,27 +119,29 @@ def whole_number(names: Mapping[str, Any], name: str, default: int) -> int:
 
 
 def is_set(names: Mapping[str, Any], name: str) -> bool:
-    """Read a setting that turns something on."""
+    """Read a boolean setting."""
     validate_switch(name, names.get(name, False))
     return bool(names.get(name))
 
 
 def run_build(build: Callable[[], Any]) -> Any:
-    """What ``build`` returns, with notes of how it came to be."""
+    """Call ``build``, recording where its tensors and layers come from."""
     with noting_birthplaces(), noting_origins():
         return build()
 
 
 def build_parts(build: Callable[[], Any]) -> tuple[Any, ...]:
-    """What the task file's ``build`` returns: a module, a loss, an optimizer over the module's parameters, and maybe a
-    scheduler. The loss is None, or left out, where the model returns its own."""
+    """Call ``build``, and return its model, loss, optimizer and optional scheduler.
+
+    The loss is None, or omitted, if the model returns its own.
+    """
     built = run_build(build)
     validate_built(built)
     return split_parts(built)
 
 
 def split_parts(built: Any) -> tuple[Any, ...]:
-    """As `build_parts`, of what `run_build` returned."""
+    """Split the result of `run_build` as `build_parts` does."""
     parts = tuple(built) if isinstance(built, Iterable) and not isinstance(built, torch.nn.Module) else (built,)
     if len(parts) > 1 and isinstance(parts[1], torch.optim.Optimizer):
         parts = (parts[0], None, *parts[1:])
@@ -155,7 +157,7 @@ def split_parts(built: Any) -> tuple[Any, ...]:
 
 
 def _describe_parts(parts: tuple[Any, ...]) -> str:
-    """What is wrong with them, and what to do."""
+    """Explain what is wrong with the result of ``build``, and what to do."""
     models = [one for one in find_all(parts, torch.nn.Module) if _has_weights(one)]
     if len(models) > 1 or len(list(find_all(parts, torch.optim.Optimizer))) > 1:
         return (

@@ -1,4 +1,4 @@
-"""Players of the dispute game: what a solver answers and a challenger asks, from a replay of their own.
+"""The players of the interactive fraud proof, which compute their moves from their own replay.
 
 A *tracer* is a party's replay of one segment; `Defender` and `Challenger` turn it into moves. Give both sides the
 same program and inputs and one of them a wrong value anywhere, and the game ends against that side.

@@ -21,7 +21,7 @@ class Challenger:
         self.trees = Trees(tracer)
 
     def next_move(self, game: Game) -> Move | None:
-        """The selection that is due, or None when it is the defender's turn or nothing differs."""
+        """Return the next selection, or None if it is the defender's turn or nothing differs."""
         if turn(game) is not Party.CHALLENGER:
             return None
         if game.phase is Phase.SELECT:

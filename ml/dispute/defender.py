@@ -25,14 +25,14 @@ from solvent.runtime.trees import Tree
 
 
 class Defender:
-    """Plays the side of the claim. A tracer that computed the claim honestly always wins."""
+    """Defends a claim. A tracer that computed the claim honestly always wins."""
 
     def __init__(self, tracer: Tracer) -> None:
         self.tracer = tracer
         self.trees = Trees(tracer)
 
     def next_move(self, game: Game) -> Move | None:
-        """The answer that is due, or None when it is the challenger's turn."""
+        """Return the next answer, or None if it is the challenger's turn."""
         if turn(game) is not Party.DEFENDER:
             return None
         answers = {

@@ -1,9 +1,9 @@
 """The fast tracer: a player's replay of one segment on the compiled kernels, down to the registers of any element.
 
-Nothing is computed before a dispute asks for it: state roots first, then every value of one step, then one element's
-registers by the chain's own interpreter. `FaultyRunner` is the same machine with one broken multiplication, for the
-adversaries of ``docs/adversaries.md``: the wrong product travels through the element's registers, the step,
-all later steps and the checkpoints, exactly as it would in hardware that failed once.
+Everything is computed on demand: state roots first, then every value of one step, then one element's registers by the
+chain's interpreter. `FaultyRunner` gets one multiplication wrong, for the adversaries of ``docs/adversaries.md``. The
+error propagates through the element's registers, the step, all later steps and the checkpoints, like a one-off hardware
+fault.
 """
 
 from __future__ import annotations
@@ -53,7 +53,7 @@ class Fault:
 
 
 class ExecutorTracer(ElementRuns):
-    """Replays a segment on the kernels. Mutable: it remembers what it was asked for."""
+    """Replays a segment on the kernels. Mutable: it caches its results."""
 
     def __init__(self, runner: StepRunner, job: Job, start: State) -> None:
         super().__init__(runner.checked, job)
@@ -126,7 +126,7 @@ class ExecutorTracer(ElementRuns):
         return read_element(self.sample_field(address.tensor), field.dtype, address.element)
 
     def run_element(self, step: int, value: int, element: int) -> ElementRun:
-        """An element's run; the broken one runs again as it broke."""
+        """Run an element's recipe, reproducing the fault if it has one."""
         run = super().run_element(step, value, element)
         fault = self.runner.fault if isinstance(self.runner, FaultyRunner) else None
         number = self.job.first_step + step - 1
@@ -187,9 +187,10 @@ def first_layer_gradient(checked: CheckedProgram) -> int:
 
 
 def find_fault(checked: CheckedProgram, job: Job, step: int, value: int, values: Sequence[Buffer], flip: int) -> Fault:
-    """The first element, from a place that the step number scatters, in which a wrong product changes the result.
+    """Find the first element in which a wrong multiplication changes the result.
 
-    A product that ends a group of operations is preferred: there the chain's verdict names that very operation.
+    The search starts at a position derived from the step number. A multiplication that ends a group of operations is
+    preferred, because the chain's verdict then names that operation.
     """
 
     def load(address: Address) -> int:

@@ -1,7 +1,7 @@
-"""A tracer made of nothing but the chain's interpreter, for programs of a few hundred elements.
+"""The reference tracer, which uses only the chain's interpreter, for programs of a few hundred elements.
 
-It *is* the definition of a step, so tests play it against itself with one wrong value planted. Every planted fault is
-carried into all later values and steps, as in a real machine that went wrong once.
+It is the definition of a step, so tests play it against itself with one planted fault. The fault propagates to all
+later values and steps, like a one-off hardware fault.
 """
 
 from __future__ import annotations

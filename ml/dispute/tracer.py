@@ -1,4 +1,4 @@
-"""What a player needs from a replay, and the trees it builds over it.
+"""The `Tracer` interface between a replay and a dispute player, and the Merkle trees over its answers.
 
 A `Tracer` answers for one segment: steps are counted from 1 within the job, state 0 is the start. Only what a game
 asks for is ever computed: the states' roots first, then the values of one step, then the registers of one element.
@@ -156,7 +156,7 @@ class Trees:
         return self._get(("trace", step, value, element), build)
 
     def current(self, game: Game) -> Tree:
-        """The tree that a game stands in."""
+        """Return the tree that a game is bisecting."""
         match game.cursor.level:
             case Level.SEGMENT:
                 return self.segment()

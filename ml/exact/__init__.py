@@ -1,1 +1,1 @@
-"""Running a program bit for bit: instructions, places in memory, and what computes them (C, CUDA, NumPy)."""
+"""Bit-exact execution of programs: instructions, memory planning, and the C, CUDA and NumPy backends."""

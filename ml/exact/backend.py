@@ -1,8 +1,8 @@
-"""What executes placed instructions: one interface for the compiled kernels, and for every other place that computes.
+"""The backend interface, which the C, CUDA and NumPy kernels implement.
 
-A *backend* says where (an instruction set, a graphics card) and owns no tensors. It opens a *machine*: memory
-for one placed program and the program itself, ready to run. `solvent.ml.exact.executor` knows these two and nothing
-about devices; `solvent.ml.exact.devices` chooses one. Whatever the backend, the bits are those of the operator table
+A *backend* is a way to compute (an instruction set or a GPU), and owns no tensors. It opens a *machine*: one placed
+program with its memory, ready to run. `solvent.ml.exact.executor` uses only these two interfaces, and
+`solvent.ml.exact.devices` chooses the backend. All backends compute the bits that the operator table defines
 (`solvent.ml.exact.selftest`).
 """
 
@@ -21,7 +21,7 @@ from solvent.runtime.vm.types import TensorType
 Array = np.ndarray
 
 ALIGNMENT = 64
-"""Bytes; of every value's place. What the widest vectors and a cache line want."""
+"""The alignment of every value in bytes, for the widest vectors and a cache line."""
 
 DTYPES: dict[str, np.dtype[Any]] = {
     "f32": np.dtype("<f4"),
@@ -32,11 +32,11 @@ DTYPES: dict[str, np.dtype[Any]] = {
 
 
 class KernelMismatch(SolventError):
-    """The self-test found other bits than the committed ones. Do not work on this machine: it would be slashed."""
+    """The self-test did not give the committed digest. A worker on this machine would be slashed."""
 
 
 class KernelsMissing(SolventError):
-    """The compiled kernels are not there, or this processor lacks the instruction set that was asked for."""
+    """The compiled kernels are missing, or this CPU lacks the requested instruction set."""
 
 
 class FpuModeError(SolventError):
@@ -67,36 +67,36 @@ class Instruction:
     """(output, input) positions that may share a buffer, since equal indices read before they write."""
     offsets: tuple[int, ...] = ()
     code: tuple[int, ...] = ()
-    """The line of a map, as ``ml/exact/csrc/map.h`` reads it; for an operator of ``elements.h`` its attributes."""
+    """A map's fused kernel, as ``ml/exact/csrc/map.h`` reads it, or the attributes of an ``elements.h`` operator."""
     application: Application | None = None
-    """What is applied, for operators of ``elements.h``: where there is no kernel, the definition itself computes."""
+    """The node of an ``elements.h`` operator, which is interpreted if there is no kernel."""
 
 
 class Machine(Protocol):
     """A placed program in some memory. Mutable; one caller at a time."""
 
     def write(self, value: int, array: Array) -> None:
-        """Copy an array of the value's type into its place."""
+        """Copy an array of the value's type into its buffer."""
 
     def read(self, value: int, room: Array | None = None) -> Array:
-        """A copy of a value that its place still holds, in ``room`` where that is given."""
+        """Copy a value out while its buffer still holds it, into ``room`` if given."""
 
     def run(self, first: int, last: int, step: int) -> None:
         """Execute instructions first, ..., last - 1 of the placement's schedule as those of a step."""
 
 
 class Backend(Protocol):
-    """A place that computes. ``name`` tells it from others that could compute other bits."""
+    """A way to compute. ``name`` distinguishes backends that could compute different bits."""
 
     @property
     def name(self) -> str: ...
 
     def open(self, placement: Placement, types: Sequence[TensorType]) -> Machine:
-        """Memory for a placement, its ``once`` instructions done. Values beyond ``types`` are scratch, never read."""
+        """Allocate a placement's memory and run its ``once`` instructions. Values beyond ``types`` are scratch."""
 
 
 def copy_array(array: Array, room: Array | None) -> Array:
-    """A copy, in ``room`` where that is given."""
+    """Copy an array, into ``room`` if given."""
     if room is None:
         return array.copy()
     np.copyto(room, array)
@@ -109,8 +109,11 @@ def aligned(size: int) -> int:
 
 @dataclass
 class Placement:
-    """Mutable while being built. ``offset[value]`` is a place in an arena of ``size`` bytes; ``schedule`` runs each
-    step, ``once`` when the executor is built."""
+    """A memory plan. Mutable while it is built.
+
+    ``offset[value]`` is an offset in an arena of ``size`` bytes. ``schedule`` runs at each step, and ``once`` when the
+    executor is built.
+    """
 
     offset: list[int]
     size: int = 0
@@ -118,7 +121,7 @@ class Placement:
     once: list[Instruction] = field(default_factory=list)
 
     def extend(self, byte_count: int) -> int:
-        """A new place at the end of the arena."""
+        """Allocate a buffer at the end of the arena."""
         offset = self.size
         self.size += aligned(byte_count)
         return offset

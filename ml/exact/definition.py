@@ -1,7 +1,6 @@
-"""An operator by its definition alone: the recipe of every element of its outputs, interpreted.
+"""Reference execution of an operator: interprets the recipe of every output element.
 
-Slow, and always there: NumPy has nothing else for operators that have no function of their own in it, and the self-test
-holds kernels against it.
+It is slow but always available. The NumPy backend falls back to it, and the self-test checks kernels against it.
 """
 
 from __future__ import annotations
@@ -34,8 +33,10 @@ def compute_outputs(op: str, node: Application, inputs: Sequence[memoryview]) ->
 
 
 def apply_once(op: str, attributes: tuple[int, ...], inputs: Sequence[TensorType], key: bool = False) -> CheckedProgram:
-    """A program of one node, which reads state tensors t0, t1, ... and then the ``key``; its first output is the metric
-    ``out``. Raises `ProgramError` where the operator does not take them."""
+    """Build a program of one node. Raises `ProgramError` if the operator does not accept the inputs.
+
+    It reads the state tensors t0, t1, ... and then the ``key``. Its first output is the metric ``out``.
+    """
     sources = [Input(kind="state", name=f"t{n}", dtype=kind.dtype, shape=kind.shape) for n, kind in enumerate(inputs)]
     if key:
         sources.append(Input(kind="key", name="key", dtype="u32", shape=(2,)))

@@ -1,4 +1,4 @@
-"""The devices that a task can be run on, by name."""
+"""Device selection: the exact backend for ``cpu`` or ``cuda``."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from solvent.runtime.errors import SolventError
 
 DEVICES = ("cpu", "cuda")
 SLOWER = "30 to 220 times more slowly"
-"""What a step without compiled kernels costs (docs/exactness.md has the figures)."""
+"""The slowdown without compiled kernels (measured in docs/exactness.md)."""
 
 
 class DeviceMissing(SolventError):
-    """This machine, or this release, does not have the device that was asked for."""
+    """The requested device is not available on this machine or in this release."""
 
 
 def open_backend(device: str = "cpu", threads: int = 1) -> Backend:
-    """The backend of a device; threads count on a CPU only, and never change a result. Raises `DeviceMissing`."""
+    """Open a device's backend. ``threads`` applies only to a CPU and never changes results. Raises `DeviceMissing`."""
     if device not in DEVICES:
         raise DeviceMissing(f"unknown device {device!r}: exact mode supports {', '.join(DEVICES)}")
     return _card() if device == "cuda" else _processor(threads)
@@ -32,7 +32,7 @@ def open_backend(device: str = "cpu", threads: int = 1) -> Backend:
 
 @cache
 def _card() -> Backend:
-    """The first graphics card, its kernels compiled once a process."""
+    """Open the first GPU. Its kernels are compiled once per process."""
     try:
         return CudaBackend(CudaDevice())
     except (CudaError, CudaCompilerError) as error:
@@ -40,7 +40,7 @@ def _card() -> Backend:
 
 
 def _processor(threads: int) -> Backend:
-    """The compiled kernels; where there are none, and with SOLVENT_INSTRUCTION_SET=numpy, the same in NumPy."""
+    """Open the compiled kernels, or NumPy's if they are missing or SOLVENT_INSTRUCTION_SET=numpy."""
     if os.environ.get("SOLVENT_INSTRUCTION_SET") == NUMPY:
         return NumpyBackend()
     try:

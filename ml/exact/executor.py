@@ -1,4 +1,4 @@
-"""Executes the steps of a checked program with the exact kernels.
+"""The executor: runs the steps of a checked program with the exact kernels.
 
 Two ways to run. *Resident*: `load` a state once, `advance` step after step with buffers planned once and state tensors
 updated where they lie, read it back with `state`. *Single*: `run_step` takes a state and returns the next one, on
@@ -42,7 +42,7 @@ class ExecutorError(SolventError):
 
 @dataclass(frozen=True, slots=True)
 class StepResult:
-    """What one step leaves: the next state, the metrics, and (if asked for) a copy of every value by number."""
+    """A step's result: the next state, the metrics, and optionally a copy of every value by number."""
 
     state: dict[str, Array]
     metrics: dict[str, Array]
@@ -80,8 +80,10 @@ class Executor:
             return run.metrics()
 
     def state(self, room: Arrays | None = None) -> dict[str, Array]:
-        """A copy of the resident state, by name; in the arrays of ``room``, as far as it has some. One that is read
-        only is given back as it is: who knows that a tensor has not changed saves its copy."""
+        """Copy the resident state by name, into the arrays of ``room`` where it has them.
+
+        A read-only array in ``room`` is returned as it is, so callers can skip copying unchanged tensors.
+        """
         with self._exclusive():
             return self._resident().state(self._resident().homes, room)
 

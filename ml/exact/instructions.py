@@ -1,4 +1,4 @@
-"""From the operator table to kernel instructions: one instruction per node of a checked program.
+"""Instruction selection: one kernel instruction per node of a checked program.
 
 The kernels know fewer layouts than programs do: broadcasts and moves become lists of (size, stride) with neighbouring
 dimensions merged wherever every operand allows it, so that inner loops are long.
@@ -68,7 +68,7 @@ def build_instruction(checked: CheckedProgram, node: int) -> Instruction:
 
 
 def _elements(op: str, node: Application) -> Instruction:
-    """An operator that nobody tuned: its function in ``ml/exact/csrc/elements.h`` computes element after element."""
+    """Build the instruction of an untuned operator, which ``ml/exact/csrc/elements.h`` computes element-wise."""
     shapes = tuple((1,) * (MAX_RANK - len(tensor.shape)) + tensor.shape for tensor in node.inputs)
     counts = tuple(tensor.elements for tensor in node.outputs)
     is_float = tuple(int(tensor.dtype == "f32") for tensor in node.outputs)
@@ -155,7 +155,7 @@ def _cast(op: str, node: Application) -> Instruction:
 
 
 def op_code(opcode: Opcode) -> int:
-    """The number of an operation in a map's line."""
+    """Return an operation's code in a fused kernel."""
     return CODES.index(opcode)
 
 
@@ -336,5 +336,5 @@ KERNELS = (
     *BINARY, *(op for op in _BUILDERS if op not in _RENAMED), "select_word", *_CASTS, *dict.fromkeys(_MOVES.values()),
     *ELEMENT_OPERATORS,
 )  # fmt: skip
-"""Every name that an instruction may have; the kernels know it by its place here (``ml/exact/csrc/operators.h``)."""
+"""All instruction names. The kernels use each name's index here (``ml/exact/csrc/operators.h``)."""
 NUMBERS = {name: number for number, name in enumerate(KERNELS)}

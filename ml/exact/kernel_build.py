@@ -1,8 +1,7 @@
-"""How the C kernels become the extension module ``solvent.ml.exact._kernels`` (cffi, API mode: calls release the GIL).
+"""The build of the C kernels into ``solvent.ml.exact._kernels`` (cffi in API mode; calls release the GIL).
 
-``setup.py`` names `build` as a cffi module, so an ordinary ``pip install .[ml]`` compiles it. In a source checkout,
-`REBUILD` does. The `fingerprint` of the sources is compiled in, so that ``solvent.ml.exact.kernels`` can tell a build
-of others.
+``setup.py`` lists `build` as a cffi module, so ``pip install .[ml]`` compiles it. In a source checkout, run `REBUILD`.
+The `fingerprint` of the sources is compiled in, so that ``solvent.ml.exact.kernels`` can detect a stale build.
 """
 
 from __future__ import annotations
@@ -68,8 +67,10 @@ def fingerprint(folder: Path) -> str:
 
 
 def refresh_header(folder: Path) -> None:
-    """Write what the kernels know of the operator table, unless this environment cannot read the table: a build in
-    isolation has no NumPy, and one from outside of the checkout would read the table of another installation."""
+    """Regenerate the operator header, unless this environment cannot read the operator table.
+
+    An isolated build has no NumPy, and a build from outside the checkout would read another installation's table.
+    """
     try:
         from solvent.ml.exact import operator_header
     except ImportError:

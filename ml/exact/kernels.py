@@ -1,5 +1,4 @@
-"""The compiled kernels as Python sees them: plans of instructions, a thread pool, and the instruction sets of this
-processor.
+"""The CPU backend: Python bindings for the compiled kernels, their thread pool and instruction sets.
 
 A *plan* is an array of C records, one per operator application, whose buffers are already placed; executing a range of
 it is one call that releases the GIL. A plan owns no memory of tensors: its builder keeps the buffers alive, as
@@ -56,8 +55,7 @@ lib: Any = _kernels.lib
 
 
 def check_build(compiled: Any, folder: Path) -> None:
-    """Raise `KernelsStale` unless the build is of the sources in a folder. An installed package has no sources beside
-    it, and its build came with it."""
+    """Raise `KernelsStale` unless the build matches the sources in a folder. An installed package has no sources."""
     wanted = fingerprint(folder)
     known = hasattr(compiled.lib, "solvent_sources")
     found = compiled.ffi.string(compiled.lib.solvent_sources()).decode() if known else ""
@@ -81,7 +79,7 @@ FPU_FAULTS = {
 
 
 def instruction_sets() -> tuple[str, ...]:
-    """Names of the instruction sets that this processor can run, best first; every processor runs the last."""
+    """Return the instruction sets that this CPU supports, best first. Every CPU supports the last."""
     names: list[str] = []
     while (name := lib.solvent_instruction_set(len(names))) != ffi.NULL:
         names.append(ffi.string(name).decode())
@@ -92,7 +90,7 @@ INSTRUCTION_SETS = instruction_sets()
 
 
 def default_instruction_set() -> str:
-    """The best one, unless the environment variable SOLVENT_INSTRUCTION_SET names another."""
+    """Return the best instruction set, unless SOLVENT_INSTRUCTION_SET names another."""
     name = os.environ.get("SOLVENT_INSTRUCTION_SET", INSTRUCTION_SETS[0])
     if name not in INSTRUCTION_SETS:
         raise KernelsMissing(

@@ -1,6 +1,6 @@
-"""Attention behind a causal mask reads half of the scores. The others need not be computed where nobody reads them.
+"""Causal-mask optimisation: skips the half of the attention scores that is never read.
 
-That is so while training. A trace commits to every value of a step.
+It applies only to training. A step trace commits to every value.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from solvent.runtime.vm.check import CheckedProgram
 
 
 def leave_out_masked(checked: CheckedProgram, instructions: Sequence[Instruction]) -> list[Instruction]:
-    """Mark products of which only a causal softmax reads the result; a backend may leave what is above the diagonal."""
+    """Mark matmuls that only a causal softmax reads. A backend may skip their elements above the diagonal."""
     readers: dict[int, list[Instruction | None]] = defaultdict(list)
     for instruction in instructions:
         for value in instruction.inputs:

@@ -1,7 +1,7 @@
-"""``ml/exact/csrc/operators.h``: what the kernels know of the operator table, written by every build.
+"""The generator of ``ml/exact/csrc/operators.h``, the kernels' view of the operator table.
 
-So a new operator or operation of a map has its number, its place in the kernels' dispatch and the name of its function
-without anybody entering them. The file is kept with the sources, for builds that cannot read the table.
+Every build runs it, so a new operator or map operation gets its code, dispatch entry and function name automatically.
+The header is checked in, for builds that cannot read the table.
 """
 
 from __future__ import annotations

@@ -1,8 +1,8 @@
-"""Where each value of a step lives in memory.
+"""Memory planning: assigns a buffer to each value of a step.
 
-The *compact* placement reuses buffers as soon as their last reader is done (liveness), lets element-wise operators
-write over a dying input, and updates state tensors where they lie. The *open* placement gives every value a buffer of
-its own, for traces and for tests that tamper with values.
+The *compact* placement reuses a buffer after its last reader (liveness), lets element-wise operators overwrite a dying
+input, and updates state tensors in place. The *open* placement gives every value its own buffer, for traces and for
+tests that tamper with values.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ class _FreeList:
         self.holes: list[tuple[int, int]] = []
 
     def take(self, byte_count: int) -> int:
-        """The smallest hole that is large enough, else new room."""
+        """Take the smallest hole that is large enough, or extend the arena."""
         wanted = aligned(byte_count)
         fitting = [hole for hole in self.holes if hole[1] >= wanted]
         if not fitting:
@@ -47,7 +47,7 @@ class _FreeList:
 
 
 def place_openly(checked: CheckedProgram, instructions: list[Instruction]) -> Placement:
-    """Every value in a buffer of its own."""
+    """Give every value its own buffer."""
     placement = Placement([0] * len(checked.values))
     for value, tensor in enumerate(checked.values):
         placement.offset[value] = placement.extend(tensor.bytes)
@@ -56,7 +56,7 @@ def place_openly(checked: CheckedProgram, instructions: list[Instruction]) -> Pl
 
 
 def place_compactly(checked: CheckedProgram, instructions: list[Instruction]) -> Placement:
-    """Buffers reused by liveness; the next state ends up where the program reads its state."""
+    """Reuse buffers by liveness. The next state is written where the program reads its state."""
     return _Compact(checked, instructions).place()
 
 
@@ -144,7 +144,7 @@ class _Compact:
     def _overwritten(
         self, index: int, instruction: Instruction, position: int, value: int, last_use: dict[int, int], taken: set[int]
     ) -> int | None:
-        """The storage of an input that this output may overwrite, if there is one; best its own place in the state."""
+        """Return the storage of an input that this output may overwrite, if any, preferring its own state buffer."""
         dying = None
         for output, source in instruction.in_place:
             if output != position:
@@ -161,7 +161,7 @@ class _Compact:
         return dying
 
     def _commit(self) -> None:
-        """Copy the next state to where the program reads its state; first aside where copies could clash."""
+        """Copy the next state over the current one, through temporaries if copies could overlap."""
         inputs = len(self.checked.program.inputs)
         home = {name: value for value, name in self.state_name.items()}
         aside: list[Instruction] = []

@@ -1,4 +1,4 @@
-"""The C record of a placed instruction, ``struct solvent_instruction``, whatever reads it."""
+"""The C record of a placed instruction, ``struct solvent_instruction``, shared by the CPU and GPU backends."""
 
 from __future__ import annotations
 

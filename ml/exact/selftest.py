@@ -1,7 +1,7 @@
 """The kernels' self-test: every kernel on fixed inputs must give the committed digest before anything is trained.
 
-A processor, compiler or emulator that computes one other bit is found here rather than in a lost dispute. Inputs come
-from a small integer generator and contain every special value.
+It detects a CPU, compiler or emulator that is off by one bit before that loses a dispute. Inputs come from a small
+integer generator and contain every special value.
 """
 
 from __future__ import annotations
@@ -25,8 +25,11 @@ from solvent.runtime.vm.types import Kind, TensorType
 DIGEST = "d4459535b0c02b655ef73a4256cb40c0"
 """blake2b-128 over the outputs of `CASES` in order; the same on every machine and instruction set."""
 COVERED = 31
-"""How many operations of a map are among them. Later ones, and operators of ``ml/exact/csrc/elements.h``, are compared
-with their definition on a small example instead (`check_examples`), so that to add one changes nothing here."""
+"""The number of map operations that the digest covers.
+
+Later ones, and the operators of ``ml/exact/csrc/elements.h``, are compared with their definition on a small example
+(`check_examples`), so adding one does not change the digest.
+"""
 
 ELEMENTS = 9600
 SPECIALS = np.array(
@@ -156,18 +159,18 @@ CASES: tuple[Instruction, ...] = (
 )  # fmt: skip
 
 LATER_CASES = tuple(_step(code, x, WILDER, LABELS) for code in range(COVERED, len(CODES)) for x in (WILD, TAME))
-"""The same for operations that the digest does not cover: for comparing machines with each other."""
+"""Cases for the operations that the digest does not cover, for comparing machines with each other."""
 
 AWKWARD_PRODUCTS = (
     (1, 1, 255), (1, 33, 256), (47, 1, 257), (9, 65, 511), (64, 10, 64), (10, 64, 513), (13, 17, 1), (31, 32, 300),
     (70, 95, 33), (2, 3, 2305), (5, 40, 4100),
 )  # fmt: skip
-"""Rows, columns and inner dimension around the tiles and blocks of products: for tests and `solvent bench card`."""
+"""Matmul sizes (rows, columns, inner) around tile and block boundaries, for tests and `solvent bench card`."""
 
 AWKWARD_BROADCASTS = (
     ((3, 17), (3, 17)), ((2, 1, 5), (4, 1)), ((), (3, 7)), ((1,), (1,)), ((5, 1), (1, 6)), ((4, 3), (3,)),
 )  # fmt: skip
-"""Shapes of two operands, for the same."""
+"""Shapes of two operands, for tests and `solvent bench card`."""
 
 
 def buffers() -> list[np.ndarray]:
@@ -219,7 +222,7 @@ _passed: set[str] = set()
 
 
 def check(backend: Backend) -> None:
-    """Raise `KernelMismatch` unless a backend gives the committed digest. Milliseconds, once a process and name."""
+    """Raise `KernelMismatch` unless a backend gives the committed digest. Runs once per process and backend."""
     if backend.name in _passed:
         return
     found = blake2b(b"".join(compute_digests(backend)), digest_size=16).hexdigest()
@@ -264,7 +267,7 @@ def compute_node(backend: Backend, checked: CheckedProgram, given: Sequence[Arra
 
 
 def example_array(kind: TensorType, seed: int) -> np.ndarray:
-    """What an example is tried on: any floats; integers mostly below 7, some far away."""
+    """Generate an example input: arbitrary floats, or integers mostly below 7 with some outliers."""
     raw = words(kind.elements, seed)
     near = np.where(raw % np.uint32(9) < 8, raw % np.uint32(7), raw).astype(np.uint32)
     data = wild_floats(kind.elements, seed) if kind.dtype == "f32" else near.astype(DTYPES[kind.dtype])

@@ -1,4 +1,4 @@
-"""How fast a backend computes, in the scalar operations by which the chain counts time."""
+"""Backend speed, measured in the scalar operations by which the chain counts time."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ SHORTEST_SECONDS = 0.3
 
 
 def sample_program() -> CheckedProgram:
-    """Matrix products, each followed by a function of every element: what most networks are made of."""
+    """Build a typical workload: matmuls, each followed by an element-wise function."""
     nodes = [Node("uniform", (which, LOW, HIGH, SIZE, SIZE), (0,)) for which in (0, 1)]
     for last in range(2, 2 + 2 * LAYERS, 2):
         nodes += [Node("matmul", (0, 0), (last, 1)), Node("exp", (), (last + 1,))]
@@ -28,7 +28,7 @@ def sample_program() -> CheckedProgram:
 
 
 def measure_speed(backend: Backend) -> float:
-    """Scalar operations a second. Its first step also compares the backend's bits with the definition."""
+    """Measure scalar operations per second. The first step also checks the backend's bits."""
     program, nothing = sample_program(), DataSource(bytes(32), 0, (), bytes(32), 0)
     job = Job(program.root, EMPTY_STATE_ROOT, 0, 1, 7, nothing, (), tensor_root(b""), 0, 0)
     executor = Executor(program, backend=backend)

@@ -1,7 +1,7 @@
-"""How a tensor is read from another one's memory: offset, shape and strides, as PyTorch's views are.
+"""Tensor views: an offset, a shape and strides into another tensor's memory, as in PyTorch.
 
-Transposes, slices and expansions of the traced step cost nothing here: they only change the view. An element is copied
-no sooner than an operator needs its operand in C order.
+Transposes, slices and expansions of the traced step only change the view. Elements are copied only when an operator
+needs a contiguous operand.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ class View:
 
     @classmethod
     def whole(cls, shape: Shape) -> View:
-        """A C-ordered tensor as it is."""
+        """Return the view of a whole C-ordered tensor."""
         return cls(0, shape, contiguous_strides(shape))
 
     def permute(self, order: Sequence[int]) -> View:
@@ -55,7 +55,7 @@ class View:
         return View(offset, tuple(shape), tuple(strides))
 
     def drop(self, axis: int) -> View:
-        """The same without an axis of size 1."""
+        """Remove an axis of size 1."""
         return View(
             self.offset, self.shape[:axis] + self.shape[axis + 1 :], self.strides[:axis] + self.strides[axis + 1 :]
         )
@@ -68,18 +68,18 @@ class View:
         return View(offset, self.shape, tuple(strides))
 
     def is_contiguous(self) -> bool:
-        """Whether the elements lie in C order without gaps."""
+        """Whether the elements are in C order without gaps."""
         wanted = contiguous_strides(self.shape)
         pairs = zip(self.shape, self.strides, wanted, strict=True)
         return all(size == 1 or stride == step for size, stride, step in pairs)
 
     def without_repeats(self) -> View:
-        """Dimensions that only repeat shrunk to 1."""
+        """Shrink broadcast dimensions to size 1."""
         shape = tuple(1 if stride == 0 else size for size, stride in zip(self.shape, self.strides, strict=True))
         return View(self.offset, shape, self.strides)
 
     def reshape(self, shape: Shape) -> View | None:
-        """The same elements in another shape, or None where that needs a copy."""
+        """Return the view in another shape, or None if that needs a copy."""
         runs: list[tuple[int, int]] = []
         """(size, stride) of maximal runs of dimensions that are walked with one stride."""
         for size, stride in zip(self.shape, self.strides, strict=True):

@@ -1,1 +1,1 @@
-"""Tasks for chosen workers: their files as everybody else sees them, and the keys that open these."""
+"""Private tasks: the encryption of their files, and their keys."""

@@ -1,5 +1,7 @@
-"""The blobs of one task that only chosen accounts can read: sealed on their way to the node, and opened on their way
-back. Whoever trains, replays or disputes notices nothing of that."""
+"""The blob store of a private task: encrypts on upload and decrypts on download.
+
+It is transparent to training, replay and disputes.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ MOST_BYTES = 2**40
 
 
 class PlainBlobs(Protocol):
-    """Where the sealed ones go, and come from."""
+    """The underlying store of the encrypted blobs."""
 
     def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = ...) -> bytes: ...
     def get_blob(self, root: bytes, max_bytes: int = ...) -> bytes: ...
@@ -39,14 +41,16 @@ def _sealed_copy(key: bytes, path: Path) -> Iterator[Path]:
 
 @dataclass(frozen=True)
 class SealedBlobs:
-    """Blobs under the keys of a task, which ``find_keys`` gives each time: they may have changed."""
+    """Blobs encrypted with a task's keys. ``find_keys`` is called each time, since keys may rotate."""
 
     blobs: PlainBlobs
     find_keys: Callable[[], Keys]
 
     def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = None) -> bytes:
-        """Store bytes or a file; returns the root of what the node has. A ``root`` from before may be that of the same
-        under an older key, so that it is not used."""
+        """Encrypt and store bytes or a file, and return the encrypted blob's root.
+
+        ``root`` is ignored, because it may belong to the same content under an older key.
+        """
         key = self.find_keys()[-1]
         if isinstance(data, bytes):
             return self.blobs.put_blob(b"".join(seal(key, data)), seed)
@@ -54,11 +58,11 @@ class SealedBlobs:
             return self.blobs.put_blob(sealed, seed)
 
     def name(self, path: Path, root: bytes | None) -> bytes:
-        """The root of the blob that a file would be under the latest key. Nothing is stored. ``root`` is the file's."""
+        """Compute a file's blob root under the latest key, without storing it. ``root`` is the plain file's."""
         return root_of_pieces(seal(self.find_keys()[-1], path, root))
 
     def bring(self, path: Path, seed: bytes, named: bytes) -> None:
-        """Store a file as the blob that it was ``named``, whichever key was the latest then. Raises `ArtifactError`."""
+        """Store a file under whichever key gives the blob root ``named``. Raises `ArtifactError`."""
         keys = self.find_keys()
         for key in reversed(keys):
             with _sealed_copy(key, path) as sealed:
@@ -68,7 +72,7 @@ class SealedBlobs:
         raise ArtifactError(f"{path} does not encrypt to blob {named.hex()} under any of the task's {len(keys)} keys")
 
     def get_blob(self, root: bytes, max_bytes: int = MOST_BYTES) -> bytes:
-        """The plain bytes of a blob, be it sealed or not: step scalars are for everybody."""
+        """Return a blob's plain bytes. It may be unencrypted: step scalars are public."""
         data = self.blobs.get_blob(root, sealed_size(max_bytes))
         return b"".join(unseal(self.find_keys(), data)) if is_sealed(data) else data
 

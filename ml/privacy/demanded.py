@@ -1,8 +1,8 @@
-"""States that are demanded of the solver of a task for chosen accounts: sealed for holders, and opened by readers.
+"""Demanded states of private tasks: encrypted for holders, and decrypted by readers.
 
-The blobs of `solvent.ml.privacy.sealing` are for those who trust each other. These here are in the form in which a
-reader can show the chain that they hold something else (`solvent.runtime.sealed_tensors`). It takes half a millisecond
-for each 4 KiB, and is needed for hardly any state.
+The format of `solvent.ml.privacy.sealing` is for parties that trust each other. This one lets a reader prove to the
+chain that a blob holds the wrong content (`solvent.runtime.sealed_tensors`). It costs 0.5 ms per 4 KiB, and few states
+need it.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from solvent.runtime.sealed_tensors import cover_part, find_above, hash_part, na
 
 
 class OtherTensor(ArtifactError):
-    """Holders have something else than the tensor: ``part`` is not what the one above it names."""
+    """The holders' data is not the tensor: ``part`` does not match its parent's commitment."""
 
     def __init__(self, item: int, part: int) -> None:
         super().__init__(f"part {part} of encrypted tensor {item} does not match its commitment")
@@ -23,7 +23,7 @@ class OtherTensor(ArtifactError):
 
 
 def seal_tensor(seed: bytes, placement: bytes, item: int, content: bytes) -> bytes:
-    """A tensor as its holders get it."""
+    """Encrypt a tensor for its holders."""
     parts = [content[start : start + CHUNK_BYTES] for start in range(0, max(len(content), 1), CHUNK_BYTES)]
     first, counts = 0, part_counts(len(content))
     for count in counts[:-1]:
@@ -37,7 +37,7 @@ def seal_tensor(seed: bytes, placement: bytes, item: int, content: bytes) -> byt
 
 
 def open_tensor(seed: bytes, placement: bytes, item: int, sealed: bytes, size: int, root: bytes) -> bytes:
-    """The ``size`` bytes of the tensor of that root. Raises `OtherTensor`."""
+    """Decrypt the ``size`` bytes of the tensor with this ``root``. Raises `OtherTensor`."""
     plain = [_cover(seed, placement, item, place, part) for place, part in enumerate(_cut(sealed))]
     for place in reversed(range(len(plain))):
         above = find_above(size, place)
@@ -48,7 +48,7 @@ def open_tensor(seed: bytes, placement: bytes, item: int, sealed: bytes, size: i
 
 
 def show_part(seed: bytes, placement: bytes, item: int, sealed: bytes, size: int, part: int) -> tuple[Part, ...]:
-    """What shows the chain that a part is not the one that has to be there."""
+    """Build the evidence that proves to the chain that a part is wrong."""
     above, tree, pieces = find_above(size, part), tensor_tree(sealed), _cut(sealed)
     return tuple(
         Part(pieces[place], tree.path(place), vrf.prove(seed, part_input(placement, item, place)))

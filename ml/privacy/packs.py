@@ -1,9 +1,9 @@
-"""The state that a task for chosen accounts starts from, in blobs that other tasks can name, too.
+"""Packs: encrypted initial tensors that several private tasks can share.
 
-Each task has a key of its own, so that nothing sealed under it is of use to another one. What several tasks start from
-alike, frozen weights or the models that a round's shards merge, lies in a *pack* instead: tensors in a row, sealed
-under a key that follows from their roots and the submitter's secret. The task's own start is a lean file
-(`solvent.ml.training.partial_checkpoints`), whose listing has that key. It opens nothing but what the task's readers
+Each task has its own key, so tasks cannot share blobs encrypted with it. Common initial tensors, such as frozen weights
+or the models that a round's shards merge, go into a *pack* instead. A pack is concatenated tensors, encrypted with a
+key derived from their roots and the submitter's secret. The task's own start is a partial checkpoint
+(`solvent.ml.training.partial_checkpoints`) whose listing holds that key. The key decrypts only what the task's readers
 may read.
 """
 
@@ -27,14 +27,16 @@ from solvent.runtime.pallets.groups.storage import KEY_BYTES
 from solvent.runtime.vm.check import CheckedProgram
 
 TOO_LARGE = 413
-"""What is answered to who asks for a blob that is there, and takes no byte of it."""
+"""The error code for a request of zero bytes of a blob that exists."""
 _SEALED: dict[bytes, bytes] = {}
-"""Key -> root of the blob, of the packs that this program has sealed."""
+"""The blob root of each pack that this process has encrypted, by key."""
 
 
 def choose_packs(train: CheckedProgram, init: CheckedProgram | None) -> list[list[str]]:
-    """Which tensors of a task's start lie together: those that stay frozen, and those that its init program computes
-    with. The others are the task's own, such as its optimizer."""
+    """Group a task's initial tensors into packs: the frozen ones, and those that its init program computes with.
+
+    The others, such as optimizer state, are the task's own.
+    """
     untouched = find_untouched(train)
     if init is None:
         return [sorted(untouched)] if untouched else []
@@ -47,8 +49,10 @@ def choose_packs(train: CheckedProgram, init: CheckedProgram | None) -> list[lis
 def store_start(
     blobs: PlainBlobs, seed: bytes, key: bytes, state: Tensors, packs: Sequence[Sequence[str]]
 ) -> tuple[Item, ...]:
-    """Upload the start of a task under its ``key``, and those of its ``packs`` that the node does not have. Returns
-    their blobs, the task's own first."""
+    """Upload a task's start, encrypted with ``key``, and any ``packs`` that the node lacks.
+
+    Returns their blobs, the task's own first.
+    """
     left_out = [one for names in packs for one in _store_pack(blobs, seed, {name: state[name] for name in names})]
     names = {one.name for one in left_out}
     own = encode_tensors({name: array for name, array in state.items() if name not in names} | pack_listing(left_out))
@@ -57,7 +61,7 @@ def store_start(
 
 
 def open_blob(data: bytes, key: bytes) -> bytes:
-    """The plain content of a blob in which tensors lie. Raises `ArtifactError`."""
+    """Return the plain content of a blob of tensors. Raises `ArtifactError`."""
     if len(key) not in (0, KEY_BYTES):
         raise ArtifactError(f"a pack's key must have {KEY_BYTES} bytes, got {len(key)}")
     return b"".join(unseal((key,), data)) if key else data
@@ -66,9 +70,11 @@ def open_blob(data: bytes, key: bytes) -> bytes:
 def fetch_elsewhere(
     blobs: PlainBlobs, sealed: Sequence[Item], have: Callable[[], Tensors], wanted: Sequence[Elsewhere]
 ) -> Tensors:
-    """Tensors that a state file leaves out, for who fetches a result: of those that one may ``have``, whatever they are
-    called there, else from their blobs. These are among the ``sealed`` ones that the task starts from; without such,
-    each tensor is the blob of its root, whatever the file says. Raises `ArtifactError` or `BlobFailed`."""
+    """Fetch the tensors that a result's state file omits. Raises `ArtifactError` or `BlobFailed`.
+
+    They come from ``have``, under any name, or else from their blobs, which must be among the ``sealed`` ones that the
+    task starts from. If there are no such blobs, each tensor's blob is its root, whatever the file lists.
+    """
     mine = note_roots(have())
     roots, layout = hash_tensors(mine), layout_of(mine)
     here = {(roots[name], *layout[name]): array for name, array in mine.items()}
@@ -89,7 +95,7 @@ def fetch_elsewhere(
 
 
 def _store_pack(blobs: PlainBlobs, seed: bytes, tensors: Tensors) -> list[Elsewhere]:
-    """Tensors lie in the order of their roots: what a task calls them makes no difference."""
+    """Store a pack. Tensors are sorted by root, so their names in a task do not matter."""
     roots, layout = hash_tensors(tensors), layout_of(tensors)
     arrays = {roots[name]: tensors[name] for name in sorted(tensors, key=roots.__getitem__)}
     key = blake2b(b"".join(arrays), key=seed, digest_size=KEY_BYTES, person=b"solvent:pack").digest()

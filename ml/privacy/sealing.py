@@ -1,11 +1,11 @@
-"""Encrypted files: what nodes keep of samples, checkpoints and weights that not everybody may read.
+"""File encryption for the samples, checkpoints and weights of private tasks.
 
-A *sealed* file is `MAGIC`, a salt, and the plain bytes in pieces of a MiB, each encrypted and authenticated for itself,
-so that no file has to fit into memory. A piece's nonce has the salt, its place, and whether it is the last: pieces that
-were exchanged, or cut off, do not open.
+An encrypted (*sealed*) file is `MAGIC`, a salt, and the content in 1 MiB pieces. Each piece is encrypted and
+authenticated separately, so no file has to fit in memory. A piece's nonce holds the salt, its index and whether it is
+the last, so reordering or truncation fails to decrypt.
 
-The salt follows from key and content. So a worker that is started again seals a checkpoint into the same bytes, which
-its node has already. Who sees two sealed files can tell whether they are the same, and how long they are.
+The salt is derived from the key and the content. A restarted worker therefore encrypts a checkpoint to the same bytes,
+which its node already has. An observer learns the length of files, and whether two are equal.
 """
 
 from __future__ import annotations
@@ -26,12 +26,12 @@ PIECE_BYTES = 1024 * 1024
 
 
 def sealed_size(size: int) -> int:
-    """Bytes of a sealed file with so many plain ones."""
+    """Return the encrypted size of ``size`` plain bytes."""
     return HEADER_BYTES + size + TAG_BYTES * max(1, -(-size // PIECE_BYTES))
 
 
 def seal(key: bytes, data: bytes | Path, root: bytes | None = None) -> Iterator[bytes]:
-    """Bytes or a file, sealed, in pieces. Their ``root`` is computed unless it is known."""
+    """Encrypt bytes or a file, in pieces. Their ``root`` is computed unless it is given."""
     root = root or (root_of_file(data) if isinstance(data, Path) else tensor_root(data))
     salt = blake2b(root, key=key, digest_size=SALT_BYTES, person=b"solvent:seal").digest()
     yield MAGIC + salt
@@ -40,7 +40,7 @@ def seal(key: bytes, data: bytes | Path, root: bytes | None = None) -> Iterator[
 
 
 def is_sealed(data: bytes | Path) -> bool:
-    """Whether bytes or a file begin as sealed ones do."""
+    """Whether bytes or a file start with the header of an encrypted file."""
     if isinstance(data, bytes):
         return data.startswith(MAGIC)
     with data.open("rb") as file:
@@ -48,8 +48,10 @@ def is_sealed(data: bytes | Path) -> bool:
 
 
 def unseal(keys: Sequence[bytes], data: bytes | Path) -> Iterator[bytes]:
-    """The plain bytes of a sealed file, in pieces; the latest of the ``keys`` is tried first. Raises `ArtifactError`
-    where none opens it, or it was changed."""
+    """Decrypt a file in pieces, trying the latest key first.
+
+    Raises `ArtifactError` if no key fits, or the file was modified.
+    """
     head = data[:HEADER_BYTES] if isinstance(data, bytes) else next(_cut(data, 0, HEADER_BYTES))
     salt, key = head[len(MAGIC) :], b""
     for place, piece, is_last in _number(_cut(data, HEADER_BYTES, PIECE_BYTES + TAG_BYTES)):
@@ -85,7 +87,7 @@ def _cut(data: bytes | Path, start: int, length: int) -> Iterator[bytes]:
 
 
 def _number(pieces: Iterator[bytes]) -> Iterator[tuple[int, bytes, bool]]:
-    """Each piece with its place, and whether it is the last."""
+    """Yield each piece with its index, and whether it is the last."""
     place, piece = 0, next(pieces)
     for following in pieces:
         yield place, piece, False

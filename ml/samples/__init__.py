@@ -1,1 +1,1 @@
-"""A submitter's data in the forms that people have, brought to named fields of the chain's number types."""
+"""Dataset loading: converts common data formats to named fields in the chain's dtypes."""

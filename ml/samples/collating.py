@@ -1,7 +1,7 @@
-"""Samples behind a ``collate_fn``, such as one that pads texts.
+"""Support for a ``DataLoader`` with a ``collate_fn``, such as one that pads sequences.
 
-It makes each batch as long as the longest of its samples, and a task's samples have one shape. So every sample is
-handed to it together with the longest of all data: it pads them itself, as its author meant.
+Such a function pads each batch to its longest sample, but a task's samples have one shape. So each sample is collated
+together with the longest of the whole dataset, and the user's own padding applies.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ Collate = Callable[[list[Any]], Any]
 
 
 class Collated(TorchDataset[Mapping[str, Array]]):
-    """The samples of a data set, as ``collate`` brings them into a batch with the ``longest``."""
+    """A dataset whose samples are each collated with the ``longest`` ones."""
 
     def __init__(self, samples: Any, collate: Collate, longest: Sequence[Any] = ()) -> None:
         self.samples, self.collate, self.longest = samples, collate, longest
@@ -44,7 +44,7 @@ class Collated(TorchDataset[Mapping[str, Array]]):
         return {name: array[place] for name, array in fields.items()}
 
     def _place(self, fields: Mapping[str, Array]) -> int:
-        """Where the sample is in its batch: for packed sequences, a ``collate`` sorts them by length."""
+        """Find the sample's row in its batch: for packed sequences, ``collate`` sorts by length."""
         rows = _rows(fields)
         (own, *_) = Counter(rows) - self._companions
         return rows.index(own)
@@ -54,7 +54,7 @@ class Collated(TorchDataset[Mapping[str, Array]]):
         return Counter(_rows(parts_of(self.collate(list(self.longest)))) if self.longest else ())
 
     def refuse_mixing(self, rows: Sequence[int]) -> None:
-        """Raise `DataMalformed` where what becomes of these samples depends on the others in their batch."""
+        """Raise `DataMalformed` if a collated sample depends on the others in its batch."""
         together = parts_of(self.collate([*(self.samples[row] for row in rows), *self.longest]))
         for row in rows:
             for name, alone in self[row].items():
@@ -74,12 +74,12 @@ def _is_near(one: Array, other: Array) -> bool:
 
 
 def has_collate(data: Any) -> bool:
-    """Whether this is a loader that makes batches in a way of its own."""
+    """Whether this is a loader with a custom ``collate_fn``."""
     return isinstance(data, DataLoader) and data.collate_fn is not torch_collate
 
 
 def find_longest(parts: Sequence[Collated]) -> list[Any]:
-    """For each dimension of each field a sample that is the longest in it; none where all samples are alike."""
+    """Find a longest sample for each dimension of each field; none if all samples have the same shape."""
     longest: dict[tuple[str, int], tuple[int, int, int]] = {}
     shapes = set()
     for number, part in enumerate(parts):

@@ -20,7 +20,7 @@ from solvent.ml.training.data import DataMalformed, DataMissing
 
 Array = np.ndarray
 FEWEST_COLUMNS = 4
-"""Of a table. Fewer, such as user, item and rating, are fields of their own."""
+"""The fewest columns that count as a table. Fewer, such as user, item and rating, become separate fields."""
 
 
 def is_hugging_face(value: Any) -> bool:

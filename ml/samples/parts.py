@@ -1,4 +1,4 @@
-"""What a sample consists of: named arrays."""
+"""Conversion of a sample to its fields, which are named arrays."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Array = np.ndarray
 
 
 def as_array(value: Any) -> Array:
-    """A tensor, an array, a picture, a number or a list of them as an array. Raises `DataMalformed`."""
+    """Convert a tensor, array, image, number or list of them to an array. Raises `DataMalformed`."""
     if isinstance(value, torch.Tensor):
         tensor = value.detach().to("cpu").to_dense() if value.layout != torch.strided else value.detach().to("cpu")
         return (tensor.float() if tensor.dtype == torch.bfloat16 else tensor).resolve_conj().resolve_neg().numpy()
@@ -30,14 +30,14 @@ def as_array(value: Any) -> Array:
 
 
 def field_names(count: int) -> list[str]:
-    """Names for the parts of a sample that has none: the last one is the target."""
+    """Name the fields of a tuple sample. The last one is the target."""
     if count < 3:
         return ["input", "target"][:count]
     return [*(f"input{place}" for place in range(1, count)), "target"]
 
 
 def parts_of(sample: Any) -> dict[str, Array]:
-    """The fields of a sample, or of a batch. Raises `DataMalformed`."""
+    """Return the fields of a sample or a batch. Raises `DataMalformed`."""
     if isinstance(sample, Mapping):
         return {str(name): as_array(part) for name, part in sample.items()}
     if isinstance(sample, torch.Tensor | Array):
@@ -51,7 +51,7 @@ def parts_of(sample: Any) -> dict[str, Array]:
 
 
 def _is_several(part: Any) -> bool:
-    """Whether a part of a sample is a tuple of inputs, as in ((picture, age), label), which a loader keeps apart."""
+    """Whether part of a sample is a tuple of separate inputs, as in ((image, age), label)."""
     return isinstance(part, tuple) and any(isinstance(one, torch.Tensor | Array) and one.ndim for one in part)
 
 
@@ -70,6 +70,8 @@ def build_fields(fields: Mapping[Any, Any], of_torch: bool = False) -> Dataset:
 
 
 def _torch_type(array: np.ndarray, of_torch: bool) -> str:
-    """The type in which a model expects what is kept in another; empty where that is the same. Bytes in data sets of
-    PyTorch are left to the model; elsewhere it gets them as fractions of 255."""
+    """Return the dtype that a model expects for an array; empty if it is the stored one.
+
+    uint8 from a PyTorch dataset reaches the model unchanged. From other sources it is divided by 255.
+    """
     return type_in_torch(array.dtype) or ("uint8" if of_torch and array.dtype == np.uint8 else "")

@@ -26,13 +26,13 @@ from solvent.ml.training.data import (
 )
 
 NOT_DATA = re.compile(r"\..*|(readme|licen[cs]e|notice|citation|classes|labels|requirements)\.txt", re.IGNORECASE)
-"""Files that lie beside the tables or images of a folder."""
+"""Files that accompany the tables or images of a folder."""
 TRANSACTION_LOGS = ("_delta_log", ".hoodie")
 """Mark a table of Delta Lake or Hudi, whose folder also holds the rows that were deleted or replaced."""
 
 
 def load_path(source: str | Path, beside: Path, target: str | None = None) -> tuple[Dataset, Dataset]:
-    """(train, test) from what a path, taken from the folder ``beside``, leads to. ``target`` names a table's column."""
+    """Load (train, test) from a path relative to ``beside``. ``target`` names a table's target column."""
     if source == "mnist":
         return load_mnist()
     path = beside / Path(source).expanduser()
@@ -61,7 +61,7 @@ def load_path(source: str | Path, beside: Path, target: str | None = None) -> tu
 
 
 def load_pair(train: str | Path, test: str | Path, beside: Path, target: str | None = None) -> tuple[Dataset, Dataset]:
-    """(train, test) from two tables with the same columns."""
+    """Load (train, test) from two tables with the same columns."""
     paths = [beside / Path(one).expanduser() for one in (train, test)]
     parts = []
     for path in paths:

@@ -1,4 +1,4 @@
-"""Tables that may be larger than the memory: read piece by piece, the numbers of each column into a file."""
+"""Tables that may be larger than memory: read in batches, with each numeric column spilled to a file."""
 
 from __future__ import annotations
 
@@ -11,12 +11,11 @@ import numpy as np
 from solvent.ml.training.large_arrays import GrowingArray
 
 NUMBERS = frozenset(("bool", "int8", "int16", "int32", "int64", "uint8", "uint16", "uint32", "float", "double"))
-"""Arrow's types of which float64 keeps every number that a task may have."""
+"""The Arrow types for which float64 preserves every value that a task can hold."""
 
 
 def gather(batches: Iterable[Any]) -> Mapping[str, np.ndarray] | None:
-    """The columns of Arrow's batches, as float64 or as text, of which equal words are one; None where a cell is missing
-    or something else."""
+    """Collect Arrow batches into float64 or interned-text columns; None if a cell is missing or of another type."""
     with ExitStack() as stack:
         numbers: dict[str, GrowingArray] = {}
         texts: dict[str, list[np.ndarray]] = {}

@@ -1,6 +1,6 @@
-"""What a task file may call ``DATA``: a path, arrays by field, tensors, PyTorch's data sets, or a function giving them.
+"""The forms of ``DATA``: a path, arrays by field, tensors, PyTorch datasets, or a function that returns one.
 
-All of it becomes a (train, test) pair of `solvent.ml.training.data.Dataset`.
+Each becomes a (train, test) pair of `solvent.ml.training.data.Dataset`.
 """
 
 from __future__ import annotations
@@ -24,12 +24,14 @@ from solvent.runtime.errors import SolventError
 
 
 class TaskFileError(SolventError):
-    """The task file lacks something; the message says what, and shows where an example is."""
+    """The task file or its settings are invalid; the message says why."""
 
 
 def load_data(source: Any, beside: Path, target: str | None = None) -> tuple[Dataset, Dataset]:
-    """(train, test) from what a task file calls ``DATA``; paths are taken from the folder ``beside``. ``target`` names
-    the column of a table that is learned."""
+    """Load (train, test) from a task file's ``DATA``.
+
+    Paths are relative to ``beside``. ``target`` names the column of a table to predict.
+    """
     source = _as_columns(call_source(source))
     if isinstance(source, str | Path):
         return load_path(source, beside, target)
@@ -52,8 +54,11 @@ def load_data(source: Any, beside: Path, target: str | None = None) -> tuple[Dat
 
 
 def _as_pair(source: Any) -> Any:
-    """(train, test) of three data sets, whose last one stays unseen, and of the four arrays of ``train_test_split``, in
-    either order. One array is one field."""
+    """Normalise other forms to (train, test).
+
+    Of three datasets, the last is unused. The four arrays of ``train_test_split`` may come in either order. A single
+    array is one field.
+    """
     if isinstance(source, np.ndarray | torch.Tensor):
         return (source,)
     if not isinstance(source, tuple | list):
@@ -70,7 +75,7 @@ def _as_pair(source: Any) -> Any:
 
 
 def _as_columns(source: Any) -> Any:
-    """Inputs and targets as a tuple of arrays, where they could be taken for (train, test) or for two samples."""
+    """Return inputs and targets as a tuple of arrays, if they could be mistaken for (train, test) or two samples."""
     if not isinstance(source, tuple | list) or len(source) != 2:
         return source
     first, second = source
@@ -84,19 +89,19 @@ def _as_columns(source: Any) -> Any:
 
 
 def call_source(source: Any) -> Any:
-    """The data that a function gives; anything else is data already."""
+    """Call ``source`` if it is a function, else return it."""
     return _as_pair(source() if callable(source) and not isinstance(source, TorchDataset) else source)
 
 
 def find_batch_size(source: Any) -> int | None:
-    """That of a `DataLoader`, alone or before the one of the test samples."""
+    """Return the batch size of a `DataLoader`, or of the first in a (train, test) pair."""
     source = _as_pair(source)
     loader = _split(source)[0] if _is_pair(source) or isinstance(source, Mapping) else source
     return loader.batch_size if isinstance(loader, DataLoader) else None
 
 
 def as_dataset(fields: Any) -> Dataset:
-    """A data set from a mapping of field to array or tensor, a tuple of them, or a data set of PyTorch."""
+    """Convert a mapping of arrays or tensors, a tuple of them, or a PyTorch dataset."""
     if isinstance(fields, Dataset):
         return fields
     [fields] = behind_collates(fields)
@@ -115,7 +120,7 @@ def _is_array(value: Any) -> bool:
 
 
 def _is_whole(value: Any) -> bool:
-    """Whether this alone may be a data set."""
+    """Whether a value could be a whole dataset."""
     if isinstance(value, tuple):
         return len(value) > 0 and all(map(_is_array, value))
     kinds = (Dataset, TorchDataset, DataLoader, Mapping, list)
@@ -129,7 +134,7 @@ def _is_pair(value: Any) -> bool:
 
 
 def _split(source: Any, target: str | None = None) -> tuple[Any, Any]:
-    """Train and test as they were given; None without a test set."""
+    """Return train and test as they were given; test is None if there is none."""
     if _is_pair(source):
         return source[0], source[1]
     if isinstance(source, Mapping) and _has_splits(source):
@@ -146,7 +151,7 @@ def _has_splits(source: Mapping[str, Any]) -> bool:
 
 
 def _agreeing(train: Dataset, test: Dataset | None) -> tuple[Dataset, Dataset]:
-    """Both, with the same fields; a test set without samples where there is none."""
+    """Check that both splits have the same fields. A missing test set becomes an empty one."""
     if test is None or not len(test):
         return train, Dataset({name: array[:0] for name, array in train.fields.items()})
     if train.fields.keys() == test.fields.keys():

@@ -1,6 +1,7 @@
-"""How a text file holds its table: encoding, separator, decimal mark, and what stands above the column names.
+"""Format detection for text tables: encoding, separator, decimal mark, and title lines above the header.
 
-Spreadsheets write the same table in many ways. The beginning of a file tells which; what it leaves open is refused.
+Spreadsheets write the same table in many ways. The format is inferred from the start of the file, and ambiguous files
+are rejected.
 """
 
 from __future__ import annotations
@@ -20,21 +21,21 @@ from typing import IO
 from solvent.ml.training.data_errors import DataMalformed
 
 LOOKED_AT = 1 << 18
-"""Characters from which the form is told."""
+"""The number of characters from which the format is inferred."""
 SEPARATORS = ",;\t|"
 SEPARATOR_LINE = re.compile(r'"?sep=(.)"?\s*$', re.IGNORECASE)
-"""A first line by which Excel is told the separator."""
+"""Excel's optional first line, which specifies the separator."""
 NUMBER = re.compile(r"[+-]?(\d+\.?\d*|\.\d+)(e[+-]?\d+)?$", re.IGNORECASE)
 GROUPS = {
     ",": re.compile(r"[+-]?[1-9]\d{0,2}(,\d{3})+(\.\d*)?$"),
     ".": re.compile(r"[+-]?[1-9]\d{0,2}(\.\d{3})+(,\d*)?$"),
 }
-"""Numbers whose thousands are marked off, by that mark."""
+"""Patterns of numbers with thousands separators, by separator."""
 BLANKS = re.compile("[\\s'’]")
-"""What else may stand between thousands."""
+"""Other thousands separators."""
 CURRENCY = re.compile("[$£¥\u20a0-\u20c0]")
 NO_VALUE = re.compile(r"[+-]?inf(inity)?|nan|n/?a|null|none|[?-]|#[A-Z/0]+[!?]?", re.IGNORECASE)
-"""What stands in a cell that should hold a number."""
+"""Placeholders for a missing number."""
 YEARS = range(1900, 2100)
 INDEX = "__index_level_{}__"
 """The name for a leading column that has none, which is how pandas and R write an index."""
@@ -42,7 +43,7 @@ INDEX = "__index_level_{}__"
 
 @dataclass(frozen=True, slots=True)
 class Form:
-    """How a file is to be read. ``columns`` are the names, ``first`` is the line of the first row of data, from 1."""
+    """The format of a text table. ``columns`` are the names, and ``first`` is the first data line, from 1."""
 
     path: Path
     encoding: str
@@ -52,7 +53,7 @@ class Form:
     first: int
 
     def rows(self) -> Iterator[tuple[int, list[str]]]:
-        """Every row of data that is not empty, and the line on which it begins."""
+        """Yield every non-empty data row, with the line on which it starts."""
         with open_text(self.path, self.encoding) as file:
             for _ in range(self.first - 1):
                 file.readline()
@@ -60,7 +61,7 @@ class Form:
 
 
 def open_text(path: Path, encoding: str) -> IO[str]:
-    """A text file, maybe compressed."""
+    """Open a text file, which may be compressed."""
     if path.suffix.lower() == ".gz":
         return gzip.open(path, "rt", encoding=encoding, newline="")
     return path.open(encoding=encoding, newline="")
@@ -77,7 +78,7 @@ def number_rows(lines: IO[str] | io.StringIO, separator: str, first: int = 1) ->
 
 
 def find_form(path: Path) -> Form:
-    """Tell how a file holds its table. Raises `DataMalformed`."""
+    """Detect the format of a text table. Raises `DataMalformed`."""
     encoding, text = _read_start(path)
     told = SEPARATOR_LINE.match(text.split("\n", 1)[0])
     separator = told[1] if told else _find_separator(text)
@@ -103,7 +104,7 @@ def find_form(path: Path) -> Form:
 
 
 def read_number(text: str, decimal: str) -> float | None:
-    """A number as spreadsheets show it, also as money or in percent; None where it is none."""
+    """Parse a number as spreadsheets write it, including currency and percent; None if it is not one."""
     if decimal == "." and NUMBER.match(text):
         return float(text)
     plain = CURRENCY.sub("", BLANKS.sub("", unicodedata.normalize("NFKC", text)), count=1)
@@ -146,7 +147,7 @@ def _is_number(cell: str) -> bool:
 
 
 def _read_start(path: Path) -> tuple[str, str]:
-    """The encoding, and the first lines. What is no UTF-8 is taken for the usual one of Western Windows."""
+    """Return the encoding and the first lines. Text that is not UTF-8 is read as Windows-1252."""
     try:
         with gzip.open(path) if path.suffix.lower() == ".gz" else path.open("rb") as file:
             start = file.read(LOOKED_AT)
@@ -167,8 +168,10 @@ def _read_start(path: Path) -> tuple[str, str]:
 
 
 def _find_separator(text: str) -> str:
-    """That by which most rows have one number of cells; of equals, the one that leaves more of them numbers, as in
-    0,5;1,5, and then the one that gives more."""
+    """Choose the separator that gives most rows the same number of cells.
+
+    Ties go to the one that leaves more numeric cells, as in 0,5;1,5, and then to the one that gives more cells.
+    """
 
     def evenness(separator: str) -> tuple[float, float, int]:
         rows = [row for _, row in number_rows(io.StringIO(text, newline=""), separator)]
@@ -181,13 +184,15 @@ def _find_separator(text: str) -> str:
 
 
 def _is_full(row: list[str]) -> bool:
-    """Whether a row may be names or data: titles leave cells empty. A table's index often has no name, and a separator
-    at the end of each line leaves a last cell."""
+    """Whether a row can be a header or data. Titles leave cells empty.
+
+    An unnamed index, or a trailing separator, may leave the first or last cell empty.
+    """
     return all(row[1:-1]) and (len(row) > 2 or all(row))
 
 
 def _find_decimal(path: Path, body: list[tuple[int, list[str]]], separator: str) -> str:
-    """The decimal mark: 1,5 and 0,125 tell it, and 1,234 does not."""
+    """Detect the decimal mark: 1,5 and 0,125 determine it, but 1,234 does not."""
     doubtful = None
     seen = set()
     for line, row in body:

@@ -1,7 +1,7 @@
-"""Tables as people have them: CSV, Parquet, Feather and JSON Lines files, and data frames of pandas, Polars or Arrow.
+"""Tabular data: CSV, Parquet, Feather and JSON Lines files, and pandas, Polars or Arrow data frames.
 
-All number columns but one become one field ``features`` of float32, in their order; the other is the target. Columns
-that hold lists or images are fields of their own.
+One column is the target. The other numeric columns become the float32 field ``features``, in order. Columns of lists or
+images become separate fields.
 """
 
 from __future__ import annotations
@@ -28,23 +28,23 @@ Parts = tuple[Dataset, Dataset | None]
 TEXTS = (".csv", ".tsv", ".tab", ".txt", ".csv.gz", ".tsv.gz")
 SUFFIXES = (*TEXTS, *arrow_tables.FORMATS)
 TARGETS = ("label", "labels", "target", "y", "class")
-"""Names by which a target is known, the surest first."""
+"""Common names of a target column, the most certain first."""
 INDEX = re.compile(r"Unnamed: \d+(\.\d+)*|__index_level_\d+__")
 """The names that pandas gives to an index without a name."""
 AMOUNT = re.compile(r"-?\d[\d.,]*(\s\D+|[a-zA-Z]+)")
 """A number and its unit."""
 LISTED = 10
-"""Classes that are told by name."""
+"""The most classes that a note lists by name."""
 
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """Which column is the target, and the names behind its numbers if it was text: what a test set has to share."""
+    """A table's target column, and its class names if it was text. The test set must use the same layout."""
 
     target: str
     classes: tuple[str, ...] = ()
     texts: tuple[str, ...] = ()
-    """Columns that are left out, since a model reads numbers."""
+    """Text columns, which are ignored."""
     inputs: tuple[str, ...] = ()
     """Columns that the model gets, in their order."""
 
@@ -59,7 +59,7 @@ class Layout:
 
 
 def list_classes(names: Sequence[str]) -> str:
-    """Which number stands for which class."""
+    """Describe which index stands for which class."""
     known = ", ".join(f"{number} {name}" for number, name in enumerate(names[:LISTED]))
     return known + (", ..." if len(names) > LISTED else "")
 
@@ -132,7 +132,7 @@ def _unbox(name: str, column: Array) -> Array:
 
 
 def named_target(names: Iterable[str], target: str | None) -> str | None:
-    """Return ``target``, else the column with one of the usual names of a target, if any."""
+    """Return ``target``, else the column with a common name of a target, if any."""
     usual = (name for known in TARGETS for name in names if str(name).strip().lower() == known)
     return target if target is not None else next(usual, None)
 
@@ -145,7 +145,7 @@ def build_parts(train: Columns, test: Columns | None, target: str | None) -> Par
 
 
 def find_layout(columns: Columns, target: str | None) -> Layout:
-    """The target: the column that is named, else one that is called so, else the last."""
+    """Choose the target: the specified column, else one with a common target name, else the last."""
     if not columns:
         raise DataMalformed("the table has no columns")
     names = [name for name, column in columns.items() if not is_index(name, column)]
@@ -179,7 +179,7 @@ def find_layout(columns: Columns, target: str | None) -> Layout:
 
 
 def is_text(column: Array) -> bool:
-    """Whether a column says something in words, or nothing at all."""
+    """Whether a column holds text, or nothing at all."""
     if column.dtype.kind in "UST":
         return True
     return column.dtype == object and isinstance(
@@ -188,7 +188,7 @@ def is_text(column: Array) -> bool:
 
 
 def build_dataset(columns: Columns, layout: Layout) -> Dataset:
-    """The fields of a table. Raises `DataMalformed` with the row (from 0) and the value of what is no number."""
+    """Convert a table to fields. Raises `DataMalformed` with the row (from 0) and value of a non-numeric cell."""
     given: dict[str, Array] = {}
     lists: dict[str, Array] = {}
     lacking = next((name for name in layout.inputs if name not in columns), None)
@@ -224,7 +224,7 @@ def build_dataset(columns: Columns, layout: Layout) -> Dataset:
 
 
 def _field_name(target: str) -> str:
-    """The column's own name, unless a task's program cannot hold it, as an umlaut or a whole question."""
+    """Return the column's name, unless it is invalid as a field name (non-ASCII or too long)."""
     return target if is_field_name(target) and target != "features" else "target"
 
 

@@ -1,4 +1,4 @@
-"""Text files of a table become columns: clean ones by Arrow, where it is installed, others cell by cell."""
+"""Parsing of text tables: clean files with pyarrow, if it is installed, and others cell by cell."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ WORDS = {"true": 1.0, "false": 0.0}
 
 
 def read_text(path: Path) -> Columns:
-    """The columns of a file, as numbers or as text. Raises `DataMalformed` with the line and the value."""
+    """Read a file's columns as numbers or text. Raises `DataMalformed` with the line and the value."""
     form = find_form(path)
     twice = next((name for place, name in enumerate(form.columns) if name and name in form.columns[:place]), None)
     if twice is not None:
@@ -48,7 +48,7 @@ def _ends_in_its_sum(column: np.ndarray) -> bool:
 
 
 def _read_clean(form: Form) -> Columns | None:
-    """A clean file by pyarrow, many times as fast; None where a cell needs a closer look."""
+    """Read a clean file with pyarrow, which is much faster; None if a cell needs the slow path."""
     try:
         from pyarrow import csv as arrow
     except ModuleNotFoundError:
@@ -81,7 +81,7 @@ def _read_clean(form: Form) -> Columns | None:
 
 
 def _read_rows(form: Form) -> Columns:
-    """Cell by cell, as people and spreadsheets write them."""
+    """Parse a file cell by cell, accepting spreadsheet formats."""
     columns = [_Column(form, name) for name in form.columns]
     for line, row in form.rows():
         if len(row) < len(columns) or any(row[len(columns) :]):
@@ -110,7 +110,7 @@ class _Column:
         self.first_word, self.currencies = 0, set[str]()
 
     def append(self, line: int, cell: str) -> None:
-        """Raises `DataMalformed` with the line of a stranger among numbers."""
+        """Add a cell. Raises `DataMalformed` with the line of a non-numeric cell among numbers."""
         number = _read_cell(cell, self.form)
         if number is None:
             self.words.append(sys.intern(cell))

@@ -1,6 +1,6 @@
-"""PyTorch's ways to hold samples: ``Dataset``, ``DataLoader``, or a list of samples, each a tuple or a mapping.
+"""Reading PyTorch data: a ``Dataset``, a ``DataLoader``, or a list of tuples or mappings.
 
-Every sample is read once and kept, so what differs from one reading to the next is refused: it would be frozen.
+Every sample is read once and stored. Random augmentation would be frozen, so it is rejected.
 """
 
 from __future__ import annotations
@@ -27,13 +27,11 @@ from solvent.ml.training.data_errors import DataMalformed
 from solvent.ml.training.large_arrays import room_for
 
 READ_AGAIN, READINGS, PATIENCE = 16, 40, 2.0
-"""So many samples are read so often, to see whether they stay the same, until so many seconds are over: a random change
-may be rare."""
+"""The samples, repeats and time limit in seconds of the check for random augmentation, which may be rare."""
 
 
 def behind_collates(*given: Any) -> list[Any]:
-    """The same, but for loaders with a ``collate_fn`` of their own: the samples that it makes, all as long as the
-    longest."""
+    """Replace loaders that have a custom ``collate_fn`` by their collated samples, padded to the longest."""
     parts = {place: Collated(_loaded(one), one.collate_fn) for place, one in enumerate(given) if has_collate(one)}
     longest = find_longest([*parts.values()])
     return [
@@ -43,7 +41,7 @@ def behind_collates(*given: Any) -> list[Any]:
 
 
 def read_samples(data: Any) -> dict[str, Array]:
-    """The fields of all samples of a data set, a loader, a list, or a ``datasets.Dataset``. Raises `DataMalformed`."""
+    """Read all samples of a dataset, loader, list or ``datasets.Dataset`` as fields. Raises `DataMalformed`."""
     if isinstance(data, DataLoader):
         return read_samples(_loaded(data))
     if isinstance(data, IterableDataset):
@@ -64,7 +62,7 @@ def read_samples(data: Any) -> dict[str, Array]:
 
 
 def _loaded(loader: DataLoader[Any]) -> Any:
-    """The data set behind a loader, if the loader does nothing with it but take batches."""
+    """Return a loader's dataset, provided that the loader only batches it."""
     sampler = loader.sampler
     if type(sampler) is SubsetRandomSampler and loader.batch_size is not None:
         return Subset(loader.dataset, [int(row) for row in sampler.indices])
@@ -79,7 +77,7 @@ def _loaded(loader: DataLoader[Any]) -> Any:
 
 
 def _spread_rows(data: Any) -> list[int]:
-    """Some from all over the data, of which only a part may be augmented."""
+    """Pick rows from across the data, since only a part may be augmented."""
     return sorted({place * (len(data) - 1) // (READ_AGAIN - 1) for place in range(READ_AGAIN)})
 
 
@@ -101,7 +99,7 @@ def _refuse_random(data: Any) -> None:
 
 
 def _read_each(data: Any) -> dict[str, Array]:
-    """One array a field, filled sample by sample. The first one tells shapes and types."""
+    """Fill one array per field, sample by sample. The first sample sets the shapes and dtypes."""
     fields = {name: room_for((len(data), *part.shape), part.dtype) for name, part in parts_of(data[0]).items()}
     for row in range(len(data)):
         parts = parts_of(data[row])

@@ -1,5 +1,7 @@
-"""Whether a task is fit for tolerant mode, found out on one's own machine: a segment of its training is done with
-ordinary kernels and measured as verifiers would, before there is a solver."""
+"""A local check of whether a task is fit for tolerant mode.
+
+One segment is trained with PyTorch's kernels and measured as verifiers would, before the task has a solver.
+"""
 
 from __future__ import annotations
 
@@ -27,8 +29,10 @@ class TooLate(SolventError):
 
 
 class Opinion(NamedTuple):
-    """What the chain would say of a segment: of how far this machine's kernels are off, and of the noise that decides,
-    for the first one, whether anybody may train the task (`solvent.runtime.vm.noise`)."""
+    """The chain's verdict on a segment: on this machine's error, and on the task's rounding noise.
+
+    The noise of the first segment decides whether the task may be trained at all (`solvent.runtime.vm.noise`).
+    """
 
     claimed: Judgement
     noise: Judgement
@@ -37,10 +41,10 @@ class Opinion(NamedTuple):
 def judge_segment(
     bundle: Bundle, tolerances: Mapping[str, int], first: int, steps: int, threads: int, device: str
 ) -> dict[str, Opinion]:
-    """What the chain would say of the ``steps`` that follow the ``first`` ones, trained at each precision of the
-    ``tolerances`` (in parts per 10^9). What is before them is trained exactly.
+    """Judge the ``steps`` after the ``first`` ones as the chain would, at each precision in ``tolerances``.
 
-    Raises `TooLate`, `ProgramError` for a program that has no product to round, and `DeviceMissing`.
+    Tolerances are in parts per 10^9. The earlier steps are trained exactly. Raises `TooLate`, `DeviceMissing`, or
+    `ProgramError` for a program without a matmul to round.
     """
     train, init = programs(bundle)
     whole, given = local_job(bundle, train, seed=0)

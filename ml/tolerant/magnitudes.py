@@ -1,6 +1,6 @@
-"""How far the segments of a tolerant task have moved its state: what a solver registers, and others check.
+"""Magnitudes: how far each segment of a tolerant task moved the state. Solvers claim them, and others check.
 
-It takes two checkpoints and no training. The exact kernels compute it, so that everybody finds the same bits.
+A magnitude needs two checkpoints and no training. The exact kernels compute it, so everybody gets the same bits.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ class Ruler:
         self.runner = StepRunner(checked, job, _NOTHING, executor=Executor(checked, backend=backend))
 
     def lay_out(self, start: State, end: State) -> Tensors:
-        """What the measurement reads of the states that a segment starts from and ends in."""
+        """Arrange a segment's start and end states as the measurement's inputs."""
         states = {"start": start, "end": end}
         entries = (name.split("/", 1) for name, _, _ in self.runner.checked.start_state)
         return {f"{of}/{name}": states[of][name] for of, name in entries}
@@ -46,5 +46,5 @@ def measure_path(ruler: Ruler, states: Iterable[State]) -> tuple[int, ...]:
 
 
 def to_float(magnitude: int) -> float:
-    """A magnitude as people read it."""
+    """Convert a magnitude's f32 bits to a float."""
     return float(np.uint32(magnitude).view(np.float32))

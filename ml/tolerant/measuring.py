@@ -1,7 +1,7 @@
-"""What a verifier measures of a segment in tolerant mode: the exact replay, the noisy ones, and their comparison.
+"""A verifier's measurement of a tolerant segment: the exact replay, the noisy replays, and their comparison.
 
-Everything here is computed by exact kernels, so that any two verifiers report the same bytes, and anybody can dispute
-them. What the figures mean is decided on chain (`solvent.runtime.vm.tolerance.judge_figures`).
+Exact kernels compute all of it, so any two verifiers report the same bytes, and anybody can dispute them. The chain
+judges the results (`solvent.runtime.vm.tolerance.judge_figures`).
 """
 
 from __future__ import annotations
@@ -21,8 +21,11 @@ from solvent.runtime.vm.tolerance import FIGURES, compared_states, distance_prog
 
 @dataclass(frozen=True)
 class Measurement:
-    """One segment. ``tensors`` holds for each of `compared_states` the roots of its tensors by name, ``inner`` the
-    roots of the exact replay's states after the steps that were asked for."""
+    """The measurement of one segment.
+
+    ``tensors`` holds the tensor roots, by name, of each of `compared_states`. ``inner`` holds the exact replay's state
+    roots after the requested steps.
+    """
 
     tensors: tuple[tuple[bytes, ...], ...]
     inner: tuple[bytes, ...]
@@ -55,16 +58,16 @@ class Meter:
         return Measurement(tuple(map(list_roots, ends)), tuple(roots), self.compare(ends))
 
     def replay_noisily(self, job: Job, start: State, noise: int) -> Tensors:
-        """The state in which the perturbed job ends."""
+        """Return the final state of the perturbed job."""
         runner = StepRunner(self.perturbed, replace(job, noise=noise), self.exact.inputs, executor=self._noisy)
         return replay(runner, job, start)
 
     def compare(self, ends: Sequence[State]) -> bytes:
-        """The figures of these states, which are those of `compared_states`."""
+        """Compute the comparison metrics of the states in `compared_states`."""
         found = self._comparing.run_step(self.name_states(ends), self.exact.job, 0, {}, ())
         return tensor_content(found.state[FIGURES])
 
     def name_states(self, ends: Sequence[State]) -> Tensors:
-        """What a comparison of these states reads."""
+        """Name these states' tensors as the comparison program reads them."""
         pairs = zip(self.states, ends, strict=True)
         return {f"{of}/{name}": array for of, end in pairs for name, array in end.items()}

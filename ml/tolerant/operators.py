@@ -1,8 +1,8 @@
-"""The operator table in ordinary PyTorch: what a solver computes with in tolerant mode.
+"""The operator table in ordinary PyTorch, which a solver uses in tolerant mode.
 
-Each entry of `OPERATORS` takes a node with its types resolved and a device, and gives the function of the node's
-inputs. Results are close to the definition in ``runtime/vm`` and hardly ever its bits: PyTorch sums in orders of its
-own. Random numbers are the exception, so that a solver drops what its verifiers drop. u32 words travel as int64.
+Each entry of `OPERATORS` takes a typed node and a device, and returns a function of the node's inputs. Results are
+close to the definition in ``runtime/vm`` but rarely bit-identical, because PyTorch sums in its own order. Random
+numbers are exact, so a solver's dropout masks match its verifiers'. u32 words are held as int64.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Operators of ``ml/tolerant/operators.py`` that put elements elsewhere, convert them, or draw them."""
+"""Data-movement, cast and random operators for ``ml/tolerant/operators.py``."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def seen(x: Tensor, offset: int, shape: Sequence[int], strides: Sequence[int]) -
 
 
 def known_places(index: Tensor, bound: int) -> tuple[Tensor, Tensor]:
-    """Which indices are within bounds, and indices that all are."""
+    """Return the mask of in-bounds indices, and indices that are all in bounds."""
     known = (index >= 0) & (index < bound)
     return known, torch.where(known, index, 0).long()
 
@@ -127,7 +127,7 @@ def _max_pool(node: Application, device: str) -> Function:
 
 
 def _max_pool_backward(node: Application, device: str) -> Function:
-    """A place outside of its window, which no `_max_pool` gives, gets nothing."""
+    """An index outside its window, which `_max_pool` never returns, gets no gradient."""
     outputs, taps, stride, before, apart = (node.attributes[first : first + 2] for first in range(0, 10, 2))
     shape = node.outputs[0].shape
     starts = [

@@ -1,7 +1,7 @@
-"""Runs a task's steps with ordinary PyTorch kernels at some precision: how a solver trains in tolerant mode.
+"""The tolerant-mode runner: trains a task with ordinary PyTorch kernels at a given precision.
 
-Same interface as the part of `solvent.ml.training.replay.StepRunner` that trains. A step is the very graph program that
-verifiers replay exactly, node by node, so that what differs is rounding alone.
+It has the training interface of `solvent.ml.training.replay.StepRunner`. It runs the same program that verifiers replay
+exactly, node by node, so only rounding differs.
 """
 
 from __future__ import annotations
@@ -33,10 +33,9 @@ from solvent.runtime.vm.tolerance import PRECISIONS
 TF32_DROPPED = 13
 """Mantissa bits of an f32 that tensor cores do not read in tf32."""
 TENSOR_CORES = 8
-"""Compute capability of the first cards (Ampere) whose tensor cores multiply tf32 and bf16."""
+"""The compute capability of the first GPUs (Ampere) whose tensor cores support tf32 and bf16."""
 _CARD = threading.Lock()
-"""Held for a step on a graphics card: whether it rounds f32 to tf32 is a setting of the process, and a worker may train
-tasks of several precisions at once."""
+"""Held during a GPU step: tf32 is a process-wide setting, and a worker may train at several precisions at once."""
 
 
 class _Step(NamedTuple):
@@ -50,11 +49,11 @@ class _Step(NamedTuple):
 
 
 class TorchRunner:
-    """Computes the steps of one program of a task. Mutable: a state is resident in it, on the device.
+    """Runs the steps of one program with PyTorch. Mutable: it holds a resident state on the device.
 
-    ``precision`` is one of `PRECISIONS`: that of products; everything else is computed in f32. On a processor tf32 is
-    emulated by rounding operands. Raises `ExecutorError` for a precision or a state that does not exist, and
-    `DeviceMissing` where the device cannot do it.
+    ``precision`` is one of `PRECISIONS` and applies to matmuls; everything else is f32. On a CPU, tf32 is emulated by
+    rounding operands. Raises `ExecutorError` for an unknown precision or a missing state, and `DeviceMissing` if the
+    device does not support the precision.
     """
 
     def __init__(self, checked: CheckedProgram, job: Job, inputs: Inputs, precision: str, device: str = "cpu") -> None:
@@ -99,7 +98,7 @@ class TorchRunner:
             return {entry.name: self._array(entry.value, values[entry.value]) for entry in self.checked.program.metrics}
 
     def state(self, room: Tensors | None = None) -> Tensors:
-        """A copy of the resident state, in the arrays of ``room`` where that is given."""
+        """Copy the resident state, into the arrays of ``room`` if given."""
         places = room or {}
         return {name: self._array(value, self._state[name], places.get(name)) for name, value, _ in self.checked.state}
 
@@ -141,7 +140,7 @@ class TorchRunner:
         return torch.tensor(wide, device=self.device)
 
     def _array(self, value: int, tensor: Tensor, room: np.ndarray | None = None) -> np.ndarray:
-        """A copy in memory, in ``room`` where that is given; NaN as everybody writes it. A read only one stays."""
+        """Copy a tensor to the host with canonical NaNs, into ``room`` if given. A read-only ``room`` is kept."""
         if room is not None and not room.flags.writeable:
             return room
         kind = self.checked.values[value]
@@ -153,7 +152,7 @@ class TorchRunner:
 
 
 def _prepare(checked: CheckedProgram, device: str) -> list[_Step]:
-    """Every node with its function, and with the values that nobody reads after it."""
+    """Pair every node with its function, and with the values that are dead after it."""
     program, inputs = checked.program, len(checked.program.inputs)
     last = {value: checked.producer(value)[0] for value in range(inputs, len(checked.values))}
     last |= {value: index for index, node in enumerate(program.nodes) for value in node.inputs}
@@ -171,8 +170,7 @@ def _prepare(checked: CheckedProgram, device: str) -> list[_Step]:
 
 
 def _require_card(precision: str) -> None:
-    """Raises `DeviceMissing` unless PyTorch has a graphics card that multiplies at a precision. An older one would take
-    another precision silently."""
+    """Raise `DeviceMissing` unless PyTorch has a GPU for this precision. An older GPU would silently use another."""
     if not torch.cuda.is_available():
         raise DeviceMissing(
             f"PyTorch {torch.__version__} finds no GPU: install NVIDIA's driver and a build of PyTorch with CUDA"
@@ -186,7 +184,7 @@ def _require_card(precision: str) -> None:
 
 
 def _rounding(precision: str, device: str) -> Callable[[Tensor], Tensor]:
-    """What happens to an operand of a product before it is multiplied."""
+    """Return the rounding that is applied to a matmul's operands."""
     if precision == "bf16":
         return lambda x: x.bfloat16()
     if precision == "tf32" and device == "cpu":
@@ -195,14 +193,14 @@ def _rounding(precision: str, device: str) -> Callable[[Tensor], Tensor]:
 
 
 def round_to_tf32(x: Tensor) -> Tensor:
-    """The nearest numbers of ten mantissa bits, ties to even."""
+    """Round to ten mantissa bits, ties to even."""
     bits = x.contiguous().view(torch.int32)
     half = (1 << TF32_DROPPED - 1) - 1 + (bits >> TF32_DROPPED & 1)
     return (bits + half & -1 << TF32_DROPPED).view(torch.float32)
 
 
 def _use_tensor_cores(wanted: bool) -> None:
-    """These are settings of the whole process, and PyTorch rounds convolutions to tf32 unless told not to."""
+    """Set PyTorch's process-wide tf32 flags. By default it rounds convolutions to tf32."""
     precision = "tf32" if wanted else "ieee"
     torch.backends.cuda.matmul.fp32_precision = precision
     torch.backends.cudnn.fp32_precision = precision

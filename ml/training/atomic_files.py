@@ -14,14 +14,15 @@ PRIVATE = 0o600
 
 
 def write_atomically(path: Path, data: bytes, mode: int = 0o666) -> None:
-    """Write a whole file or nothing: a crash at any instant leaves the old file or the new one. With a ``mode`` of
-    `PRIVATE` only its owner can read it, from the first byte on."""
+    """Write a file atomically: a crash at any point leaves the old file or the new one.
+
+    With ``mode`` `PRIVATE`, only its owner can read it, from the first byte on.
+    """
     write_pieces(path, (data,), mode)
 
 
 def write_pieces(path: Path, pieces: Iterable[bytes | memoryview], mode: int = 0o666) -> None:
-    """Write a file as `write_atomically` does, of which only a piece at a time is in memory. Where that fails, as on a
-    full disk, nothing of it stays."""
+    """Write a file atomically, one piece in memory at a time. A failure, such as a full disk, leaves nothing."""
     path.parent.mkdir(parents=True, exist_ok=True)
     temporary = path.with_name(f".{path.name}.{threading.get_native_id()}")
     try:
@@ -37,7 +38,7 @@ def write_pieces(path: Path, pieces: Iterable[bytes | memoryview], mode: int = 0
 
 
 def write_secret(path: Path, data: bytes) -> None:
-    """Write a file that only its owner can read, unless there is one already: whoever came first has it right."""
+    """Write a file that only its owner can read, unless it exists: the first writer wins."""
     path.parent.mkdir(parents=True, exist_ok=True)
     with tempfile.NamedTemporaryFile(dir=path.parent) as file:
         file.write(data)

@@ -1,9 +1,9 @@
-"""A *bundle*: everything a submitter holds of one task, in one folder, so that no user code runs after the capture.
+"""Bundles: a compiled task in one folder, so that no user code runs after the capture.
 
-``bundle.task`` is a canonical record with the three programs and the figures; ``data.safetensors`` and
-``test.safetensors`` hold the samples, ``scalars.bin`` the table of step scalars, ``start.safetensors`` the weights that
-the submitter brings, ``comparison.json`` what a comparison with PyTorch found. ``solvent.ml.capture.file`` writes
-bundles from Python files, in a process of its own; the command line reads them without PyTorch.
+``bundle.task`` is a canonical record with the three programs and the hyperparameters. ``data.safetensors`` and
+``test.safetensors`` hold the samples, ``scalars.bin`` the table of step scalars, ``start.safetensors`` the weights to
+upload, and ``comparison.json`` the result of the comparison with PyTorch. ``solvent.ml.capture.file`` writes bundles in
+a subprocess, and the command line reads them without PyTorch.
 """
 
 from __future__ import annotations
@@ -36,13 +36,13 @@ from solvent.runtime.vm.job import DataSource, Field
 DATA_FILE, TEST_FILE, SCALARS_FILE, RECORD_FILE = "data.safetensors", "test.safetensors", "scalars.bin", "bundle.task"
 HOME_FILE = "home.safetensors"
 MAP = "map of "
-"""Stands in that file before the name of the weights that read mapped samples."""
+"""In `HOME_FILE`, the prefix of a map's name. The name of the weights that read mapped samples follows."""
 MAPPED_FIELD, FEATURES_FIELD = "mapped samples", "features of samples"
 AT_HOME = {
     MAPPED_FIELD: "reads mapped samples, and the map is",
     FEATURES_FIELD: "starts with layers that ran locally, whose weights are",
 }
-"""What is missing of a model that was trained on such a field."""
+"""By field name, what a model that was trained on that field lacks."""
 COMPARISON_FILE, NOTE_FILE, START_FILE = "comparison.json", "data.txt", "start.safetensors"
 
 
@@ -54,8 +54,7 @@ class ModelTensor(Record):
 
 
 class BundleRecord(Record):
-    """The figures of a bundle. Programs are canonical bytes; no ``init`` is there where another task's state is the
-    first one."""
+    """A bundle's programs, as canonical bytes, and hyperparameters. A continued task has no ``init``."""
 
     train: bytes
     init: bytes
@@ -72,10 +71,10 @@ class BundleRecord(Record):
 
 
 class Terms(Record):
-    """What a submitter chooses for one submission, beside the bundle. Without a ``precision`` the task is exact.
+    """A submitter's choices for one submission of a bundle. Without a ``precision`` the task is exact.
 
-    It does ``steps`` of the bundle's, from ``first_step`` on; ``start`` is the root of the state in which the task
-    ``base`` ended, if it starts from that.
+    The task runs ``steps`` of the bundle's steps, from ``first_step`` on. If it starts from the task ``base``,
+    ``start`` is the root of that task's final state.
     """
 
     salt: Hash
@@ -120,7 +119,7 @@ class Bundle:
 
     @property
     def data_file(self) -> Path:
-        """Where the samples lie; `data` holds them all in memory."""
+        """Return the path of the training samples. `data` loads them all into memory."""
         return self.folder / DATA_FILE
 
     @property
@@ -129,7 +128,7 @@ class Bundle:
 
     @property
     def start_layout(self) -> Layout:
-        """The tensors that the init program reads: weights that are not drawn anew."""
+        """Return the layout of the uploaded weights, which the init program reads."""
         if not self.record.init:
             return {}
         start = check_program(decode_program(self.record.init)).start_state
@@ -137,28 +136,28 @@ class Bundle:
 
     @property
     def start(self) -> Tensors:
-        """The weights that the submitter brings."""
+        """Return the weights to upload."""
         layout = self.start_layout
         return decode_tensors(self.read(START_FILE), layout) if layout else {}
 
     @cached_property
     def start_roots(self) -> dict[str, bytes]:
-        """The root of each tensor that the submitter brings."""
+        """Return the root of each tensor to upload."""
         return hash_weights(self.start)
 
     @cached_property
     def start_root(self) -> bytes:
-        """The root of the weights that the submitter brings, as a state."""
+        """Return the state root of the weights to upload."""
         return join_roots(self.start, self.start_roots)
 
     @property
     def compared_steps(self) -> int:
-        """Over how many steps the program trained as PyTorch does; 0 where nobody has compared them."""
+        """Return the number of steps on which the program matched PyTorch; 0 if it was not compared."""
         return int(self._comparison().get("steps", 0))
 
     @property
     def comparison_note(self) -> str:
-        """How PyTorch was run for the comparison, where that is not quite what the user wrote."""
+        """Return a note on how the comparison's PyTorch run differed from the user's code, if it did."""
         return str(self._comparison().get("note", ""))
 
     def _comparison(self) -> dict[str, Any]:
@@ -167,12 +166,12 @@ class Bundle:
 
     @property
     def data_note(self) -> str:
-        """What was taken for the target in the data, and what its numbers mean; empty where the user said it."""
+        """Return a note on the inferred target and its classes; empty if the user specified them."""
         path = self.folder / NOTE_FILE
         return path.read_text(encoding="utf-8") if path.is_file() else ""
 
     def spec(self, terms: Terms) -> TaskSpec:
-        """The task that a submission under these terms asks for."""
+        """Build the task spec of a submission with these terms."""
         record = self.record
         scalars_root = tensor_root(self.scalars)
         source = DataSource(record.data_root, record.samples, record.fields, terms.order_seed, record.batch_size)
@@ -204,18 +203,20 @@ class Bundle:
         )
 
     def export(self, state: Mapping[str, np.ndarray]) -> Tensors:
-        """The model's tensors under the names of PyTorch's ``state_dict``, with those that stayed at home."""
+        """Return the model's tensors under their ``state_dict`` names, including those that stayed local."""
         return self.complete({tensor.name: state[tensor.state] for tensor in self.record.model_tensors})
 
     @property
     def home(self) -> Tensors:
-        """What the network does not see: weights of a first part that runs at home, and the map of samples."""
+        """Return the tensors that stay local: the weights of ``FEATURES``, or the matrix of ``MAPPED``."""
         path = self.folder / HOME_FILE
         return parse_tensors(path.read_bytes()) if path.is_file() else {}
 
     def complete(self, trained: Mapping[str, np.ndarray]) -> Tensors:
-        """The whole model, which reads plain samples, of the weights that the network has ``trained``. Raises
-        `ArtifactError` where what stayed at home is missing."""
+        """Combine the ``trained`` weights with the local tensors into a model that reads plain samples.
+
+        Raises `ArtifactError` if the local tensors are missing.
+        """
         self.require_whole()
         home = self.home
         maps = {name.removeprefix(MAP): home.pop(name) for name in [*home] if name.startswith(MAP)}
@@ -224,17 +225,19 @@ class Bundle:
 
     @property
     def is_whole(self) -> bool:
-        """Whether what stayed at home is here, if anything did. It is not in a folder that was read from a URL."""
+        """Whether the local tensors, if any, are present. A folder that was read from a URL lacks them."""
         return not stays_at_home(self.record.fields) or (self.folder / HOME_FILE).is_file()
 
     def require_whole(self) -> None:
-        """Raises `ArtifactError` where what stayed at home is not here."""
+        """Raise `ArtifactError` if the local tensors are missing."""
         if not self.is_whole:
             require_nothing_at_home(self.record.fields)
 
     def accuracy(self, state: Mapping[str, np.ndarray], threads: int = 1) -> float | None:
-        """The part of the test samples (or of their places) that the model classifies rightly; negative labels do not
-        count. None without a test set, or where the targets are no classes."""
+        """Return the fraction of test samples, or of their positions, that the model classifies correctly.
+
+        Negative labels are ignored. Returns None without a test set, or if the targets are not classes.
+        """
         record = self.record
         if record.test_samples == 0:
             return None
@@ -262,8 +265,10 @@ class Bundle:
     def held_out_loss(
         self, state: Mapping[str, np.ndarray], threads: int = 1, batches: int | None = None
     ) -> float | None:
-        """The mean loss of the test samples, or of so many ``batches`` of them, as a step of training computes it,
-        dropout and all. Only whole batches count; None where there is not a single one."""
+        """Return the mean loss on the test set, or on ``batches`` of it, in training mode (with dropout).
+
+        Only full batches count. Returns None if there is none.
+        """
         record, size = self.record, self.record.batch_size
         if record.test_samples < size:
             return None
@@ -277,7 +282,7 @@ class Bundle:
         return float(np.mean(losses, dtype=np.float64))
 
     def blank_state(self) -> Tensors:
-        """A state of zeros, to try on whether the model can be scored: that does not hang on its weights."""
+        """Return a state of zeros, to test whether the model can be scored, which does not depend on its weights."""
         layout = check_program(decode_program(self.record.train)).state
         return {name: np.zeros(kind.shape, DTYPES[kind.dtype]) for name, _, kind in layout}
 
@@ -298,17 +303,17 @@ def hash_weights(weights: Mapping[str, np.ndarray]) -> dict[str, bytes]:
 
 
 def save_data_note(folder: Path, note: str) -> None:
-    """Keep with a bundle what the reader of its data has to tell."""
+    """Save the data reader's note in a bundle."""
     write_atomically(folder / NOTE_FILE, note.encode())
 
 
 def stays_at_home(fields: Iterable[Field]) -> str:
-    """What is missing of a model without what stayed at home; empty where nothing did."""
+    """Describe what a model lacks without its local tensors; empty if it has none."""
     return next((AT_HOME[field.name] for field in fields if field.name in AT_HOME), "")
 
 
 def require_nothing_at_home(fields: Iterable[Field]) -> None:
-    """Raises `ArtifactError` where a model is not whole without what stayed at home."""
+    """Raise `ArtifactError` if a model needs local tensors to be complete."""
     if missing := stays_at_home(fields):
         raise ArtifactError(
             f"this model {missing} in {HOME_FILE} in the compiled task's folder on the submitter's machine: run the "
@@ -317,13 +322,12 @@ def require_nothing_at_home(fields: Iterable[Field]) -> None:
 
 
 def save_home(folder: Path, weights: Mapping[str, np.ndarray]) -> None:
-    """Keep with a bundle what the network does not see, for the eyes of its owner. That may be a part without
-    weights."""
+    """Save the local tensors in a bundle, readable only by its owner. The local part may have no weights."""
     write_atomically(folder / HOME_FILE, encode_tensors(weights), PRIVATE)
 
 
 def save_comparison(folder: Path, steps: int, note: str = "") -> None:
-    """Keep with a bundle over how many steps its program trained as PyTorch does, and how that was run."""
+    """Save the number of steps on which a bundle's program matched PyTorch, and the comparison's note."""
     write_atomically(folder / COMPARISON_FILE, json.dumps({"steps": steps, "note": note}).encode())
 
 
@@ -331,7 +335,7 @@ def save_bundle(
     folder: Path, record: BundleRecord, data: Mapping[str, np.ndarray], test: Mapping[str, np.ndarray], scalars: bytes,
     start: Mapping[str, np.ndarray] | None = None,
 ) -> None:  # fmt: skip
-    """Write a bundle; the record comes last, so that a folder with one is whole."""
+    """Write a bundle. The record is written last, so a folder that has one is complete."""
     write_tensors(folder / DATA_FILE, data)
     write_tensors(folder / TEST_FILE, test)
     write_atomically(folder / SCALARS_FILE, scalars)
@@ -343,7 +347,7 @@ def predict(
     evaluation: CheckedProgram, state: Mapping[str, np.ndarray], record: BundleRecord, given: Mapping[str, np.ndarray],
     threads: int,
 ) -> Iterator[np.ndarray]:  # fmt: skip
-    """What the model gives for each sample, by the exact kernels, in batches. ``given``: its inputs by field."""
+    """Compute the model's outputs in batches with the exact kernels. ``given`` has its inputs by field."""
     size = record.evaluation_batch
     job = standalone_job(evaluation)
     executor = Executor(evaluation, threads)

@@ -1,8 +1,8 @@
-"""Bringing the states of a training to the disk while it goes on.
+"""Background checkpointing: writes states to disk while training continues.
 
-At a checkpoint the state is copied into a *picture* of its file, in memory that is there already. Its root, the file
-and the root of that follow on a thread of their own, and the next checkpoint waits for them. The chunks of most tensors
-are chunks of the file, too, and what a training leaves untouched stays the same, so that nearly all is hashed once.
+At a checkpoint the state is copied into a preallocated image of its file (`Picture`). A thread then computes the state
+root, writes the file and computes its root; the next checkpoint waits for it. Most tensor chunks are also file chunks,
+and frozen tensors never change, so nearly everything is hashed only once.
 """
 
 from __future__ import annotations
@@ -34,9 +34,10 @@ from solvent.runtime.trees import root_of_joined
 
 
 class Picture:
-    """The file of a state, in memory. Mutable: it is used for one state after the other, of which the tensors that are
-    ``untouched`` never change. Those that are ``left_out`` are only listed
-    (`solvent.ml.training.partial_checkpoints`)."""
+    """The in-memory image of a state file, reused for each checkpoint. Mutable.
+
+    ``untouched`` tensors never change. Those ``left_out`` are only listed (`solvent.ml.training.partial_checkpoints`).
+    """
 
     def __init__(self, whole: Layout, untouched: Collection[str], left_out: Sequence[Elsewhere] = ()) -> None:
         listing, absent = pack_listing(left_out), {one.name: one.root for one in left_out}
@@ -71,7 +72,7 @@ class Picture:
         self._has_state = False
 
     def take(self, state: Mapping[str, np.ndarray]) -> None:
-        """Copy a state in, as far as it does not lie here already."""
+        """Copy a state in, skipping tensors that are already in place."""
         for name, array in self.tensors.items():
             is_here = state[name] is array or (self._has_state and name in self._untouched)
             if not is_here and name not in self._absent:
@@ -91,11 +92,11 @@ class Picture:
         return state_tree(entries).root, root_of_joined(bytes(self._leaves))
 
     def write(self, path: Path) -> None:
-        """Write the file, whole or not at all."""
+        """Write the file atomically."""
         write_pieces(path, (self.content[at : at + PIECE_BYTES] for at in range(0, len(self.content), PIECE_BYTES)))
 
     def _find_changed(self) -> list[tuple[int, int]]:
-        """From which chunk of the file to which (exclusive) something may differ from the state before."""
+        """Return the half-open range of file chunks that may differ from the previous state."""
         if not self._roots:
             return [(0, chunk_count(len(self.content)))]
         found: list[tuple[int, int]] = []
@@ -124,8 +125,11 @@ Saved = Callable[[int, bytes, bytes], None]
 
 
 class Saver:
-    """Saves the checkpoints of one training, in order. Mutable. A context manager, which ends when all are on the disk.
-    What befalls one of them ends it: later ones are not saved, and the next call raises the same."""
+    """Saves the checkpoints of one training, in order. Mutable.
+
+    As a context manager it exits when all are on disk. After a failure, later checkpoints are not saved, and the next
+    call raises the same error.
+    """
 
     def __init__(self, store: CheckpointStore, untouched: Collection[str], left_out: Sequence[Elsewhere] = ()) -> None:
         self._store = store
@@ -142,26 +146,25 @@ class Saver:
             self._last.result()
 
     def begin(self, state: Mapping[str, np.ndarray]) -> None:
-        """Take the state with which the training begins, which nobody may change, while that goes on."""
+        """Take the initial state, which must not be modified during training."""
         self._follow(partial(self._picture.take, state))
 
     def take(self, read: Callable[[Tensors], Mapping[str, np.ndarray]]) -> None:
-        """Copy the present state, as soon as the one before is saved. ``read`` gives it, and may use the arrays that it
-        gets for that."""
+        """Copy the current state once the previous one is saved. ``read`` returns it, and may fill the given arrays."""
         self._last.result()
         self._picture.take(read(self._picture.tensors))
 
     def save(self, step: int, saved: Saved) -> None:
-        """Have the state that was taken last written as that after a ``step``."""
+        """Write the last state taken as the checkpoint after ``step``, in the background."""
         self._follow(partial(self._write, step, saved))
 
     def check(self) -> None:
-        """Raise what befell a checkpoint, if that is known."""
+        """Raise the error of a failed checkpoint, if one is known."""
         if self._last.done():
             self._last.result()
 
     def _follow(self, work: Callable[[], None]) -> None:
-        """Have something done after all that was begun, unless that failed."""
+        """Queue work after all earlier work, unless that failed."""
 
         def run(before: Future[None]) -> None:
             before.result()

@@ -26,8 +26,10 @@ class StoredState(Record):
 
 
 class Manifest(Record):
-    """Where the checkpoints of one task's proof lie, in step order. ``url`` is where their solver serves them, each
-    under its `checkpoint_name`; empty if all are in the blob store."""
+    """The locations of the checkpoints of one task's proof, in step order.
+
+    The solver serves each under its `checkpoint_name` below ``url``, which is empty if all are in the blob store.
+    """
 
     task: Hash
     states: tuple[StoredState, ...]
@@ -54,8 +56,8 @@ def decode_manifest(data: bytes) -> Manifest:
 class CheckpointStore:
     """The checkpoints of one task on this machine's disk. Mutable: it grows as training proceeds.
 
-    A file's name holds its step and its state root, so a restarted worker learns from the names alone how far it came,
-    and a damaged file is found out when it is read.
+    A file's name holds its step and state root. A restarted worker finds its progress from the names alone, and a
+    damaged file is detected when it is read.
     """
 
     def __init__(self, folder: Path, layout: Layout) -> None:
@@ -84,7 +86,7 @@ class CheckpointStore:
         return self.path(step, root).read_bytes()
 
     def load(self, step: int, root: bytes) -> Tensors:
-        """One checkpoint, checked against its root. Its tensors stay in the file, and are read only."""
+        """Load one checkpoint as read-only, memory-mapped tensors, and check its root."""
         return check_state(map_tensors(self.path(step, root), self.layout), root)
 
     def forget_after(self, step: int) -> None:

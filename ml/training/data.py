@@ -1,7 +1,7 @@
-"""Data sets: named fields with one row per sample, their commitments, and the readers of MNIST.
+"""Datasets: named fields with one row per sample, their Merkle commitments, and the MNIST readers.
 
-A *data set* is a mapping of field names to arrays whose first dimension counts samples. Its *root* is the tree over the
-tensor roots of (sample, field), sample-major, fields in the order given.
+A dataset maps field names to arrays whose first dimension indexes samples. Its *root* is that of the tree over the
+tensor roots of (sample, field), sample-major, with fields in the given order.
 """
 
 from __future__ import annotations
@@ -34,19 +34,19 @@ DIGITS = Path(__file__).with_name("digits")
 SHUFFLE_SEED = 20_240_229
 """Fixed: a sorted file becomes the same shuffled data set everywhere."""
 PART = re.compile("^(train|test)_|_(train|test)$")
-"""What in the name of an array tells whether it is held out."""
+"""The parts of an array's name that mark its split."""
 REPORTED_SAMPLES = 256
 """Samples that are hashed between two reports of progress."""
 TEST_FRACTION = 5
-"""One sample in so many is held out where a source has no test set of its own."""
+"""One in this many samples is held out if a source has no test set."""
 
 
 @dataclass(frozen=True, slots=True)
 class Dataset:
     """Samples as named fields, in a fixed order. ``fields[name]`` has shape (samples, *field shape).
 
-    ``types`` names PyTorch's types of those that a model gets otherwise than they are kept: ``int64``, ``bool``.
-    ``note`` tells the user what was taken for the target, and what its numbers mean.
+    ``types`` has the PyTorch dtypes of fields that a model takes in another dtype than the stored one: ``int64`` or
+    ``bool``. ``note`` tells the user which target was inferred, and its classes.
     """
 
     fields: dict[str, Array]
@@ -87,11 +87,11 @@ class Dataset:
         )
 
     def take(self, indices: Array | slice) -> Dataset:
-        """Some of the samples; those of a slice stay where they are."""
+        """Select samples. A slice is not copied."""
         return replace(self, fields={name: _pick(array, indices) for name, array in self.fields.items()})
 
     def select(self, names: Collection[str]) -> Dataset:
-        """Some of the fields, in their order here."""
+        """Select fields, keeping the dataset's order."""
         return replace(self, fields={name: array for name, array in self.fields.items() if name in names})
 
 
@@ -115,7 +115,7 @@ def data_tree_of(arrays: Mapping[str, Array], fields: tuple[Field, ...]) -> Tree
 def data_root_of(
     arrays: Mapping[str, Array], fields: tuple[Field, ...], advance: Callable[[int], None] = lambda _: None
 ) -> Hash:
-    """The root of that tree, for data of any size. ``advance`` is told how many samples are hashed."""
+    """Compute the root of `data_tree_of` for data of any size. ``advance`` gets the number of hashed samples."""
 
     def leaves() -> Iterator[bytes]:
         roots, done = _sample_roots(arrays, fields), 0
@@ -156,8 +156,11 @@ def load_mnist(path: str | Path | None = None) -> tuple[Dataset, Dataset]:
 
 
 def load_arrays(path: Path) -> tuple[Dataset, Dataset]:
-    """(train, test) from an .npz file: the first array is the input, the second the target; those named test_... or
-    ..._test are held out. Without any, the last fifth of the samples is, after a shuffle if sorted by class."""
+    """Load (train, test) from an .npz file, whose first array is the input and second the target.
+
+    Arrays named test_... or ..._test are held out. Without any, the last fifth of the samples is, after a shuffle if
+    they are sorted by class.
+    """
     try:
         given = read_npz(path)
     except (OSError, ValueError, EOFError, BadZipFile) as error:

@@ -1,10 +1,10 @@
-"""What can be wrong with a submitter's data.
+"""The exceptions for missing or invalid training data.
 
 ::
 
     SolventError
-    ├── DataMissing      it is not on this machine; the message names the command that gets it
-    └── DataMalformed    it is not what its name promises, or numbers in it cannot be kept; the message has the place
+    ├── DataMissing      the dataset, or the library that reads it, is not on this machine
+    └── DataMalformed    the data is invalid, or its values cannot be represented; the message gives the location
 """
 
 from __future__ import annotations
@@ -13,8 +13,8 @@ from solvent.runtime.errors import SolventError
 
 
 class DataMissing(SolventError):
-    """A data set is not on this machine; the message names the command that gets it."""
+    """A dataset, or the library that reads it, is not on this machine."""
 
 
 class DataMalformed(SolventError):
-    """Data are not what their name promises; the message has the place and the value."""
+    """The data is invalid; the message gives the location and the value."""

@@ -1,7 +1,7 @@
-"""Numbers of any type, as the chain has them: bytes, 32-bit integers and float32. What would be lost is refused.
+"""Conversion of arrays to the chain's dtypes: uint8, int32 and float32. Lossy conversions are rejected.
 
-Integers have to fit. Floats are rounded, as ``.float()`` does it for a training in PyTorch, unless that changes what
-they tell: a time in seconds since 1970 comes out in steps of 128.
+Integers must fit. Floats are rounded as by ``.float()``, unless that destroys information: a Unix timestamp would be
+quantised to steps of 128 seconds.
 """
 
 from __future__ import annotations
@@ -15,25 +15,27 @@ from solvent.ml.training.large_arrays import room_for
 
 Array = np.ndarray
 KEPT = (np.dtype(np.uint8), np.dtype(np.int32), np.dtype(np.float32))
-"""Types that the chain has itself."""
+"""The chain's own dtypes."""
 SMALLEST, LARGEST = -(2**31), 2**31 - 1
 ROWS_AT_ONCE = 4096
 RESOLUTION = 1000
-"""Rounding may cost so small a part of the range of a column."""
+"""The largest rounding error, as a fraction of a column's range."""
 NOISE = 1e-12
-"""A column that varies less, for its size, is a constant with rounding errors of its own."""
+"""A column whose relative variation is below this is a constant with rounding noise."""
 
 
 def type_in_torch(dtype: np.dtype[Any]) -> str:
-    """The type in which a model expects what is kept in another; empty where that is the same."""
+    """Return the dtype that a model expects for an array; empty if it is the stored one."""
     if dtype.kind == "b":
         return "bool"
     return "int64" if dtype in (np.int64, np.uint32, np.uint64) else ""
 
 
 def narrow(name: str, given: Any) -> Array:
-    """An array with the same numbers, contiguous, in a type that the chain has; the very array where it is that
-    already. Raises `DataMalformed` with the place and the value of a number that does not survive."""
+    """Convert an array to a contiguous one in a chain dtype, without a copy if it already is.
+
+    Raises `DataMalformed` with the index and the value of an element that cannot be represented.
+    """
     if isinstance(given, np.ma.MaskedArray) and given.mask.any():
         raise DataMalformed(
             f"{name}{list(_first(np.ma.getmaskarray(given)))} is masked: fill in missing values, or drop those rows"
@@ -54,13 +56,13 @@ def narrow(name: str, given: Any) -> Array:
 
 
 def describe(name: str, array: Array, place: tuple[int, ...]) -> str:
-    """``name[row, column] is value``, as a person would look it up."""
+    """Format an element as ``name[row, column] is value``."""
     value = array[place]
     return f"{name}{list(place)} is {value.item() if isinstance(value, np.generic) else value!r}"
 
 
 def _first(flags: Array) -> tuple[int, ...]:
-    """The place of the first flag that is set."""
+    """Return the index of the first true flag."""
     return tuple(int(one) for one in np.unravel_index(int(flags.argmax()), flags.shape))
 
 
@@ -73,7 +75,7 @@ def _advice(array: Array) -> str:
 
 
 def _unpacked(name: str, array: Array) -> Array:
-    """An array of Python objects as one of numbers, if they are numbers, or rows of numbers of the same length."""
+    """Convert an object array of numbers, or of equal-length rows of numbers, to a numeric array."""
     try:
         numbers = np.array(array.tolist())
     except ValueError:
@@ -106,7 +108,7 @@ def _narrow_integers(name: str, array: Array) -> Array:
 
 
 def _narrow_floats(name: str, array: Array) -> Array:
-    """Rows are taken some at a time, so that nothing but the result takes memory."""
+    """Convert floats in blocks of rows, so that only the result takes memory."""
     narrowed = room_for(array.shape, np.float32)
     if array.dtype == np.float16:
         narrowed[...] = array
@@ -132,7 +134,7 @@ def _narrow_floats(name: str, array: Array) -> Array:
 
 
 def _refuse_merged(name: str, array: Array, low: Array, high: Array, error: Array) -> None:
-    """Raise where rounding to float32 leaves of a column's range less than a thousand steps."""
+    """Raise if rounding to float32 leaves fewer than a thousand distinct steps in a column's range."""
     if not len(array):
         return
     largest = np.maximum(np.abs(low), np.abs(high))

@@ -1,9 +1,9 @@
-"""Lean checkpoints for programs of release 0.1.0, which read whole files only.
+"""Full checkpoint files for programs of release 0.1.0, which cannot read partial ones.
 
-Where such a program could take an interest in a task, its proof names a manifest of whole files, as ever. These lie
-nowhere: their roots are computed, and one is put together when somebody asks for it. In place of a URL that manifest
-names a second one, of the lean files (`solvent.ml.training.proof.LEAN`), which is all that newer programs read. Frozen
-tensors come first in a whole file, so that they are hashed for one of them only.
+If such a program could work on a task, its proof names a manifest of full files. These are not stored: their roots are
+computed, and a file is assembled on request. In place of a URL, that manifest names a second one, of the partial files
+(`solvent.ml.training.proof.LEAN`), which is all that newer programs read. Frozen tensors come first in a full file, so
+they are hashed only once.
 """
 
 from __future__ import annotations
@@ -24,13 +24,13 @@ from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, tensor_bytes
 from solvent.runtime.trees import root_of_joined
 
 REMEMBERED = 4
-"""Models of whose frozen part the hashes are kept: 8 MB for each GB."""
+"""The number of models whose frozen-weight hashes are cached, at 8 MB per GB."""
 _BEGINNINGS: dict[tuple[bytes, ...], tuple[bytes, bytes]] = {}
 """Header and roots of the frozen tensors -> the leaves of the whole chunks that these fill, and the bytes after."""
 
 
 class WholeFile:
-    """The whole form of a lean file."""
+    """The full form of a partial checkpoint file."""
 
     def __init__(self, lean: Path, find: Find) -> None:
         self._own, left_out = split_listing(parse_tensors(lean.read_bytes()))
@@ -41,7 +41,7 @@ class WholeFile:
         self.size = len(self._header) + sum(tensor_bytes(*kind) for kind in layout.values())
 
     def compute_root(self) -> bytes:
-        """That of its blob."""
+        """Compute the full file's blob root."""
         key = (self._header, *(one.root for one in self._frozen))
         beginning = _BEGINNINGS.get(key) or _hash_chunks(b"", b"", self._beginning())
         _BEGINNINGS[key] = beginning
@@ -51,7 +51,7 @@ class WholeFile:
         return root_of_joined(leaves + chunk_leaves(rest) if rest else leaves)
 
     def write(self, path: Path) -> None:
-        """Put it together."""
+        """Assemble the full file at ``path``."""
         write_pieces(path, chain(self._beginning(), self._end()))
 
     def _beginning(self) -> Iterator[bytes]:
@@ -68,7 +68,7 @@ def _in_order(left_out: Sequence[Elsewhere]) -> list[Elsewhere]:
 
 
 def _hash_chunks(leaves: bytes, rest: bytes, pieces: Iterator[bytes]) -> tuple[bytes, bytes]:
-    """Go on from the ``leaves`` of whole chunks and the bytes after these, through more pieces."""
+    """Continue hashing from the ``leaves`` of whole chunks and the bytes after them, through more pieces."""
     found = [leaves]
     for piece in pieces:
         content = rest + piece
@@ -79,7 +79,7 @@ def _hash_chunks(leaves: bytes, rest: bytes, pieces: Iterator[bytes]) -> tuple[b
 
 
 def list_whole(lean: Manifest, root: bytes, folder: Path, find: Find) -> Manifest:
-    """The manifest of the whole files for a ``lean`` one of that ``root``, whose own lie in a folder."""
+    """Build the manifest of full files for the manifest ``lean`` with this ``root``, whose files are in ``folder``."""
     states = []
     for state in lean.states:
         path = folder / checkpoint_name(state.step, state.root)
@@ -89,7 +89,7 @@ def list_whole(lean: Manifest, root: bytes, folder: Path, find: Find) -> Manifes
 
 
 def put_whole(blobs: Blobs, seed: bytes, lean: Path, find: Find, root: bytes) -> int:
-    """Store the whole form of a lean file, which has that ``root``; returns its bytes."""
+    """Store the full form, with this ``root``, of a partial checkpoint. Returns its size in bytes."""
     whole, path = WholeFile(lean, find), lean.with_name(f".{root.hex()}.whole")
     try:
         whole.write(path)

@@ -14,11 +14,11 @@ from solvent.ml.training.tensors import ArtifactError, Tensors, dtype_name
 from solvent.runtime.commitments import state_tree, tensor_root
 
 _ROOTS: dict[int, bytes] = {}
-"""By the identity of arrays, for as long as these live."""
+"""Cached roots by array identity, for as long as the arrays live."""
 
 
 def note_root(array: np.ndarray, root: bytes) -> np.ndarray:
-    """The array, read only from now on. The caller has checked that this is its root."""
+    """Cache an array's root, which the caller has checked, and make the array read-only."""
     if id(array) not in _ROOTS:
         array.flags.writeable = False
         _ROOTS[id(array)] = root
@@ -27,7 +27,7 @@ def note_root(array: np.ndarray, root: bytes) -> np.ndarray:
 
 
 def get_root(array: np.ndarray) -> bytes | None:
-    """The root of an array, if that was noted."""
+    """Return an array's cached root, if any."""
     return _ROOTS.get(id(array))
 
 
@@ -47,7 +47,7 @@ def hash_tensors(state: Mapping[str, np.ndarray]) -> dict[str, bytes]:
 
 
 def list_roots(state: Mapping[str, np.ndarray]) -> tuple[bytes, ...]:
-    """The roots of the tensors in the order of their names, as calls of the chain have them."""
+    """Return the tensors' roots sorted by name, as chain calls expect them."""
     return tuple(root for _, root in sorted(hash_tensors(state).items()))
 
 
@@ -59,8 +59,7 @@ def join_roots(state: Mapping[str, np.ndarray], roots: Mapping[str, bytes]) -> b
 
 
 class RootKeeper:
-    """Computes the roots of one training's states, from whichever on. Mutable: tensors that the training leaves
-    ``untouched`` are hashed once."""
+    """Computes the state roots of one training. Mutable: ``untouched`` tensors are hashed only once."""
 
     def __init__(self, untouched: Collection[str]) -> None:
         self._untouched = untouched
@@ -74,18 +73,18 @@ class RootKeeper:
 
 
 def _bytes_of(array: np.ndarray) -> memoryview:
-    """What `tensor_content` gives, without a copy where the array lies so already."""
+    """Return `tensor_content`, without a copy if the array already has that layout."""
     ordered = np.ascontiguousarray(array)
     return ordered.astype(ordered.dtype.newbyteorder("<"), copy=False).reshape(-1).view("u1").data
 
 
 def check_state(state: Tensors, root: bytes) -> Tensors:
-    """The state, if it has that root. Raises `ArtifactError`."""
+    """Return the state if it has this root. Raises `ArtifactError` otherwise."""
     require_root(compute_state_root(state), root)
     return state
 
 
 def require_root(found: bytes, root: bytes) -> None:
-    """Raises `ArtifactError` where a file holds another state than that with the ``root``."""
+    """Raise `ArtifactError` unless a file's state root ``found`` equals ``root``."""
     if found != root:
         raise ArtifactError(f"the file holds state {found.hex()}, expected {root.hex()}: ask another holder for it")

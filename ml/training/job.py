@@ -1,4 +1,4 @@
-"""What a job's steps read: which samples make the batch of a global step, and which row of scalars.
+"""A job's inputs: the batch of samples and the row of scalars for each global step.
 
 The order is the one that ``solvent.runtime.vm.shuffle`` defines. There one index costs `SHUFFLE_ROUNDS` hashes, as the
 chain needs it; here a whole epoch is permuted at once, so that 256 indices share each hash.
@@ -120,7 +120,7 @@ def compute_scalars_root(table: Array) -> Hash:
 
 
 def standalone_job(program: CheckedProgram, scalar_names: tuple[str, ...] = ()) -> Job:
-    """One step of a program on whatever it is handed."""
+    """Build a job of one step, for running a program on arbitrary inputs."""
     return Job(
         program=program.root,
         start=EMPTY_STATE_ROOT,

@@ -11,11 +11,11 @@ import numpy as np
 from solvent.runtime.commitments import element_count
 
 LARGE = 256 * 1024 * 1024
-"""Bytes from which on samples are gathered in a file instead of the memory."""
+"""The size in bytes from which an array is backed by a file."""
 
 
 def room_for(shape: tuple[int, ...], dtype: np.typing.DTypeLike) -> np.ndarray:
-    """An array to be filled. A large one lies in a temporary file, which goes when the array does."""
+    """Allocate an array to be filled. A large one is backed by a temporary file, which is deleted with it."""
     size = element_count(shape) * np.dtype(dtype).itemsize
     if size < LARGE:
         return np.empty(shape, dtype)
@@ -25,8 +25,7 @@ def room_for(shape: tuple[int, ...], dtype: np.typing.DTypeLike) -> np.ndarray:
 
 
 class GrowingArray:
-    """Numbers that are gathered in a temporary file, piece by piece. Mutable; a context manager, after which `whole`
-    stays."""
+    """An array that grows in a temporary file. Mutable; a context manager, after which `whole` stays valid."""
 
     def __init__(self, dtype: np.dtype[Any]) -> None:
         self.dtype = dtype
@@ -42,7 +41,7 @@ class GrowingArray:
         self._file.write(np.ascontiguousarray(numbers, self.dtype).data)
 
     def whole(self) -> np.ndarray:
-        """All of them, read only."""
+        """Return all values, read-only."""
         self._file.flush()
         if not self._file.tell():
             return np.empty(0, self.dtype)

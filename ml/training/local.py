@@ -1,4 +1,4 @@
-"""Running a captured task on one's own machine: the same programs, kernels and data order as a solver's, no chain.
+"""Local runs of a compiled task, with a solver's programs, kernels and data order, but no chain.
 
 The seed of the initial weights and of the data order are given, so two machines that run the same bundle with the same
 seed end in the same state root.
@@ -31,25 +31,27 @@ from solvent.runtime.vm.gas import gas_units, step_time
 from solvent.runtime.vm.job import DataSource, Job
 
 OPERATIONS_PER_SECOND = 1e10
-"""Scalar operations that one core of today does in a second: to tell whether a step is short enough to be timed."""
+"""A typical core's scalar operations per second, to decide whether a step is short enough to time."""
 LONGEST_STEP = 20.0
-"""Seconds by that rate above which a step is not timed but only guessed."""
+"""The estimated seconds per step above which a step is not timed."""
 TIMED_SECONDS, TIMED_STEPS = 0.5, 4
 """How long, and how many steps at least, a program is timed."""
 
 
 @dataclass(frozen=True)
 class Outline:
-    """What a compiled task is made of. Gas is in units, memory in bytes, ``seconds`` are of one core of this machine:
-    from steps that were timed, or a guess from gas alone where ``timed`` is false. Networks take the task that run
-    version ``rules`` or a later one, which is the one that ``newest`` came with."""
+    """A summary of a compiled task.
+
+    Gas is in units, and memory in bytes. ``seconds`` are for one core of this machine: measured, or estimated from gas
+    if ``timed`` is false. The task needs runtime version ``rules`` or later, which introduced ``newest``.
+    """
 
     operators: dict[str, int]
     nodes: int
     program_bytes: int
     init_bytes: int
     distinct_nodes: int
-    """Of both programs: unlike all nodes before them in operator, attributes or types, which makes them costly."""
+    """Nodes of both programs that differ from all earlier ones in operator, attributes or types, and so cost more."""
     memory: int
     state: int
     gas_of_step: int
@@ -62,17 +64,17 @@ class Outline:
     rules: int
     newest: str
     compared_steps: int
-    """Over how many steps the program trained as PyTorch does; 0 where nobody has compared them."""
+    """The number of steps on which the program matched PyTorch; 0 if it was not compared."""
     data_note: str
-    """What was taken for the target in the data; empty where the user said it."""
+    """A note on the inferred target; empty if the user specified it."""
     comparison_note: str
-    """How PyTorch was run for the comparison, where that is not quite what the user wrote."""
+    """A note on how the comparison's PyTorch run differed from the user's code, if it did."""
     weights: Weights
-    """Which of the first weights the submitter brings, and which are drawn anew."""
+    """Which initial weights are uploaded, and which are drawn from the task's seed."""
 
 
 def outline(bundle: Bundle) -> Outline:
-    """What a task needs. A few steps are run to tell how long it takes."""
+    """Summarise a task's requirements. Runs a few steps to time it."""
     record = bundle.record
     train, init = programs(bundle)
     weights = describe_weights(init)
@@ -117,7 +119,7 @@ OnStep = Callable[[int, Mapping[str, np.ndarray]], None]
 
 
 def time_step(bundle: Bundle, train: CheckedProgram, init: CheckedProgram) -> float:
-    """Seconds of processor time that a step takes one core here. The first step, which warms caches, does not count."""
+    """Measure a step's CPU seconds on one core, excluding the first step, which warms caches."""
     job, inputs = local_job(bundle, train, 0)
     backend = open_backend("cpu", 1)
     executor = Executor(train, backend=backend)
@@ -156,8 +158,10 @@ def local_job(bundle: Bundle, train: CheckedProgram, seed: int) -> tuple[Job, Jo
 
 @dataclass(frozen=True)
 class Course:
-    """The steps of a bundle's schedule that are run, and the state that is there before: what the bundle's init program
-    reads, or the first state itself where it has none."""
+    """The steps of a bundle's schedule to run, and their start state.
+
+    The state is the init program's input, or the initial state itself if there is no init program.
+    """
 
     first_step: int
     last_step: int
@@ -167,7 +171,7 @@ class Course:
 def run_locally(
     bundle: Bundle, seed: int, threads: int, on_step: OnStep, device: str = "cpu", course: Course | None = None
 ) -> tuple[bytes, Tensors]:
-    """Initialise and train, or go on from a state; returns the root of the last state, and the state."""
+    """Initialise and train, or resume from a state. Returns the final state's root, and the state."""
     train = check_program(decode_program(bundle.record.train))
     job, inputs = local_job(bundle, train, seed)
     backend = open_backend(device, threads)

@@ -1,4 +1,4 @@
-"""The arrays of an .npz file. Those that are not compressed stay in the file, which may be larger than the memory."""
+"""The .npz reader. Uncompressed arrays are memory-mapped, so the file may be larger than memory."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from solvent.ml.training.large_arrays import room_for
 from solvent.ml.training.tensor_files import PIECE_BYTES
 
 HEADER_BYTES = 30
-"""Of a file in a zip archive, before its name."""
+"""The header of a file in a zip archive, up to its name."""
 
 
 def read_npz(path: Path) -> dict[str, np.ndarray]:
-    """All arrays by name, read only. Raises `ValueError` or `OSError` for what holds anything else."""
+    """Read all arrays by name, read-only. Raises `ValueError` or `OSError` if the file holds anything else."""
     with zipfile.ZipFile(path) as archive:
         return {one.filename.removesuffix(".npy"): _read(path, archive, one) for one in archive.infolist()}
 

@@ -1,9 +1,8 @@
-"""State files that leave out what their readers have already, such as frozen weights.
+"""Partial checkpoints: state files that omit what their readers already have, such as frozen weights.
 
-A *lean* file is safetensors like any other state file. In place of some tensors it has a *listing*, which says of each
-what its root is and in which blob it lies: one that the task's submitter has stored with its start. A state's root does
-not depend on that, so that proofs, demands and disputes know nothing of it. For release 0.1.0 there is
-`solvent.ml.training.full_checkpoints`.
+A partial (``lean`` in the code) file is safetensors like any other state file. In place of some tensors it has a
+*listing* with each one's root and blob, which the submitter stored with the task's start. The state root is unaffected,
+and so are proofs, demands and disputes. `solvent.ml.training.full_checkpoints` serves release 0.1.0.
 """
 
 from __future__ import annotations
@@ -31,8 +30,7 @@ MAX_LISTING_BYTES = 2 * HEADER_ALLOWANCE
 
 
 class Elsewhere(Record):
-    """A tensor that lies in a ``blob`` of ``size`` bytes, from ``offset`` on; after that was opened with ``key``, if
-    there is one."""
+    """An omitted tensor, at ``offset`` in a ``blob`` of ``size`` bytes, after decryption with ``key``, if any."""
 
     name: str
     dtype: str
@@ -45,29 +43,29 @@ class Elsewhere(Record):
 
 
 class Listing(Record):
-    """What a file leaves out."""
+    """The tensors that a file omits."""
 
     tensors: tuple[Elsewhere, ...]
 
 
 Find = Callable[[Sequence[Elsewhere]], Tensors]
-"""Gives tensors that lie elsewhere, by name, each checked against its root."""
+"""Returns omitted tensors by name, each checked against its root."""
 
 
 def find_nothing(wanted: Sequence[Elsewhere]) -> Tensors:
-    """For who expects whole files. Raises `ArtifactError`."""
+    """Raise `ArtifactError`: the finder for callers that expect full files."""
     raise ArtifactError(
         f"the file omits {len(wanted)} tensors, such as {wanted[0].name!r}, which are not available locally"
     )
 
 
 def pack_listing(left_out: Sequence[Elsewhere]) -> Tensors:
-    """What stands in a file for the tensors that it leaves out."""
+    """Encode the listing that replaces a file's omitted tensors."""
     return {LISTING: np.frombuffer(encode(Listing(tuple(left_out))), np.uint8)} if left_out else {}
 
 
 def is_worth_listing(one: Elsewhere) -> bool:
-    """Whether a file is the smaller without that tensor. Readers take none that is larger than a whole one may be."""
+    """Whether omitting a tensor makes the file smaller. Readers reject files above the limit of a full one."""
     return len(encode(one)) < tensor_bytes(one.dtype, one.shape)
 
 
@@ -91,9 +89,11 @@ def split_listing(stored: Tensors) -> tuple[Tensors, tuple[Elsewhere, ...]]:
 
 
 def read_hashed(data: bytes, root: bytes, find: Find, layout: Layout | None) -> tuple[Tensors, dict[str, bytes]]:
-    """All tensors of a file, whole or lean, sorted by name, and the root of each. Nothing is asked of ``find`` before
-    the file is known to be of the state with that ``root``, and of that ``layout`` where one is given. Raises
-    `ArtifactError`, and what ``find`` does."""
+    """Read all tensors of a full or partial file, sorted by name, with their roots.
+
+    ``find`` is called only after the file is checked against ``root`` and, if given, ``layout``. Raises
+    `ArtifactError`, and what ``find`` raises.
+    """
     own, left_out = split_listing(parse_tensors(data))
     kinds = layout_of(own) | {one.name: (one.dtype, one.shape) for one in left_out}
     if layout is not None:
@@ -104,13 +104,15 @@ def read_hashed(data: bytes, root: bytes, find: Find, layout: Layout | None) -> 
 
 
 def read_state(data: bytes, root: bytes, find: Find, layout: Layout) -> Tensors:
-    """The same without the roots."""
+    """Read a state as `read_hashed` does, without the roots."""
     return read_hashed(data, root, find, layout)[0]
 
 
 def cut_tensor(content: bytes, one: Elsewhere, is_checked: bool = False) -> np.ndarray:
-    """A tensor out of the plain ``content`` of its blob, read only. It is hashed, unless it ``is_checked`` already.
-    Raises `ArtifactError`."""
+    """Slice a read-only tensor from its blob's plain ``content``.
+
+    Its root is checked unless ``is_checked``. Raises `ArtifactError`.
+    """
     size = tensor_bytes(one.dtype, one.shape)
     part = memoryview(content)[one.offset : one.offset + size]
     if len(part) != size or not (is_checked or tensor_root(part) == one.root):
@@ -120,12 +122,12 @@ def cut_tensor(content: bytes, one: Elsewhere, is_checked: bool = False) -> np.n
 
 
 def note_roots(state: Mapping[str, np.ndarray]) -> Tensors:
-    """The tensors, read only from now on, so that each is hashed once at most."""
+    """Cache the tensors' roots and make them read-only, so that each is hashed at most once."""
     return {name: note_root(state[name], root) for name, root in hash_tensors(state).items()}
 
 
 class LeanStore(CheckpointStore):
-    """Checkpoints of which some may be lean. Mutable."""
+    """A checkpoint store whose files may be partial. Mutable."""
 
     def __init__(self, folder: Path, layout: Layout, find: Find) -> None:
         super().__init__(folder, layout)
@@ -139,7 +141,7 @@ class LeanStore(CheckpointStore):
 
 
 def is_lean(path: Path) -> bool:
-    """Whether a state file leaves something out."""
+    """Whether a state file omits tensors."""
     try:
         with safetensors.safe_open(path, framework="np") as file:
             return LISTING in set(file.keys())

@@ -1,4 +1,4 @@
-"""The proof-of-learning: the states at the start and at every checkpoint, and where their files lie.
+"""The proof-of-learning: the states at the start and at every checkpoint, and the locations of their files.
 
 A solver posts the roots (`checkpoint_steps` says of which steps) and the blob root of a `Manifest`. A verifier reads
 the manifest, checks it against the posted roots, and fetches only the start states of the segments it must replay.
@@ -38,21 +38,23 @@ class Blobs(Protocol):
 
 
 LEAN = "lean:"
-"""Stands in a manifest's ``url`` before the root of another one, which lists the same states in lean files."""
+"""In a manifest's ``url``, the prefix of the root of a second manifest, which lists partial checkpoints."""
 INTERIM = b"interim:"
-"""How the salt of a task begins whose end is no result: only its submitter goes on from it, who reads lean files."""
+"""The salt prefix of an intermediate task. Only its submitter continues from it, and reads partial checkpoints."""
 Name = Callable[[Path, bytes | None], bytes]
 """name(a file, its root if that is known): the root of the blob that it would be."""
 
 
 def name_plainly(path: Path, root: bytes | None) -> bytes:
-    """The blob of a file that everybody may read."""
+    """Return the blob root of an unencrypted file."""
     return root or root_of_file(path)
 
 
 def checkpoint_steps(spec: TaskSpec) -> tuple[int, ...]:
-    """How many steps of the schedule lie before each checkpoint: 0 (after initialisation) or those that the task before
-    has done, every interval, and the last step."""
+    """Return the schedule step of each checkpoint: the start, every interval, and the last step.
+
+    The start is 0 (after initialisation), or the number of steps that the previous task ran.
+    """
     last = spec.first_step + spec.steps
     return (*range(spec.first_step, last, spec.checkpoint_interval), last)
 
@@ -66,9 +68,11 @@ def upload_proof(
     blobs: Blobs, seed: bytes, task: bytes, spec: TaskSpec, store: CheckpointStore, last_alone: bool = False,
     known: Mapping[int, bytes] = MappingProxyType({}),
 ) -> Manifest:  # fmt: skip
-    """Put every checkpoint of a finished training into the blob store, or the ``last_alone``, which is the model and
-    outlives the task; return the manifest that lists them. ``known`` has the blobs' roots by step, as far as somebody
-    has computed them."""
+    """Upload the checkpoints of a finished training, and return their manifest.
+
+    With ``last_alone``, only the last is uploaded: it is the model, and outlives the task. ``known`` has already
+    computed blob roots by step.
+    """
     roots, steps = store.roots(), checkpoint_steps(spec)
     states = []
     for step in steps:
@@ -86,7 +90,7 @@ def upload_proof(
 
 
 def upload_manifest(blobs: Blobs, seed: bytes, manifest: Manifest) -> bytes:
-    """Put the manifest beside its states and return its blob root, which the proof names."""
+    """Upload the manifest and return its blob root, which the proof names."""
     return blobs.put_blob(encode_manifest(manifest), seed)
 
 
@@ -96,14 +100,13 @@ def read_manifest(blobs: Blobs, root: bytes) -> Manifest:
 
 
 def find_lean(blobs: Blobs, manifest: Manifest) -> Manifest:
-    """The manifest of lean files that another one names; that one itself, if it names none."""
+    """Return the manifest of partial checkpoints that ``manifest`` names, or else ``manifest`` itself."""
     named = re.fullmatch(f"{LEAN}([0-9a-f]{{64}})", manifest.url)
     return read_manifest(blobs, bytes.fromhex(named[1])) if named else manifest
 
 
 def fetch_manifest(blobs: Blobs, root: bytes, task: bytes, spec: TaskSpec, checkpoints: Sequence[bytes]) -> Manifest:
-    """Read a proof's manifest, of lean files if there is one, and check that it lists exactly the registered
-    checkpoints."""
+    """Read a proof's manifest, preferring partial checkpoints, and check it against the registered roots."""
     manifest = find_lean(blobs, read_manifest(blobs, root))
     listed = [(state.step, state.root) for state in manifest.states]
     registered = list(zip(checkpoint_steps(spec), checkpoints, strict=True))
@@ -121,10 +124,11 @@ def fetch_state(blobs: Blobs, stored: StoredState, layout: Layout, find: Find = 
 def fetch_hashed(
     blobs: Blobs, root: bytes, task: bytes, final: bytes, find: Find = find_nothing, layout: Layout | None = None
 ) -> tuple[Tensors, dict[str, bytes]]:
-    """The state in which a task ended, which a manifest lists last, and the root of each of its tensors. That it is
-    this very one follows from the ``final`` root, so that it takes no program to tell what tensors there are; a
-    root that nobody has audited yet wants a ``layout``. Where a lean file or what it leaves out is gone, the whole one
-    is asked for."""
+    """Fetch a task's final state, which its manifest lists last, with the root of each tensor.
+
+    The ``final`` root authenticates it, so no program is needed. Pass a ``layout`` if the root is not audited yet. If
+    the partial checkpoint or its omitted tensors are gone, the full file is requested.
+    """
     manifest = read_manifest(blobs, root)
     if manifest.url.startswith(LEAN):
         with suppress(BlobFailed, ArtifactError):

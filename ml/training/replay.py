@@ -32,8 +32,7 @@ class Inputs:
 
 
 class Runner(Protocol):
-    """What trains: `StepRunner` with exact kernels, `solvent.ml.tolerant.runner.TorchRunner` with ordinary ones.
-    Mutable."""
+    """A trainer: `StepRunner` (exact) or `solvent.ml.tolerant.runner.TorchRunner` (PyTorch's kernels). Mutable."""
 
     def load(self, state: State) -> None:
         """Make a state the resident one."""
@@ -42,8 +41,10 @@ class Runner(Protocol):
         """Run step ``number`` on the resident state; returns the step's metrics."""
 
     def state(self, room: Tensors | None = None) -> Tensors:
-        """A copy of the resident state, which may lie in the arrays of ``room``. Those of them that are read only
-        stand for tensors that have not changed, and may be given back as they are."""
+        """Copy the resident state, possibly into the arrays of ``room``.
+
+        Read-only arrays in ``room`` stand for unchanged tensors, and may be returned as they are.
+        """
 
 
 class StepRunner:
@@ -71,7 +72,7 @@ class StepRunner:
         return self.executor.advance(self.job, number, given.batch(number), given.scalars(number))
 
     def state(self, room: Tensors | None = None) -> Tensors:
-        """A copy of the resident state, in the arrays of ``room`` where that is given."""
+        """Copy the resident state, into the arrays of ``room`` if given."""
         return self.executor.state(room)
 
     def step(self, state: State, number: int) -> StepResult:
@@ -87,15 +88,17 @@ class StepRunner:
 
 
 def keep_unchanged(checked: CheckedProgram, start: State, steps: int) -> Tensors:
-    """What so many steps of a program leave of ``start`` as it is, as far as its roots are known: as the ``room`` of a
-    runner, it is neither copied nor hashed."""
+    """Return the tensors of ``start`` with cached roots that ``steps`` steps leave unchanged.
+
+    Passed as a runner's ``room``, they are neither copied nor hashed.
+    """
     sources = find_sources(checked).items()
     lasting = [(name, source) for name, source in sources if name == source or steps == 1]
     return {name: start[source] for name, source in lasting if get_root(start[source])}
 
 
 def replay(runner: Runner, job: Job, start: State, room: Tensors | None = None) -> Tensors:
-    """The state in which a job ends."""
+    """Replay a job, and return its final state."""
     runner.load(start)
     for number in range(job.first_step, job.first_step + job.steps):
         runner.advance(number)
@@ -103,7 +106,7 @@ def replay(runner: Runner, job: Job, start: State, room: Tensors | None = None) 
 
 
 def replay_roots(runner: StepRunner, job: Job, start: State, steps: Collection[int]) -> tuple[bytes, list[bytes]]:
-    """The root of the state in which a job ends, and the roots after some of its steps on the way (from 1 on)."""
+    """Replay a job, and return its final state root and the roots after the given ``steps`` (from 1)."""
     runner.load(start)
     keeper, found = RootKeeper(find_untouched(runner.checked)), []
     room = keep_unchanged(runner.checked, start, job.steps)

@@ -1,4 +1,4 @@
-"""Which of a model's first weights an init program draws from the task's seed, and which it takes over."""
+"""Analysis of init programs: which initial weights are drawn from the task's seed, and which are passed through."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from solvent.runtime.vm.check import CheckedProgram
 
 
 class Weights(NamedTuple):
-    """How many tensors a submitter brings, their bytes, and the names of those that are drawn anew."""
+    """The count and bytes of the uploaded tensors, and the names of those drawn from the seed."""
 
     brought: int
     bytes: int
@@ -17,19 +17,19 @@ class Weights(NamedTuple):
 
 
 def describe_weights(init: CheckedProgram) -> Weights:
-    """What becomes of the weights of a task that starts from no other one."""
+    """Summarise the initial weights of a task that does not start from another."""
     sizes = [kind.bytes for _, _, kind in init.start_state]
     return Weights(len(sizes), sum(sizes), tuple(name.removeprefix("model.") for name in find_drawn(init)))
 
 
 def find_sources(program: CheckedProgram) -> dict[str, str]:
-    """The tensors that a program leaves as it reads them, each with the name under which it reads it."""
+    """Map each tensor that a program passes through unchanged to its input name."""
     read = {value: name for name, value, _ in program.start_state}
     return {name: read[value] for name, value, _ in program.state if value in read}
 
 
 def find_taken(init: CheckedProgram) -> frozenset[str]:
-    """The tensors that an init program leaves as it reads them."""
+    """Find the tensors that an init program passes through unchanged."""
     return frozenset(find_sources(init))
 
 

@@ -21,11 +21,11 @@ from solvent.ml.training.tensors import DTYPES, ArtifactError, Layout, Tensors, 
 from solvent.runtime.commitments import element_count, tensor_bytes
 
 FILE_ORDER = ("f32", "u32", "i32", "u8")
-"""In which order safetensors keeps tensors of these dtypes in a file."""
+"""The order in which safetensors stores tensors of these dtypes."""
 LENGTH_BYTES = 8
-"""Of the length of a safetensors header, which comes before it."""
+"""The size of the length prefix of a safetensors header."""
 PIECE_BYTES = 16 * 1024 * 1024
-"""So much of a large file is in memory at a time."""
+"""The bytes of a large file that are in memory at a time."""
 HEADER_ALLOWANCE = 1024 * 1024
 """Bytes that a safetensors header may take beyond the tensors themselves."""
 
@@ -37,7 +37,7 @@ def encode_tensors(tensors: Mapping[str, np.ndarray]) -> bytes:
 
 
 def encode_header(layout: Layout, alignment: int = 8) -> bytes:
-    """How a safetensors file begins whose tensors follow in the order of ``layout``, at a multiple of ``alignment``."""
+    """Encode a safetensors header for tensors in the order of ``layout``, padded to a multiple of ``alignment``."""
     header, end = {}, 0
     for name, (dtype, shape) in layout.items():
         begin, end = end, end + tensor_bytes(dtype, shape)
@@ -62,8 +62,7 @@ def write_tensors(path: Path, tensors: Mapping[str, np.ndarray]) -> None:
 
 
 def map_tensors(path: Path, layout: Layout) -> Tensors:
-    """The tensors of a safetensors file, which stay there: read only, and of any size. They must be exactly those of
-    ``layout``. Raises `ArtifactError`."""
+    """Memory-map a safetensors file, read-only. Raises `ArtifactError` unless it matches ``layout`` exactly."""
     size = path.stat().st_size
     if size > file_limit(layout):
         raise ArtifactError(f"the file has {size} bytes, but the expected tensors take at most {file_limit(layout)}")

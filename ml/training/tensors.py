@@ -22,7 +22,7 @@ DTYPES: dict[str, np.dtype[Any]] = {
 
 
 class ArtifactError(SolventError):
-    """An artifact's bytes are not what its name, layout or root promise."""
+    """An artifact's bytes do not match its name, layout or root."""
 
 
 def dtype_name(array: np.ndarray) -> str:
@@ -39,13 +39,13 @@ def layout_of(tensors: Mapping[str, np.ndarray]) -> dict[str, tuple[str, tuple[i
 
 
 def require_layout(found: Tensors, layout: Layout) -> Tensors:
-    """The tensors, if they are exactly those of ``layout``. Raises `ArtifactError`."""
+    """Return the tensors if they match ``layout`` exactly. Raises `ArtifactError` otherwise."""
     require_kinds(layout_of(found), layout)
     return found
 
 
 def require_kinds(found: Layout, layout: Layout) -> None:
-    """Raises `ArtifactError` unless these are the same names, dtypes and shapes."""
+    """Raise `ArtifactError` unless the names, dtypes and shapes are equal."""
     if set(found) != set(layout):
         raise ArtifactError(f"tensors {sorted(set(found) ^ set(layout))} are missing or unexpected")
     for name, (dtype, shape) in layout.items():

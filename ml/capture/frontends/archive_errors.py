@@ -1,4 +1,4 @@
-"""What can be wrong with an archive that holds a model."""
+"""The exception for model archives (.pt2, .onnx) that cannot be trained."""
 
 from __future__ import annotations
 

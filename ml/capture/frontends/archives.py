@@ -1,13 +1,14 @@
-"""Models that come as archives: ``torch.export`` (.pt2) and ONNX (.onnx). An archive holds a forward pass; loss,
-optimizer and data are said beside it.
+"""The front end for model archives: ``torch.export`` (.pt2) and ONNX (.onnx).
 
-Weights are not taken from an archive: a task's initial weights are drawn from its seed, so that anybody can check them.
-Each tensor is drawn as those in the archive look: within their range, or normal with their spread.
+An archive holds only a forward pass. `Settings` specifies the loss, the optimizer and the data.
+
+The archive's weights are not used: initial weights are drawn from the task's seed, so that anybody can check them. Each
+tensor is drawn like the archive's: uniform over its range, or normal with its standard deviation.
 
 ::
 
     SolventError
-    └── ArchiveError    the file is no archive that can be trained, or a setting does not fit it
+    └── ArchiveError    the file is not a trainable archive, or a setting does not fit it
 """
 
 from __future__ import annotations
@@ -42,12 +43,12 @@ LOSSES: dict[str, Callable[[], nn.Module]] = {
     "binary-cross-entropy": nn.BCEWithLogitsLoss,
 }
 TRAINING_FLAG = {"aten.dropout.default": 2, "aten.batch_norm.default": 5, "aten.instance_norm.default": 5}
-"""Exported operators that behave otherwise in training, and which argument says so."""
+"""Exported operators that differ between training and evaluation, and the argument that selects the mode."""
 
 
 @dataclass(frozen=True, slots=True)
 class Settings:
-    """What an archive does not hold."""
+    """The training settings that an archive does not hold."""
 
     loss: str = "cross-entropy"
     optimizer: str = "adamw"
@@ -60,7 +61,7 @@ class Settings:
 
 @dataclass(frozen=True, slots=True)
 class Archive:
-    """A model, and the shape of the one tensor it reads; the first size is None where any batch size will do."""
+    """A model and the shape of its one input. The first size is None if the batch dimension is dynamic."""
 
     model: nn.Module
     shape: tuple[int | None, ...]
@@ -125,7 +126,7 @@ def open_archive(path: Path) -> Archive:
 
 
 def switch_mode(module: Any, training: bool) -> Any:
-    """Put an exported module into training or evaluation, which torch itself does not do."""
+    """Switch an exported module to training or evaluation mode, which PyTorch does not support."""
     for part in module.modules():
         part.training = training
     for node in module.graph.nodes:
@@ -137,7 +138,7 @@ def switch_mode(module: Any, training: bool) -> Any:
 
 
 def build_optimizer(model: nn.Module, settings: Settings) -> optim.Optimizer:
-    """The optimizer that the settings name."""
+    """Build the optimizer that the settings specify."""
     rate, decay = settings.learning_rate, settings.weight_decay
     if settings.optimizer == "sgd":
         return optim.SGD(model.parameters(), lr=rate, momentum=settings.momentum, weight_decay=decay)
@@ -146,14 +147,14 @@ def build_optimizer(model: nn.Module, settings: Settings) -> optim.Optimizer:
 
 
 def load_samples(source: str) -> tuple[Dataset, Dataset]:
-    """(train, test) from "mnist" or a path: a table, an .npz file, a folder of pictures or IDX files."""
+    """Load (train, test) from "mnist" or a path: a table, an .npz file, or a folder of images or IDX files."""
     return load_path(source, Path())
 
 
 def infer_draws(model: nn.Module) -> Mapping[str, Draw]:
-    """How every parameter that is no constant is drawn, judged by its own numbers.
+    """Infer the distribution of every non-constant parameter from its values.
 
-    Uniform numbers have a fourth moment of 1.8 squared variances, normal ones of 3.
+    The kurtosis is 1.8 for uniform values and 3 for normal ones.
     """
     draws: dict[str, Draw] = {}
     for name, parameter in model.named_parameters():

@@ -1,4 +1,4 @@
-"""The front end for objects of a running program, such as a notebook's model, optimizer and data."""
+"""The front end for live objects, such as a notebook's model, optimizer and data."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from solvent.ml.training.data import Dataset
 
 
 class WrongLength(TaskFileError):
-    """``steps`` and ``epochs`` do not say how long to train."""
+    """``steps`` and ``epochs`` conflict or are out of range."""
 
 
 def from_objects(  # noqa: PLR0913 - the parts of a training loop
@@ -39,8 +39,14 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     target: str | None = None,
     **settings: Any,
 ) -> TrainingConfig:
-    """Load the data, and describe the training of these objects. The arguments are those of `solvent.train`;
-    ``settings`` are further fields of `TrainingConfig`. Raises `TaskFileError`, or the errors of data readers."""
+    """Load the data, and return the `TrainingConfig` of a model, its loss and its optimizer.
+
+    The arguments are those of `solvent.train`. ``settings`` are further fields of `TrainingConfig`.
+
+    :raises TaskFileError: if the objects or settings are invalid.
+    :raises DataMissing: if the data cannot be found.
+    :raises DataMalformed: if the data cannot be converted.
+    """
     if steps is not None and epochs is not None:
         raise WrongLength("`steps` and `epochs` are mutually exclusive; pass only one")
     if not isinstance(model, nn.Module) or not (loss is None or callable(loss)):
@@ -69,7 +75,7 @@ def read_samples(data: Any, validation: Any, target: str | None) -> tuple[Datase
 
 
 def count_steps(epochs: float, samples: int, batch_size: int) -> int:
-    """Count the steps that so many epochs take. Raises `WrongLength`."""
+    """Convert epochs to steps. Raises `WrongLength`."""
     if epochs <= 0:
         raise WrongLength(f"`epochs` must be positive, got {epochs}")
     return math.ceil(epochs * samples / batch_size)

@@ -1,8 +1,8 @@
-"""The forward pass of an ONNX model as a PyTorch module, so that it is captured like any other.
+"""ONNX import: wraps a model's forward pass in a PyTorch module, which is then captured like any other.
 
-Float initializers become parameters (running statistics of a batch norm: buffers). Every operator is an entry of
-`CONVERTERS`, a function of attributes and inputs; what follows from shapes and constants alone stays a NumPy array, so
-that it can be a shape itself. Opset 13 and later, in which axes are inputs.
+Float initializers become parameters, and the running statistics of batch norm become buffers. `CONVERTERS` has a
+function of attributes and inputs for each operator. A value that depends only on shapes and constants stays a NumPy
+array, so it can serve as a shape. Needs opset 13 or later, in which axes are inputs.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ Converter = Callable[..., Any]
 
 
 def read_onnx(path: Path) -> tuple[nn.Module, tuple[int | None, ...]]:
-    """(the model, the shape it reads). Raises `ArchiveError`, naming every operator that has no converter."""
+    """Return the model and its input shape. Raises `ArchiveError`, which lists all unsupported operators."""
     try:
         model = onnx.load(str(path))
         onnx.checker.check_model(model)
@@ -59,7 +59,7 @@ class OnnxModel(nn.Module):
         self.given, self.result = given, graph.output[0].name
         self.constants: dict[str, np.ndarray] = {}
         self.tensors: dict[str, str] = {}
-        """ONNX's name -> ours, which holds no dots."""
+        """Maps ONNX names to attribute names, which have no dots."""
         running = {name for op, inputs, *_ in self.nodes if op == "BatchNormalization" for name in inputs[3:]}
         for one in graph.initializer:
             array = numpy_helper.to_array(one)
@@ -104,14 +104,14 @@ def _tensor(value: Any) -> Any:
 
 
 def _numbers(value: Any) -> list[int]:
-    """Sizes or axes, which must be known beforehand."""
+    """Return sizes or axes, which must be constants."""
     if not isinstance(value, np.ndarray):
         raise ValueError("data-dependent shapes are not supported")
     return [int(one) for one in value.reshape(-1)]
 
 
 def _both(on_tensors: Callable[..., Any], on_arrays: Callable[..., Any]) -> Converter:
-    """A function of arrays where all of them are known, else of tensors."""
+    """Return a function that computes on arrays if all inputs are constants, else on tensors."""
 
     def convert(layer: nn.Module, attributes: Attributes, *inputs: Any) -> Any:
         if all(isinstance(one, np.ndarray) for one in inputs):
@@ -335,4 +335,4 @@ CONVERTERS: dict[str, Converter] = {
     "ReduceMean": _reduce(torch.mean),
     "ReduceSum": _reduce(torch.sum),
 }
-"""ONNX operator -> how PyTorch says it."""
+"""The PyTorch implementation of each ONNX operator."""

@@ -1,7 +1,7 @@
-"""Other figures for a task file, without editing it: its constants, and the options of its optimizer.
+"""Hyperparameter overrides: change a task file's constants and optimizer options without editing it.
 
-``BATCH_SIZE=32`` takes the place of what the file assigns to that name, also in all that it makes of it. ``lr=0.001``
-is what the optimizer has in place of the option that ``build`` gives it.
+``BATCH_SIZE=32`` replaces the value that the file assigns to that name, including in values derived from it.
+``lr=0.001`` replaces the option that ``build`` passes to the optimizer.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ from torch.optim import Optimizer
 from solvent.ml.samples.sources import TaskFileError
 
 VARIABLES = ("BATCH_SIZE", "STEPS", "EPOCHS", "CLIP_NORM", "TARGET", "QUICK_GELU")
-"""What a file may leave out, and still be given."""
+"""Settings that can be overridden even if the file does not define them."""
 MODULE = "__solvent_task__"
 
 
 def read_figures(given: Sequence[str]) -> dict[str, Any]:
-    """``NAME=VALUE`` texts. A value is what Python reads in it, such as a number or a tuple, else text."""
+    """Parse ``NAME=VALUE`` strings. A value is a Python literal, such as a number or a tuple, or else text."""
     found = {}
     for one in given:
         name, is_there, value = one.partition("=")
@@ -40,7 +40,7 @@ def read_figures(given: Sequence[str]) -> dict[str, Any]:
 
 
 def run_with(path: Path, figures: Mapping[str, Any]) -> dict[str, Any]:
-    """What a task file defines with other constants. Raises `TaskFileError` for one that it does not have."""
+    """Run a task file with overridden constants. Raises `TaskFileError` if it does not define one of them."""
     tree = ast.parse(path.read_bytes(), str(path))
     assigned = dict(found for node in tree.body for found in _assigned(node))
     for name, value in figures.items():
@@ -56,7 +56,7 @@ def run_with(path: Path, figures: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _assigned(node: ast.stmt) -> Iterator[tuple[str, Callable[[ast.expr], None]]]:
-    """The names in capitals that a line of a file assigns something to, and what puts another value in its place."""
+    """Find the upper-case names that a statement assigns to, each with a function that replaces its value."""
     if not isinstance(node, ast.Assign | ast.AnnAssign):
         return
     targets = node.targets if isinstance(node, ast.Assign) else [node.target]
@@ -72,8 +72,10 @@ def _assigned(node: ast.stmt) -> Iterator[tuple[str, Callable[[ast.expr], None]]
 
 @contextmanager
 def choosing_options(options: Mapping[str, Any]) -> Iterator[None]:
-    """Give every optimizer that is made meanwhile these options in place of its own. Raises `TaskFileError` where it
-    has no such option, or one for each group of parameters."""
+    """Override these options in every optimizer that is created in this block.
+
+    Raises `TaskFileError` if the optimizer has no such option, or every parameter group sets its own.
+    """
     begin = Optimizer.__init__
 
     def begin_with(self: Optimizer, params: Any, defaults: dict[str, Any]) -> None:

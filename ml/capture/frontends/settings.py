@@ -1,11 +1,11 @@
-"""Which top-level names of a task file are settings, and which are the user's own.
+"""Task-file settings: decides which top-level names are Solvent's, and which are the user's own.
 
 A task file is a program, so a name that Solvent begins to read may mean something else in files that exist. New
 settings therefore start with ``SOLVENT_``; the capture sees no other name than those and the ones listed here.
 
-The `SHARED` names became settings without that prefix. A value that cannot be the setting is the user's own. Any other
-is the setting, with a warning if the file could have been written before it was one. ``SOLVENT_EPOCHS = 3`` is the
-setting beyond doubt and leaves ``EPOCHS`` to the user; so does ``SOLVENT_EPOCHS = None``, which sets nothing.
+The `SHARED` names became settings without that prefix. A value that is invalid for the setting is the user's own. Any
+other value is the setting, with a warning if the file could predate it. ``SOLVENT_EPOCHS = 3`` is unambiguous and
+leaves ``EPOCHS`` to the user; so does ``SOLVENT_EPOCHS = None``, which sets nothing.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ SHARED = ("EPOCHS", "SCHEDULE_INTERVAL", "TARGET", "COMPARE", "QUICK_GELU", "MAP
 
 
 class Effect(NamedTuple):
-    """What happens to a training where a name is the setting, and where it is not."""
+    """The effect on a training if a name is taken as the setting, and if it is ignored."""
 
     taken: str
     ignored: str
@@ -52,7 +52,7 @@ EFFECTS = {
     "step": Effect("it is the training step", "the training step is loss(model(x), y)"),
 }
 FIXED_LENGTH = Effect("schedulers are checked against that many epochs", "the length of training is as requested")
-"""Of ``EPOCHS``, where the caller sets the number of steps."""
+"""The effect of ``EPOCHS`` if the caller sets the number of steps."""
 
 
 class TaskFile:
@@ -79,7 +79,7 @@ class TaskFile:
         self._read_plain(has_steps)
 
     def _read_plain(self, has_steps: bool) -> None:
-        """Decide the names whose value alone tells."""
+        """Resolve the names that can be decided from their value alone."""
         for name, value in self._open.items():
             match name, value:
                 case ("MAPPED" | "QUICK_GELU" | "FEATURES", False) | ("COMPARE", True):
@@ -111,8 +111,10 @@ class TaskFile:
         return self.names
 
     def _may_step(self, built: Any, fields: list[str]) -> bool:
-        """Whether ``step`` takes what a training step is given. In a file for 0.1.0, rates or clipping among the
-        settings show that it is not one."""
+        """Whether ``step`` has the signature of a training step.
+
+        In a file for 0.1.0, settings for learning rates or clipping show that it is not one.
+        """
         try:
             _, data = bind_step(self._open["step"], len(built), fields)
         except (ObjectiveError, TypeError, ValueError):  # the last two: it has no signature
@@ -159,7 +161,9 @@ def _is_plain(built: Any) -> bool:
 
 
 def _may_name_part(model: nn.Module, first: Any) -> bool:
-    """Whether a value counts or names layers. A misspelt name counts, and is refused later: to ignore it would upload
-    samples that were meant to stay local."""
+    """Whether a value is a count or a name of layers.
+
+    A misspelt name counts, and is rejected later: ignoring it would upload samples that were meant to stay local.
+    """
     is_misspelt = isinstance(first, str) and get_close_matches(first, dict(model.named_modules()), cutoff=0.8)
     return bool(is_misspelt or find_first_part(model, first))

@@ -1,4 +1,4 @@
-"""How random weights are distributed, and the nodes of a program that draw them so."""
+"""Distributions of random initial weights, and the program nodes that sample them."""
 
 from __future__ import annotations
 
@@ -37,8 +37,10 @@ class Uniform:
     high: float
 
     def fits(self, tensor: Tensor) -> bool:
-        """Whether numbers may come from this draw: of n numbers, the largest is further than 14/n of the way from the
-        limit once in a million times."""
+        """Whether a tensor could be a sample of this distribution.
+
+        The largest of n values is more than 14/n of the range from the limit once in a million times.
+        """
         centre, limit = (self.low + self.high) / 2, (self.high - self.low) / 2
         least, most = (float(end) for end in tensor.detach().aminmax())
         largest = max(most - centre, centre - least)
@@ -48,31 +50,31 @@ class Uniform:
         return tensor.numel() < 200 or (is_near and _has_moments(tensor, centre, limit / math.sqrt(3)))
 
     def scaled(self, factor: float) -> Uniform:
-        """The distribution of such numbers times a factor above 0."""
+        """Return the distribution scaled by a positive factor."""
         return Uniform(self.low * factor, self.high * factor)
 
     def emit(self, builder: Builder, shape: Shape) -> Ref:
-        """The value that is drawn so."""
+        """Emit the nodes that sample a tensor of this shape."""
         return builder.uniform(self.low, self.high, shape)
 
 
 @dataclass(frozen=True, slots=True)
 class Normal:
-    """Normal with this mean and standard deviation."""
+    """A normal distribution with this mean and standard deviation, for a task file's ``INITIAL``."""
 
     mean: float
     deviation: float
 
     def fits(self, tensor: Tensor) -> bool:
-        """Whether the numbers' mean and spread are within seven standard errors."""
+        """Whether a tensor's mean and standard deviation are within seven standard errors."""
         return tensor.numel() < 20 or _has_moments(tensor, self.mean, self.deviation)
 
     def scaled(self, factor: float) -> Normal:
-        """The distribution of such numbers times a factor above 0."""
+        """Return the distribution scaled by a positive factor."""
         return Normal(self.mean * factor, self.deviation * factor)
 
     def emit(self, builder: Builder, shape: Shape) -> Ref:
-        """The inverse of the distribution function at a uniform x in (-1, 1): x P(-log(1 - x^2)), then scaled.
+        """Emit the inverse CDF at a uniform x in (-1, 1): x P(-log(1 - x^2)), then scaled.
 
         P is a fit of degree 8 with a relative error below 2.1e-4 up to the farthest draw, at 5.4 deviations.
         """
@@ -96,7 +98,7 @@ _PROBIT = (
 
 
 def normal_of(x: np.ndarray) -> np.ndarray:
-    """The standard normal numbers that `Normal` makes of uniform ones in (-1, 1), but for the rounding of its log."""
+    """Map uniform values in (-1, 1) to standard normal ones as `Normal` does, up to the rounding of its log."""
     w = -np.log((1 - x) * (1 + x))
     series = np.full_like(x, _PROBIT[-1])
     for coefficient in reversed(_PROBIT[:-1]):

@@ -1,10 +1,11 @@
-"""Which numbers a task starts from: drawn anew by its initialisation program, written in it, or brought.
+"""Initial weights: decides which tensors the init program redraws, which it embeds, and which are uploaded.
 
-A tensor whose numbers are one random draw is *drawn* anew from the task's seed. `provenance` has noted that while a
-task file built its model. Where nobody saw it, as of a model that was built before, it takes a proof: `rng_replay`
-finds the very numbers among those that PyTorch has drawn for linear, convolutional and recurrent layers and embeddings.
-All others start as they are, however they look. The program writes constants and a few small tensors; the rest is
-*brought*: the submitter uploads it, and the program reads it as a part of the task's start.
+A tensor that holds one random draw is *drawn* again from the task's seed. `provenance` records such draws while a task
+file builds its model. For a model that was built earlier, `rng_replay` must find the exact values among those that
+PyTorch drew for linear, convolutional, recurrent and embedding layers.
+
+All other tensors keep their values, however random they look. The program embeds constants and a few small tensors. The
+submitter uploads the rest (``brought`` in the code), and the program reads it as part of the task's start.
 """
 
 from __future__ import annotations
@@ -29,9 +30,9 @@ from solvent.runtime.commitments import element_count
 from solvent.runtime.errors import SolventError
 
 MOST_LISTED = 256
-"""Elements of a tensor that is written into the program of initialisation as it is."""
+"""The most elements of a tensor that the init program embeds."""
 MOST_LISTED_TOGETHER = 1024
-"""Elements of all such tensors; with more, all of them are brought."""
+"""The most elements of all embedded tensors. Above it, all of them are uploaded."""
 MOST_ZERO_ROWS = 64
 """Rows of zeros that are kept in a drawn tensor: an embedding has one for padding."""
 
@@ -39,19 +40,19 @@ Emit = Callable[[Builder], Ref]
 
 
 class UnsupportedInitialiser(SolventError):
-    """A tensor's numbers are of a kind that the chain does not have."""
+    """An initial tensor has values that the chain cannot represent."""
 
 
 @dataclass(frozen=True)
 class Beginning:
-    """How a model's tensors begin: the initialisation program makes some, and reads those that are ``brought``."""
+    """How a model is initialised: the init program makes some tensors, and reads the uploaded (``brought``) ones."""
 
     made: Mapping[str, Emit]
     brought: tuple[str, ...]
 
 
 def find_beginning(model: nn.Module, tensors: Mapping[str, Tensor], given: Mapping[str, Draw]) -> Beginning:
-    """Decide it for every parameter and buffer. ``given`` says of some how they are drawn."""
+    """Decide how each parameter and buffer is initialised. ``given`` has explicit distributions by name."""
     made = {name: _emitter(draw, tensors[name]) for name, draw in given.items() if name in tensors}
     for name, tensor in tensors.items():
         pattern = None if name in made else _find_pattern(tensor)
@@ -79,12 +80,14 @@ def _emitter(draw: Draw, tensor: Tensor) -> Emit:
     return lambda builder: draw.emit(builder, tuple(tensor.shape))
 
 
-# -- What is drawn anew -----------------------------------------------------------------------------------------------
+# -- Redrawn tensors --------------------------------------------------------------------------------------------------
 
 
 def _draw_anew(tensors: Mapping[str, Tensor], origins: Mapping[str, Origin]) -> dict[str, Emit]:
-    """What draws those tensors that are one random draw each, of which no other numbers were made that stay. Copies of
-    one draw are drawn together."""
+    """Return emitters for the tensors that hold one random draw, from which no kept tensor was derived.
+
+    Copies of one draw share it.
+    """
     drawn = {name for name, origin in origins.items() if origin.draw is not None and _may_redraw(tensors[name], origin)}
     bound = {origin for name, origin in origins.items() if name not in drawn}
     bound = bound.union(*(origin.made_of for origin in origins.values()))
@@ -100,7 +103,7 @@ def _draw_anew(tensors: Mapping[str, Tensor], origins: Mapping[str, Origin]) -> 
 
 
 def _may_redraw(tensor: Tensor, origin: Origin) -> bool:
-    """Whether its numbers are those of the draw still, but for a few rows of zeros."""
+    """Whether a tensor still holds its draw, except for a few rows of zeros."""
     if tensor.dtype != torch.float32 or origin.draw is None:
         return False
     rows, others = _split_rows(tensor)
@@ -109,7 +112,7 @@ def _may_redraw(tensor: Tensor, origin: Origin) -> bool:
 
 
 def _split_rows(tensor: Tensor) -> tuple[list[int], Tensor]:
-    """The rows of zeros, and the numbers of the others."""
+    """Split a tensor into its rows of zeros and the values of the other rows."""
     numbers = tensor.detach()
     if tensor.dim() < 2:
         return [], numbers
@@ -119,7 +122,7 @@ def _split_rows(tensor: Tensor) -> tuple[list[int], Tensor]:
 
 
 def _keeping_zero_rows(emit: Emit, tensor: Tensor) -> Emit:
-    """The draw in the tensor's shape, with zeros in the rows that are zeros in it."""
+    """Emit the draw in the tensor's shape, keeping its rows of zeros."""
     rows, _ = _split_rows(tensor)
 
     def emit_with_rows(builder: Builder) -> Ref:
@@ -135,7 +138,7 @@ def _keeping_zero_rows(emit: Emit, tensor: Tensor) -> Emit:
 
 
 def _find_origins(model: nn.Module, tensors: Mapping[str, Tensor]) -> dict[str, Origin]:
-    """Where the tensors' numbers come from, as noted, else as the generator's replay shows."""
+    """Find each tensor's origin: the recorded one, or else by replaying the generator."""
     noted = {name: origin for name, tensor in tensors.items() if (origin := origin_of(tensor)) is not None}
     fresh = _find_fresh(model, {name: tensor for name, tensor in tensors.items() if name not in noted})
     # Equal numbers, as of a model and its slowly following copy, are one draw.
@@ -144,8 +147,10 @@ def _find_origins(model: nn.Module, tensors: Mapping[str, Tensor]) -> dict[str, 
 
 
 def _find_fresh(model: nn.Module, unseen: Mapping[str, Tensor]) -> dict[str, Draw]:
-    """The weights that are as their layers drew them. None at all if any layer has others: what was learned there goes
-    with the rest, also with a layer that never changed."""
+    """Find the weights that still have their layer's default initialisation.
+
+    If any layer has other weights, there are none: trained weights depend on the rest, even on unchanged layers.
+    """
     wanted = dict[str, Wanted]()
     for name, tensor in unseen.items():
         owner, _, kind = name.rpartition(".")
@@ -164,14 +169,17 @@ def _find_fresh(model: nn.Module, unseen: Mapping[str, Tensor]) -> dict[str, Dra
 
 
 def _start(tensor: Tensor) -> tuple[float, ...]:
-    """What copies have in common, and other tensors do not."""
+    """Return a key that only copies of a tensor share."""
     flat = tensor.detach().reshape(-1)
     return (*tensor.shape, *flat[:16].tolist(), *flat[-16:].tolist())
 
 
 def _is_as_made(layer: nn.Module, tensor: Tensor) -> bool:
-    """Whether nobody is known to have loaded or written a tensor but its layer's constructor: by PyTorch's count of
-    writes, and the empty table of hooks that unpickling leaves. An embedding without any write was handed over."""
+    """Whether only its layer's constructor is known to have written a tensor.
+
+    The evidence is PyTorch's version counter, and the empty hook table that unpickling leaves. An embedding with no
+    write at all was passed in.
+    """
     if tensor._backward_hooks is not None and not tensor._backward_hooks:
         return False
     if isinstance(layer, nn.Embedding):
@@ -200,7 +208,7 @@ def _default_draw(module: nn.Module, kind: str) -> Draw | None:
 
 
 def list_numbers(builder: Builder, tensor: Tensor) -> Ref:
-    """A small tensor, such as the means of colours or the edges of a graph, number by number."""
+    """Embed a small tensor, such as channel means or a graph's edges, element by element."""
     flat = tensor.detach().reshape(-1).tolist()
     if tensor.dtype == torch.float32:
         numbers = [builder.constant(number, (1,)) for number in flat]
@@ -210,7 +218,7 @@ def list_numbers(builder: Builder, tensor: Tensor) -> Ref:
 
 
 def _find_pattern(tensor: Tensor) -> Emit | None:
-    """Tensors that a few nodes write: one number repeated, whole numbers in steps, triangles of ones."""
+    """Recognise tensors that a few nodes can write: a constant, an integer range, or a triangle of ones."""
     shape, flat = tuple(tensor.shape), tensor.detach().reshape(-1)
     if tensor.dtype == torch.float32 and bool((flat == flat[0]).all()):
         number = float(flat[0])

@@ -1,8 +1,8 @@
-"""Where a tensor's numbers come from, noted operation by operation while a task file builds its model.
+"""Tensor provenance: records where each tensor's values come from while a task file builds its model.
 
-A tensor whose last write was one random draw of the whole of it can be drawn anew. Whatever else was written, such as a
-checkpoint or an orthogonal matrix, is the submitter's own. So is a draw from which other weights were computed, as the
-vectors of a spectral norm are: drawn anew, it would not go with them.
+A tensor can be redrawn if its last write was one random draw of all its elements. Anything else, such as a checkpoint
+or an orthogonal matrix, must keep its values. So must a draw from which other weights were computed, such as the
+vectors of a spectral norm: they would not match a new draw.
 """
 
 from __future__ import annotations
@@ -23,24 +23,25 @@ from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
 
 @dataclass(frozen=True, eq=False)
 class Origin:
-    """One event: a ``draw``, or anything else. Copies of a tensor share it. ``made_of`` are the draws whose numbers
-    went into it."""
+    """One write: a ``draw``, or anything else. Copies share it. ``made_of`` are the draws that it depends on."""
 
     draw: Draw | None = None
     made_of: frozenset[Origin] = frozenset()
 
 
 _NOTED: dict[int, tuple[StorageWeakRef, Origin]] = {}
-"""Address of a storage -> what was last written there. Mutable: filled by `noting_origins`. As long as there is a weak
-reference to a storage, no other one gets its address."""
+"""The last write to each storage, by address. Mutable: filled by `noting_origins`.
+
+While a weak reference to a storage exists, no other storage gets its address.
+"""
 _ZEROED: WeakSet[Origin] = WeakSet()
-"""Mutable: those of which a part was set to zero later."""
+"""Mutable: the origins that were partly zeroed later."""
 MOST_NOTED = 20_000
-"""Entries after which those of tensors that are gone are dropped."""
+"""The number of entries above which those of freed tensors are pruned."""
 
 
 def origin_of(tensor: Tensor) -> Origin | None:
-    """Where a tensor's numbers come from; None where nobody saw it."""
+    """Return a tensor's recorded origin, or None."""
     found = _NOTED.get(tensor.untyped_storage()._cdata) if tensor.layout == torch.strided else None
     return None if found is None else found[1]
 
@@ -52,7 +53,7 @@ def was_zeroed(origin: Origin) -> bool:
 
 @contextmanager
 def noting_origins() -> Iterator[None]:
-    """Note meanwhile where the numbers of every tensor come from."""
+    """Record the origin of every tensor in this block."""
     with _Noting():  # type: ignore[no-untyped-call]
         yield
     for place, (weak, origin) in list(_NOTED.items()):
@@ -148,7 +149,7 @@ def _draws_in(origins: Iterable[Origin]) -> frozenset[Origin]:
 
 
 def _find_origin(name: str, args: Sequence[Any], known: Sequence[Origin]) -> Origin:
-    """What an operation writes, of which the tensors that it read are ``known``."""
+    """Return the origin of an operation's result, given the ``known`` origins of its inputs."""
     numbers = [float(number) for number in args[1:3] if isinstance(number, int | float)]
     match name:
         case "uniform_":
@@ -170,7 +171,7 @@ def _find_origin(name: str, args: Sequence[Any], known: Sequence[Origin]) -> Ori
 
 
 def _factor(given: Any) -> float:
-    """The one number that a tensor is multiplied with; 0 where there are several."""
+    """Return the scalar that a tensor is multiplied by; 0 if the factor is not a single number."""
     if isinstance(given, Tensor):
         return float(given) if given.numel() == 1 else 0.0
     return float(given)

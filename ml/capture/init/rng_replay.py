@@ -1,9 +1,9 @@
-"""Which tensors are, bit for bit, what PyTorch's generator drew in this process: found out by drawing it all again.
+"""RNG replay: finds the tensors that are, bit for bit, draws of PyTorch's generator in this process.
 
-Of a model that nobody saw being built, the numbers do not tell: a table of embeddings looks like a draw after a long
-training still, and a write through ``.data`` leaves no trace. So the generator's stream is replayed from its seed, up
-to where it stands. A tensor's first numbers say where in it to look, and there all of the tensor is drawn once more.
-What is not found, as after another ``manual_seed``, counts as the submitter's own.
+If a model's construction was not observed, its values do not show whether it was trained: an embedding still looks
+random after long training, and a write through ``.data`` leaves no trace. So the generator's stream is replayed from
+its seed to its current position. A tensor's first values locate it in the stream, and the whole tensor is redrawn
+there. A tensor that is not found, for example after another ``manual_seed``, keeps its values.
 """
 
 from __future__ import annotations
@@ -18,14 +18,13 @@ from torch import Tensor
 from solvent.ml.capture.init.distributions import Draw, Uniform
 
 PIECE, MOST_PIECES = 1 << 19, 512
-"""Numbers of the stream that are searched at a time, and how many such pieces: enough for 268 million weights."""
+"""The size and number of the stream's pieces that are searched: enough for 268 million weights."""
 BLOCK = 16
-"""PyTorch makes so many normal numbers of as many uniform ones, by Box and Muller: the i-th and the (i + 8)-th are a
-pair, whose radius comes from the i-th."""
+"""PyTorch's Box-Muller block size. Values i and i + 8 are a pair, whose radius comes from value i."""
 CELLS = 1 << 20
-"""Parts of [0, 1): what a mark says of a uniform number is off by less than one of them."""
+"""The number of buckets in [0, 1). A mark's estimate of a uniform value is off by less than one bucket."""
 NEXT = 4
-"""So many numbers tell the place at which the generator stands."""
+"""The number of values that identify the generator's position."""
 
 
 class Wanted(NamedTuple):
@@ -37,8 +36,10 @@ class Wanted(NamedTuple):
 
     @property
     def marks(self) -> tuple[int, float, float] | None:
-        """A place in the tensor, and the two uniform numbers that the generator gave there. None where it has too few
-        numbers to be told from chance."""
+        """Return an index into the tensor, and the two uniform values that the generator produced there.
+
+        Returns None if the tensor is too small to rule out a chance match.
+        """
         flat = self.tensor.detach().reshape(-1)
         if isinstance(self.draw, Uniform):
             found = [(one - self.draw.low) / (self.draw.high - self.draw.low) for one in flat[:2].tolist()]
@@ -65,8 +66,10 @@ class Wanted(NamedTuple):
 
 
 def find_replayed(wanted: Mapping[str, Wanted]) -> set[str]:
-    """The names of those that the generator has drawn. One without marks, as a single bias, is looked for right after
-    others."""
+    """Return the names of the tensors that the generator drew.
+
+    A tensor without marks, such as a single bias, is looked for directly after the others.
+    """
     marks = {name: own for name, one in wanted.items() if (own := one.marks) is not None}
     unmarked, found = [name for name in wanted if name not in marks], set[str]()
     for name, generator in _find_places(marks):
@@ -79,7 +82,7 @@ def find_replayed(wanted: Mapping[str, Wanted]) -> set[str]:
 
 
 def _find_places(marks: Mapping[str, tuple[int, float, float]]) -> Iterator[tuple[str, torch.Generator]]:
-    """For every place of the stream that has a tensor's marks: a generator that stands where the tensor would begin."""
+    """For each match of a tensor's marks in the stream, find a generator positioned at the tensor's start."""
     cells = dict[int, list[str]]()
     for name, (_, first, _) in marks.items():
         for step in (-1, 0, 1):
@@ -100,7 +103,7 @@ def _find_places(marks: Mapping[str, tuple[int, float, float]]) -> Iterator[tupl
 
 
 def _replay() -> Iterator[tuple[torch.Generator, Tensor]]:
-    """The stream so far, in pieces that overlap by `NEXT` numbers, each with a generator that stands at its start."""
+    """Yield the stream so far in pieces that overlap by `NEXT` values, each with a generator at its start."""
     coming = _take(NEXT, torch.default_generator.clone_state())
     generator = torch.Generator().manual_seed(torch.initial_seed())
     for _ in range(MOST_PIECES):

@@ -1,7 +1,7 @@
-"""Fine-tuning: an init program that takes over weights of another task's model, and draws what that has not.
+"""Warm start: an init program that inherits weights from another task's model, and draws the rest.
 
-It reads the whole state in which the other task ended, and leaves the state that the new training reads. So the first
-weights of a fine-tuned model can be replayed and disputed like any others.
+It reads the other task's whole final state, and outputs the new training's initial state. So the initial weights of a
+fine-tuned model can be replayed and disputed like any others.
 """
 
 from __future__ import annotations
@@ -22,8 +22,10 @@ def find_common(init: CheckedProgram, before: Layout, names: Collection[str]) ->
 
 
 def inherit(init: CheckedProgram, before: Layout, taken: Collection[str]) -> Program:
-    """The init program that takes over the tensors ``taken`` of a state with the layout ``before``, and makes the
-    others as ``init`` does, which must not be brought. What nobody needs any more is left out."""
+    """Build an init program that inherits the tensors ``taken`` from a state with the layout ``before``.
+
+    It makes the others as ``init`` does; they must not be uploaded weights. Unused nodes are dropped.
+    """
     program = init.program
     own = [value for value, source in enumerate(program.inputs) if source.kind != "state"]
     state = tuple(Input("state", name, dtype, tuple(shape)) for name, (dtype, shape) in sorted(before.items()))

@@ -1,8 +1,8 @@
-"""Lowering rules: how each aten operator of a traced step is said in Solvent's operators.
+"""Lowering rules: translate each ATen operator of a traced step to Solvent's operators.
 
-A rule is one function in `RULES`, keyed by the overload's full name. It gets the builder and the traced node's
-arguments, in which every tensor is already a `Ref`, and returns the `Ref` (or tuple of them) of its result. What has
-no rule is refused by name, with the line of the user's code that asked for it.
+A rule is a function in `RULES`, keyed by the overload's full name. It takes the builder and the traced node's
+arguments, with every tensor as a `Ref`, and returns a `Ref` or a tuple of them. An operator without a rule is rejected
+with its name and the line of the user's code that called it.
 """
 
 from solvent.ml.capture.lowering import (

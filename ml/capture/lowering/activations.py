@@ -1,4 +1,4 @@
-"""Activations and their gradients."""
+"""Lowering of activation functions and their gradients."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ def threshold_backward(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.softshrink_backward.default", "aten.hardshrink_backward.default")
 def shrink_backward(builder: Builder, node: Application) -> Ref:
-    """Nothing passes between -l and l."""
+    """The gradient is 0 between -l and l."""
     gradient, source, limit = node.args
     outside = builder.emit("less", [builder.constant(float(limit)), builder.emit("abs", [source])])
     return choose(builder, outside, gradient, 0.0)
@@ -155,7 +155,7 @@ def elu(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.elu_backward.default")
 def elu_backward(builder: Builder, node: Application) -> Ref:
-    """From the output y, where it was kept, the slope below 0 is inner (y + scale alpha)."""
+    """If the output y was saved, the derivative below 0 is inner (y + scale alpha)."""
     gradient, alpha, scale, inner, from_result, source = node.args
     if from_result:
         slope = builder.emit("add", [source, builder.constant(float(alpha) * float(scale))])

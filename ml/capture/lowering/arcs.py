@@ -1,4 +1,4 @@
-"""Inverse trigonometric and hyperbolic functions, and what else comes from triangles."""
+"""Lowering of inverse trigonometric and hyperbolic functions, and related operators."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from solvent.ml.capture.lowering.elementwise import choose, operands
 from solvent.ml.capture.lowering.powers import log_of_one_plus
 
 FACTORS = (8.05374449538e-2, -1.38776856032e-1, 1.99777106478e-1, -3.33329491539e-1)
-"""Of z^4 to z in (atan(x) / x - 1) with z = x^2, up to tan(pi / 8) (Moshier's Cephes)."""
+"""Coefficients of z^4 to z in (atan(x) / x - 1) with z = x^2, up to tan(pi / 8) (Moshier's Cephes)."""
 
 
 def arc_tangent(builder: Builder, source: Ref) -> Ref:

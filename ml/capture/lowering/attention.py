@@ -1,4 +1,4 @@
-"""Scaled dot-product attention: two batched products around a softmax, and their gradients."""
+"""Lowering of scaled dot-product attention: two batched matmuls around a softmax, and their gradients."""
 
 from __future__ import annotations
 
@@ -58,7 +58,7 @@ def attention(builder: Builder, node: Application) -> tuple[Ref, Ref]:
 
 @lowers("aten._scaled_dot_product_flash_attention_for_cpu_backward.default")
 def attention_backward(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref]:
-    """The scores' products are shared with the forward pass, so nothing is computed twice."""
+    """The matmuls of the scores are shared with the forward pass, so nothing is computed twice."""
     gradient, query = node.args[:2]
     key, value = (_for_each_query(builder, query, shared) for shared in node.args[2:4])
     require(node.args[6] == 0, "dropout inside attention is not supported; set dropout_p=0")

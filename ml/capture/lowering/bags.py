@@ -1,4 +1,4 @@
-"""`EmbeddingBag`: sums, means and largest elements of rows of a table, a bag of them for every sample."""
+"""Lowering of `EmbeddingBag`: the sum, mean or maximum of a bag of table rows per sample."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from solvent.ml.capture.lowering.indexing import MOST_COMPARED, take_rows
 from solvent.ml.capture.lowering.sums import sum_over
 
 SUM, MEAN, LARGEST = 0, 1, 2
-"""As PyTorch numbers them."""
+"""PyTorch's codes for the modes."""
 NOWHERE = -1
 """An index that reads nothing and adds nothing."""
 
 
 def _bags(builder: Builder, index: Ref, offsets: Ref) -> Ref:
-    """The bag of each index: the last one that begins up to it."""
+    """Find each index's bag: the last one whose offset is not greater than its position."""
     place, begins = builder.emit("iota", (), (0, 1, *builder.shape(index))), builder.shape(offsets)[0]
     later = builder.emit("less", [_column(builder, place), builder.reshape(offsets, (1, begins))])
     count = builder.emit("cast", [sum_over(builder, builder.emit("cast", [later], [0]), -1)], [1])
@@ -85,7 +85,7 @@ def _largest(builder: Builder, table: Ref, index: Ref, bags: Ref, count: int) ->
 
 @lowers("aten._embedding_bag_backward.default")
 def embedding_bag_backward(builder: Builder, node: Application) -> Ref:
-    """What every row of the table adds to the loss."""
+    """The gradient of the embedding table."""
     gradient, index, _, bags, sizes, chosen, rows, by_frequency, mode, _, weights = node.args[:11]
     require(not by_frequency, "scale_grad_by_freq")
     width = builder.shape(gradient)[1]

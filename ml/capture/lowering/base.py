@@ -1,4 +1,4 @@
-"""What every rule shares: the table of rules, what a rule sees of a node, and how it refuses."""
+"""Shared parts of lowering rules: the rule table, a rule's view of a node, and how a rule rejects one."""
 
 from __future__ import annotations
 
@@ -13,8 +13,7 @@ from solvent.ml.capture.builder import Builder, Ref, Refused, Shape
 
 @dataclass(frozen=True, slots=True)
 class Application:
-    """What a rule sees of a traced node: its overload's name, its arguments, tensors as `Ref`, and its
-    result's shape and torch dtype."""
+    """A traced node as a rule sees it: overload name, arguments (tensors as `Ref`), result shape and torch dtype."""
 
     name: str
     args: tuple[Any, ...]
@@ -24,9 +23,9 @@ class Application:
     shapes: tuple[Shape, ...] = ()
     """The results' shapes, where there are several."""
     in_order: bool = False
-    """Whether the first argument lies in C order in PyTorch's memory."""
+    """Whether the first argument is contiguous in PyTorch's memory."""
     from_start: bool = False
-    """Whether it begins there with the first element."""
+    """Whether its storage offset is 0."""
 
     def argument(self, position: int, name: str, default: Any = None) -> Any:
         """An argument given by position or by name."""
@@ -38,7 +37,7 @@ RULES: dict[str, Rule] = {}
 
 
 def lowers(*names: str) -> Callable[[Rule], Rule]:
-    """Enter a rule for these overloads."""
+    """Register a rule for these overloads."""
 
     def enter(rule: Rule) -> Rule:
         RULES.update(dict.fromkeys(names, rule))
@@ -75,5 +74,5 @@ def integer(builder: Builder, number: int) -> Ref:
 
 
 def spread(builder: Builder, ref: Ref, shape: Shape) -> Ref:
-    """A result repeated to the shape that PyTorch gives it, where its operands only repeated too."""
+    """Broadcast a result to the shape that PyTorch gives it, if its operands were broadcast too."""
     return ref if builder.shape(ref) == shape else builder.expand(ref, shape)

@@ -1,6 +1,6 @@
-"""Complex numbers, as two tensors, and Fourier transforms, as products with matrices of cosines and sines.
+"""Lowering of complex numbers, as two real tensors, and of Fourier transforms, as matmuls with DFT matrices.
 
-What only moves elements, or adds them, is applied to both parts by the rule that real tensors have.
+An operator that only moves or adds elements is applied to both parts by its rule for real tensors.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def is_complex(argument: Any) -> bool:
 
 
 def lower_complex(builder: Builder, node: Application) -> Any:
-    """What a node with complex numbers gives. Raises `Refused`."""
+    """Lower a node that takes or returns complex numbers. Raises `Refused`."""
     if node.name in COMPLEX:
         found = COMPLEX[node.name](builder, node)
     else:
@@ -62,7 +62,7 @@ def lower_complex(builder: Builder, node: Application) -> Any:
 
 
 def _part(builder: Builder, node: Application, name: str) -> Application:
-    """The same node of one of the parts. A real number has no imaginary one."""
+    """Return the node applied to the real or the imaginary part. A real operand has no imaginary part."""
 
     def of(argument: Any) -> Any:
         if isinstance(argument, list | tuple):
@@ -188,7 +188,7 @@ def direction(builder: Builder, node: Application) -> Complex:
 # -- Fourier transforms -----------------------------------------------------------------------------------------------
 
 NONE, BY_ROOT = 0, 1
-"""torch's numbers for what a transform of n elements is divided by: nothing, the root of n; 2 is n."""
+"""PyTorch's codes for the normalisation of a transform of n elements: none, and sqrt(n). Code 2 is n."""
 
 
 def _waves(builder: Builder, count: int) -> tuple[Ref, Ref]:

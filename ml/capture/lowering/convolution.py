@@ -1,4 +1,4 @@
-"""Convolutions of one, two and three dimensions, and their gradients."""
+"""Lowering of 1-D, 2-D and 3-D convolutions and their gradients."""
 
 from __future__ import annotations
 
@@ -34,10 +34,10 @@ class Geometry:
         return builder.emit("conv2d", [image, weight], attributes)
 
     def input_gradient(self, builder: Builder, gradient: Ref, weight: Ref, shape: Shape) -> Ref:
-        """A convolution of the gradient, spread by the stride, with the weights turned around.
+        """Convolve the gradient, dilated by the stride, with the flipped weights.
 
-        Where the stride divides the image, it is rather one small convolution for each place within a stride: those
-        skip the taps that would only meet the zeros between spread pixels.
+        If the stride divides the image, each phase of the stride gets a small convolution instead, which skips the taps
+        that would meet only zeros.
         """
         even = all(size % step == 0 for size, step in zip(shape[2:], self.stride, strict=True))
         if self.stride != (1, 1) and self.apart == (1, 1) and even and max(self.stride) <= 4:
@@ -66,7 +66,7 @@ class Geometry:
         return builder.reshape(split, shape)
 
     def _phase(self, builder: Builder, gradient: Ref, weight: Ref, small: Shape, phase: tuple[int, int]) -> Ref:
-        """The pixels at one place within a stride: pixel t is the sum over m of grad[t + b - m] w[start + stride m]."""
+        """The pixels at one phase of the stride: pixel t is the sum over m of grad[t + b - m] w[start + stride m]."""
         outputs, inner, *kernel = builder.shape(weight)
         grouped = builder.reshape(weight, (self.groups, outputs // self.groups, inner, *kernel))
         view, sides = builder.view(grouped), []
@@ -85,7 +85,7 @@ class Geometry:
         return builder.emit("conv2d", [gradient, builder.reshape(turned, kernels)], attributes)
 
     def weight_gradient(self, builder: Builder, gradient: Ref, image: Ref, shape: Shape) -> Ref:
-        """A convolution of the image with the gradient as its kernel, images taking the part of channels."""
+        """Convolve the image with the gradient as the kernel, swapping the batch and channel dimensions."""
         count, _, *size = builder.shape(image)
         outputs, inner, *kernel = shape
         groups, each = self.groups, outputs // self.groups
@@ -106,12 +106,12 @@ class Geometry:
         return builder.permute(result, (1, 0, 2, 3))
 
 
-# -- Windows of pictures, as `unfold` and `fold` have them -------------------------------------------------------------
+# -- Windows of images, as `unfold` and `fold` have them ---------------------------------------------------------------
 
 
 @lowers("aten.im2col.default")
 def unfold(builder: Builder, node: Application) -> Ref:
-    """[N, C, H, W] as [N, C kernel elements, windows]: a view of the padded picture."""
+    """[N, C, H, W] as [N, C kernel elements, windows]: a view of the padded image."""
     kernel, apart, padding, stride = (pair(one) for one in node.args[1:5])
     shape = builder.shape(node.args[0])
     require(len(shape) == 4, "unfold needs a batch dimension; add one with unsqueeze(0)")
@@ -125,7 +125,7 @@ def unfold(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.col2im.default")
 def fold(builder: Builder, node: Application) -> Ref:
-    """The sum of all windows at their places: for each element of the kernel one spread picture."""
+    """Sum all windows at their positions, with one dilated image per kernel element."""
     kernel, apart, padding, stride = (pair(one) for one in node.args[2:6])
     wide = [size + 2 * edge for size, edge in zip(node.shape[2:], padding, strict=True)]
     windows = _windows(node.shape, kernel, apart, padding, stride)
@@ -150,7 +150,7 @@ def fold(builder: Builder, node: Application) -> Ref:
 def _windows(
     shape: Shape, kernel: tuple[int, int], apart: tuple[int, int], padding: tuple[int, int], stride: tuple[int, int]
 ) -> tuple[int, int]:
-    """How many windows a picture has in each direction."""
+    """Count an image's windows in each direction."""
     high, wide = (
         (shape[2 + axis] + 2 * padding[axis] - apart[axis] * (kernel[axis] - 1) - 1) // stride[axis] + 1
         for axis in (0, 1)
@@ -160,10 +160,10 @@ def _windows(
 
 @dataclass(frozen=True, slots=True)
 class Depth:
-    """The first of three dimensions: the layers that a window covers become channels of one picture."""
+    """The depth of a 3-D convolution: the slices that a window covers become channels of one image."""
 
     shape: Shape
-    """Of the volumes, [N, C, D, H, W]."""
+    """The shape of the volumes, [N, C, D, H, W]."""
     kernel: int
     stride: int
     padding: int
@@ -174,7 +174,7 @@ class Depth:
         return (self.shape[2] + 2 * self.padding - self.apart * (self.kernel - 1) - 1) // self.stride + 1
 
     def flatten(self, builder: Builder, volumes: Ref) -> Ref:
-        """Volumes as pictures [N windows, C kernel, H, W]."""
+        """Volumes as images [N windows, C kernel, H, W]."""
         count, channels, _, *size = self.shape
         wide = builder.materialise(_pad_depth(builder, volumes, (self.padding, self.padding, 0)))
         volume, channel, layer, *inner = builder.view(wide).strides
@@ -183,7 +183,7 @@ class Depth:
         return builder.reshape(windows, (count * self.windows, channels * self.kernel, *size))
 
     def gather(self, builder: Builder, gradient: Ref) -> Ref:
-        """The volumes' gradient from that of the pictures: each layer's is summed over the windows that cover it."""
+        """The volumes' gradient from the images': each slice's is summed over the windows that cover it."""
         count, channels, depth, *size = self.shape
         split = builder.reshape(gradient, (count, self.windows, channels, self.kernel, *size))
         last, parts = (self.windows - 1) * self.stride + 1, []
@@ -204,7 +204,7 @@ def _pad_depth(builder: Builder, volumes: Ref, amount: tuple[int, int, int]) -> 
 
 @dataclass(frozen=True, slots=True)
 class Volumes:
-    """A convolution of three dimensions as one of two."""
+    """A 3-D convolution expressed as a 2-D one."""
 
     depth: Depth
     geometry: Geometry
@@ -212,8 +212,7 @@ class Volumes:
 
     @classmethod
     def of(cls, shape: Shape, weights: Shape, options: tuple[Any, ...]) -> Volumes:
-        """``shape`` is that of the volumes, or, where the convolution is transposed, of what it makes of them;
-        ``options`` are PyTorch's, from the stride on."""
+        """``shape`` is the input's, or the output's if transposed. ``options`` are PyTorch's, from the stride on."""
         stride, padding, apart, _, _, groups = options
         depth = Depth(shape, weights[2], stride[0], padding[0], apart[0])
         return cls(depth, _geometry(stride[1:], padding[1:], apart[1:], groups, False), weights)

@@ -1,4 +1,4 @@
-"""Element-wise arithmetic, comparisons, choices and roundings."""
+"""Lowering of element-wise arithmetic, comparisons, selection and rounding."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ def negation(builder: Builder, condition: Ref) -> Ref:
 
 
 def _truths(builder: Builder, node: Application) -> list[Ref]:
-    """The operands as bools: numbers count by whether they are 0. Bitwise operations give bool for nothing else."""
+    """Cast the operands to bool (non-zero is true). Bitwise operations accept only bools."""
     bitwise = node.name.startswith("aten.bitwise")
     require(not bitwise or node.dtype == torch.bool, "bitwise operations are supported only for bool tensors")
     refs = [ref for ref in node.args if isinstance(ref, Ref)]
@@ -245,7 +245,7 @@ def rounding(builder: Builder, node: Application) -> Ref:
 
 
 def rounded(builder: Builder, name: str, source: Ref) -> Ref:
-    """Through integers, where there are any between neighbours; what is beyond 2^23 is whole anyway."""
+    """Round by a cast to integers. Floats beyond 2^23 are integral already."""
     if builder.dtype(source) == "i32":
         return source
     whole = builder.emit("cast", [builder.emit("cast", [source], [1])], [0])
@@ -264,7 +264,7 @@ def nearest(builder: Builder, node: Application) -> Ref:
 
 
 def nearest_whole(builder: Builder, source: Ref) -> Ref:
-    """The nearest whole number, of two the even one."""
+    """Round to the nearest integer, ties to even."""
     low = rounded(builder, "floor", source)
     over = builder.emit("sub", [source, low])
     half, next_one = builder.constant(0.5), builder.emit("add", [low, builder.constant(1.0)])
@@ -301,7 +301,7 @@ def whole_quotient(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.remainder.Scalar", "aten.remainder.Tensor", "aten.fmod.Scalar", "aten.fmod.Tensor")
 def remainder(builder: Builder, node: Application) -> Ref:
-    """What a division leaves: with the divisor's sign, or, for `fmod`, with that of what is divided."""
+    """The remainder has the divisor's sign, or the dividend's for `fmod`."""
     left, right = operands(builder, node)
     zero = tensor(builder, 0, builder.dtype(left))
     if builder.dtype(left) == "i32":
@@ -325,7 +325,7 @@ def float_remainder(builder: Builder, left: Ref, right: Ref) -> Ref:
     quotient = rounded(builder, "floor", builder.emit("div", [left, right]))
     high, low = _exact_product(builder, quotient, right)
     rest = builder.emit("sub", [builder.emit("sub", [left, high]), low])
-    zero = builder.constant(0.0)  # the quotient may have been rounded to the next whole number
+    zero = builder.constant(0.0)  # the quotient may have been rounded to the next integer
     rest = choose(builder, builder.emit("less", [rest, zero]), builder.emit("add", [rest, right]), rest)
     rest = choose(builder, builder.emit("less", [rest, right]), rest, builder.emit("sub", [rest, right]))
     return choose(builder, builder.emit("less", [left, right]), left, rest)
@@ -348,8 +348,10 @@ def _exact_product(builder: Builder, one: Ref, other: Ref) -> tuple[Ref, Ref]:
 
 
 def divide_integers(builder: Builder, left: Ref, right: Ref) -> tuple[Ref, Ref]:
-    """(quotient, rest), the rest having the divisor's sign. The quotient in floats may be off by some units, that of
-    what it leaves by less than one."""
+    """Return (quotient, remainder); the remainder has the divisor's sign.
+
+    The float quotient may be off by a few units, and the quotient of its remainder by less than one.
+    """
     quotient, rest = integer(builder, 0), left
     for _ in range(2):
         near = builder.emit("div", [builder.emit("cast", [part], [0]) for part in (rest, right)])

@@ -1,6 +1,6 @@
-"""Largest elements, and elements and rows by index.
+"""Lowering of max, argmax, and reads and writes by index.
 
-An index outside of its dimension, an error in PyTorch, reads NaN and adds nothing.
+An out-of-range index, an error in PyTorch, reads NaN and adds nothing.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ MOST_SELECTED = 64
 
 
 def _largest(builder: Builder, node: Application, source: Ref) -> tuple[Ref, Ref]:
-    """(values, places) of the largest elements along dimensions, in the shape of the result without them."""
+    """(values, indices) of the maxima along dimensions, which are dropped from the shape."""
     shape = builder.shape(source)
     given = node.args[1] if len(node.args) > 1 else None
     axes = [given] if isinstance(given, int) else list(given or range(len(shape)))
@@ -172,7 +172,7 @@ def index_by_tensors(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.index_put.default", "aten._index_put_impl.default")
 def index_put(builder: Builder, node: Application) -> Ref:
-    """x[..., i, j, ...] += values, as the gradient of reading asks for, or = values."""
+    """x[..., i, j, ...] += values, as in the gradient of indexing, or = values."""
     source, given, values = node.args[:3]
     if all(one is None or builder.is_bool(one) for one in given):
         return _put_where(builder, node)
@@ -204,11 +204,11 @@ def _put_where(builder: Builder, node: Application) -> Ref:
 
 
 MOST_COMPARED = 1 << 28
-"""Places of a table times rows that are put into it: each pair is compared."""
+"""The limit of table rows times assigned rows: each pair is compared."""
 
 
 def put_rows(builder: Builder, table: Ref, index: Ref, rows: Ref) -> Ref:
-    """A matrix with rows replaced; of several for one place, the last one stays."""
+    """Replace rows of a matrix. For a repeated index, the last row wins."""
     places, (height, width) = element_count(builder.shape(index)), builder.shape(table)
     require(
         places * height <= MOST_COMPARED,
@@ -265,13 +265,13 @@ def _read(builder: Builder, source: Ref, given: Sequence[Ref | None], shape: Sha
 
 
 def _first_place(given: Sequence[Ref | None]) -> int:
-    """Where the indices' own dimensions stand in the result: where they were, if they are neighbours, else first."""
+    """The position of the index dimensions in the result: unchanged if they are adjacent, else first."""
     axes = [axis for axis, one in enumerate(given) if one is not None]
     return axes[0] if axes == list(range(axes[0], axes[-1] + 1)) else 0
 
 
 def _index(builder: Builder, source: Ref, given: Sequence[Ref | None]) -> tuple[list[int], Ref]:
-    """(order of the dimensions with the indexed ones first, the number of the row of these that each place reads)."""
+    """(permutation that puts the indexed dimensions first, the flat row number that each index reads)."""
     shape = builder.shape(source)
     axes = [axis for axis, one in enumerate(given) if one is not None]
     combined = integer(builder, 0)
@@ -289,7 +289,7 @@ def _index(builder: Builder, source: Ref, given: Sequence[Ref | None]) -> tuple[
 
 @lowers("aten.gather.default")
 def gather(builder: Builder, node: Application) -> Ref:
-    """x at the places of an index that has x's rank."""
+    """Read x at an index tensor of the same rank."""
     source, axis, index = node.args[:3]
     table = matrix(builder, source, element_count(builder.shape(source)))
     return builder.reshape(take_rows(builder, table, places_of(builder, source, axis, index)), node.shape)
@@ -308,7 +308,7 @@ def scatter_add(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.index_add.default")
 def index_add(builder: Builder, node: Application) -> Ref:
-    """Slices added at places along a dimension, as the gradient of `index_select` asks for too."""
+    """Add slices at indices along a dimension, as in the gradient of `index_select`."""
     source, axis, index, given = node.args[:4]
     require(node.argument(4, "alpha", 1) == 1, "alpha must be 1")
     rank = len(node.shape)
@@ -321,7 +321,7 @@ def index_add(builder: Builder, node: Application) -> Ref:
 
 
 def places_of(builder: Builder, source: Ref, axis: int, index: Ref) -> Ref:
-    """The number, in C order, of the element of the source that each place of an index means; -1 for none."""
+    """The flat C-order position in the source of each element of an index; -1 if out of range."""
     shape, wide = builder.shape(source), builder.shape(index)
     axis %= len(shape)
     strides = contiguous_strides(shape)
@@ -337,7 +337,7 @@ def places_of(builder: Builder, source: Ref, axis: int, index: Ref) -> Ref:
 
 @lowers("aten.scatter.src", "aten.scatter.value")
 def scatter(builder: Builder, node: Application) -> Ref:
-    """Some elements along a dimension replaced, as the gradients of largest elements ask for; the last one wins."""
+    """Replace elements along a dimension, as in the gradient of max. For a repeated index, the last one wins."""
     result, axis, places, given = first(node), *node.args[1:]
     shape, wide = node.shape, builder.shape(places)
     axis %= len(shape)

@@ -1,4 +1,4 @@
-"""Softmax and the losses."""
+"""Lowering of softmax and loss functions."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from solvent.runtime.vm.opcodes import Opcode
 
 ONE = 0x3F800000
 MEAN = 1
-"""torch's numbers for loss reductions; 0 is none."""
+"""PyTorch's codes for loss reductions; 0 is none."""
 
 
 def _over_rows(builder: Builder, op: str, operands: list[Ref], dimension: int, attributes: tuple[int, ...] = ()) -> Ref:
@@ -71,7 +71,7 @@ def _is_ignored(builder: Builder, target: Ref, ignored: int) -> Ref:
 
 
 def _weights(builder: Builder, target: Ref, weight: Ref | None, ignored: int) -> Ref:
-    """What every target counts: its class's weight or 1, and 0 where it is to be ignored."""
+    """The weight of each target: its class's weight or 1, and 0 if it is ignored."""
     if weight is None:
         return builder.step(
             Opcode.I32_TO_F32, builder.step(Opcode.SUB_I32, integer(builder, 1), _is_ignored(builder, target, ignored))
@@ -83,7 +83,7 @@ def _weights(builder: Builder, target: Ref, weight: Ref | None, ignored: int) ->
 
 @lowers("aten.nll_loss_forward.default")
 def nll_loss(builder: Builder, node: Application) -> tuple[Ref, Ref]:
-    """(the loss, what all targets count together)."""
+    """(the loss, the total weight of the targets)."""
     source, target, weight, reduction, ignored = node.args
     losses, counts = builder.emit("nll", [source, target]), _weights(builder, target, weight, ignored)
     if weight is not None:
@@ -127,7 +127,7 @@ def nll_loss_2d_backward(builder: Builder, node: Application) -> Ref:
 
 
 def _flattened(builder: Builder, node: Application, source: Ref, target: Ref, at: int) -> Application:
-    """The same loss over pixels as rows."""
+    """Rewrite a per-pixel loss with one row per pixel."""
     shape = builder.shape(source)
     require(node.args[3 + at] != 0, "reduction='none' is not supported for a per-pixel loss; use 'mean' or 'sum'")
     count = element_count(builder.shape(target))

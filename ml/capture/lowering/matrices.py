@@ -1,5 +1,4 @@
-"""Systems of equations, inverses, determinants and Cholesky factors of small matrices: the loops that LAPACK has,
-unrolled, a step for each column."""
+"""Lowering of solve, inverse, determinant and Cholesky for small matrices: LAPACK's loops, unrolled by column."""
 
 from __future__ import annotations
 
@@ -12,7 +11,7 @@ from solvent.ml.capture.lowering.sums import multiply_all, sum_over
 from solvent.runtime.commitments import element_count
 
 LARGEST = 64
-"""Rows of a matrix that is taken apart: each takes some 20 nodes of the program."""
+"""The most rows of a matrix that is factorised: each takes about 20 nodes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +71,7 @@ class Square:
         return matrix, builder.emit("add", [join(builder, joined, 1), integer(builder, 1)])
 
     def order(self, swaps: Ref) -> Ref:
-        """Which row each place has after all swaps."""
+        """The row permutation after all swaps."""
         builder, count = self.builder, self.builder.shape(swaps)[0]
         order = builder.materialise(builder.expand(builder.unsqueeze(self.columns()), (count, self.size)))
         for place in range(self.size):
@@ -85,7 +84,7 @@ class Square:
         return order
 
     def permute(self, given: Ref, order: Ref, *, back: bool = False) -> Ref:
-        """Rows in this order, or brought back from it."""
+        """Apply a row permutation, or its inverse."""
         is_here = self.builder.emit(
             "equal", [self.builder.reshape(order, (*self.builder.shape(order), 1)), self.columns()]
         )
@@ -130,7 +129,7 @@ class Square:
         return choose(builder, builder.emit("less", [self.rows(), self.columns()]), 0.0, matrix)
 
     def one(self) -> Ref:
-        """The unit matrix."""
+        """The identity matrix."""
         return self.builder.emit("cast", [self.builder.emit("equal", [self.rows(), self.columns()])], [0])
 
     def signed_diagonal(self, factors: Ref, swaps: Ref) -> tuple[Ref, Ref]:
@@ -159,7 +158,7 @@ def _flipped(builder: Builder, matrix: Ref) -> Ref:
 
 
 def _turned(builder: Builder, node: Application) -> Ref:
-    """Of what lies in order, PyTorch factors the transposed matrix, and its gradient counts on that."""
+    """For a contiguous input PyTorch factorises the transpose, and its gradient relies on that."""
     matrix, rank = first(node), len(builder.shape(first(node)))
     return builder.permute(matrix, (*range(rank - 2), rank - 1, rank - 2)) if node.in_order else matrix
 
@@ -219,7 +218,7 @@ def determinant(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref]:
 
 @lowers("aten._linalg_slogdet.default")
 def logarithm_of_determinant(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref, Ref]:
-    """(sign, logarithm of the size, factors, swaps)."""
+    """(sign, logarithm of the absolute value, factors, swaps)."""
     loops, flat = Square.of(builder, _turned(builder, node))
     factors, swaps = loops.factors(flat)
     diagonal, signs = loops.signed_diagonal(factors, swaps)
@@ -241,7 +240,7 @@ def cholesky(builder: Builder, node: Application) -> tuple[Ref, Ref]:
 
 @lowers("aten.cholesky_solve.default", "aten.cholesky_inverse.default")
 def solve_from_root(builder: Builder, node: Application) -> Ref:
-    """x with L L^T x = b, or with the unit matrix as b."""
+    """x with L L^T x = b, where b may be the identity matrix."""
     is_inverse = node.name.startswith("aten.cholesky_inverse")
     factor = node.args[0] if is_inverse else node.args[1]
     loops, flat = Square.of(builder, factor)

@@ -1,4 +1,4 @@
-"""Normalisation layers."""
+"""Lowering of normalisation layers and their gradients."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from solvent.runtime.vm.opcodes import Opcode
 
 
 def _rows(builder: Builder, source: Ref, normalised: int) -> Ref:
-    """A tensor whose last so many dimensions are one row."""
+    """Flatten the normalised trailing dimensions into rows."""
     shape = builder.shape(source)
     leading = shape[: len(shape) - normalised]
     return builder.reshape(source, (*leading, element_count(shape[len(shape) - normalised :])))
@@ -73,7 +73,7 @@ def _times(builder: Builder, ref: Ref, number: float) -> Ref:
     "aten._native_batch_norm_legit_no_training.default",
 )
 def batch_norm(builder: Builder, node: Application) -> tuple[Ref, ...]:
-    """(output, mean, rstd, running mean, running variance); PyTorch writes the last two without saying so."""
+    """(output, mean, rstd, running mean, running variance). PyTorch's schema omits that it writes the last two."""
     if node.name != "aten._native_batch_norm_legit_no_training.default":
         source, weight, bias, running_mean, running_variance, training, momentum, epsilon = node.args
     else:

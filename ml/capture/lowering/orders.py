@@ -1,4 +1,4 @@
-"""Elements in their order: all of them, or the largest few."""
+"""Lowering of sort, top-k, k-th value and median."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ MOST_PAIRS = 1 << 28
 
 @lowers("aten.sort.default", "aten.sort.stable")
 def sort(builder: Builder, node: Application) -> tuple[Ref, Ref]:
-    """Each element's place is the number of those before it: the smaller ones, and equal ones that come earlier."""
+    """An element's rank is the number of smaller elements plus the equal ones that come earlier."""
     source, shape = first(node), builder.shape(first(node))
     at = 2 if node.name == "aten.sort.stable" else 1  # after the flag ``stable``, which holds in any case
     axis = (node.args[at] if len(node.args) > at else node.kwargs.get("dim", -1)) % len(shape)
@@ -43,7 +43,7 @@ def sort(builder: Builder, node: Application) -> tuple[Ref, Ref]:
 
 @lowers("aten.median.dim", "aten.median.default", "aten.kthvalue.default")
 def place_in_between(builder: Builder, node: Application) -> Any:
-    """The k-th smallest, and where it is; of the two in the middle, the median is the smaller."""
+    """The k-th smallest element and its index. Of two middle elements, the median is the smaller."""
     source, is_whole = first(node), node.name == "aten.median.default"
     if is_whole:
         source = builder.reshape(source, (element_count(builder.shape(source)),))
@@ -59,7 +59,7 @@ def place_in_between(builder: Builder, node: Application) -> Any:
 
 @lowers("aten.topk.default")
 def largest_few(builder: Builder, node: Application) -> tuple[Ref, Ref]:
-    """The largest, then the largest of the others, and so on; equal ones in their order."""
+    """Top-k by repeated maximum. Equal elements keep their order."""
     source, count = node.args[:2]
     shape = builder.shape(source)
     axis = node.argument(2, "dim", -1) % len(shape)

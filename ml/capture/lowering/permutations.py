@@ -1,4 +1,4 @@
-"""Orders that are drawn by lot."""
+"""Lowering of random permutations."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from solvent.ml.capture.lowering.orders import sort
 
 @lowers("aten.randperm.default")
 def permutation(builder: Builder, node: Application) -> Ref:
-    """The places that random numbers have once they are sorted."""
+    """Return the indices that sort a tensor of random numbers."""
     drawn = builder.uniform(0.0, 1.0, node.shape)
     places: Ref = sort(builder, replace(node, name="aten.sort.default", args=(drawn, 0), kwargs={}))[1]
     return places

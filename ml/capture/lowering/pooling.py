@@ -1,4 +1,4 @@
-"""Pooling and upsampling of images, and their gradients."""
+"""Lowering of 2-D pooling and its gradients."""
 
 from __future__ import annotations
 
@@ -97,7 +97,7 @@ def average_pool_backward(builder: Builder, node: Application) -> Ref:
 # -- Adaptive pools: windows from floor(i size / out) to ceil((i + 1) size / out) -------------------------------------
 
 LARGEST_UNEVEN = 256
-"""Windows of unlike sizes that are taken one by one."""
+"""The most windows of unequal size, which are computed one by one."""
 
 
 def _windows(size: int, out: int) -> list[tuple[int, int]]:
@@ -107,7 +107,7 @@ def _windows(size: int, out: int) -> list[tuple[int, int]]:
 def averaging(builder: Builder, size: int, out: int) -> Ref:
     """A matrix [out, size] that averages every window: 1 / its width within it, else 0.
 
-    Windows' bounds are quotients of whole numbers below 2^24, so that no rounding of theirs crosses a whole number.
+    Window bounds are quotients of integers below 2^24, so rounding never crosses an integer.
     """
     row = builder.reshape(builder.emit("cast", [builder.emit("iota", (), (0, 1, out))], [0]), (out, 1))
     last, wide, parts = builder.constant(out - 1.0), builder.constant(float(size)), builder.constant(float(out))
@@ -136,7 +136,7 @@ def _between(builder: Builder, left: Ref, planes: Ref, right: Ref) -> Ref:
 
 @lowers("aten._adaptive_avg_pool2d.default")
 def adaptive_average(builder: Builder, node: Application) -> Ref:
-    """A product with a matrix for each axis, since averages of rectangles are averages of averages."""
+    """One matmul per axis, since the average of a rectangle is an average of averages."""
     source, shape = first(node), builder.shape(first(node))
     (rows, columns), (high, wide) = shape[-2:], node.shape[-2:]
     if (high, wide) == (1, 1):
@@ -194,7 +194,7 @@ def adaptive_max(builder: Builder, node: Application) -> tuple[Ref, Ref]:
 
 
 def _window_max(builder: Builder, source: Ref, rows: tuple[int, int], columns: tuple[int, int]) -> tuple[Ref, Ref]:
-    """(the largest of one window, its place in the plane), each [..., 1]."""
+    """(the maximum of one window, its index in the plane), each [..., 1]."""
     shape, high, wide = builder.shape(source), rows[1] - rows[0], columns[1] - columns[0]
     rank = len(shape)
     view = builder.view(source).slice(rank - 2, rows[0], high).slice(rank - 1, columns[0], wide)
@@ -210,7 +210,7 @@ def _window_max(builder: Builder, source: Ref, rows: tuple[int, int], columns: t
 
 @lowers("aten.adaptive_max_pool2d_backward.default")
 def adaptive_max_backward(builder: Builder, node: Application) -> Ref:
-    """Every place is searched in windows that cover the adaptive ones; it can only lie in its own."""
+    """Search each index in windows that cover the adaptive ones. It can match only in its own."""
     gradient, source, places = node.args
     shape = builder.shape(source)
     attributes = (*_covering(shape, builder.shape(gradient)), *shape[-2:])

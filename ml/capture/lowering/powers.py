@@ -1,4 +1,4 @@
-"""Powers, exponentials and logarithms, made of exp, log, tanh and products."""
+"""Lowering of powers, exponentials and logarithms to exp, log, tanh and multiplication."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ LARGEST_POWER = 64
 
 @lowers("aten.pow.Tensor_Scalar")
 def power(builder: Builder, node: Application) -> Ref:
-    """Whole powers are products, halves are roots, all others exp(p log x): NaN below 0."""
+    """Integer powers use multiplication, halves use sqrt, and others exp(p log x), which is NaN below 0."""
     base, exponent = node.args
     if exponent in (0.5, -0.5):
         return builder.emit("sqrt", [base]) if exponent > 0 else builder.step(Opcode.RSQRT_F32, base)
@@ -47,7 +47,7 @@ def power_of_number(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.pow.Tensor_Tensor")
 def power_of_tensors(builder: Builder, node: Application) -> Ref:
-    """exp(y log |x|), with the sign of x where y is odd, and NaN below 0 where y is not whole."""
+    """exp(y log |x|), with the sign of x if y is odd, and NaN below 0 if y is not an integer."""
     base, exponent = operands(builder, node)
     require(builder.dtype(base) == "f32", "integer tensors cannot be raised to integer tensors; cast one to float")
     zero = builder.constant(0.0)

@@ -1,4 +1,4 @@
-"""Random numbers: by Philox, so that a solver draws other ones than PyTorch, and every solver the same."""
+"""Lowering of random operators to Philox. All solvers draw the same numbers, which differ from PyTorch's."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from solvent.runtime.commitments import element_count
 
 @lowers("aten.bernoulli.p", "aten.bernoulli.default", "aten.bernoulli.Tensor")
 def bernoulli(builder: Builder, node: Application) -> Ref:
-    """1 with probability p, by Philox: a solver draws other numbers than PyTorch, every solver the same."""
+    """1 with probability p, else 0."""
     chance = node.argument(1, "p")
     chance = node.args[0] if chance is None else tensor(builder, chance)
     drawn = builder.uniform(0.0, 1.0, node.shape)
@@ -22,7 +22,7 @@ def bernoulli(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.multinomial.default")
 def draw_class(builder: Builder, node: Application) -> Ref:
-    """The first class up to which the probabilities sum up to more than a random number, times their sum."""
+    """The first class whose cumulative probability exceeds a uniform number times the total."""
     weights, count = node.args[:2]
     require(
         count == 1 or node.argument(2, "replacement", False),
@@ -71,12 +71,12 @@ def _bounds(node: Application) -> tuple[float, float]:
 
 
 MOST_NUMBERS = 1 << 24
-"""Random integers come from a fraction of 24 bits."""
+"""Random integers come from a float with 24 random bits."""
 
 
 @lowers("aten.randint.default", "aten.randint.low", "aten.randint_like.default", "aten.randint_like.low_dtype")
 def random_integers(builder: Builder, node: Application) -> Ref:
-    """Uniform numbers in [0, high - low), without their fractions, plus low."""
+    """Uniform numbers in [0, high - low), truncated, plus low."""
     *lowest, high = (number for number in node.args if isinstance(number, int))
     low = lowest[0] if lowest else 0
     require(

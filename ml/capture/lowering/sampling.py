@@ -1,6 +1,6 @@
-"""Pictures and volumes read between their elements, at places that are computed: `grid_sample`, and its gradients.
+"""Lowering of `grid_sample` and its gradients: interpolation of images and volumes at computed coordinates.
 
-Along each dimension a place has a few neighbours with weights; the value is a sum over all their combinations.
+Along each dimension a coordinate has a few weighted neighbours. The value is a sum over all their combinations.
 """
 
 from __future__ import annotations
@@ -19,12 +19,12 @@ from solvent.runtime.commitments import element_count
 
 LINEAR, NEAREST, CUBIC = 0, 1, 2
 ZEROS, EDGE, MIRROR = 0, 1, 2
-"""As PyTorch numbers them."""
+"""PyTorch's codes for the modes."""
 
 
 @dataclass(frozen=True, slots=True)
 class Neighbour:
-    """An element along one dimension: its number, its weight, and how fast that grows with the place."""
+    """A neighbour along one dimension: its index, its weight, and the weight's derivative by the coordinate."""
 
     number: Ref
     weight: Ref
@@ -41,7 +41,7 @@ class Sampler:
     is_aligned: bool
 
     def neighbours(self, place: Ref, size: int) -> list[Neighbour]:
-        """Those of places between -1 and 1 in a dimension."""
+        """Find the neighbours of coordinates in [-1, 1] along one dimension."""
         builder = self.builder
         scale = (size - 1) / 2 if self.is_aligned else size / 2
         place = self._mul(builder.emit("add", [place, builder.constant(1.0)]), scale)
@@ -60,7 +60,7 @@ class Sampler:
         return self.builder.emit("mul", [ref, self.builder.constant(number)])
 
     def _weights(self, place: Ref) -> Iterator[tuple[Ref, Ref, Ref]]:
-        """(number of the neighbour, its weight, the weight's slope)."""
+        """(the neighbour's index, its weight, the weight's derivative)."""
         builder = self.builder
         one, none = builder.constant(1.0), builder.constant(0.0)
         if self.mode == NEAREST:
@@ -78,7 +78,7 @@ class Sampler:
             yield at, cubic(builder, apart, -0.75), cubic_slope(builder, apart, -0.75)
 
     def _counted(self, place: Ref, at: Ref, weight: Ref, slope: Ref, size: int) -> Neighbour:
-        """A neighbour within the dimension. Beyond it there are zeros, or what the padding says."""
+        """Clamp a neighbour to the dimension. Outside it are zeros, or what the padding mode specifies."""
         builder, last = self.builder, self.builder.constant(size - 1.0)
         none = builder.constant(0.0)
         if self.mode == CUBIC:
@@ -89,7 +89,7 @@ class Sampler:
         return Neighbour(builder.emit("cast", [kept], [1]), weight, slope)
 
     def _kept_inside(self, place: Ref, size: int) -> tuple[Ref, Ref]:
-        """Places moved as the padding says, and how that changes their direction: 1, -1 or 0."""
+        """Apply the padding mode to coordinates. Also returns its derivative: 1, -1 or 0."""
         builder, turn = self.builder, self.builder.constant(1.0)
         if self.padding == ZEROS:
             return place, turn
@@ -101,7 +101,7 @@ class Sampler:
         return kept, choose(builder, is_within, turn, none)
 
     def _mirrored(self, place: Ref, size: int) -> tuple[Ref, Ref]:
-        """Thrown back and forth between the outermost elements, or their outer edges."""
+        """Reflect coordinates at the outermost elements, or at their outer edges."""
         builder = self.builder
         low, wide = (0.0, size - 1.0) if self.is_aligned else (-0.5, float(size))
         if wide == 0:
@@ -120,12 +120,12 @@ class Sampler:
 
 @dataclass(frozen=True, slots=True)
 class Reading:
-    """All places of a grid [N, ..., dimensions] in pictures of ``shape`` [N, C, ...]."""
+    """All coordinates of a grid [N, ..., dimensions] in images of ``shape`` [N, C, ...]."""
 
     builder: Builder
     shape: Shape
     sides: list[list[Neighbour]]
-    """Neighbours along each dimension of the pictures."""
+    """The neighbours along each dimension of the images."""
 
     @classmethod
     def of(cls, builder: Builder, node: Application, pictures: Ref, grid: Ref, at: int) -> Reading:
@@ -150,7 +150,7 @@ class Reading:
             yield combination, builder.materialise(row)
 
     def weight(self, combination: tuple[Neighbour, ...], steep: int | None = None) -> Ref:
-        """The product of weights, of one dimension the slope, as a column."""
+        """The product of the weights, as a column. Dimension ``steep`` contributes its derivative instead."""
         parts = [one.slope if axis == steep else one.weight for axis, one in enumerate(combination)]
         found = product(self.builder, *parts)
         return self.builder.reshape(found, (*self.builder.shape(combination[0].number), 1))
@@ -215,7 +215,7 @@ def grid_sample_backward(builder: Builder, node: Application) -> tuple[Ref | Non
 
 @lowers("aten.affine_grid_generator.default")
 def affine_grid(builder: Builder, node: Application) -> Ref:
-    """Places [N, ..., dimensions] that matrices [N, dimensions, dimensions + 1] make of a picture's own."""
+    """Transform an image's coordinates by matrices [N, dimensions, dimensions + 1], to [N, ..., dimensions]."""
     matrices, size, is_aligned = node.args
     sides, rank = size[2:], len(size) - 2
     columns = []

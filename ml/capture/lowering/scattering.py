@@ -1,4 +1,4 @@
-"""Elements brought together by index or by mask: `scatter_reduce`, `index_reduce` and `masked_scatter`."""
+"""Lowering of `scatter_reduce`, `index_reduce` and `masked_scatter`."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def _reduce(builder: Builder, source: Ref, axis: int, index: Ref, given: Ref, ho
 
 
 def _compare(builder: Builder, source: Ref, axis: int, index: Ref, given: Ref, how: str, with_own: bool) -> Ref:
-    """Every place along the dimension looks at all that is given along it."""
+    """Compare every position along the dimension with every index."""
     shape, wide = builder.shape(source), builder.shape(index)
     fits = all(size == other for at, (size, other) in enumerate(zip(shape, wide, strict=True)) if at != axis)
     require(
@@ -76,7 +76,7 @@ def _compare(builder: Builder, source: Ref, axis: int, index: Ref, given: Ref, h
 
 
 def _before_last(builder: Builder, ref: Ref) -> Ref:
-    """With a dimension of size 1 before the last."""
+    """Insert a dimension of size 1 before the last."""
     shape = builder.shape(ref)
     return builder.reshape(ref, (*shape[:-1], 1, shape[-1]))
 
@@ -96,7 +96,7 @@ def _joined(builder: Builder, rows: Ref, how: str) -> Ref:
 
 
 def _turns(builder: Builder, mask: Ref, shape: Shape) -> tuple[Ref, Ref]:
-    """(the mask as a row, for each place that it selects, how many come before it)."""
+    """(the mask as a row, the number of selected positions before each selected one)."""
     flat = builder.reshape(builder.expand(mask, shape), (element_count(shape),))
     counted = running_sum(builder, builder.reshape(builder.emit("cast", [flat], [0]), (1, element_count(shape))))
     turn = builder.reshape(builder.emit("cast", [counted], [1]), (element_count(shape),))
@@ -105,7 +105,7 @@ def _turns(builder: Builder, mask: Ref, shape: Shape) -> tuple[Ref, Ref]:
 
 @lowers("aten.masked_scatter.default")
 def masked_scatter(builder: Builder, node: Application) -> Ref:
-    """The first places that a mask selects get the first elements, as multimodal models put pictures among words."""
+    """Fill the masked positions in order, as multimodal models do to insert image tokens among text."""
     source, mask, given = node.args
     flat, turn = _turns(builder, mask, node.shape)
     count = element_count(builder.shape(given))

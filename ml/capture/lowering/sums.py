@@ -1,4 +1,4 @@
-"""Matrix products, sums, means, variances and norms."""
+"""Lowering of matmuls, sums, means, variances and norms."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def baddbmm(builder: Builder, node: Application) -> Ref:
 
 
 def product_along(builder: Builder, source: Ref, axis: int, matrix: Ref) -> Ref:
-    """A product of a matrix with one dimension of a tensor."""
+    """Multiply one dimension of a tensor by a matrix."""
     shape = builder.shape(source)
     last = [other for other in range(len(shape)) if other != axis] + [axis]
     moved = builder.permute(source, last)
@@ -74,7 +74,7 @@ def sum_all(builder: Builder, node: Application) -> Ref:
 
 
 def _as_asked(builder: Builder, node: Application, ref: Ref) -> Ref:
-    """Counts, which torch sums as integers: exact here below 2^24."""
+    """Cast counts to integers, as PyTorch sums them. They are exact below 2^24."""
     return builder.emit("cast", [ref], [1]) if node.dtype == torch.int64 else ref
 
 
@@ -111,7 +111,7 @@ def sum_over(builder: Builder, source: Ref, axes: list[int] | int | None) -> Ref
 
 
 def matrix(builder: Builder, source: Ref, rows: int) -> Ref:
-    """A tensor as so many rows."""
+    """Reshape a tensor to a matrix with ``rows`` rows."""
     return builder.reshape(source, (rows, element_count(builder.shape(source)) // rows))
 
 
@@ -171,7 +171,7 @@ def _raised(builder: Builder, source: Ref, power: float) -> Ref:
 
 @lowers("aten.prod.default", "aten.prod.dim_int")
 def multiply_all(builder: Builder, node: Application) -> Ref:
-    """One half times the other, until one element is left; 1 fills up what is missing."""
+    """Multiply the two halves until one element is left, padding with 1."""
     source = first(node)
     alone = len(node.args) == 1
     rows = builder.reshape(source, (element_count(builder.shape(source)),)) if alone else source
@@ -249,7 +249,7 @@ def place_in_order(builder: Builder, node: Application) -> Ref:
 
 
 LONGEST_RUN = 1024
-"""Elements that are summed up one after another by one product."""
+"""The most elements that one matmul sums cumulatively."""
 
 
 @lowers("aten.cumsum.default")
@@ -267,8 +267,10 @@ def cumulative(builder: Builder, node: Application) -> Ref:
 
 
 def running_sum(builder: Builder, rows: Ref) -> Ref:
-    """A matrix with, for each element, the sum of its row up to it: a product with a triangle of ones, and for long
-    rows one for each part, to which the sums of the parts before it are added."""
+    """Compute each row's cumulative sum by a matmul with a triangle of ones.
+
+    Long rows are split into blocks, and each block gets the totals of the earlier ones added.
+    """
     count, size = builder.shape(rows)
     if size > LONGEST_RUN:
         parts, width = -(-size // LONGEST_RUN), LONGEST_RUN
@@ -286,7 +288,7 @@ def running_sum(builder: Builder, rows: Ref) -> Ref:
 
 @lowers("aten.cumprod.default")
 def cumulative_product(builder: Builder, node: Application) -> Ref:
-    """Products of the first 1, 2, ... elements along a dimension: of ever longer runs, each from two half as long."""
+    """Cumulative products along a dimension, by doubling the length of the runs."""
     result = _floats(builder, first(node))
     axis = node.args[1] % len(node.shape)
     length, size = 1, node.shape[axis]
@@ -301,7 +303,7 @@ def cumulative_product(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.any.default", "aten.any.dim", "aten.any.dims", "aten.all.default", "aten.all.dim", "aten.all.dims")
 def any_or_all(builder: Builder, node: Application) -> Ref:
-    """Whether the number of those that hold, or do not, is above 0."""
+    """Test whether the count of true, or of false, elements is above 0."""
     held = truth(builder, first(node))
     every = node.name.startswith("aten.all")
     counted = builder.emit("cast", [negation(builder, held) if every else held], [0])

@@ -1,4 +1,4 @@
-"""Diagonals of matrices, and what lies on either side of them."""
+"""Lowering of diagonals and triangular parts of matrices."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def _diagonal(node: Application, shape: Shape, at: int) -> tuple[int, int, int]:
 
 @lowers("aten.tril_indices.default", "aten.triu_indices.default")
 def triangle_indices(builder: Builder, node: Application) -> Ref:
-    """Rows and columns of all places below or above a diagonal, row by row."""
+    """The row and column indices below or above a diagonal, row by row."""
     (height, wide), shift = node.args[:2], node.argument(2, "offset", 0)
     is_lower, rows, columns = node.name.startswith("aten.tril"), list[Ref](), list[Ref]()
     for row in range(height):

@@ -1,4 +1,4 @@
-"""Images made larger or smaller between their pixels."""
+"""Lowering of image resizing and interpolation."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ def upsample_backward(builder: Builder, node: Application) -> Ref:
 
 
 def _multiples(small: Sequence[int], large: Sequence[int]) -> tuple[int, int] | None:
-    """How many times as high and wide, where that is whole."""
+    """The scale factors of height and width, if they are integers."""
     if any(wide % size for size, wide in zip(small[-2:], large[-2:], strict=True)):
         return None
     return large[-2] // small[-2], large[-1] // small[-1]
@@ -57,7 +57,7 @@ def _numbers(builder: Builder, count: int) -> Ref:
 
 
 def _step(size: int, new: int, scales: Sequence[float | None], axis: int) -> float:
-    """How many old pixels a new one is wide."""
+    """The width of an output pixel, in input pixels."""
     scale = scales[axis] if axis < len(scales) else None
     return size / new if scale is None else 1 / scale
 
@@ -89,8 +89,10 @@ def resize_backward(builder: Builder, node: Application) -> Ref:
 def _weights(
     builder: Builder, node: Application, shape: Sequence[int], wanted: Sequence[int], at: int
 ) -> Iterator[tuple[int, Ref]]:
-    """Every spatial dimension and its matrix [new size, old size] of how much each old pixel counts. Argument ``at`` of
-    the node says whether the corners are aligned, where that is a question, and those after it the scales."""
+    """Return each spatial dimension with its interpolation matrix [new size, old size].
+
+    The node's argument ``at`` is ``align_corners``, if it has one. The scales follow.
+    """
     nearest = "nearest" in node.name
     align_corners, scales = (False, node.args[at:]) if nearest else (node.args[at], node.args[at + 1 :])
     for place, (size, new) in enumerate(zip(shape[2:], wanted[2:], strict=True)):
@@ -110,7 +112,7 @@ def _weights(
 
 
 def _hats(builder: Builder, place: Ref, size: int) -> Ref:
-    """max(0, 1 - |place - column|), the place being kept within the old pixels."""
+    """max(0, 1 - |coordinate - column|), with the coordinate clamped to the input."""
     place = builder.emit("maximum", [place, builder.constant(0.0)])
     place = builder.emit("minimum", [place, builder.constant(float(size - 1))])
     return _hat(builder, builder.emit("sub", [place, _numbers(builder, size)]))
@@ -128,7 +130,7 @@ def cubic(builder: Builder, distance: Ref, bend: float) -> Ref:
 
 
 def cubic_slope(builder: Builder, distance: Ref, bend: float) -> Ref:
-    """How fast `cubic` grows with the distance, which may be below 0."""
+    """The derivative of `cubic` by the distance, which may be negative."""
     near, far = (3 * (bend + 2), -2 * (bend + 3), 0.0), (3 * bend, -10 * bend, 8 * bend)
     slope = _in_two_parts(builder, builder.emit("abs", [distance]), near, far)
     return choose(builder, builder.emit("less", [distance, builder.constant(0.0)]), builder.emit("neg", [slope]), slope)
@@ -173,7 +175,7 @@ def _smooth(builder: Builder, place: Ref, size: int, width: float, *, is_cubic: 
 
 @lowers(*(f"aten.replication_pad{rank}d_backward.default" for rank in (1, 2, 3)))
 def repeated_edge_backward(builder: Builder, node: Application) -> Ref:
-    """What was added beyond an edge counts for the edge."""
+    """The gradient of replicated padding is added to the edge."""
     result, sides = first(node), node.args[2]
     for number in range(len(sides) // 2):
         axis, before = len(node.shape) - 1 - number, sides[2 * number]

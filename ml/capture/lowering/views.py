@@ -1,4 +1,4 @@
-"""Views, copies, joins, conversions and constants."""
+"""Lowering of views, copies, concatenation, casts and constants."""
 
 from __future__ import annotations
 
@@ -124,7 +124,7 @@ def windows(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.unfold_backward.default")
 def windows_backward(builder: Builder, node: Application) -> Ref:
-    """The sum over the places within a window, each spread over the dimension."""
+    """Sum over the offsets within a window, each dilated over the dimension."""
     gradient, shape, axis, size, step = node.args
     axis, last = axis % len(shape), len(shape)
     count = builder.shape(gradient)[axis]
@@ -177,7 +177,7 @@ def _strided(builder: Builder, node: Application, at: int) -> View:
 
 @lowers("aten.as_strided.default")
 def as_strided(builder: Builder, node: Application) -> Ref:
-    """As adaptive pooling of pictures with channels last asks for."""
+    """Needed by adaptive pooling of channels-last images."""
     source = builder.materialise(first(node))
     return builder.seen(source, _strided(builder, node, 1))
 
@@ -312,7 +312,7 @@ def convert(builder: Builder, node: Application) -> Ref:
 
 
 def _as_result(builder: Builder, node: Application, source: Ref) -> Ref:
-    """In the type of what the node gives, as whole numbers that are joined with fractions."""
+    """Cast to the node's result dtype, for example integers that are concatenated with floats."""
     target = node.dtype
     require(target in OF_DTYPE, f"tensors of dtype {target} are not supported")
     assert target is not None

@@ -1,6 +1,6 @@
-"""Pools of three dimensions: one over height and width in every layer, then one over the layers.
+"""Lowering of 3-D pooling: one pool over the height and width of every slice, then one over the depth.
 
-The largest of the first pool's results is the largest of the box, and the first of equal ones is the same.
+The maximum of the first pool's results is the maximum of the box, and ties resolve to the same element.
 """
 
 from __future__ import annotations
@@ -33,14 +33,14 @@ def _three(value: Any, default: Any = None) -> tuple[int, int, int]:
 
 
 def _layers(builder: Builder, volumes: Ref) -> Ref:
-    """[N, C, D, H, W] as pictures [N, C D, H, W]."""
+    """[N, C, D, H, W] as images [N, C D, H, W]."""
     require(len(builder.shape(volumes)) == 5, "pooling needs a batch dimension; add one with unsqueeze(0)")
     count, channels, depth, *size = builder.shape(volumes)
     return builder.reshape(volumes, (count, channels * depth, *size))
 
 
 def _columns(builder: Builder, pictures: Ref, shape: Shape) -> Ref:
-    """Pictures of layers as [N, C, D, H W], for a pool over the layers. ``shape``: [N, C, D, ...]."""
+    """Slices as [N, C, D, H W], for a pool over the depth. ``shape``: [N, C, D, ...]."""
     return builder.reshape(pictures, (*shape[:3], element_count(builder.shape(pictures)[2:])))
 
 
@@ -89,7 +89,7 @@ def _places(builder: Builder, source: Ref, within: Ref, places: Ref, shape: Shap
 
 @lowers("aten.max_pool3d_with_indices_backward.default")
 def largest_in_volumes_backward(builder: Builder, node: Application) -> Ref:
-    """Each pool's own; what the forward pass found is shared."""
+    """Apply the gradient of each pool, sharing the indices of the forward pass."""
     gradient, source = node.args[:2]
     one, two = _largest_pools(builder, node, source, 2, builder.shape(gradient))
     given = builder.reshape(gradient, two.shapes[0])
@@ -151,7 +151,7 @@ def adaptive_averages_backward(builder: Builder, node: Application) -> Ref:
 
 
 def _adaptive_pools(builder: Builder, node: Application, source: Ref, out: Shape) -> tuple[Application, ...]:
-    """Both pools, ready for `adaptive_max`. In the second, each column of layers is a picture of one row."""
+    """Both pools, ready for `adaptive_max`. In the second, each column of slices is an image of one row."""
     shape = builder.shape(source)
     flat = (shape[0], shape[1] * shape[2], *out[-2:])
     one = replace(node, args=(_layers(builder, source), out[-2:]), shapes=(flat,))
@@ -163,7 +163,7 @@ def _adaptive_pools(builder: Builder, node: Application, source: Ref, out: Shape
 
 @lowers("aten.adaptive_max_pool3d.default")
 def adaptive_largest(builder: Builder, node: Application) -> tuple[Ref, None]:
-    """Without the places, which only the backward pass asks for."""
+    """Omits the indices, which only the backward pass reads."""
     out = node.shapes[0]
     _, two = _adaptive_pools(builder, node, first(node), out)
     values = adaptive_max(builder, two)[0]

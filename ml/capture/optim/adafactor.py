@@ -1,5 +1,7 @@
-"""Adafactor (Shazeer and Stern 2018) as `torch.optim` has it: of the squares of a matrix's gradients it keeps the means
-of rows and columns only, and steps are relative to the size of the weights."""
+"""Adafactor (Shazeer and Stern 2018), as in `torch.optim`.
+
+For a matrix it keeps only the row and column means of the squared gradients. Steps are relative to the weights' RMS.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,7 @@ RATE, WEIGHT, DECAY = "lr", "weight", "decay"
 
 
 def kept_by_adafactor(options: Mapping[str, Any], shape: Shape) -> dict[str, Shape]:
-    """Means of rows and of columns, of the last two dimensions; or of each element's squares, where there is one."""
+    """The state: row and column means over the last two dimensions, or per-element squares for a vector."""
     if len(shape) < 2:
         return {"square": shape}
     return {"rows": (*shape[:-1], 1), "columns": (*shape[:-2], 1, shape[-1])}
@@ -34,7 +36,7 @@ def adafactor_columns(options: Mapping[str, Any], rates: np.ndarray) -> dict[str
 def apply_adafactor(
     builder: Builder, options: Mapping[str, Any], tensors: list[Ref], scalars: Mapping[str, Ref]
 ) -> list[Ref]:
-    """The next values of what is kept, and of the parameter. ``tensors``: the parameter, its gradient, what is kept."""
+    """Return the next state and parameter. ``tensors``: the parameter, its gradient, the state."""
     parameter, gradient, *kept = tensors
     smallest, least_size = options["eps"]
     smallest = float(np.finfo(np.float32).eps) if smallest is None else smallest
@@ -77,7 +79,7 @@ def _at_least(builder: Builder, source: Ref, least: float) -> Ref:
 
 
 def _size(builder: Builder, source: Ref) -> Ref:
-    """The root of the mean of the squares."""
+    """The root mean square."""
     mean = [
         total(builder, builder.emit("mul", [source, source])),
         builder.constant(float(element_count(builder.shape(source)))),

@@ -1,4 +1,4 @@
-"""Muon (Jordan 2024) as `torch.optim` has it, in float32: a matrix moves along its momentum, made nearly orthogonal.
+"""Muon (Jordan 2024), as in `torch.optim` but in float32: a matrix moves along its orthogonalised momentum.
 
 PyTorch computes the orthogonal matrix in bfloat16; `solvent.ml.capture.trace.wrappers` widens that for the comparison,
 too.
@@ -38,7 +38,7 @@ def _mix(builder: Builder, one: Ref, other: Ref, weight: float) -> Ref:
 
 
 def _orthogonal(builder: Builder, matrix: Ref, options: Mapping[str, Any]) -> Ref:
-    """Newton and Schulz's iteration towards the nearest orthogonal matrix."""
+    """The Newton-Schulz iteration towards the nearest orthogonal matrix."""
     (a, b, c), is_tall = options["ns_coefficients"], builder.shape(matrix)[0] > builder.shape(matrix)[1]
     x = builder.permute(matrix, (1, 0)) if is_tall else matrix
     norm = builder.emit("sqrt", [total(builder, builder.emit("mul", [matrix, matrix]))])

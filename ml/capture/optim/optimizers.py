@@ -1,7 +1,7 @@
-"""The optimizers that have an exact definition, with gradients clipped by their norm.
+"""Capture of the supported optimizers, and of gradient clipping by norm.
 
-`solvent.ml.capture.optim.updates` defines them. Every parameter's update is one node. What changes from step to step is
-a column of the table of step scalars, one for all groups that share its numbers, rounded once.
+`solvent.ml.capture.optim.updates` defines the updates, one node per parameter. A value that changes from step to step
+is rounded once and becomes a column of the step-scalar table, shared by all groups with the same values.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.operators_map import MAX_INPUTS
 
 Rates = Sequence[float | Sequence[float]]
-"""A learning rate a step; where the optimizer has several groups of parameters, maybe one for each."""
+"""One learning rate per step, or per step and parameter group."""
 
 
 Momenta = Sequence[Sequence[float]]
@@ -35,13 +35,16 @@ WITHOUT_DEFINITION = {
 
 
 class UnsupportedOptimizer(SolventError):
-    """The optimizer, or one of its options, has no exact definition."""
+    """The optimizer, or one of its options, is not supported."""
 
 
 @dataclass(frozen=True)
 class Optimizer:
-    """What a step updates, and how. ``groups`` and ``shapes`` are by name of the parameter; ``columns`` maps names of
-    step scalars to their values of every step. What the optimizer keeps begins as ``start``."""
+    """The parameters that a step updates, and how.
+
+    ``groups`` and ``shapes`` are by parameter name. ``columns`` maps each step scalar to its values at every step.
+    ``start`` is the initial value of the optimizer's state.
+    """
 
     groups: dict[str, Group]
     shapes: dict[str, Shape]
@@ -54,7 +57,7 @@ class Optimizer:
         return sorted(self.groups)
 
     def buffers(self) -> dict[str, Shape]:
-        """State names of all tensors that the optimizer keeps, and their shapes."""
+        """Return the names and shapes of the optimizer's state tensors."""
         return {f"{prefix}.{name}": shape for name in self.trained for prefix, shape in self._kept(name).items()}
 
     def _kept(self, name: str) -> dict[str, Shape]:
@@ -67,8 +70,7 @@ class Optimizer:
     def emit(
         self, builder: Builder, numbers: dict[str, Ref], gradients: dict[str, Ref], untouched: Container[str] = ()
     ) -> dict[str, int]:
-        """Add every update to a program; returns the next state's values by name. Those ``untouched`` have no
-        gradient, and stay as they are."""
+        """Emit every update, and return the next state by name. ``untouched`` parameters have no gradient."""
         factor = None if self.clip_norm is None else _clip_factor(builder, list(gradients.values()), self.clip_norm)
         state: dict[str, int] = {}
         for name in self.trained:
@@ -103,8 +105,10 @@ def read_optimizer(
     rates: Rates | None = None,
     momenta: Momenta | None = None,
 ) -> Optimizer:
-    """The options of every parameter that the optimizer updates, and the table of step scalars; without ``rates`` and
-    ``momenta`` every group keeps its own. Raises `UnsupportedOptimizer`."""
+    """Read every optimized parameter's options, and the table of step scalars. Raises `UnsupportedOptimizer`.
+
+    Without ``rates`` and ``momenta``, every group keeps its own.
+    """
     if clip_norm is not None and not clip_norm > 0:
         raise UnsupportedOptimizer(f"the gradient clipping norm must be positive, got {clip_norm}")
     columns: Columns = {}
@@ -147,7 +151,7 @@ def read_groups(
 def join_optimizers(
     model: nn.Module, groups: Mapping[str, Group], columns: Columns, optimizers: Sequence[torch.optim.Optimizer]
 ) -> Optimizer:
-    """Several optimizers as one, for what they keep."""
+    """Merge the state of several optimizers into one `Optimizer`."""
     starts = {_start(optimizer) for optimizer in optimizers} or {0.0}
     if len(starts) > 1:
         raise UnsupportedOptimizer(
@@ -211,7 +215,7 @@ def _no_such_momentum(kind: type[torch.optim.Optimizer], which: str) -> Unsuppor
 
 
 def _column(columns: Columns, prefix: str, numbers: np.ndarray) -> str:
-    """The name of a column with these numbers, which is entered unless there is one."""
+    """Return the name of a column with these values, adding it if necessary."""
     alike = [name for name in columns if name.partition(".")[0] == prefix]
     for name in alike:
         if np.array_equal(columns[name], numbers):

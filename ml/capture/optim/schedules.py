@@ -1,7 +1,7 @@
-"""Learning rates of every step, known in advance: as a task file lists them, or as its schedulers make them.
+"""Learning-rate schedules, computed in advance from a task file's list or its schedulers.
 
-Schedulers run through the whole training beforehand, in the order in which a step calls optimizers and schedulers. What
-they set is read before every update.
+Schedulers are run through the whole training, in the order in which a step calls optimizers and schedulers. Their
+values are read before every update.
 """
 
 from __future__ import annotations
@@ -21,14 +21,17 @@ from solvent.ml.samples.sources import TaskFileError
 
 BY_EPOCH = 'SCHEDULE_INTERVAL = "epoch" (in solvent.train: schedule_interval) steps it after every epoch'
 LENGTHS = ("step_size", "T_max", "T_0", "total_iters", "total_steps", "total_size")
-"""Where PyTorch's schedulers keep how long something lasts."""
+"""The attributes in which PyTorch's schedulers store lengths."""
 Row = float | tuple[float, ...]
 
 
 @dataclass(frozen=True)
 class Interval:
-    """After how many ``steps`` schedulers are stepped. Unless that ``is_said``, a schedule that seems to count epochs
-    is refused; ``epochs`` is their number, where the user thinks in them."""
+    """The number of ``steps`` between scheduler steps.
+
+    Unless the user specified it (``is_said``), a schedule that seems to count epochs is rejected. ``epochs`` is the
+    length of training, if the user gave it in epochs.
+    """
 
     steps: Fraction = Fraction(1)
     is_said: bool = False
@@ -39,8 +42,10 @@ EVERY_STEP = Interval()
 
 
 def choose_interval(said: str | None, epochs: float, steps: int, epoch: int) -> Interval:
-    """The interval that the user ``said``: "step", "epoch" or nothing. ``epochs`` is 0 if the length of training was
-    given in steps; ``epoch`` is the number of steps in one."""
+    """Return the interval for the user's setting ``said``: "step", "epoch" or None.
+
+    ``epochs`` is 0 if the length of training was given in steps. ``epoch`` is the number of steps per epoch.
+    """
     if said not in ("step", "epoch", None):
         raise TaskFileError(f'SCHEDULE_INTERVAL must be "step" or "epoch", got {said!r}')
     if said == "epoch":
@@ -50,19 +55,19 @@ def choose_interval(said: str | None, epochs: float, steps: int, epoch: int) -> 
 
 @dataclass
 class Course:
-    """What one optimizer's groups have at each of its updates. Mutable while it is recorded."""
+    """The rates and momenta of one optimizer's groups at each update. Mutable while it is recorded."""
 
     rates: list[Row]
     momenta: list[tuple[Any, ...]]
 
     @property
     def changing_momenta(self) -> Momenta | None:
-        """None where they stay what they are."""
+        """Return the momenta, or None if they are constant."""
         return self.momenta if len(set(self.momenta)) > 1 else None
 
 
 def learning_rates(rates: Any, steps: int) -> list[Row] | None:
-    """A rate a step, or a row of one for each parameter group; None where the optimizer's own are meant throughout."""
+    """Return a rate per step, or per step and parameter group; None if the optimizer's own apply."""
     if rates is None:
         return None
     try:
@@ -86,7 +91,7 @@ def read_schedule(
 
 
 def scheduled_rates(scheduler: Any, optimizer: torch.optim.Optimizer, steps: int) -> list[Row]:
-    """The rates alone, for programs that were written for 0.1.0."""
+    """Return only the learning rates, for programs written for 0.1.0."""
     return read_schedule(scheduler, optimizer, steps)[0]
 
 
@@ -170,7 +175,7 @@ def _highest(row: Row) -> float:
 
 
 def refuse_epochs(name: str, rates: Sequence[float]) -> None:
-    """Raise `TaskFileError` where a schedule is over before a tenth of the steps: its author counted epochs."""
+    """Raise `TaskFileError` if a schedule ends within a tenth of the steps: it probably counts epochs."""
     highest = max(rates)
     last = max((step for step, rate in enumerate(rates, 1) if rate > highest / 10), default=len(rates))
     if last < len(rates) / 10:

@@ -1,7 +1,8 @@
-"""How optimizers update a parameter in one step: the formulas of `torch.optim`, every operation rounded.
+"""Optimizer updates: the formulas of `torch.optim`, with every operation rounded.
 
-Each optimizer has an entry in `DEFINITIONS`. What changes from step to step (learning rate, bias corrections, decay) is
-computed in double precision for the table of step scalars; the rest is one node for each parameter, but for Adafactor.
+Each optimizer has an entry in `DEFINITIONS`. Values that change from step to step (learning rate, bias corrections,
+decay) are computed in double precision for the table of step scalars. The rest is one node per parameter, except in
+Adafactor.
 """
 
 from __future__ import annotations
@@ -22,23 +23,23 @@ from solvent.runtime.vm.operators_map import MAX_INPUTS
 
 RATE, ROOT, DECAY, AHEAD, CORRECTION = "lr", "root", "decay", "lr_ahead", "correction"
 SHARE = "share"
-"""Of the gradient that SGD with dampening adds to its momentum, and of the weights that ASGD adds to their average."""
+"""The weight of the gradient in SGD's dampened momentum, and of the parameters in ASGD's average."""
 MOMENTUM = "scheduled_momentum"
-"""Where a schedule changes it: SGD's and RMSprop's momentum, or 1 - beta1."""
+"""The column of a scheduled momentum: SGD's and RMSprop's momentum, or 1 - beta1."""
 ADD, SUB, MUL, DIV = Opcode.ADD_F32, Opcode.SUB_F32, Opcode.MUL_F32, Opcode.DIV_F32
 MAX, SQRT = Opcode.MAX_F32, Opcode.SQRT_F32
 Options = Mapping[str, Any]
-"""Those of a parameter group, as PyTorch names them. The momentum, or beta1, that a schedule changes is an array."""
+"""A parameter group's options, by PyTorch's names. A scheduled momentum or beta1 is an array."""
 Columns = dict[str, np.ndarray]
 
 
 def momentum_of(options: Options) -> Any:
-    """The option that schedules change beside the learning rate: beta1, or the momentum, if there is one."""
+    """Return the option that schedules change besides the learning rate: beta1 or the momentum, if any."""
     return options["betas"][0] if "betas" in options else options.get("momentum")
 
 
 def with_momentum(options: Options, momentum: Any) -> dict[str, Any]:
-    """The options with another one."""
+    """Return the options with another momentum."""
     changed = {"betas": (momentum, options["betas"][1])} if "betas" in options else {"momentum": momentum}
     return {**options, **changed}
 
@@ -57,14 +58,16 @@ class Group:
 
 
 Update = Callable[[Builder, Group, list[Ref], Mapping[str, Ref], Ref | None], list[Ref]]
-"""Gives the next values of what is kept of a parameter, and of the parameter. The tensors are the parameter, its
-gradient and what is kept; the numbers are the program's inputs by name; the last clips the gradient."""
+"""Returns a parameter's next optimizer state and next value.
+
+The tensors are the parameter, its gradient and its state. The numbers are the program's inputs by name. The last
+argument clips the gradient.
+"""
 
 
 @dataclass(frozen=True)
 class Definition:
-    """An optimizer. ``kept`` names the tensors that it keeps of a parameter, with their shapes, and ``columns`` gives
-    the step scalars for a learning rate a step."""
+    """An optimizer. ``kept`` gives a parameter's state tensors and shapes, ``columns`` the step scalars."""
 
     kept: Callable[[Options, Shape], dict[str, Shape]]
     columns: Callable[[Options, np.ndarray], Columns]
@@ -73,7 +76,7 @@ class Definition:
 
 @dataclass(frozen=True)
 class Formula:
-    """An update in the making. ``numbers`` are the program's inputs by name."""
+    """An update under construction. ``numbers`` are the program's inputs by name."""
 
     line: LineWriter
     group: Group
@@ -107,7 +110,7 @@ class Formula:
 
 
 def _in_one_node(formula: Callable[[Formula, Operand, Operand, list[Operand]], list[Operand]]) -> Update:
-    """An update that is element-wise. The formula is given the parameter, its gradient and what is kept."""
+    """Make an element-wise update. The formula takes the parameter, its gradient and its state."""
 
     def update(
         builder: Builder, group: Group, tensors: list[Ref], numbers: Mapping[str, Ref], factor: Ref | None
@@ -131,7 +134,7 @@ def _clipped(builder: Builder, tensors: list[Ref], factor: Ref | None) -> list[R
 
 
 def _in_many_nodes(apply: Callable[[Builder, Options, list[Ref], Mapping[str, Ref]], list[Ref]]) -> Update:
-    """An update for which elements need each other. ``apply`` is given its step scalars by column."""
+    """Make an update that is not element-wise. ``apply`` takes its step scalars by column."""
 
     def update(
         builder: Builder, group: Group, tensors: list[Ref], numbers: Mapping[str, Ref], factor: Ref | None

@@ -1,8 +1,8 @@
-"""The first part of a model at home: its outputs are what the network trains on, and not the data.
+"""``FEATURES``: run a model's first layers locally, so that the network trains on their outputs, not on the data.
 
-``FEATURES = 2`` keeps the first two layers of an ``nn.Sequential``, ``FEATURES = "backbone"`` a module by its name.
-That part is frozen. It runs here, over all samples, and a layer that does nothing takes its place in what the network
-trains. Its weights stay with the compiled task, so that the result is one ordinary model.
+``FEATURES = 2`` selects the first two layers of an ``nn.Sequential``, and ``FEATURES = "backbone"`` a module by name.
+That part is frozen and runs locally over all samples. An identity replaces it in the model that the network trains. Its
+weights stay with the compiled task, so the result is one ordinary model.
 """
 
 from __future__ import annotations
@@ -35,8 +35,7 @@ from solvent.ml.training.data import Dataset
 def keep_at_home(
     model: nn.Module, loss: Loss | None, objective: Objective, data: tuple[Dataset, Dataset], first: Any
 ) -> Rest:
-    """Run the ``first`` part of a model over all samples. Raises `TaskFileError` where it cannot be told from the
-    rest."""
+    """Run the ``first`` part of a model over all samples. Raises `TaskFileError` if it cannot be split off."""
     names = _find(model, first)
     last, parts = model.get_submodule(names[-1]), {name: model.get_submodule(name) for name in names}
     with keeping_modes(model):
@@ -63,7 +62,7 @@ def keep_at_home(
 
 
 def find_first_part(model: nn.Module, first: Any) -> list[str]:
-    """The modules that ``first`` counts or names, the last one last; none where it does neither."""
+    """Return the modules that ``first`` counts or names, in order; none if it does neither."""
     modules = dict(model.named_modules())
     if isinstance(first, str) and first in modules and first:
         return [first]
@@ -81,7 +80,7 @@ def _find(model: nn.Module, first: Any) -> list[str]:
 
 
 def _output_of(last: nn.Module, run: Callable[[Batch], Any], batch: Batch) -> Tensor:
-    """What a module gives during a forward pass, which ends there."""
+    """Return a module's output, and stop the forward pass there."""
     seen: list[Any] = []
 
     def note(_: nn.Module, __: Any, output: Any) -> None:

@@ -1,7 +1,7 @@
-"""Joins neighbouring element-wise nodes of a program under construction into lines (the ``map`` operator).
+"""Operator fusion: joins adjacent element-wise nodes into fused kernels (*lines*, the ``map`` operator).
 
-A node is drawn into the only one that reads it when both have the same shape; constants go along. So a chain of
-operations is one pass over memory, one value to commit to, and a few dozen bytes of program.
+A node is inlined, with its constants, into its only reader if both have the same shape. A chain of operations then
+takes one pass over memory, one value to commit to, and a few dozen bytes of program.
 """
 
 from __future__ import annotations
@@ -80,7 +80,7 @@ Operand = int | Constant
 
 @dataclass
 class Line:
-    """A line under construction. Mutable."""
+    """A fused kernel under construction. Mutable."""
 
     steps: list[tuple[Opcode, tuple[Operand, ...]]]
 

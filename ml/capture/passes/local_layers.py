@@ -1,4 +1,4 @@
-"""What features and mapped samples have in common: a model's first part runs here, and the network trains the rest."""
+"""Shared code of ``FEATURES`` and ``MAPPED``: a model's first part runs locally, and the network trains the rest."""
 
 from __future__ import annotations
 
@@ -21,38 +21,38 @@ from solvent.ml.training.tensors import Tensors
 ROWS = 256
 """Samples that go through the first part at once."""
 TOLERANCE = 1e-4
-"""Between two ways to compute the same outputs."""
+"""The tolerance between two ways to compute the same outputs."""
 
 Batch = Mapping[str, Tensor]
 
 
 class Reached(Exception):
-    """Ends a forward pass where the first part does."""
+    """Stops a forward pass at the end of the first part."""
 
 
 @dataclass(frozen=True)
 class Rest:
-    """What the network trains: the ``model`` without its first part, on samples that have come through that."""
+    """What the network trains: the ``model`` without its first part, on that part's outputs."""
 
     model: nn.Module
     objective: Objective
     train: Dataset
     test: Dataset
     home: Tensors
-    """The tensors that stay here, as `solvent.ml.training.bundle.Bundle.complete` reads them."""
+    """The tensors that stay local, as `solvent.ml.training.bundle.Bundle.complete` reads them."""
     note: str
-    """Who can read what."""
+    """A note for the user on what the network can read."""
     replaced: Mapping[str, nn.Module]
-    """By name, the layers in whose place there is one that does nothing."""
+    """The layers that an identity replaces, by name."""
 
     def put_back(self) -> None:
-        """Make the model whole again."""
+        """Restore the removed layers."""
         put_into(self.model, self.replaced)
 
 
 @contextmanager
 def leaving_out(model: nn.Module, parts: Mapping[str, nn.Module]) -> Iterator[None]:
-    """Put layers that do nothing in the place of some. They stay, unless something is wrong with that."""
+    """Replace layers by identities. The layers are restored only if the block fails."""
     put_into(model, {name: nn.Identity() for name in parts})
     try:
         yield
@@ -62,7 +62,7 @@ def leaving_out(model: nn.Module, parts: Mapping[str, nn.Module]) -> Iterator[No
 
 
 def put_into(model: nn.Module, parts: Mapping[str, nn.Module]) -> None:
-    """Put modules where those of their names are."""
+    """Set a model's submodules by name."""
     for name, module in parts.items():
         parent, _, own = name.rpartition(".")
         setattr(model.get_submodule(parent), own, module)
@@ -74,7 +74,7 @@ def take_rows(data: Dataset, start: int = 0) -> dict[str, Tensor]:
 
 
 def send_through(data: Dataset, objective: Objective, field: str, make: Callable[[Batch], Tensor]) -> Dataset:
-    """The samples with a ``field`` in place of the model's inputs: what ``make`` makes of each batch."""
+    """Return the samples with the model's inputs replaced by ``field``, which ``make`` computes per batch."""
     kept = {name: array for name, array in data.fields.items() if name not in objective.evidence}
     rows, found = len(data), np.empty(0, np.float32)
     with stage(f"computing {field} locally", rows, "samples") as advance:
@@ -88,7 +88,7 @@ def send_through(data: Dataset, objective: Objective, field: str, make: Callable
 
 
 def run_until(handle: RemovableHandle, run: Callable[[], Any]) -> None:
-    """A forward pass that a hook ends by `Reached`."""
+    """Run a forward pass until a hook raises `Reached`."""
     try:
         with torch.no_grad():
             run()
@@ -99,7 +99,7 @@ def run_until(handle: RemovableHandle, run: Callable[[], Any]) -> None:
 
 
 def gives(rest: Objective, model: Callable[..., Any], batch: Batch, whole: Any) -> bool:
-    """Whether the rest makes of its samples what the ``whole`` model has made of the user's."""
+    """Whether the rest, on its samples, reproduces the ``whole`` model's output on the user's samples."""
     try:
         with torch.no_grad():
             again = rest.output(model, batch)

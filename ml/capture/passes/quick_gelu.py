@@ -1,7 +1,7 @@
-"""``QUICK_GELU = True``: the task's GELU and its slope are those of `solvent.runtime.vm.quick_gelu`.
+"""``QUICK_GELU = True``: use the GELU and its derivative from `solvent.runtime.vm.quick_gelu`.
 
-They take half of the time and gas, and came with version 2 of the rules. So a task has to ask for them: without, it
-runs on every network and by every worker, and the same file gives the same programs as ever.
+They take half the time and gas, and need runtime version 2. They are opt-in, so that by default a task runs on every
+network and worker, and a task file keeps compiling to the same programs.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ QUICK = {Opcode.GELU_F32: Opcode.QUICK_GELU_F32, Opcode.GELU_SLOPE_F32: Opcode.Q
 
 
 def with_quick_gelu(task: CapturedTask) -> CapturedTask:
-    """The same task, trained and scored with the quick operations. One without GELU stays as it is."""
+    """Return the task with quick GELU in training and evaluation. A task without GELU is unchanged."""
     return replace(task, train=_quick_program(task.train), evaluation=_quick_program(task.evaluation))
 
 

@@ -1,11 +1,11 @@
 """``MAPPED = True``: the network trains on samples that a secret orthogonal matrix M has mixed.
 
-This is for models that begin with a fully connected layer. Whatever happens to a sample before that layer, such as
-scaling, happens here. The layer learns weights W for mapped samples M x; W M are the same weights for plain ones. M
-stays with the compiled task, which makes an ordinary model of the result.
+The model must start with a fully connected layer. Any processing before that layer, such as scaling, runs locally. The
+layer learns weights W for mapped samples M x, so W M are the weights for plain samples. M stays with the compiled task,
+which turns the result into an ordinary model.
 
-It hides little (docs/private-data.md): M keeps all distances between samples, and as many known samples as a sample has
-numbers give M away.
+It hides little (docs/private-data.md): M preserves distances between samples, and n known samples of n features reveal
+M.
 
 M is drawn from a seed of the operating system, which never leaves this machine.
 """
@@ -51,7 +51,7 @@ from solvent.places import data_path
 from solvent.runtime.vm.check import CheckedProgram
 
 MOST_NUMBERS = 4096
-"""Of a sample. Their map has the square of that, and takes a quarter of a minute to draw."""
+"""The most features per sample. The map has the square of that many, and takes about 15 seconds to draw."""
 ONLY = "MAPPED needs a model that starts with a fully connected layer"
 REASONS = (
     (_ConvNd, "relies on spatial structure that the map destroys"),
@@ -62,7 +62,7 @@ REASONS = (
 
 
 def map_samples(model: nn.Module, loss: Loss | None, objective: Objective, data: tuple[Dataset, Dataset]) -> Rest:
-    """Map what the model's first layer reads. Raises `TaskFileError` with the reason where that cannot be."""
+    """Map the inputs of the model's first layer. Raises `TaskFileError` if that is not possible."""
     batch = take_rows(data[0])
     with keeping_modes(model):
         model.eval()
@@ -93,7 +93,7 @@ def map_samples(model: nn.Module, loss: Loss | None, objective: Objective, data:
 
 
 def require_fresh(init: CheckedProgram, home: Tensors) -> None:
-    """Raises `TaskFileError` where a layer that is to read mapped samples begins with what it has learned of others."""
+    """Raise `TaskFileError` if the layer that reads mapped samples is not randomly initialised."""
     drawn = frozenset(find_drawn(init))
     for name in home:
         weight = name.removeprefix(MAP)
@@ -124,7 +124,7 @@ def _find_layer(model: nn.Module, run: Callable[[], Any]) -> tuple[str, dict[str
 
 
 def _read_by(model: nn.Module, layer: str, objective: Objective, batch: Batch) -> Tensor:
-    """What a layer is given during a forward pass, which ends there."""
+    """Return a layer's input, and stop the forward pass there."""
     seen = list[Tensor]()
 
     def note(_: nn.Module, given: tuple[Tensor, ...]) -> None:
@@ -158,7 +158,7 @@ def _require_steady(model: nn.Module, make: Callable[[], Tensor]) -> None:
 
 
 def _apply(matrix: np.ndarray, samples: np.ndarray) -> None:
-    """Map samples where they are. In f64, so that another number of threads gives the same f32."""
+    """Map samples in place. Computes in f64, so that the f32 result does not depend on the number of threads."""
     across = matrix.T.astype(np.float64)
     with stage("mapping", len(samples), "samples") as advance:
         for start in range(0, len(samples), ROWS):
@@ -167,7 +167,7 @@ def _apply(matrix: np.ndarray, samples: np.ndarray) -> None:
 
 
 def _try_weights(model: nn.Module) -> dict[str, Tensor]:
-    """Weights like the model's, none of which is 0 or 1 by chance: each must show whether it has to do with samples."""
+    """Return trial weights for the model, none of them 0 or 1, so that each one's effect on the output shows."""
     own, drawn = dict(model.named_parameters()), torch.Generator().manual_seed(0)
     return {
         name: one.detach() * (1 + 0.1 * torch.randn(one.shape, generator=drawn))
@@ -189,8 +189,7 @@ def draw_map(samples: np.ndarray) -> np.ndarray:
 
 
 def orthogonal(seed: bytes, size: int) -> np.ndarray:
-    """One of all orthogonal matrices, each as likely as any other: the Q of a matrix of normal numbers, with the signs
-    that make the diagonal of its R positive."""
+    """Sample a uniformly random orthogonal matrix: the Q of a Gaussian matrix, with R's diagonal positive."""
     pairs = -(-size * size // 2)
     drawn = np.frombuffer(hashlib.shake_256(seed).digest(16 * pairs), "<u8") >> np.uint64(11)
     radius, angle = (drawn.reshape(2, pairs) + 0.5) * 2.0**-53
@@ -201,7 +200,7 @@ def orthogonal(seed: bytes, size: int) -> np.ndarray:
 
 
 def _read_seed() -> bytes:
-    """This machine's seed, which is drawn when it is first needed. Raises `TaskFileError` where it is damaged."""
+    """Read this machine's seed, creating it on first use. Raises `TaskFileError` if it is damaged."""
     path = data_path("maps.seed")
     if not path.exists():
         write_secret(path, secrets.token_bytes(SEED_BYTES))

@@ -1,4 +1,4 @@
-"""What in PyTorch decides by the numbers in tensors, said without a branch: a program is the same at every step."""
+"""Branch-free replacements for PyTorch code that branches on tensor values, since a step is a static graph."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from torch.optim.swa_utils import AveragedModel, get_swa_avg_fn
 
 @contextmanager
 def without_branches() -> Iterator[None]:
-    """Let PyTorch use these while it is traced."""
+    """Patch in the branch-free replacements while tracing."""
     usual = _BatchNorm.forward
 
     def normalise(layer: _BatchNorm, source: Tensor) -> Tensor:
@@ -56,7 +56,7 @@ def _normalise_and_average(layer: _BatchNorm, source: Tensor) -> Tensor:
 
 
 def _average(averaged: AveragedModel, model: nn.Module) -> None:
-    """The first update copies, which the count chooses."""
+    """Update an averaged model. The count selects a plain copy for the first update."""
     is_first, count = averaged.n_averaged == 0, averaged.n_averaged
     pairs = [(averaged.module.parameters(), model.parameters()), (averaged.module.buffers(), model.buffers())]
     for place, (ours, theirs) in enumerate(pairs):

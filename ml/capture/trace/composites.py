@@ -1,5 +1,7 @@
-"""Functions that PyTorch has as one operator, or with a look at the numbers, said in simpler ones, which have gradients
-of their own."""
+"""Composite definitions of PyTorch functions that are single operators or inspect values.
+
+They are written in simpler operators, so autograd derives their gradients.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +27,7 @@ NEVER = -1e30
 
 @contextmanager
 def by_definition() -> Iterator[None]:
-    """Let PyTorch use these while it is traced."""
+    """Patch in the composite definitions while tracing."""
     own = {
         "bilinear": bilinear,
         "ctc_loss": ctc_loss,
@@ -48,7 +50,7 @@ def by_definition() -> Iterator[None]:
 
 
 def _without_looking(usual: Any) -> Any:
-    """A function that raises an error if any number is out of range."""
+    """Wrap a function to skip its range check of tensor values."""
 
     def run(*given: Any, **named: Any) -> Any:
         with mock.patch.object(torch, "any", return_value=False):
@@ -58,7 +60,7 @@ def _without_looking(usual: Any) -> Any:
 
 
 def _in_batches(usual: Any, rank: int) -> Any:
-    """A pool that takes one sample, too."""
+    """Wrap a pooling function to accept an unbatched sample too."""
 
     def run(source: Tensor, *given: Any, **named: Any) -> Any:
         if source.dim() != rank + 1:
@@ -70,7 +72,7 @@ def _in_batches(usual: Any, rank: int) -> Any:
 
 
 def shorten_rows(weight: Tensor, places: Tensor, max_norm: float, norm_type: float) -> None:
-    """Scale those rows of a table that are asked for, and are longer than ``max_norm``, to that length."""
+    """Rescale the indexed rows of a table whose norm exceeds ``max_norm`` to that norm."""
     rows = weight.detach()
     size = rows.norm(norm_type, 1, keepdim=True)
     is_asked = torch.zeros(len(rows), dtype=torch.int32).index_fill(0, places.flatten(), 1).unsqueeze(1) > 0
@@ -89,8 +91,7 @@ def istft(  # noqa: PLR0913 - PyTorch has so many
     length: int | None = None,
     return_complex: bool = False,
 ) -> Tensor:
-    """Sound from its spectrum [..., frequencies, pieces]: these are added where they overlap, and divided by what their
-    windows add up to."""
+    """Invert an STFT [..., frequencies, frames] by overlap-add, normalised by the summed windows."""
     if return_complex or onesided is False:
         raise Refused("istft with return_complex=True is not supported")
     hop, width = hop_length or n_fft // 4, win_length or n_fft
@@ -157,7 +158,7 @@ def ctc_loss(
     reduction: str = "mean",
     zero_infinity: bool = False,
 ) -> Tensor:
-    """-log of the probability of all ways to say the targets [N, S] in the steps of ``log_probs`` [T, N, C]."""
+    """The negative log-probability of all alignments of the targets [N, S] with ``log_probs`` [T, N, C]."""
     if log_probs.dim() == 2:
         return ctc_loss(
             log_probs.unsqueeze(1), targets.unsqueeze(0), _row(input_lengths), _row(target_lengths), blank, reduction
@@ -185,7 +186,7 @@ def _row(lengths: Any) -> Tensor:
 
 
 def _in_rows(targets: Tensor, sizes: Tensor, count: int) -> Tensor:
-    """Targets [N, S], which may be given one after another, also as those that a mask [N, S] selects."""
+    """Return targets as [N, S]. They may come concatenated, or as the selection of a mask [N, S]."""
     if isinstance(targets, Selection):
         mask = targets.mask.reshape(count, -1)
         first = torch.sort((~mask).long(), dim=1, stable=True).indices
@@ -204,5 +205,5 @@ def _between_blanks(targets: Tensor, blank: int) -> Tensor:
 
 
 def _late(rows: Tensor, places: int, start: float) -> Tensor:
-    """Moved to later places."""
+    """Shift rows to later positions."""
     return functional.pad(rows[:, :-places], (places, 0), value=start)

@@ -1,8 +1,8 @@
 """Conditions on whether a mask selects anything, as in ``if mask.any(): out[mask] = expert(x[mask])``.
 
-A program has no branches, and always does what stands behind such a condition: where nothing is selected, nothing
-changes, and a mean of nothing is 0. `solvent.ml.capture.validate.diagnosis.find_frozen` tries out beside PyTorch
-whether that is all that the condition is for.
+A program has no branches, so it always runs the guarded code. If nothing is selected, nothing changes, and an empty
+mean is 0. `solvent.ml.capture.validate.diagnosis.find_frozen` checks against PyTorch that the condition has no other
+effect.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ BOUNDS = {
 
 
 class Count(int):
-    """How many rows a mask selects; to compare that with 0 is to ask."""
+    """The number of rows that a mask selects. Comparing it with 0 is a `Question`."""
 
     ask: Callable[[], bool]
 
@@ -58,8 +58,11 @@ class Count(int):
 
 
 class Asking(TorchFunctionMode):
-    """Lets ``answer(mask)`` say whether a mask selects something, where Python decides by that. Mutable: by identity,
-    tensors that tell it, the masks of those that are selected, and of which numbers one is the largest or smallest."""
+    """Calls ``answer(mask)`` wherever Python branches on whether a mask selects anything.
+
+    Mutable: it tracks by identity the tensors that hold such an answer, the masks of selections, and the source of each
+    maximum or minimum.
+    """
 
     def __init__(self, answer: Callable[[Tensor], bool]) -> None:
         super().__init__()
@@ -90,7 +93,7 @@ class Asking(TorchFunctionMode):
         return result
 
     def _asked_by_extreme(self, name: str, args: tuple[Any, ...]) -> Question | None:
-        """What a bound for the largest or the smallest number asks, as libraries do before they refuse a label."""
+        """Interpret a bound on a maximum or minimum, as in the label checks of libraries, as a question."""
         known = self.extremes.get(id(args[0])) if len(args) == 2 else None
         compare, is_some = BOUNDS.get((known[2], name), (None, False)) if known else (None, False)
         return Question(compare(known[1], args[1]), is_some) if known and compare else None
@@ -144,8 +147,10 @@ def _asked_by(name: str, args: tuple[Any, ...], known: Question | None) -> Quest
 
 
 class Assuming(Asking):
-    """Every mask selects something, but for those questions that are ``denied``, by their numbers: what follows a yes
-    raises an error, as for NaN. Mutable."""
+    """Assumes that every mask selects something, except in the ``denied`` questions, by number. Mutable.
+
+    A question is denied if its branch raises an error, as a check for NaN does.
+    """
 
     def __init__(self, selecting: Selecting, denied: Collection[int] = ()) -> None:
         super().__init__(self._assume)

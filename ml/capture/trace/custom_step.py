@@ -1,7 +1,7 @@
-"""A task file's ``step``, traced as it is: forward and backward passes, and an optimizer's update where it is called.
+"""Tracing of a task file's custom ``step``: its forward passes, backward passes and optimizer updates.
 
-While it runs, models and optimizers hold traced tensors. ``optimizer.step()`` leaves nodes of an operator of its own in
-the graph, which become the exact update of `solvent.ml.capture.optim.updates`. All else is ordinary PyTorch.
+While it runs, models and optimizers hold traced tensors. ``optimizer.step()`` leaves placeholder nodes in the graph,
+which are lowered to the exact updates of `solvent.ml.capture.optim.updates`. Everything else is ordinary PyTorch.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ def _fake_update(place: int, tensors: list[Tensor], numbers: list[Tensor]) -> li
 
 
 class UpdatingBuilder(Builder):
-    """A program with updates in it; ``groups`` has the group of each by its place."""
+    """A builder for a program with optimizer updates. ``groups`` has each update's group, by index."""
 
     groups: Sequence[Group]
 
@@ -67,7 +67,7 @@ def _update(builder: Builder, node: Application) -> Any:
 
 @lowers("profiler._record_function_enter_new.default")
 def _name_a_part(builder: Builder, node: Application) -> None:
-    """Nothing is computed where a profiler is told the name of a part."""
+    """Ignore profiler annotations."""
 
 
 @dataclass
@@ -80,7 +80,7 @@ class Updates:
 
     @classmethod
     def read(cls, loop: Loop, steps: int) -> Updates:
-        """Raises `UnsupportedOptimizer`."""
+        """Read a loop's updates. Raises `UnsupportedOptimizer`."""
         updates = cls()
         for place, (optimizer, course) in enumerate(zip(loop.optimizers, loop.courses, strict=True)):
             in_a_step = loop.updates(place)
@@ -209,7 +209,7 @@ class _Tracing:
         return step
 
     def _update(self, optimizer: int) -> None:
-        """All parameters that have a gradient."""
+        """Update all parameters that have a gradient."""
         for name, parameter in self.state.items():
             place = self.places.get((optimizer, self.done[optimizer], name))
             if place is None or parameter.grad is None:
@@ -247,7 +247,7 @@ def _giving(optimizers: Sequence[torch.optim.Optimizer], traced: Mapping[int, Te
 
 
 def _evaluation_program(loop: Loop, fields: Sequence[Field], batch_size: int) -> Program:
-    """What the first model that is trained makes of the data, if it takes them; else nothing."""
+    """Build the evaluation program from the first trained model, if it accepts the data."""
     trained = {id(one) for optimizer in loop.optimizers for group in optimizer.param_groups for one in group["params"]}
     for model in loop.parts.models:
         if any(id(parameter) in trained for parameter in model.parameters()):

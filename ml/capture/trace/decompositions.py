@@ -1,4 +1,4 @@
-"""What the operators of PyTorch that have no rule are in simpler ones, once gradients are traced, too."""
+"""Decompositions of ATen operators without a lowering rule into simpler ones, applied after autograd."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ def matrix_exponential(matrix: Tensor) -> Tensor:
 
 
 def fake_quantize(source: Tensor, scale: float, zero: int, least: int, most: int) -> tuple[Tensor, Tensor]:
-    """The nearest numbers that a quantised tensor holds, and where they are not cut off: there the gradient passes."""
+    """Round to the quantisation grid. Also returns the mask of unclamped values, where the gradient passes."""
     levels = torch.round(source * (1 / scale)) + zero
     return (levels.clamp(least, most) - zero) * scale, (levels >= least) & (levels <= most)
 
@@ -43,7 +43,7 @@ OWN: dict[Any, Callable[..., Any]] = {
 
 @cache
 def find_decompositions(*ruled: str) -> dict[Any, Callable[..., Any]]:
-    """Ours, and PyTorch's of all operators but those that are ``ruled``."""
+    """Return Solvent's decompositions, and PyTorch's for all operators that are not ``ruled``."""
     return OWN | {
         operator: decomposition
         for operator, decomposition in core_aten_decompositions().items()  # type: ignore[no-untyped-call]

@@ -1,7 +1,7 @@
-"""A submitter's own training in a plain PyTorch loop: its model, loss, optimizer and schedule, as they are.
+"""The eager reference: the submitter's model, loss, optimizer and schedule in a plain PyTorch loop.
 
-`compare_training` runs it beside the captured program. PyTorch is handed the program's random numbers, in their order,
-and `putting_back` leaves every object as it was.
+`compare_training` compares it with the captured program. PyTorch gets the program's random numbers, in order, and
+`putting_back` restores every object afterwards.
 """
 
 from __future__ import annotations
@@ -36,7 +36,7 @@ KEPT = {
     "sum": "sum", "acc_delta": "moved", "ax": "average", "prev": "gradient", "step_size": "size",
     "variance": "square", "row_var": "rows", "col_var": "columns",
 }  # fmt: skip
-"""What optimizers keep of a parameter: PyTorch's name for it, and the prefix of its name in a program's state."""
+"""Optimizer state: PyTorch's name for each tensor, and its prefix in a program's state."""
 
 
 class Trainable(ABC):
@@ -49,16 +49,16 @@ class Trainable(ABC):
     @property
     @abstractmethod
     def optimizers(self) -> Sequence[torch.optim.Optimizer]:
-        """All that update the model."""
+        """Return the optimizers that update the model."""
 
     @property
     @abstractmethod
     def objects(self) -> list[Any]:
-        """The user's own that take part in a step."""
+        """Return the user's objects that take part in a step."""
 
     @property
     def hooks(self) -> list[Any]:
-        """Those of the optimizers."""
+        """Return the optimizers' hooks."""
         return [(one._optimizer_step_pre_hooks, one._optimizer_step_post_hooks) for one in self.optimizers]
 
     @property
@@ -72,19 +72,18 @@ class Trainable(ABC):
 
     @abstractmethod
     def fingerprint(self, batch: Batch, draws: Draws) -> float:
-        """A number that differs where a step does something else."""
+        """Return a number that changes if the step behaves differently."""
 
     def find_own_cause(self, batch: Batch, draws: Draws) -> str | None:
-        """Why a program may differ from just this training."""
+        """Return a cause of mismatch that is specific to this kind of training, if any."""
         return None
 
     @abstractmethod
     def step(self, number: int, batch: Batch, draws: Draws, roundings: int = 0) -> float:
-        """The step of this number in the schedule; returns its loss. Gradients are those of weights that are off by so
-        many ``roundings``."""
+        """Run step ``number`` and return its loss. Gradients use weights perturbed by ``roundings`` rounding errors."""
 
     def state(self) -> dict[str, Tensor]:
-        """All that a program keeps from step to step, under its names there. No copies."""
+        """Return the training state under the program's names, without copies."""
         tensors = self.tensors
         state = {f"model.{name}": tensor.detach() for name, tensor in tensors.items()}
         for optimizer in self.optimizers:
@@ -96,11 +95,10 @@ class Trainable(ABC):
 
 
 def place_in_schedule(optimizer: torch.optim.Optimizer, number: int, rates: Any, momenta: Any) -> None:
-    """Let an optimizer's next update be that of this number: with its learning rate, or one for each group, and its
-    momenta, where they are given."""
+    """Set an optimizer's learning rates and momenta, if given, to those of update ``number``."""
     for place, group in enumerate(optimizer.param_groups):
         if "capturable" in group:
-            group["capturable"] = False  # it is for graphics cards only
+            group["capturable"] = False  # it is for GPUs only
         if rates is not None:
             group["lr"] = rates[place] if isinstance(rates, Sequence) else rates
         if momenta is not None:
@@ -132,7 +130,7 @@ class Training(Trainable):
         return [self.model, self.objective.loss, self.objective.prepare, *self.hooks]
 
     def fingerprint(self, batch: Batch, draws: Draws) -> float:
-        """Of the loss and its gradients."""
+        """Return a fingerprint of the loss and its gradients."""
         self.model.zero_grad()
         with torch.enable_grad():
             loss = self.compute_loss(batch, draws)
@@ -162,12 +160,12 @@ class Training(Trainable):
 
 
 def as_tensors(batch: Batch) -> dict[str, Tensor]:
-    """Copies, as a loader's are: a step may write into them."""
+    """Copy a batch to tensors, as a loader does, since a step may modify them."""
     return {name: torch.from_numpy(array).clone() for name, array in batch.items()}
 
 
 def nudge(model: nn.Module, roundings: int, seed: int) -> list[tuple[Tensor, Tensor]]:
-    """Move every weight by at most so many roundings; returns the weights, each with its numbers before."""
+    """Perturb every weight by at most ``roundings`` rounding errors. Returns each weight with its old values."""
     if roundings == 0:
         return []
     generator = torch.Generator().manual_seed(seed)
@@ -180,8 +178,7 @@ def nudge(model: nn.Module, roundings: int, seed: int) -> list[tuple[Tensor, Ten
 
 
 class HandedDraws(TorchDispatchMode):
-    """Answers PyTorch's random calls with given numbers, in order. What a program left out, because nothing needs it,
-    stays PyTorch's own."""
+    """Feeds given numbers to PyTorch's random calls, in order. Calls that the program dropped use PyTorch's own."""
 
     def __init__(self, draws: Draws) -> None:
         super().__init__()  # type: ignore[no-untyped-call]
@@ -225,7 +222,7 @@ class HandedDraws(TorchDispatchMode):
 
 @contextmanager
 def putting_back(training: Trainable) -> Iterator[None]:
-    """Leave weights, optimizers, Python's state and random states as they are. Meanwhile, old gradients are gone."""
+    """Restore weights, optimizers, Python state and RNG states after this block. Inside it, gradients start empty."""
     tensors = training.tensors
     numbers = {name: tensor.detach().clone() for name, tensor in tensors.items()}
     gradients = {name: (tensor.grad, tensor.requires_grad) for name, tensor in tensors.items()}

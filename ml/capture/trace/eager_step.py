@@ -1,7 +1,7 @@
-"""The training of a task file with a ``step`` of its own, in plain PyTorch: ``step`` runs as it is.
+"""The eager reference for a custom ``step``, which runs unchanged in plain PyTorch.
 
-Optimizers and schedulers are only listened to: in which order a step calls them decides which learning rate an update
-has.
+Optimizers and schedulers are only observed: the order in which a step calls them determines each update's learning
+rate.
 """
 
 from __future__ import annotations
@@ -45,8 +45,11 @@ RATES_IN_A_STEP = (
 
 @dataclass(frozen=True)
 class Loop(Trainable):
-    """``order`` lists the optimizers and schedulers that a step calls, and ``courses`` has the rates of each optimizer;
-    both are read by `follow`, as is ``constants``: tensors from outside that the step reads."""
+    """A training with a custom step.
+
+    `follow` fills in ``order`` (the optimizers and schedulers that a step calls), ``courses`` (each optimizer's rates)
+    and ``constants`` (outside tensors that the step reads).
+    """
 
     parts: Parts
     function: Step
@@ -63,7 +66,7 @@ class Loop(Trainable):
 
     @property
     def own_tensors(self) -> dict[str, Tensor]:
-        """Those of the model."""
+        """Return the model's parameters and buffers."""
         return super().tensors
 
     @property
@@ -76,7 +79,7 @@ class Loop(Trainable):
 
     @property
     def rates(self) -> Rates | None:  # type: ignore[override]
-        """The highest of each step."""
+        """Return the highest learning rate of each step."""
         rates = [np.max(np.array(course.rates), axis=1).reshape(-1, self.updates(place))
                  for place, course in enumerate(self.courses) if course.rates]  # fmt: skip
         return [float(max(row.max() for row in rows)) for rows in zip(*rates, strict=True)] if rates else None
@@ -89,8 +92,10 @@ class Loop(Trainable):
         return [float(group["lr"]) for one in self.optimizers for group in one.param_groups]
 
     def follow(self, batch: Batch, steps: int, interval: Interval = EVERY_STEP) -> Loop:
-        """The same, with its order and courses. Schedulers that ``step`` does not call are stepped once in an
-        ``interval`` of steps. Raises what ``step`` raises."""
+        """Return the loop with its order and courses recorded. Raises what ``step`` raises.
+
+        Schedulers that ``step`` does not call are stepped once per ``interval``.
+        """
         called: list[Stepped] = []
 
         def listening(one: Stepped) -> Callable[..., Any]:
@@ -128,13 +133,13 @@ class Loop(Trainable):
         return [self.function, self.parts.prepare, *self.parts.given, *self.hooks, *self.within]
 
     def fingerprint(self, batch: Batch, draws: Draws) -> float:
-        """Of the loss, and of all tensors and rates after the step."""
+        """Return a fingerprint of the loss, and of all tensors and rates after the step."""
         loss = self._run_quietly(batch, draws)
         sums = sum(float(tensor.detach().double().sum()) for tensor in self.tensors.values())
         return float(loss) + sums + sum(self._rates_now())
 
     def find_own_cause(self, batch: Batch, draws: Draws) -> str | None:
-        """Gradients that add up from step to step."""
+        """Detect gradients that accumulate across steps."""
         with putting_back(self):
             usual = self.fingerprint(batch, draws)
         with putting_back(self):
@@ -187,7 +192,7 @@ class Loop(Trainable):
 
 
 def as_loop(training: Training, data: Mapping[str, np.ndarray], steps: int) -> Loop:
-    """The usual training as a step of its own, in which the hooks of its optimizer are traced, too."""
+    """Express the standard training as a custom step, so that its optimizer's hooks are traced too."""
     model, optimizer = training.model, training.optimizer
 
     def step(model: nn.Module, optimizer: torch.optim.Optimizer, batch: Mapping[str, Tensor]) -> Tensor:
@@ -217,13 +222,13 @@ def _as_row(row: float | Sequence[float]) -> float | tuple[float, ...]:
 
 
 def _silent(one: Stepped) -> Callable[..., Any]:
-    """Nothing happens where a scheduler steps: its rates are known."""
+    """Ignore a scheduler's step: its rates are already known."""
     return lambda *_, **__: None
 
 
 @contextmanager
 def unheard() -> Iterator[None]:
-    """Keep what a step prints to itself: once is enough."""
+    """Suppress a step's output, which was already printed once."""
     with redirect_stdout(StringIO()):
         yield
 
@@ -246,7 +251,7 @@ def answering_steps(objects: Sequence[Any], answer: Callable[[Any], Callable[...
 
 
 def shown_loss(returned: Any) -> Tensor:
-    """The loss that ``step`` returns; of several the first."""
+    """Return the loss in the result of ``step``; the first, if there are several."""
     while isinstance(returned, tuple | list | dict) and returned:
         returned = next(iter(returned.values() if isinstance(returned, dict) else returned))
     if isinstance(returned, int | float):

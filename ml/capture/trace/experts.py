@@ -1,8 +1,7 @@
-"""Mixtures of experts of `transformers`, in a form that is the same for all data.
+"""Mixture-of-experts layers of `transformers`, as a static graph.
 
-The library sends every token to the experts that were chosen for it, so that their shares differ from step to step.
-While a model is traced, all experts see all tokens instead, and those that were not chosen count 0: the same function,
-at the price of all experts.
+The library routes each token to its chosen experts, so their loads vary from step to step. While tracing, all experts
+see all tokens instead, and those not chosen get weight 0. The function is the same, at the cost of all experts.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ from torch import Tensor
 
 LIBRARY = "transformers.integrations.moe"
 WAYS = ("eager", "auto", "grouped_mm", "batched_mm")
-"""What the library may be told to use."""
+"""The library's selectable expert implementations."""
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""A model with other tensors than its own, for as long as it is traced."""
+"""Functional calls: run a model with substituted tensors while it is traced."""
 
 from __future__ import annotations
 
@@ -11,9 +11,11 @@ from torch import Tensor, nn
 
 @contextmanager
 def holding(model: nn.Module, tensors: dict[str, Tensor]) -> Iterator[None]:
-    """Let a model hold these tensors wherever it has its own of the same names, as weights that are tied and layers
-    that are used under several names do in several places. (`torch.func.functional_call` does not give the latter
-    theirs back.) Afterwards ``tensors`` has what layers have put in their places."""
+    """Substitute ``tensors`` by name in a model, including tied weights and layers shared under several names.
+
+    `torch.func.functional_call` does not restore shared layers. After the block, ``tensors`` holds whatever the layers
+    assigned in their place.
+    """
     names = {id(own): name for name, own in (*model.named_parameters(), *model.named_buffers()) if name in tensors}
     kinds: list[dict[str, Any]] = [held for layer in model.modules() for held in (layer._parameters, layer._buffers)]
     places = [(held, key, own, names[id(own)]) for held in kinds for key, own in held.items() if id(own) in names]

@@ -1,4 +1,4 @@
-"""The gamma function with its derivatives, and draws from the distributions made of it, in simpler operators."""
+"""The gamma function, its derivatives, and gamma and Dirichlet sampling, in simpler operators."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from solvent.ml.capture.builder import Refused
 SHIFT, FAR = 5, 8.0
 """Arguments below the second are moved up by the first, where Stirling's series has eight digits."""
 TRIES = 8
-"""One draw in twenty is turned down: after so many, one in 10^10 is taken nevertheless."""
+"""One draw in twenty is rejected. After this many tries, one in 10^10 is accepted anyway."""
 TINY = 1e-30
 
 
@@ -37,7 +37,7 @@ def digamma(source: Tensor) -> Tensor:
 
 
 def polygamma(order: int, source: Tensor) -> Any:
-    """Derivatives of `digamma`, of which the first is defined."""
+    """Derivatives of `digamma`. Only the first is supported."""
     if order != 1:
         return NotImplemented
     above, own = _moved(source)
@@ -54,8 +54,10 @@ def _moved(source: Tensor) -> tuple[Tensor, Tensor]:
 
 
 def gamma_of(shape: Tensor, normals: Tensor, uniforms: Tensor) -> Tensor:
-    """Draws from gamma distributions, by the first of `TRIES` pairs that is not turned down (Marsaglia and Tsang 2000).
-    ``normals`` [TRIES, ...], ``uniforms`` [TRIES + 1, ...]."""
+    """Sample gamma distributions from the first of `TRIES` pairs that is accepted (Marsaglia and Tsang 2000).
+
+    ``normals`` has shape [TRIES, ...], and ``uniforms`` [TRIES + 1, ...].
+    """
     *_, last = uniforms
     size = torch.where(shape < 1, shape + 1, shape) - 1 / 3
     cubes = (1 + normals / (9 * size).sqrt()) ** 3
@@ -67,14 +69,14 @@ def gamma_of(shape: Tensor, normals: Tensor, uniforms: Tensor) -> Tensor:
 
 
 def draw_gamma(shape: Tensor, generator: Any = None) -> Tensor:
-    """In place of ``torch._standard_gamma``."""
+    """Replace ``torch._standard_gamma``."""
     if shape.requires_grad and torch.is_grad_enabled():
         raise Refused("gradients of samples from a gamma distribution are not supported")
     return gamma_of(shape, torch.randn(TRIES, *shape.shape), torch.rand(TRIES + 1, *shape.shape))
 
 
 def draw_dirichlet(shape: Tensor, generator: Any = None) -> Tensor:
-    """In place of ``torch._sample_dirichlet``."""
+    """Replace ``torch._sample_dirichlet``."""
     return shares_of(draw_gamma(shape.detach()))
 
 

@@ -1,4 +1,4 @@
-"""Indexing by masks, as in ``x[mask]`` and ``torch.where(mask)``, while a model is traced: it gives a `Selection`."""
+"""Tracing of boolean indexing, such as ``x[mask]`` and ``torch.where(mask)``, which returns a `Selection`."""
 
 from __future__ import annotations
 
@@ -25,10 +25,12 @@ Index = tuple[Any, ...]
 
 
 class Selecting(TorchFunctionMode):
-    """Makes selections, and does with them what a program can. Mutable: ``origins`` says how each mask was computed, so
-    that ``chosen == 3`` is the same mask wherever it stands; ``asked`` has the masks of which a condition says that
-    they select something, and ``emptied`` those that are to select nothing. ``uses`` has the rows that each parameter
-    meets, or none where it meets others."""
+    """Creates selections, and applies the supported operations to them. Mutable.
+
+    ``origins`` records how each mask was computed, so that ``chosen == 3`` is the same mask everywhere. ``asked`` has
+    the masks that a condition asserts to be non-empty, and ``emptied`` those that are forced empty. ``uses`` has the
+    rows that each parameter is applied to, or none if it is also used elsewhere.
+    """
 
     def __init__(self) -> None:
         super().__init__()
@@ -70,7 +72,7 @@ class Selecting(TorchFunctionMode):
         return result
 
     def key_of(self, one: Any) -> Any:
-        """The same for everything that has the same values."""
+        """Return a key that all tensors with the same values share."""
         if isinstance(one, Tensor):
             if id(one) not in self.origins:
                 self.origins[id(one)] = one, ("tensor", id(one))
@@ -78,7 +80,7 @@ class Selecting(TorchFunctionMode):
         return tuple(map(self.key_of, one)) if isinstance(one, tuple | list) else one
 
     def assume(self, mask: Tensor, is_emptied: bool = False) -> None:
-        """Let a mask select something, as a condition says; or nothing, though the condition holds."""
+        """Assume that a mask is non-empty, as a condition asserts, or force it empty although the condition holds."""
         key = mask.key if isinstance(mask, Selection) else self.key_of(mask)
         self.asked.append(key)
         if isinstance(mask, Selection):
@@ -92,7 +94,7 @@ class Selecting(TorchFunctionMode):
                 self.uses.setdefault(id(one), (one, []))[1].append(rows)
 
     def use_of(self, parameter: Tensor) -> Tensor | None:
-        """Whether conditions let a parameter be used; None where it is used anyway."""
+        """Return whether conditions let a parameter be used; None if it is used unconditionally."""
         _, uses = self.uses.get(id(parameter), (parameter, []))
         masks = [use.mask.any() for use in uses if use is not None and use.is_asked]
         return torch.stack(masks).any() if masks and len(masks) == len(uses) else None
@@ -124,7 +126,7 @@ class Selecting(TorchFunctionMode):
         return torch.zeros_like(mask) if self.key_of(mask) in self.emptied else mask
 
     def _write(self, target: Tensor, index: Index, value: Any) -> None:
-        """The same places written."""
+        """Assign through the index forms that `_read` supports."""
         first, *rest = index
         if isinstance(target, Selection):
             raise refuse("assigning to a part")
@@ -143,7 +145,7 @@ class Selecting(TorchFunctionMode):
         target.copy_(torch.where(hit != 0, found, target))
 
     def _rows(self, value: Any, mask: Tensor, part: Tensor) -> Any:
-        """What is written, in the shape of what it is written to."""
+        """Broadcast the assigned value to the target's shape."""
         if isinstance(value, Selection):
             if value.key != self.key_of(mask):
                 raise Refused(
@@ -155,7 +157,7 @@ class Selecting(TorchFunctionMode):
         return value
 
     def _as_places(self, index: Index) -> Index:
-        """An index with the places of its masks."""
+        """Replace the masks in an index by their coordinates."""
         return tuple(place for one in index for place in (self._places(one) if is_mask(one) else (one,)))
 
     def _places(self, mask: Tensor) -> tuple[Selection, ...]:
@@ -169,13 +171,13 @@ class Selecting(TorchFunctionMode):
 
 
 def find_use(parameter: Tensor) -> Tensor | None:
-    """That of `Selecting.use_of`, while a model is traced."""
+    """Return `Selecting.use_of` of a parameter while a model is traced."""
     modes = [mode for mode in _get_current_function_mode_stack() if isinstance(mode, Selecting)]  # type: ignore[no-untyped-call]
     return modes[-1].use_of(parameter) if modes else None
 
 
 def is_mask(one: Any) -> bool:
-    """Whether indexing by it selects."""
+    """Whether a value is a boolean mask."""
     return isinstance(one, Tensor) and one.dtype == torch.bool and one.dim() > 0 and not isinstance(one, Selection)
 
 

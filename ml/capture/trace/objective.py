@@ -1,8 +1,8 @@
-"""What a training minimises: the loss of a batch, whatever the number of its fields.
+"""The training objective: how a batch's fields are passed to the model and the loss.
 
-``forward`` gets the fields that it names, the loss the others. Where names tell nothing, order does: first those that
-``forward`` needs, then the loss's. Without a loss, the model returns its own, as those of Hugging Face do. A
-``forward(batch)`` that has to take several fields gets them in a dictionary.
+``forward`` gets the fields that it names, and the loss gets the others. If names do not match, order decides: first the
+arguments of ``forward``, then those of the loss. Without a loss, the model returns its own, as Hugging Face models do.
+A ``forward(batch)`` that must take several fields gets them as a dictionary.
 """
 
 from __future__ import annotations
@@ -21,19 +21,19 @@ from solvent.runtime.errors import SolventError
 Loss = Callable[..., Tensor]
 Preprocess = Callable[[Tensor], Tensor]
 TARGETS = ("labels", "label", "targets", "target", "y", "class")
-"""Names of fields that are no input of a model, even where its ``forward`` takes them too."""
+"""Field names that are never model inputs, even if ``forward`` accepts them."""
 OF_FRACTIONS = (nn.MSELoss, nn.L1Loss, nn.SmoothL1Loss, nn.HuberLoss, nn.BCELoss, nn.BCEWithLogitsLoss)
-"""Losses whose targets are float32, also where the data have whole numbers."""
+"""Losses whose targets are float32, even if the data has integers."""
 KINDS = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY, inspect.Parameter.POSITIONAL_ONLY)
 
 
 class ObjectiveError(SolventError):
-    """Model, loss and data do not go together; the message says how they would."""
+    """Model, loss and data do not match; the message says how to fix that."""
 
 
 @dataclass(frozen=True, slots=True)
 class Argument:
-    """A field, and the parameter that it is given as; by its place where there is no name."""
+    """A field, and the parameter that receives it; positional if there is no name."""
 
     field: str
     parameter: str = ""
@@ -55,16 +55,16 @@ class Objective:
 
     @property
     def fields(self) -> frozenset[str]:
-        """All that is used."""
+        """Return the fields that are used."""
         return frozenset(one.field for one in (*self.inputs, *self.targets))
 
     @property
     def evidence(self) -> frozenset[str]:
-        """What a prediction is made from."""
+        """Return the inputs of a prediction."""
         return frozenset(one.field for one in self.inputs) - self.hints
 
     def output(self, model: Callable[..., Any], batch: Mapping[str, Tensor]) -> Any:
-        """What the model makes of the fields that it is given; ``batch`` may lack those that it can do without."""
+        """Call the model on its fields. ``batch`` may lack optional ones."""
         inputs = [one for one in self.inputs if one.field in batch]
         values = {one: self._input(one.field, batch[one.field], one is self.inputs[0]) for one in inputs}
         if self.is_batch:
@@ -73,7 +73,7 @@ class Objective:
         return model(*places, **{one.parameter: value for one, value in values.items() if one.parameter})
 
     def compute(self, model: Callable[..., Any], batch: Mapping[str, Tensor]) -> Tensor:
-        """The loss."""
+        """Compute the loss of a batch."""
         output = self.output(model, batch)
         if self.loss is None:
             return own_loss(output)
@@ -98,7 +98,7 @@ class Objective:
         return tensor if name in self.types else scale_bytes(tensor)
 
     def _typed(self, name: str, tensor: Tensor) -> Tensor:
-        """A field as it is in the user's data."""
+        """Cast a field to its dtype in the user's data."""
         kind = self.types.get(name, tensor.dtype)
         return tensor != 0 if kind == torch.bool else tensor.to(kind)
 
@@ -111,13 +111,13 @@ class Objective:
 
 
 def is_of_classes(loss: Loss | None) -> bool:
-    """Whether a loss is one of PyTorch's that take numbers of classes."""
+    """Whether a loss is one of PyTorch's that take class indices."""
     functions = (nn.functional.cross_entropy, nn.functional.nll_loss)
     return isinstance(loss, nn.CrossEntropyLoss | nn.NLLLoss) or loss in functions
 
 
 def describe_spreading(output: Tensor, targets: Iterable[Tensor]) -> str:
-    """What is wrong where a loss broadcasts by accident."""
+    """Describe the error of a loss that broadcasts by accident."""
     shapes = f"{list(output.shape)} and {', '.join(str(list(target.shape)) for target in targets)}"
     return (
         f"model output and target have shapes {shapes}, so broadcasting would compare every output with every target; "
@@ -160,7 +160,7 @@ def find_logits(output: Any) -> Tensor | None:
 
 @dataclass(frozen=True, slots=True)
 class _Taker:
-    """What a function can be given: all names, those that it needs, and how many by place."""
+    """A function's signature: all names, the required ones, and the number of positional ones."""
 
     names: tuple[str, ...]
     needed: tuple[str, ...]
@@ -179,7 +179,7 @@ class _Taker:
 
 
 def _told(model: nn.Module) -> nn.Module:
-    """The model whose ``forward`` names what it takes: wrappers, as that of `peft`, pass on whatever they are given."""
+    """Unwrap a model until ``forward`` names its arguments. Wrappers, such as `peft`'s, pass on anything."""
     parameters = inspect.signature(model.forward).parameters.values()
     inside = list(model.children())
     return _told(inside[0]) if len(inside) == 1 and not any(one.kind in KINDS for one in parameters) else model
@@ -192,7 +192,7 @@ def find_objective(
     prepare: Preprocess | None = None,
     types: Mapping[str, torch.dtype] | None = None,
 ) -> Objective:
-    """Who gets which of the fields ``names``. Raises `ObjectiveError`."""
+    """Assign the fields ``names`` to the model and the loss. Raises `ObjectiveError`."""
     if isinstance(loss, type):
         raise ObjectiveError(f"the loss is the class {loss.__name__}; pass an instance, {loss.__name__}()")
     takes = _Taker.of(_told(model).forward)

@@ -1,7 +1,7 @@
-"""Packed sequences, whose lengths are data, in a program, whose steps are the same for all data.
+"""Tracing of packed sequences, whose lengths depend on the data, as a static graph.
 
-What is packed is a `Selection` of all steps of all samples, one step after another, as PyTorch orders it. Recurrent
-layers take every step, and a sample that is over keeps what it had.
+The packed data is a `Selection` of all time steps of all samples, in PyTorch's time-major order. Recurrent layers run
+every time step, and a finished sample keeps its hidden state.
 """
 
 from __future__ import annotations
@@ -26,8 +26,10 @@ Hidden = tuple[Tensor, ...]
 
 @dataclass(frozen=True)
 class Lengths:
-    """In place of PyTorch's ``batch_sizes``, of which the first is asked for. ``going`` [steps, samples]: which samples
-    are not over yet."""
+    """Replaces PyTorch's ``batch_sizes``; only its first entry can be read.
+
+    ``going`` [steps, samples] marks the samples that have not ended.
+    """
 
     going: Tensor
     device = torch.device("cpu")
@@ -99,7 +101,7 @@ def _relu(given: Tensor, own: Tensor, _: Hidden) -> Hidden:
 
 Cell = Callable[[Tensor, Tensor, Hidden], Hidden]
 CELLS: dict[str, Cell] = {"lstm": _lstm, "gru": _gru, "rnn_tanh": _tanh, "rnn_relu": _relu}
-"""PyTorch's names, and what a step makes of the input's share of its gates, the last output's, and what is carried."""
+"""Recurrent cells by PyTorch's name. Each takes the input's and the last output's gate terms, and the state."""
 
 
 def _recurrent(usual: Callable[..., Any], cell: Cell) -> Callable[..., Any]:
@@ -136,7 +138,7 @@ def _recurrent(usual: Callable[..., Any], cell: Cell) -> Callable[..., Any]:
 def _walk(
     cell: Cell, steps: Tensor, going: Tensor, weights: Sequence[Tensor], hidden: Hidden, backwards: bool
 ) -> tuple[Tensor, Hidden]:
-    """All outputs in one direction, and what is carried in the end."""
+    """Run one direction, and return all outputs and the final hidden state."""
     inner, own, *biases = weights
     given = functional.linear(steps, inner, biases[0] if biases else None)
     outputs = list[Tensor]()

@@ -1,7 +1,7 @@
-"""What the user's code keeps in Python from one step to the next: found, read, and put back.
+"""Python state that the user's code keeps between steps: finding, reading and restoring it.
 
-A trace sees tensors only. So attributes, closures, hooks and the globals that functions name are followed from the
-model and the loss on. What libraries keep in objects of their own, such as loggers, is left alone.
+A trace sees only tensors. So this module follows attributes, closures, hooks and referenced globals from the model and
+the loss. It ignores objects of libraries, such as loggers.
 """
 
 from __future__ import annotations
@@ -29,8 +29,10 @@ Chance = random.Random | np.random.RandomState | np.random.Generator
 
 @dataclass(frozen=True, eq=False)
 class Place:
-    """Something that holds variables: a dictionary, a list, a cell of a closure, or a class. ``label`` makes the name
-    of one from its key. Only the keys in ``only`` count, if there are any, and none in ``without``."""
+    """A container of variables: a dictionary, a list, a closure cell or a class.
+
+    ``label`` formats a variable's name from its key. Only the keys in ``only`` count, if any, and none in ``without``.
+    """
 
     holder: Any
     label: str
@@ -38,7 +40,7 @@ class Place:
     without: frozenset[str] = frozenset()
 
     def name(self, key: Any) -> str:
-        """What the user calls a variable."""
+        """Return a variable's name in the user's code."""
         return self.label.replace("{}", str(key))
 
     @property
@@ -63,7 +65,7 @@ class Place:
             self.holder[key] = value
 
     def restore(self, before: dict[Any, Any]) -> None:
-        """Let it hold what `read` gave."""
+        """Restore the variables that `read` returned."""
         now = self.read()
         if self.is_list and len(now) != len(before):
             self.holder.clear()
@@ -77,7 +79,7 @@ class Place:
 
 
 class PythonState:
-    """All that is reached from some objects. Mutable while it is searched."""
+    """All Python state that is reachable from some objects. Mutable during the search."""
 
     def __init__(self, roots: Iterable[Any]) -> None:
         self.places: list[Place] = []
@@ -101,12 +103,12 @@ class PythonState:
         return {place: place.read() for place in self.places}
 
     def read_chances(self) -> list[Any]:
-        """The state of every source of random numbers."""
+        """Return the state of every random number generator."""
         return [_get_chance(one) for one in self.chances]
 
     @contextmanager
     def putting_back(self) -> Iterator[None]:
-        """Leave it all as it is."""
+        """Restore all state after this block."""
         variables, chances = self.read(), self.read_chances()
         try:
             yield
@@ -200,7 +202,7 @@ def _set_chance(one: Any, state: Any) -> None:
 
 
 def seed_chance(one: Any, seed: int) -> Any:
-    """A source of random numbers, begun anew."""
+    """Reseed a random number generator."""
     if isinstance(one, np.random.Generator):
         _set_chance(one, type(one.bit_generator)(seed).state)
     else:

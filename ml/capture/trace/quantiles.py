@@ -39,7 +39,7 @@ def quantile(
     *,
     interpolation: str = "linear",
 ) -> Tensor:
-    """The values at the fractions ``q`` of the sorted input; several fractions make a new first dimension."""
+    """Compute the quantiles ``q`` of the input. Several quantiles make a new first dimension."""
     if interpolation not in INTERPOLATIONS:
         raise Refused(
             f"quantile does not support interpolation={interpolation!r}; use one of {', '.join(INTERPOLATIONS)}"

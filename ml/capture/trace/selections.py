@@ -1,8 +1,7 @@
-"""Rows that a mask selects, in a program, whose shapes are the same for all data.
+"""Masked selections with static shapes.
 
-A `Selection` has a row for every place of the mask. Those that are not selected repeat the first one that is: they take
-part in what is done row by row, and are left out where rows are added up or averaged. What would mix rows in another
-way is refused.
+A `Selection` has a row for every element of the mask. Unselected rows repeat the first selected one. They take part in
+row-wise operations, and are excluded from sums and means. Operations that mix rows in any other way are rejected.
 """
 
 from __future__ import annotations
@@ -29,19 +28,19 @@ _ELEMENTWISE = """
     bool to type type_as detach clone contiguous zeros_like ones_like full_like
 """
 ONE_BY_ONE = frozenset(_ELEMENTWISE.split())
-"""Functions of single elements, as PyTorch names them, without underscores at either end."""
+"""Element-wise functions by PyTorch's names, without leading or trailing underscores."""
 LOSSES = frozenset(
     (
         "mse_loss", "l1_loss", "smooth_l1_loss", "huber_loss", "binary_cross_entropy",
         "binary_cross_entropy_with_logits", "kl_div", "poisson_nll_loss", "soft_margin_loss",
     )
 )  # fmt: skip
-"""Losses of single elements."""
+"""Element-wise losses."""
 OF_ROWS = {
     "linear": 2, "matmul": 2, "conv1d": 3, "conv2d": 4, "max_pool2d": 4, "avg_pool2d": 4, "adaptive_avg_pool2d": 4,
     "group_norm": 2, "scaled_dot_product_attention": 3, "one_hot": 1, "embedding": 1,
 }  # fmt: skip
-"""Functions that treat each row by itself, and how many dimensions their argument has at least."""
+"""Row-wise functions, with the minimum rank of their argument."""
 ALONG: dict[str, tuple[int, Any]] = {
     **dict.fromkeys(("softmax", "log_softmax", "logsumexp", "sum", "mean", "prod", "var", "std", "any"), (1, None)),
     **dict.fromkeys(("all", "amax", "amin", "max", "min", "argmax", "argmin", "cumsum", "unsqueeze"), (1, None)),
@@ -49,12 +48,14 @@ ALONG: dict[str, tuple[int, Any]] = {
     **dict.fromkeys(("flatten", "cat", "stack"), (1, 0)), **dict.fromkeys(("chunk", "split"), (2, 0)),
     **dict.fromkeys(("normalize", "cosine_similarity"), (2, 1)), "glu": (1, -1), "norm": (2, None), "topk": (2, -1),
 }  # fmt: skip
-"""Functions along dimensions: at which place they are given, and what they are without."""
+"""Functions along dimensions, with the position and the default of that argument."""
 
 
 class Selection(Tensor):
-    """Rows of which those count at which ``mask`` [N] holds. ``key`` is the same for all that one mask selects.
-    ``is_asked``: whether a condition before says that there are some."""
+    """Rows, of which those count where ``mask`` [N] is true.
+
+    Selections of one mask share a ``key``. ``is_asked``: whether an earlier condition asserts that there are rows.
+    """
 
     rows: Tensor
     mask: Tensor
@@ -74,7 +75,7 @@ class Selection(Tensor):
         raise refuse(str(func))
 
     def like(self, rows: Any) -> Any:
-        """Other rows for the same places; several, where a function gives several."""
+        """Wrap other rows, or several results, with the same mask."""
         if isinstance(rows, tuple | list):
             return type(rows)([self.like(one) for one in rows])
         return Selection.of(rows, self.mask, self.key, self.is_asked)
@@ -84,7 +85,7 @@ class Selection(Tensor):
         return torch.where(beside(self.mask, self.rows), self.rows, 0)
 
     def view(self, *sizes: Any) -> Any:
-        """PyTorch takes no number that depends on data."""
+        """Reshape the selection. PyTorch's own method accepts no data-dependent size."""
         return self.like(_in_shape(self, "view", sizes))
 
     def reshape(self, *sizes: Any) -> Any:
@@ -106,7 +107,7 @@ def refuse(what: str) -> Refused:
 
 
 def beside(mask: Tensor, rows: Tensor) -> Tensor:
-    """A mask with further dimensions of size 1."""
+    """Append dimensions of size 1 to a mask, so that it broadcasts over the rows."""
     return mask.reshape(*mask.shape, *(1,) * (rows.dim() - mask.dim()))
 
 
@@ -127,7 +128,7 @@ def _plain(one: Any) -> Any:
 
 
 def apply_to_rows(one: Selection, func: Callable[..., Any], name: str, args: Given, named: Named) -> Any:
-    """A function of rows that one mask selects. Raises `Refused`."""
+    """Apply a function to the rows that one mask selects. Raises `Refused`."""
     if name == "get":
         return _attribute(one, func)
     if name in ("size", "numel", "len", "dim"):
@@ -212,7 +213,7 @@ def _attribute(one: Selection, func: Callable[..., Any]) -> Any:
 
 
 def _size(one: Selection, name: str, dim: int | None = None) -> Any:
-    """How many there are: a number that is known once there are data."""
+    """Return a selection's size, whose row count is known only at run time."""
     shape = (Unread(one.count), *one.rows.shape[1:])
     if name == "dim":
         return len(shape)
@@ -235,7 +236,7 @@ def _by_place(one: Selection, func: Callable[..., Any], name: str, args: Given) 
 
 
 def _in_shape(one: Selection, name: str, sizes: Given) -> Any:
-    """As many rows in another shape."""
+    """Reshape a selection, keeping its number of rows."""
     first, *rest = sizes[0] if isinstance(sizes[0], tuple | list) else sizes
     is_same = name == "expand" or math.prod(rest) == math.prod(one.rows.shape[1:])
     if not (isinstance(first, Unread) or (first == -1 and is_same)):
@@ -262,7 +263,7 @@ def _classify(one: Selection, func: Callable[..., Any], args: Given, named: Name
 
 
 def _reduce(one: Selection, reduction: str) -> Any:
-    """What is left of a loss of every element."""
+    """Apply a loss reduction to per-element losses."""
     if reduction == "none":
         return one
     summed = one.counting().sum()

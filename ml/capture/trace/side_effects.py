@@ -1,4 +1,4 @@
-"""What loops do that leaves no trace by itself: reading numbers for logs, writing to ``.data``, operators on lists."""
+"""Tracing of side effects in training loops: ``item()`` for logs, writes to ``.data``, and operators on lists."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ from solvent.ml.capture.init.initializers import MOST_LISTED
 
 
 class Unread(float):
-    """What ``item()`` gives while nothing is computed yet, shown as nan. What is calculated with it is calculated with
-    its tensor; what is decided by it depends on data."""
+    """The result of ``item()`` during tracing, which prints as nan.
+
+    Arithmetic on it is applied to its tensor. Branching on it is data-dependent.
+    """
 
     tensor: Tensor
 
@@ -31,7 +33,7 @@ class Unread(float):
 
 
 def _calculating(name: str) -> Callable[..., Any]:
-    """An operator of numbers, done to the tensor."""
+    """Make a Python operator that applies to the underlying tensor."""
 
     def calculate(number: Unread, *others: Any) -> Any:
         result = getattr(number.tensor, name)(*map(as_traced, others))
@@ -58,8 +60,7 @@ for _name in (
 
 
 class Outside(TorchFunctionMode):
-    """Finds larger tensors that a step reads, though neither its models and data nor itself made them: tables of a
-    schedule of noise, for one. Mutable."""
+    """Finds large tensors that a step reads from outside its models and data, such as a noise schedule. Mutable."""
 
     def __init__(self, known: Iterable[Tensor]) -> None:
         super().__init__()
@@ -89,7 +90,7 @@ def _tensors(values: Iterable[Any]) -> Iterator[Tensor]:
 
 
 class AsTraced(TorchFunctionMode):
-    """Does all this so that it is traced. ``outside``: what is traced for tensors from outside, by their identity."""
+    """Makes these side effects traceable. ``outside`` maps outside tensors, by identity, to traced ones."""
 
     def __init__(self, outside: Mapping[int, Tensor]) -> None:
         super().__init__()

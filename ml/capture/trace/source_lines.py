@@ -1,4 +1,4 @@
-"""Where in the user's own files something comes from: the line that ran, or the line that made a layer.
+"""Source locations for errors: the user's line that ran an operator, or that created its layer.
 
 A layer inside ``nn.Sequential`` runs without any line of the user's on the stack. So while a task file builds its
 model, `noting_birthplaces` notes the line on which each layer was put into its parent.
@@ -35,7 +35,7 @@ def is_users(path: str) -> bool:
 
 @contextmanager
 def noting_birthplaces() -> Iterator[None]:
-    """Note, for every layer that gets a parent meanwhile, the user's line that did it."""
+    """Record the user's line that attaches each layer to its parent in this block."""
 
     def note(parent: nn.Module, name: str, layer: nn.Module | None) -> None:
         frame: FrameType | None = sys._getframe(1)
@@ -53,7 +53,7 @@ def noting_birthplaces() -> Iterator[None]:
 
 @contextmanager
 def keeping_whole_stacks() -> Iterator[None]:
-    """Let traced nodes keep every line that the capture led to; torch keeps those of functions called forward only."""
+    """Make traced nodes keep their whole stack. PyTorch keeps only the frames of functions called forward."""
 
     def after_the_capture(tracer: TracerBase, summary: StackSummary) -> StackSummary:
         last = max((place for place, one in enumerate(summary) if one.filename.endswith(CAPTURE)), default=-1)

@@ -1,4 +1,4 @@
-"""What a task file's ``build`` makes for its ``step``: models, optimizers, schedulers, and anything else.
+"""The arguments of a custom ``step``: the models, optimizers, schedulers and other objects from ``build``.
 
 ``step`` is an ordinary training loop's body. It is given what ``build`` returned, in its order, and then fields of a
 batch: those that it names, else the first ones; a parameter called ``batch`` gets all of them, by name.
@@ -24,8 +24,11 @@ Step = Callable[..., Any]
 
 @dataclass(frozen=True)
 class Parts:
-    """``model`` holds every model, each under the name of its parameter; a single one is itself, with names as its own
-    ``state_dict`` has them. ``names``: for each further parameter of ``step`` the field that it gets."""
+    """The objects that ``build`` returned, bound to the parameters of ``step``.
+
+    ``model`` holds every model under its parameter's name; a single model is used directly, with its own ``state_dict``
+    names. ``names`` has the field for each further parameter.
+    """
 
     given: tuple[Any, ...]
     places: tuple[str, ...]
@@ -40,18 +43,18 @@ class Parts:
 
     @property
     def fields(self) -> frozenset[str]:
-        """All that is used."""
+        """Return the fields that are used."""
         return frozenset(self.data if ALL_FIELDS in self.names.values() else self.names.values())
 
     def arguments(self, batch: Mapping[str, Tensor]) -> tuple[tuple[Any, ...], dict[str, Any]]:
-        """What ``step`` is called with."""
+        """Return the arguments of ``step`` for a batch."""
         values = {name: self._as_given(name, tensor) for name, tensor in batch.items()}
         return self.given, {
             name: values if field == ALL_FIELDS else values[field] for name, field in self.names.items()
         }
 
     def describe_arguments(self) -> Iterator[str]:
-        """What each parameter of ``step`` is."""
+        """Describe the value of each parameter of ``step``."""
         for name, part in zip(self.places, self.given, strict=False):
             yield f"{name}: {type(part).__name__}"
         yield from (f"{name}: the field {field}" for name, field in self.names.items())
@@ -72,7 +75,7 @@ def find_parts(
     prepare: Preprocess | None = None,
     types: Mapping[str, torch.dtype] | None = None,
 ) -> Parts:
-    """What ``build`` returned, and who gets which of the fields ``data``. Raises `ObjectiveError`."""
+    """Bind the result of ``build`` and the fields ``data`` to ``step``. Raises `ObjectiveError`."""
     given = tuple(map(unwrap, built)) if isinstance(built, tuple | list) else (unwrap(built),)
     places, names = bind_step(step, len(given), data)
     models = {name: found for name, part in zip(places, given, strict=False) if (found := _as_model(part)) is not None}

@@ -1,7 +1,7 @@
-"""A function of PyTorch, traced and lowered: the graph of what it computes becomes nodes of a program.
+"""The tracer: traces a PyTorch function, and lowers its graph to the nodes of a program.
 
-It runs under fake tensors, so nothing is computed. Each operator of the graph is said in those of the chain by its rule
-in ``solvent.ml.capture.lowering``; what has none is refused, with the user's line that it comes from.
+The function runs on fake tensors, so nothing is computed. The rules in ``solvent.ml.capture.lowering`` translate each
+operator. One without a rule is rejected with the user's line that called it.
 """
 
 from __future__ import annotations
@@ -57,8 +57,10 @@ def lower_function(
     batch: Sequence[Input],
     numbers: Mapping[str, Ref],
 ) -> list[Ref]:
-    """Trace function(state dict, *batch) and lower its graph; returns one `Ref` per result. What the quick way of
-    tracing cannot do, or refuses, goes the thorough way, which knows the user's lines."""
+    """Trace function(state dict, *batch), lower its graph, and return one `Ref` per result.
+
+    If the fast trace fails or rejects something, the thorough trace runs, which records the user's lines.
+    """
     arguments = [numbers[f"model.{name}"] for name in sorted(tensors)] + [numbers[source.name] for source in batch]
     before = copy.deepcopy(vars(builder))
     try:
@@ -75,8 +77,10 @@ def trace_function(
     trained: Sequence[str],
     batch: Sequence[Input],
 ) -> torch.fx.GraphModule:
-    """The graph of function(state dict, *batch), whose inputs are the tensors in the order of their names, then the
-    batch. Nothing in it writes into a tensor."""
+    """Trace function(state dict, *batch) to a graph without in-place writes.
+
+    Its inputs are the tensors, sorted by name, and then the batch.
+    """
     names, _, examples = _arguments(tensors, trained, batch)
     graph = _trace_conditions(model, _flatten(function, tensors), examples)
     _refuse_writes(model, graph, dict(zip(graph.graph.find_nodes(op="placeholder"), names, strict=False)), trained)
@@ -88,7 +92,7 @@ def trace_function(
 
 
 def _trace_conditions(model: nn.Module, function: Callable[..., Any], examples: list[Tensor]) -> torch.fx.GraphModule:
-    """Read from masks, and go where they select something, unless an error waits there."""
+    """Trace with masks assumed non-empty, except where that branch raises an error."""
     denied: list[int] = []
     while True:
         with Selecting() as selecting, packing(selecting), Assuming(selecting, denied) as assuming:
@@ -107,8 +111,10 @@ def _trace_quickly(
     trained: Sequence[str],
     batch: Sequence[Input],
 ) -> torch.fx.GraphModule:
-    """As `trace_function` in one pass instead of two, by a graph that does not know the user's lines. Raises
-    `UnsupportedOperator` for what only that one can tell."""
+    """Trace as `trace_function` does, but in one pass instead of two and without the user's lines.
+
+    Raises `UnsupportedOperator` for cases that only `trace_function` can decide.
+    """
     _, flags, examples = _arguments(tensors, trained, batch)
     flat, written = _flatten(function, tensors), False
 
@@ -188,7 +194,7 @@ def _trace(
 
 @contextmanager
 def _keeping_garbage() -> Iterator[None]:
-    """Nearly all that a trace makes stays, so that looking through it again and again frees nothing."""
+    """Pause garbage collection: nearly everything that a trace allocates stays alive."""
     was_enabled = gc.isenabled()
     gc.disable()
     try:
@@ -200,7 +206,7 @@ def _keeping_garbage() -> Iterator[None]:
 
 @contextmanager
 def _quiet() -> Iterator[None]:
-    """Keep torch from printing what the exception says anyway."""
+    """Stop PyTorch from logging what the exception already reports."""
     log = logging.getLogger("torch._subclasses.fake_tensor")
     before, log.disabled = log.disabled, True
     try:
@@ -212,7 +218,7 @@ def _quiet() -> Iterator[None]:
 
 
 OPEN = GuardOnDataDependentSymNode, DataDependentOutputException, DynamicOutputShapeException
-"""What PyTorch raises where something depends on numbers that are not there yet."""
+"""The exceptions that PyTorch raises for data-dependent control flow or shapes."""
 DEPENDS_ON_DATA = (
     "it depends on the data or on random numbers, but a training step must be a static graph; use torch.where or "
     "x[mask], and set options that skip layers at random, such as layerdrop, to 0"
@@ -245,9 +251,9 @@ WHY = {
     ),
     "aten._sparse_addmm.default": (DENSE,),
 }  # fmt: skip
-"""Explanations of operators that no program can have."""
+"""Explanations for operators that a program cannot support."""
 SAYS_WHY = ("aten.index.Tensor", "aten.index_put.default")
-"""Operators whose rules tell more about a shape that depends on data."""
+"""Operators whose rules give a better error for a data-dependent shape."""
 SILENT_WRITES = {"aten.native_batch_norm.default": ((3, 3), (4, 4))}
 """Operators that write to arguments though their schema does not say so: (argument, position of its new value)."""
 
@@ -277,7 +283,7 @@ def _refuse_writes(
 
 
 def _memory(node: torch.fx.Node) -> tuple[bool, bool]:
-    """Whether the first argument lies in C order in PyTorch's memory, and from its start."""
+    """Whether the first argument is contiguous in PyTorch's memory, and whether its offset is 0."""
     given = node.args[0] if node.args else None
     source = given.meta.get("val") if isinstance(given, torch.fx.Node) else None
     return (source.is_contiguous(), source.storage_offset() == 0) if isinstance(source, Tensor) else (False, False)
@@ -311,7 +317,7 @@ class Walk:
         return torch.fx.map_arg(argument, lambda node: self.results[node])
 
     def lower(self, node: torch.fx.Node) -> Any:
-        """What a node gives: a `Ref`, or a tuple of them. Raises `UnsupportedOperator`."""
+        """Lower a node to a `Ref`, or a tuple of them. Raises `UnsupportedOperator`."""
         args, kwargs = self._resolve(node.args), self._resolve(node.kwargs)
         if node.target is operator.getitem:
             return args[0][args[1]]
@@ -347,7 +353,7 @@ class Walk:
         return lowered
 
     def constant(self, node: torch.fx.Node) -> Ref:
-        """A tensor that the traced code made or found by itself. Raises `UnsupportedOperator`."""
+        """Lower a constant tensor of the traced code. Raises `UnsupportedOperator`."""
         value = getattr(self.graph, str(node.target))
         if isinstance(value, FakeTensor):
             raise UnsupportedOperator(EARLIER, locate(node.stack_trace or "", self.model), KEPT)

@@ -1,7 +1,7 @@
-"""What people wrap around a training to make it fast: seen through, since it does not change what is learned.
+"""Performance wrappers (``torch.compile``, checkpointing, mixed precision), which the capture disables.
 
-`seeing_through` lets ``torch.compile`` and checkpointing do nothing, and has float32 wherever bfloat16 or float16 is
-asked for (autocast, ``half()``, Muon), which is wider. Loss scaling is then of no use, and does nothing either.
+They do not change what is learned. `seeing_through` makes ``torch.compile``, activation checkpointing and loss scaling
+no-ops, and promotes bfloat16 and float16 (autocast, ``half()``, Muon) to float32.
 """
 
 from __future__ import annotations
@@ -29,18 +29,18 @@ RECOMPUTATION = "_checkpoint_without_reentrant_generator" + ("_impl" if torch.__
 
 @dataclass
 class Seen:
-    """What was found. Mutable."""
+    """The wrappers that were found. Mutable."""
 
     is_widened: bool = False
 
     @property
     def note(self) -> str:
-        """A sentence for the user, if there is anything to say."""
+        """Return a note for the user, if there is one."""
         return "bfloat16 and float16 are promoted to float32 for training." if self.is_widened else ""
 
 
 class _Wider(TorchFunctionMode):
-    """Gives float32 where a narrower type is asked for."""
+    """Promotes narrower float dtypes to float32."""
 
     def __init__(self, seen: Seen) -> None:
         super().__init__()
@@ -69,7 +69,7 @@ _ACTIVE: list[Seen] = []
 
 @contextmanager
 def seeing_through() -> Iterator[Seen]:
-    """Let wrappers do nothing meanwhile. Inside of another one, it is that one."""
+    """Disable the wrappers in this block. A nested call joins the outer one."""
     if _ACTIVE:
         yield _ACTIVE[0]
         return
@@ -115,14 +115,14 @@ def _compile(model: Callable[..., Any] | None = None, **_: Any) -> Any:
 
 
 def unwrap(model: Any) -> Any:
-    """A model that was compiled before, or spread over graphics cards, as it was."""
+    """Return the plain model inside a compiled or multi-GPU wrapper."""
     while isinstance(model, nn.DataParallel) or hasattr(model, "_orig_mod"):
         model = model.module if isinstance(model, nn.DataParallel) else model._orig_mod
     return model
 
 
 def widen(model: nn.Module) -> None:
-    """Bring weights that came in a narrower type to float32."""
+    """Cast half-precision weights to float32."""
     if any(tensor.dtype in NARROW for tensor in (*model.parameters(), *model.buffers())):
         with noting_origins():
             model.float()

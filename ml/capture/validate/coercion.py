@@ -1,7 +1,7 @@
-"""Data that PyTorch does not take as they are, though there is no doubt what is meant.
+"""Coercion of unambiguous dtype and shape mismatches that PyTorch would reject.
 
-Files do not say whether a number is a class or an amount, or whether a target is a column. Nothing is changed of data
-that model and loss take.
+Files do not specify whether a number is a class or a quantity, or whether a target is a column. Data that the model and
+the loss accept is never changed.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ FUNCTIONS = tuple(
 
 
 def fit_data(begin: Callable[[Dataset], Training], train: Dataset, test: Dataset, size: int) -> tuple[Dataset, Dataset]:
-    """Both, with the fewest changes by which the training that ``begin`` makes for them takes a batch of ``size``."""
+    """Return (train, test) with the fewest changes that let the training from ``begin`` take a batch of ``size``."""
     fits, first = list(_find_fits(begin(train), train)), train.take(slice(size))
     for count in range(len(fits) + 1 if fits else 0):
         for chosen in combinations(fits, count):
@@ -70,5 +70,5 @@ def _changing(name: str, change: Callable[[np.ndarray], np.ndarray]) -> Fit:
 
 
 def types_of(data: Dataset) -> dict[str, torch.dtype]:
-    """Those of the fields that a model gets otherwise than they are kept."""
+    """Return the fields that the model takes in another dtype than the stored one."""
     return {name: getattr(torch, kind) for name, kind in data.types.items()}

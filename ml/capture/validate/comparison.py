@@ -1,13 +1,13 @@
-"""Does the captured program train as PyTorch does? Both take a few steps, from the same weights, on the same batches
-and with the same random numbers.
+"""Comparison of the captured program with PyTorch.
 
-What is a difference, and what is rounding, PyTorch tells itself: it trains a second time, with gradients of weights
-that are off by one rounding. The program may be off by `MARGIN` times as much as that.
+Both run a few steps from the same weights, with the same batches and random numbers. To calibrate rounding noise,
+PyTorch trains again with gradients from weights perturbed by one rounding error. The program may differ by `MARGIN`
+times the resulting drift.
 
 ::
 
     SolventError
-    └── DifferentTraining    the program would train something else than PyTorch does, or PyTorch cannot train it at all
+    └── DifferentTraining    the program does not match PyTorch, or PyTorch cannot train the model at all
 
 For each file the latest comparison is cached, so that pricing a task and then submitting it compares once. The key is a
 digest of the programs, their inputs, and every Python file that is loaded.
@@ -55,14 +55,16 @@ FIRST_STEPS, STEPS_AT_THE_TOP = 3, 2
 LONG_STEP = 2e10
 """Scalar operations of a step above which only one of each is compared."""
 MARGIN = 16.0
-"""A correct program is off by up to 1.6 times what one rounding of the weights does to PyTorch."""
+"""A correct program differs by up to 1.6 times PyTorch's drift from one rounding of the weights."""
 FLOOR = 1e-5
-"""Relative to a tensor's largest element: what different orders of summation do where weights have no say."""
+"""The error from summation order that is independent of the weights, relative to a tensor's largest element."""
 SMALLEST = 1e-2
-"""Weights that are all below it are compared with it: many start as zeros."""
+"""The smallest scale at which weights are compared: many start as zeros."""
 LOOKS = (1, 4, 16, 64, 64, 256, 256, 1024, 1024, 1024)
-"""By how many roundings PyTorch's weights are off in one training after another, until a difference is explained. A
-first look mostly does; the others find numbers so near to a kink, as of ReLU, that they fall on either side."""
+"""The perturbations, in rounding errors, that are tried in turn until a difference is explained.
+
+The first usually suffices. The others catch values so close to a kink, as in ReLU, that they fall on either side.
+"""
 
 Distances = list[dict[str, float]]
 """For every step and tensor ("loss" too), the largest difference of an element."""
@@ -72,12 +74,12 @@ OTHERWISE = "the captured program does not match PyTorch"
 
 
 class DifferentTraining(SolventError):
-    """The program would train something else than PyTorch does, or PyTorch cannot train it at all."""
+    """The program does not match PyTorch, or PyTorch cannot train the model at all."""
 
 
 @dataclass(frozen=True)
 class Course:
-    """What both sides are given: numbers of steps in the schedule, and a batch and the random numbers of each."""
+    """The inputs of both runs: step numbers in the schedule, with a batch and random numbers for each."""
 
     steps: Sequence[int]
     batches: Sequence[Batch]
@@ -86,7 +88,7 @@ class Course:
 
 @dataclass
 class Reference:
-    """How PyTorch trains. Mutable while it is recorded: after every step its loss and a copy of its state."""
+    """PyTorch's reference run: the loss and a copy of the state after every step. Mutable while it is recorded."""
 
     states: list[dict[str, Tensor]] = field(default_factory=list)
 
@@ -120,7 +122,7 @@ def _largest_element(tensor: Tensor) -> float:
 
 
 def compare_training(captured: CapturedTask, training: Trainable, data: Dataset) -> int:
-    """The number of steps over which the program trained as PyTorch does. Raises `DifferentTraining`."""
+    """Compare the program with PyTorch, and return the number of matching steps. Raises `DifferentTraining`."""
     with stage("comparing with PyTorch"):
         return _compare(captured, training, _plan(captured, training, data))
 
@@ -179,7 +181,7 @@ def _record(training: Trainable, course: Course) -> Reference:
 
 
 def _copy(state: Mapping[str, Tensor]) -> dict[str, Tensor]:
-    """On the disk, if it is large: several states of a model would fill the memory."""
+    """Copy a state, to disk if it is large: several states of a model would fill memory."""
     room = torch.from_numpy(room_for((sum(-(-tensor.nbytes // 8) * 8 for tensor in state.values()),), np.uint8))
     copies, start = dict[str, Tensor](), 0
     for name, tensor in state.items():
@@ -193,7 +195,7 @@ def _largest(one: Mapping[str, float], other: Mapping[str, float]) -> dict[str, 
 
 
 class Difference(NamedTuple):
-    """One that rounding does not explain: ``excess`` is how many times larger it is than what rounding does."""
+    """A difference that rounding does not explain. ``excess`` is its ratio to the rounding noise."""
 
     what: str
     excess: float
@@ -214,8 +216,10 @@ def _first_difference(reference: Reference, ours: Distances, drift: Distances) -
 
 
 def _sizes(state: Mapping[str, Tensor]) -> dict[str, float]:
-    """What a difference of each tensor is judged by: its largest element. What an optimizer keeps is judged by the
-    largest of all parameters, since some gradients are zero but for rounding."""
+    """Return the scale of each tensor's differences: its largest element.
+
+    Optimizer state uses the largest over all parameters, since some gradients are zero except for rounding.
+    """
     sizes = {name: _largest_element(tensor) if tensor.numel() else 0.0 for name, tensor in state.items()}
     groups: dict[str, float] = {}
     for name, size in sizes.items():
@@ -235,7 +239,7 @@ def _by_pytorch(training: Trainable, course: Course, roundings: int = 0) -> Iter
 
 
 def _by_program(captured: CapturedTask, training: Trainable, course: Course) -> Iterator[dict[str, Tensor]]:
-    """The same steps by the captured program, with the exact kernels."""
+    """Run the same steps with the captured program and the exact kernels."""
     checked = check_program(captured.train)
     executor, job = Executor(checked), standalone_job(checked, captured.scalar_names)
     tensors = training.state()
@@ -257,7 +261,7 @@ def _by_program(captured: CapturedTask, training: Trainable, course: Course) -> 
 
 @contextmanager
 def _running(training: Trainable) -> Iterator[list[warnings.WarningMessage]]:
-    """As the capture traces: recurrent layers step by step, warnings noted; and all is put back."""
+    """Run as the capture traces, with recurrent layers unrolled and warnings recorded. Restores all state."""
     with putting_back(training), training_mode(training.model), warnings.catch_warnings(record=True) as warned:
         warnings.simplefilter("always")
         with torch.backends.mkldnn.flags(enabled=False):
@@ -278,7 +282,7 @@ def _plan(captured: CapturedTask, training: Trainable, data: Dataset) -> Course:
 
 
 def _take(data: Dataset, size: int, step: int) -> Batch:
-    """Samples from all over the data; in the first step also those with the least and the largest integers."""
+    """Take samples from across the data. The first step includes those with the smallest and largest integers."""
     rows = np.random.default_rng(step).integers(0, len(data), size)
     if step == 0:
         columns = [array.reshape(len(data), -1) for array in data.fields.values() if array.dtype == np.int32]
@@ -308,8 +312,7 @@ def _draw(train: Program, steps: Sequence[int]) -> list[Draws]:
 def comparing_once(
     record: BundleRecord, scalars: bytes, start: Mapping[str, np.ndarray], file: str | None, compare: Callable[[], int]
 ) -> int:
-    """What ``compare`` gives, or gave before. ``file`` is the user's; what is typed in a notebook is in none, and is
-    compared every time."""
+    """Return the result of ``compare``, cached for the user's ``file``. Notebook code is compared every time."""
     if file is None:
         return compare()
     digest = hashlib.blake2b(digest_size=32)

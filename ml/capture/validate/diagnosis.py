@@ -1,4 +1,4 @@
-"""Why a program trains differently from PyTorch, or from what the user meant.
+"""Diagnosis of why a program trains differently from PyTorch, or from what the user meant.
 
 The capture sees neither Python's own state, which a program freezes, nor hooks, 64-bit integers or accidental
 broadcasting. This module finds them by running the step eagerly.
@@ -30,11 +30,11 @@ from solvent.ml.capture.trace.python_state import Place, PythonState, seed_chanc
 from solvent.ml.capture.trace.selections import Selection
 
 CLOSE = 1e-3
-"""Relative: what another order of additions may do to a loss."""
+"""The relative change of a loss that another summation order may cause."""
 
 
 def find_frozen(training: Trainable, batch: Batch, draws: Draws) -> str | None:
-    """What of the forward pass hangs on Python's state, which a program would have as it was at the capture."""
+    """Find Python state that the forward pass depends on, and that a program would freeze at capture time."""
     asked: list[Tensor] = []
 
     def note(mask: Tensor) -> bool:
@@ -50,8 +50,11 @@ def find_frozen(training: Trainable, batch: Batch, draws: Draws) -> str | None:
 
 
 def _find_condition(training: Trainable, batch: Batch, draws: Draws, asked: int) -> str | None:
-    """What conditions on masks decide beside what these select. Every other mask selects nothing, and then the others:
-    a program, which goes on, and PyTorch, which does not, should come to the same."""
+    """Find effects of mask conditions beyond their selection.
+
+    Alternate masks are emptied, and then the others. The program, which runs the guarded code, and PyTorch, which skips
+    it, should agree.
+    """
     for first in range(min(asked, 2)):
         wanted = _try_emptied(training, batch, draws, first)
         found = _try_emptied(training, batch, draws, first, Selecting())
@@ -84,8 +87,10 @@ class _Emptied(NamedTuple):
 def _try_emptied(
     training: Trainable, batch: Batch, draws: Draws, first: int, selecting: Selecting | None = None
 ) -> _Emptied | None:
-    """Nothing where it raises an error. Where conditions ask, every other mask is emptied from the ``first`` on. With
-    ``selecting``, what a program does."""
+    """Run a step with every other conditional mask emptied, from ``first`` on; None if it raises.
+
+    With ``selecting``, it behaves as a program does.
+    """
     places = count()
 
     def answer(mask: Tensor) -> bool:
@@ -111,7 +116,7 @@ def _try_emptied(
 
 
 def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:
-    """The likeliest reason why a program trains otherwise, and the way round."""
+    """Return the likeliest cause of a mismatch, with a workaround."""
     for name, parameter in training.model.named_parameters():
         if parameter._backward_hooks or parameter._post_accumulate_grad_hooks:
             return f"{name} has a hook, which is not captured; move its code into a step() function, after backward()"
@@ -132,7 +137,7 @@ def find_cause(training: Trainable, batch: Batch, draws: Draws) -> str:
 
 
 class _Integers(TorchDispatchMode):
-    """Looks for integers that 32 bits do not hold."""
+    """Detects integers that overflow 32 bits."""
 
     def __init__(self) -> None:
         super().__init__()  # type: ignore[no-untyped-call]
@@ -159,8 +164,10 @@ VIEWS = ("view", "reshape", "flatten", "permute", "transpose", "unsqueeze", "con
 
 
 class Accidents(TorchFunctionMode):
-    """Raises `ObjectiveError` where a target is spread over all outputs, or scaled bytes are taken for whole ones.
-    Mutable: what was made of fields is kept with their names, by identity."""
+    """Raises `ObjectiveError` if a target is broadcast over all outputs, or scaled bytes are used as integers.
+
+    Mutable: it maps tensors derived from fields, by identity, to the fields' names.
+    """
 
     def __init__(self, batch: Batch) -> None:
         super().__init__()
@@ -189,7 +196,7 @@ class Accidents(TorchFunctionMode):
         return result
 
     def _field(self, one: Any) -> str:
-        """The name of the field that this is, in whatever type; empty for anything else."""
+        """Return the name of the field that a tensor holds, in any dtype; empty for other values."""
         if id(one) in self.cast:
             return self.cast[id(one)][0]
         if type(one) is not Tensor or one.layout != torch.strided or not torch._C._has_storage(one):
@@ -216,10 +223,9 @@ def _is_spread(output: Any, target: Tensor) -> bool:
 
 
 OTHER_SEEDS, SEARCHED_SEEDS = 32, 4096
-"""Random states in which a step is tried that asks for them; and among how many two are sought that begin with a very
-small and a very large number."""
+"""The number of RNG states in which a random step is tried, and of seeds searched for extreme first values."""
 ROUND = 126_000
-"""Many things happen every so many steps: this number is a multiple of 1 to 10, 100 and 1000."""
+"""A multiple of 1 to 10, 100 and 1000, to trigger code that runs every n steps."""
 UNUSUAL_SEED = 7_340_519_826_113
 BY_CHANCE = (
     "the forward pass uses Python's or NumPy's random numbers; use torch.rand and torch.where, or disable it (for "
@@ -229,12 +235,12 @@ SEEDED = "the step calls torch.manual_seed, but Solvent draws new random numbers
 
 Variables = dict[Place, dict[Any, Any]]
 Change = tuple[Callable[[], object], str]
-"""What brings Python into another state, and what is wrong if a step does something else then."""
+"""A change of Python state, and the error to report if it changes the step."""
 
 
 @contextmanager
 def trying(training: Trainable) -> Iterator[None]:
-    """A trial of which nothing stays."""
+    """Run a trial, and restore all state afterwards."""
     with putting_back(training), training_mode(training.model), torch.no_grad():
         torch.default_generator.manual_seed(UNUSUAL_SEED)
         yield
@@ -243,7 +249,7 @@ def trying(training: Trainable) -> Iterator[None]:
 def find_python_state(
     training: Trainable, batch: Batch, draws: Draws, watching: AbstractContextManager[Any]
 ) -> str | None:
-    """What of it a step depends on, and the way round. The first trial runs within ``watching``."""
+    """Find Python state that a step depends on, with a workaround. The first trial runs within ``watching``."""
     state = PythonState(training.objects)
     with trying(training):
         before, chances = state.read(), state.read_chances()
@@ -272,7 +278,7 @@ def find_python_state(
 
 
 def find_carried(training: Trainable, batch: Batch, draws: Draws) -> str | None:
-    """A tensor or a flag that a step leaves to the next one: a likely cause, where a difference was seen."""
+    """Find a tensor or flag that a step leaves for the next one: a likely cause of a mismatch."""
     state, kept = PythonState(training.objects), set(map(id, training.tensors.values()))
     with trying(training):
         before = state.read()
@@ -297,7 +303,7 @@ def _draw_otherwise(drawn: list[Any]) -> Iterator[Change]:
 
 
 def _count_on(before: Variables, after: Variables) -> Iterator[Change]:
-    """Numbers that have moved, and lists that have grown, as they would be later."""
+    """Extrapolate counters that changed and lists that grew to a later step."""
     for place, variables in after.items():
         if place.is_list and len(variables) > len(before[place]):
             entries = [variables[len(variables) - 1]] * 1000
@@ -319,7 +325,7 @@ def _later(first: Any, second: Any) -> list[Any]:
 
 
 def _schedule_on(state: PythonState) -> Iterator[Change]:
-    """Schedulers count, too, though no trial steps them."""
+    """Advance the schedulers' counters too, since no trial steps them."""
     for place in state.schedulers:
         yield partial(place.write, "last_epoch", ROUND + 1), _describe(place.name("last_epoch"))
 

@@ -40,7 +40,7 @@ def _has_weights(model: torch.nn.Module) -> bool:
 
 
 def find_surprises(training: Trainable, data: Dataset) -> Iterator[str]:
-    """Sentences about what may be meant, or may be an oversight."""
+    """Yield notes about settings that may be oversights."""
     layers = dict(training.model.named_modules())
     still = [name for name, layer in layers.items() if not layer.training and _has_modes(layer)]
     if still and any(layer.training for layer in layers.values()):
@@ -62,7 +62,7 @@ def find_surprises(training: Trainable, data: Dataset) -> Iterator[str]:
     unscaled = {*data.types, *(given[:1] if objective.prepare else ())}
     scaled = [name for name in given if data.fields[name].dtype == np.uint8 and name not in unscaled]
     whole = [name for name in targets if data.fields[name].dtype == np.uint8]
-    if scaled and (whole or any(data.fields[name][:1000].max() < 128 for name in scaled)):  # unlike mere pictures
+    if scaled and (whole or any(data.fields[name][:1000].max() < 128 for name in scaled)):  # unlike plain images
         yield f"uint8 inputs ({', '.join(scaled)}) are divided by 255; int32, floats and targets are not scaled."
 
 

@@ -1,8 +1,8 @@
-"""Samples that PyTorch would stumble over some day: a label beyond the last class, a token beyond the table, a NaN.
+"""Checks for samples that would fail later in training: an out-of-range label or token, or a NaN.
 
-A program reads no memory that is not there: it would train on, to NaN, and be paid for. The model runs on two samples
-made up of the smallest and the largest number of every column; if it takes these, it takes all between. If not, the
-real samples with these numbers say whether one of them is to blame, and which.
+A program raises no index error: it would train on to NaN, at the submitter's cost. So the model runs on two synthetic
+samples with each column's minimum and maximum. If it accepts those, it accepts all between. Otherwise the real samples
+with these values are tested to find the culprit.
 """
 
 from __future__ import annotations
@@ -23,15 +23,15 @@ from solvent.ml.training.dtypes import describe
 Place = tuple[int, ...]
 FROM_ZERO = "number classes and tokens from 0, and make the output layer or embedding large enough"
 COLUMNS = 64
-"""Fields with up to so many numbers a sample may have a table for each column; of others, one is looked at."""
+"""Fields with up to this many values per sample are checked by column, since each may have its own table."""
 NEGATIVES = 16
-"""So many negative numbers are tried one by one: -100 may mean "no label", and -1 nothing."""
+"""How many negative values are tried separately: -100 may mean "no label" while -1 is invalid."""
 ORDINARY = 16
-"""So many of the first samples are tried, until one works to which the rare numbers can be compared."""
+"""How many of the first samples are tried to find a valid baseline for the rare values."""
 
 
 def check_samples(training: Trainable, data: Dataset, batch_size: int) -> None:
-    """Raise `DataMalformed` with the first number that model or loss cannot take, though they take others."""
+    """Raise `DataMalformed` for the first value that the model or the loss rejects while accepting others."""
     _refuse_improbable(training, data)
     with _evaluating(training):
         if all(_trouble(training, samples, batch_size) is None for samples in _extremes(data)):
@@ -70,7 +70,7 @@ def _evaluating(training: Trainable) -> Iterator[None]:
 
 
 def _refuse_improbable(training: Trainable, data: Dataset) -> None:
-    """PyTorch's binary cross-entropy with logits takes labels such as -1 or 2, and then falls without end."""
+    """Reject labels such as -1 or 2 for BCE with logits: PyTorch accepts them, and the loss is then unbounded."""
     if isinstance(training, Training) and type(training.objective.loss) is torch.nn.BCEWithLogitsLoss:
         name = training.objective.targets[0].field
         labels = data.fields[name]
@@ -97,7 +97,7 @@ def _extremes(data: Dataset) -> Iterator[dict[str, np.ndarray]]:
 
 
 def _trouble(training: Trainable, samples: Mapping[str, np.ndarray], batch_size: int) -> str | None:
-    """What goes wrong with a batch of these samples, repeated until it is full."""
+    """Describe the failure, if any, of a batch filled by repeating these samples."""
     count = len(next(iter(samples.values())))
     batch = {name: array[np.arange(batch_size) % count] for name, array in samples.items()}
     try:

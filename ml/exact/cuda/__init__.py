@@ -1,8 +1,8 @@
-"""Exact training on an NVIDIA graphics card.
+"""Bit-exact training on an NVIDIA GPU.
 
 The kernels of ``kernels.cu`` are compiled at run time (`compiler`) and launched through the CUDA driver (`driver`) by
 the same instruction records as the CPU's (`machine`, `launches`).
 
-Nothing here needs a card to be checked: an ordinary C++ compiler turns the same source into host code for the tests,
-whose bits the tests compare with the interpreter's, and NVRTC compiles for every architecture without one.
+The tests need no GPU. A C++ compiler turns the same source into host code, whose bits they compare with the
+interpreter's, and NVRTC compiles for every architecture without a device.
 """

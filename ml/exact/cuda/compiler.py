@@ -1,9 +1,9 @@
-"""Compiles ``kernels.cu`` at run time by NVRTC, NVIDIA's compiler as a library (the wheel of the extra ``cuda``).
+"""Run-time compilation of ``kernels.cu`` with NVRTC, which the extra ``cuda`` installs.
 
 ::
 
     SolventError
-    └── CudaCompilerError    the library is not there, or refuses the source
+    └── CudaCompilerError    NVRTC is missing, or fails to compile the source
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ from solvent.ml.exact import operator_header
 from solvent.runtime.errors import SolventError
 
 FOLDERS = (Path(__file__).parent, Path(__file__).parent.parent / "csrc")
-"""Where the source is: of the kernels, and of what they share with the CPU's."""
+"""The folders of the CUDA sources, and of the sources shared with the CPU kernels."""
 FLAGS = (
     "--std=c++17",
     "--device-as-default-execution-space",
-    # A contracted a*b+c rounds once where the definition rounds twice; the products ask for __fmaf_rn by name.
+    # A contracted a*b+c rounds once where the definition rounds twice; the matmuls ask for __fmaf_rn by name.
     "--fmad=false",
     # Subnormals are kept, division and square root are those of IEEE-754.
     "--ftz=false",
@@ -44,7 +44,7 @@ typedef unsigned long long uint64_t;
 #define __SIZEOF_POINTER__ 8
 #endif
 """
-"""NVRTC brings no C headers, and does not tell what every other compiler does of its targets."""
+"""NVRTC has no C headers, and lacks the target macros that other compilers define."""
 
 _NVRTC = """
 typedef struct _nvrtcProgram *nvrtcProgram;
@@ -66,16 +66,14 @@ int nvrtcGetCUBIN(nvrtcProgram program, char *code);
 
 
 class CudaCompilerError(SolventError):
-    """NVRTC is missing, or refuses the source; the message says which."""
+    """NVRTC is missing, or fails to compile the source."""
 
 
 def source(name: str) -> str:
     """One file of the kernels' source."""
     path = next((folder / name for folder in FOLDERS if (folder / name).is_file()), None)
     if path is None:
-        raise CudaCompilerError(
-            f"{name} is missing from {FOLDERS[0]} and the other kernel source folders; reinstall Solvent"
-        )
+        raise CudaCompilerError(f"the kernel source {name} was not found in or near {FOLDERS[0]}; reinstall Solvent")
     return path.read_text(encoding="utf-8")
 
 
@@ -99,7 +97,7 @@ def _library() -> tuple[Any, Any]:
 
 
 def find_libraries(name: str, folder: str = "") -> list[str]:
-    """Where NVIDIA's library of that name may be: its wheel (``nvidia/<folder>``) first, then what the linker knows."""
+    """List candidates for an NVIDIA library: its wheel (``nvidia/<folder>``) first, then the linker's search path."""
     try:
         found = importlib.util.find_spec(f"nvidia.{folder or name}")
     except ModuleNotFoundError:
@@ -137,11 +135,11 @@ def architectures() -> list[int]:
 
 
 def choose_target(capability: int) -> tuple[int, bool]:
-    """What to compile for a card: an architecture, and whether to machine code.
+    """Choose the architecture to compile for a GPU, and whether to emit machine code.
 
-    That is the card's own code wherever NVRTC knows the card, since a driver refuses PTX of a newer release than its
-    own, but runs machine code of every release with the same first number. A card that is newer than NVRTC gets PTX,
-    which its driver translates: that driver is newer, too.
+    Machine code is used if NVRTC knows the GPU: a driver rejects PTX of a newer CUDA release than its own, but runs
+    machine code of any release with the same major version. A GPU newer than NVRTC gets PTX, which its newer driver
+    compiles.
     """
     known = architectures()
     if capability in known:

@@ -1,9 +1,9 @@
-"""A graphics card through the CUDA driver, ``libcuda.so.1``, which comes with the card's own driver.
+"""GPU access through the CUDA driver API, ``libcuda.so.1``, which NVIDIA's driver installs.
 
 ::
 
     SolventError
-    └── CudaError    no driver, no card, or the driver reports a failure
+    └── CudaError    no driver, no GPU, or the driver reports a failure
 """
 
 from __future__ import annotations
@@ -61,24 +61,24 @@ def _driver() -> tuple[Any, Any]:
 
 
 class Card(NamedTuple):
-    """What the driver says of a card, and of itself."""
+    """The properties of a GPU and of its driver."""
 
     model: str
     capability: int
-    """80 is 8.0."""
+    """The compute capability; 80 is 8.0."""
     cuda: tuple[int, int]
-    """The newest release of CUDA that the driver knows."""
+    """The newest CUDA release that the driver supports."""
 
 
 class Driver:
-    """The driver's library, and what it knows without running anything on a card."""
+    """The driver library, and the queries that run nothing on a GPU."""
 
     def __init__(self) -> None:
         self._ffi, self._lib = _driver()
         self._check(self._lib.cuInit(0), "no CUDA device")
 
     def describe(self, number: int = 0) -> Card:
-        """The card of that number."""
+        """Return the properties of GPU ``number``."""
         device = self._find(number)
         name, release = self._ffi.new("char[256]"), self._ffi.new("int *")
         self._check(self._lib.cuDeviceGetName(name, 256, device))
@@ -108,9 +108,9 @@ class Driver:
 
 
 class CudaDevice(Driver):
-    """One graphics card. Mutable: it owns a context and loaded kernels. Whatever it is asked for happens in order.
+    """One GPU. Mutable: it owns a context and loaded kernels. Operations run in order.
 
-    ``image`` may hold the kernels as another process compiled them for this card.
+    ``image`` may hold kernels that another process compiled for this GPU.
     """
 
     def __init__(self, number: int = 0, image: bytes = b"") -> None:
@@ -130,7 +130,7 @@ class CudaDevice(Driver):
         self._functions: dict[str, Any] = {}
 
     def allocate(self, size: int) -> int:
-        """The address of so many zeroed bytes."""
+        """Allocate ``size`` zeroed bytes, and return their address."""
         self._enter()
         address = self._ffi.new("CUdeviceptr *")
         self._check(self._lib.cuMemAlloc_v2(address, size), f"cannot allocate {size:,} bytes of GPU memory")
@@ -146,7 +146,7 @@ class CudaDevice(Driver):
         self._check(self._lib.cuMemcpyHtoD_v2(address, self._ffi.from_buffer(data), data.nbytes))
 
     def download(self, address: int, into: memoryview) -> None:
-        """Copy out what is there once everything launched before is done."""
+        """Copy memory to the host after all earlier launches have finished."""
         self._enter()
         self._check(self._lib.cuMemcpyDtoH_v2(self._ffi.from_buffer(into), address, into.nbytes))
 
@@ -168,11 +168,11 @@ class CudaDevice(Driver):
         return self._functions[kernel]
 
     def _enter(self) -> None:
-        """Make the card's context the calling thread's: a driver keeps one for each thread."""
+        """Make the GPU's context current for the calling thread."""
         self._check(self._lib.cuCtxSetCurrent(self._context[0]))
 
     def _advice(self) -> str:
-        """What to do about kernels that the driver cannot load, where their compiler is newer than the driver."""
+        """Return advice for kernels that fail to load because NVRTC is newer than the driver."""
         compiler, known = version(), self.card.cuda
         if compiler <= known:
             return ""

@@ -1,4 +1,4 @@
-"""Which kernels an instruction launches, and how many blocks of how many threads."""
+"""CUDA launch configurations: the kernels, blocks and threads of each instruction."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""A placed program in the memory of a device, run by launches of the same instruction records as on the CPU."""
+"""The CUDA backend: runs a placed program in GPU memory, from the same instruction records as the CPU."""
 
 from __future__ import annotations
 
@@ -36,8 +36,7 @@ class CudaBackend:
 
 
 class CudaMachine:
-    """Values and the lines of maps in one block of a device's memory each (`solvent.ml.exact.backend.Machine`).
-    Mutable."""
+    """A `solvent.ml.exact.backend.Machine` with one GPU allocation for values and one for fused kernels. Mutable."""
 
     def __init__(self, backend: CudaBackend, placement: Placement, types: Sequence[TensorType]) -> None:
         self.backend, self.device, self.types = backend, backend.device, types
@@ -70,7 +69,7 @@ class CudaMachine:
             self._launch(one, step & 0xFFFFFFFF)
 
     def _own(self, size: int) -> int:
-        """Memory that is given back when this machine is gone."""
+        """Allocate memory that is freed with this machine."""
         address = self.device.allocate(size)
         weakref.finalize(self, self.device.free, address)
         return address

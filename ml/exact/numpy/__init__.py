@@ -1,1 +1,1 @@
-"""The kernels once more in NumPy: the same bits without a compiler, some hundred times slower."""
+"""The exact kernels in NumPy: the same bits without a compiler, about a hundred times slower."""

@@ -1,9 +1,8 @@
-"""The same bits without a compiler: every kernel in NumPy, some hundred times slower.
+"""The NumPy backend: the same bits without a compiler, about a hundred times slower.
 
-What takes the place of ``solvent.ml.exact.kernels`` where the extension module was not compiled
-(`solvent.ml.exact.devices`), and a second opinion on it elsewhere: the self-test and the tests hold both against the
-definition. Each operator is a function of an instruction and its inputs in ``ml/exact/numpy/sums.py`` or
-``ml/exact/numpy/moves.py``; what has none there is interpreted.
+It replaces ``solvent.ml.exact.kernels`` if the extension was not compiled (`solvent.ml.exact.devices`). It is also an
+independent check: the self-test and the tests compare both with the definition. Each operator is a function in
+``ml/exact/numpy/sums.py`` or ``ml/exact/numpy/moves.py``, or else is interpreted.
 """
 
 from __future__ import annotations

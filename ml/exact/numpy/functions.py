@@ -1,4 +1,4 @@
-"""The functions of the operator table in NumPy: bit for bit what the interpreter and the kernels compute.
+"""The scalar functions of the operator table in NumPy, bit-identical to the interpreter and the kernels.
 
 NumPy's ``+ - * /`` and ``sqrt`` on arrays of float32 and float64 are IEEE-754 operations, each rounded once and never
 contracted, so a fixed program of them gives the same bits everywhere. Its ``exp``, ``log`` and ``tanh`` are not used:

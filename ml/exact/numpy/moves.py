@@ -1,5 +1,4 @@
-"""Element-wise operators, and those that put elements elsewhere, in NumPy. Signatures as in
-``ml/exact/numpy/sums.py``."""
+"""Element-wise and data-movement operators in NumPy. Signatures are as in ``ml/exact/numpy/sums.py``."""
 
 from __future__ import annotations
 
@@ -70,7 +69,7 @@ STEPS: dict[Opcode, Callable[..., Array]] = {
 
 
 def _defined(opcode: Opcode) -> Callable[..., Array]:
-    """An operation by its definition alone, word by word."""
+    """Interpret an operation's definition, word by word."""
 
     def function(*words: Array) -> Array:
         columns = [word.reshape(-1).tolist() for word in words]

@@ -1,7 +1,7 @@
-"""Sums and products in the defined orders, in NumPy: loops run along the sum, array operations across outputs.
+"""Reductions and matmuls in NumPy, in the defined summation orders.
 
-An operator takes its instruction and its inputs (`Inputs`) and returns its outputs; what the fields of an instruction
-mean stands with the kernel of the same name in ``ml/exact/csrc``.
+Loops run along the sum, and array operations across outputs. An operator takes its instruction and its `Inputs`, and
+returns its outputs. The kernel of the same name in ``ml/exact/csrc`` documents the instruction's fields.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MIDPOINT = i64(1 << 28)
 
 
 class Inputs:
-    """The memory from each input's place on."""
+    """The memory of each input, from its offset on."""
 
     def __init__(self, places: list[Array]) -> None:
         self.places = places
