@@ -178,7 +178,7 @@ def test_a_folder_has_parts(tmp_path: Path) -> None:
     train, test = load_data(".", tmp_path)
     assert (train.fields["y"].tolist(), test.fields["y"].tolist()) == ([0, 1, 1], [0])
     (tmp_path / "train-1.csv").write_text("b,y\n1,2\n")
-    with pytest.raises(DataMalformed, match=r"train-1.csv has the columns b, y, and .*train-0.csv a, y"):
+    with pytest.raises(DataMalformed, match=r"train-1.csv has the columns b, y, .*train-0.csv has a, y"):
         load_data(".", tmp_path)
 
 
