@@ -33,7 +33,9 @@ CHAIN_HELP = f"Use this chain: a genesis file, or one of {', '.join(CHAINS)}."
 def load_chain(chain: str, template: bool = False) -> dict[str, Any]:
     """Load a chain's genesis, or exit with an error. ``template`` also accepts one without validators."""
     if chain not in CHAINS and not Path(chain).is_file():
-        raise click.BadParameter(f"{chain!r} is neither a genesis file nor one of {', '.join(CHAINS)}")
+        raise click.BadParameter(
+            f"{chain!r} is neither a genesis file nor one of {', '.join(CHAINS)}", param_hint="'--chain'"
+        )
     try:
         text = canonical_json(CHAINS[chain]()) if chain in CHAINS else Path(chain).read_bytes()
         return parse_genesis(text, template)
@@ -74,7 +76,7 @@ def describe_blocks(ledger: Ledger) -> str:
 
 @contextlib.contextmanager
 def existing_chain(chain: str | None, base_path: Path | None) -> Iterator[Ledger]:
-    """The chain in a data directory, while no node runs on it; errors end the command with one line."""
+    """Open the chain in a stopped node's data directory. Errors end the command with one line."""
     folder = data_of(chain, base_path)
     if not (folder / "db").is_dir():
         miss_chain(folder)

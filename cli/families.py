@@ -59,6 +59,13 @@ def module_of(family: str) -> str:
     return f"solvent.cli.{FAMILIES[family][0]}"
 
 
+def summarize_subcommands(command: click.Command) -> None:
+    """List subcommands by the whole first sentence of their help, which click would cut off at the line's end."""
+    for child in command.commands.values() if isinstance(command, click.Group) else ():
+        child.short_help = child.short_help or child.get_short_help_str(limit=sys.maxsize)
+        summarize_subcommands(child)
+
+
 class Families(click.Group):
     """Subcommands by family, imported on first use."""
 
@@ -71,6 +78,7 @@ class Families(click.Group):
         with interrupted_at_once():
             command = importlib.import_module(module_of(cmd_name)).command
         assert isinstance(command, click.Command)
+        summarize_subcommands(command)
         return command
 
     def resolve_command(

@@ -14,7 +14,7 @@ Decorator = Callable[[Callable[..., Any]], Callable[..., Any]]
 
 
 def combine(*options: Decorator) -> Decorator:
-    """One decorator for several options, which --help then lists in this order."""
+    """Combine several options into one decorator. ``--help`` lists them in this order."""
 
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
         for option in reversed(options):
@@ -25,8 +25,10 @@ def combine(*options: Decorator) -> Decorator:
 
 
 def gather(name: str, kind: type[Any], *options: Decorator) -> Decorator:
-    """Add options, and hand them to the command as one value called ``name``: ``kind`` is a dataclass that has a field
-    for each. Options that hand over a value may be among them."""
+    """Add options, and pass their values to the command as one argument, ``name``.
+
+    ``kind`` is a dataclass with a field for each option. An option may itself be a result of `gather`.
+    """
 
     def decorate(function: Callable[..., Any]) -> Callable[..., Any]:
         @wraps(function)

@@ -67,7 +67,7 @@ def die_with_parent() -> Callable[[], None] | None:
 
 
 class Child:
-    """One running program and its log file; without one it writes where this program does. Mutable: it ends."""
+    """A child process and its log file. Without a log file it inherits this process's output. Mutable."""
 
     def __init__(self, name: str, command: Sequence[str], log: Path | None) -> None:
         self.name = name
@@ -98,7 +98,7 @@ class Child:
             os.killpg(self.process.pid, number)
 
     def stop(self, grace: float = GRACE_SECONDS) -> None:
-        """Ask the child to end, and insist after ``grace`` seconds."""
+        """Send SIGTERM, then SIGKILL after ``grace`` seconds."""
         if self.running:
             self.signal(signal.SIGTERM)
             with contextlib.suppress(subprocess.TimeoutExpired):
@@ -153,8 +153,10 @@ class Family:
             child.stop()
 
     def stop_all(self) -> None:
-        """Stop every child; safe to call again. The node goes last, so that the workers can still say goodbye to it;
-        they share one time of grace."""
+        """Stop every child, within one shared grace period. Safe to call again.
+
+        The node stops last, so that the workers can still pause their asks.
+        """
         names = [name for name in self.children if name != NODE]
         for name in names:
             if self.children[name].running:

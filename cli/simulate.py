@@ -17,7 +17,7 @@ from solvent.node.simulation.simulator import Report, SimulationFailed, simulate
 
 
 def run_seed(seed: int, slots: int, harsh: bool) -> Report | str:
-    """One run; what failed and how to replay it, when it fails."""
+    """Simulate one seed. Returns the report, or on failure the error and the command that replays it."""
     try:
         return simulate(seed, slots, harsh)
     except SimulationFailed as error:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any, Protocol
 
-from solvent.amounts import show_amount
+from solvent.amounts import format_amount, show_amount
 from solvent.errors import TooPoor
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.pallets import balances
@@ -30,15 +30,16 @@ def require_means(chain: Reader, account: bytes, amount: int = 0, what: str = ""
     if missing > 0:
         need = f"but {what} needs {show_amount(amount, 'up')} plus fees" if amount else "too little for fees"
         raise TooPoor(
-            f"{to_ss58(account)} has {show_amount(free, 'down')}, {need}: send it {show_amount(missing, 'up')} or "
+            f"{to_ss58(account)} has {format_amount(free)}, {need}: send it {show_amount(missing, 'up')} or "
             f"more{_advise_where_tokens_are_free(chain, account, missing)}"
         )
 
 
 def _advise_where_tokens_are_free(chain: Reader, account: bytes, missing: int) -> str:
     """Return the command that funds the account from //Alice, if she has enough, as on test networks."""
-    rich = chain.read(balances.ACCOUNTS, public_key(derive_seed(GIVER)))
-    if rich is None or rich.free < 2 * missing:
+    giver = public_key(derive_seed(GIVER))
+    rich = chain.read(balances.ACCOUNTS, giver)
+    if account == giver or rich is None or rich.free < 2 * missing:
         return ""
     url = getattr(chain, "url", USUAL_URL)
     where = "" if url == USUAL_URL else f" --url {url}"

@@ -24,7 +24,7 @@ def size_of(folder: Path) -> int:
 
 
 def rescue_memory(database: Path) -> Batch | None:
-    """What a validator signed; None when the database is too damaged to tell. Raises `DatabaseLocked`."""
+    """Read a validator's signing history; None if the database is too damaged. Raises `DatabaseLocked`."""
     try:
         with Database(database, create=False) as opened:
             return signing_memory(opened)

@@ -24,7 +24,7 @@ from solvent.runtime.releases.versions import REHEARSED, next_version
 
 @dataclass(frozen=True)
 class Way:
-    """How a decision gets to a vote: with a deposit, or by the council."""
+    """The route to a referendum: a public proposal with a deposit, or a council motion."""
 
     deposit: int | None
     by_council: bool
@@ -61,7 +61,7 @@ def propose() -> None:
 
 
 def bring(sending: Sending, way: Way, decision: Decision) -> None:
-    """Show what the decision would do, and send it."""
+    """Print what a decision would change, and propose it."""
     with Client(sending.url, patience=2.0) as client:
         clock = Clock(client)
         shown = client.call("governance_preview", "0x" + encode(decision).hex())
@@ -144,7 +144,7 @@ def pay(sending: Sending, way: Way, to: bytes, purpose: str, parts: int, every: 
 
 
 def payment_of(to: bytes, purpose: str, amount: int, parts: int, every: int) -> Pay:
-    """A payment in equal parts; the first one takes what does not divide."""
+    """Split a payment into equal parts; the first gets the remainder."""
     each = amount // parts
     sums = (amount - each * (parts - 1), *(each for _ in range(parts - 1)))
     return Pay(to, tuple(Part(part, place * every) for place, part in enumerate(sums)), purpose)

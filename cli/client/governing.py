@@ -39,14 +39,14 @@ class Clock:
         self.now, self.milliseconds = int(self.status["clock"]), self.status["blockMilliseconds"]
 
     def span(self, blocks: int) -> str:
-        """About how long so many blocks take."""
+        """Format the approximate duration of a number of blocks."""
         seconds = blocks * self.milliseconds // 1_000
         size, name = next((one for one in SPANS if seconds >= 2 * one[0]), SPANS[-1])
         count = (seconds + size // 2) // size
         return f"{count} {name}{'' if count == 1 else 's'}"
 
     def until(self, height: int | str) -> str:
-        """``in 2 minutes``, or ``now``."""
+        """Format the time until a height: ``in 2 minutes``, or ``now``."""
         left = int(height) - self.now
         return f"in {self.span(left)}" if left > 0 else "now"
 

@@ -21,7 +21,7 @@ LABELS = {
     "address": "Address",
     "file": "File",
 }  # fmt: skip
-"""Field of the JSON document -> what people are shown."""
+"""JSON field -> its label in text output."""
 
 
 BACKUP = """

@@ -27,7 +27,7 @@ def command() -> None:
 
 
 def reading_options(function: Any) -> Any:
-    """Options that every query has."""
+    """Add ``--url`` and ``--json``."""
     function = click.option("--json", "as_json", is_flag=True, help="Print JSON.")(function)
     return NODE_URL(function)
 
@@ -68,7 +68,7 @@ def account(url: str, as_json: bool, account: bytes) -> None:
 
 
 def _reason(reason: bytes) -> str:
-    """A hold's reason: its word, and what follows it in hex."""
+    """Format a hold's reason: its label, then its key in hex."""
     word, colon, rest = reason.partition(b":")
     return word.decode("ascii", "replace") + colon.decode() + rest.hex()
 
@@ -131,7 +131,7 @@ def _short(value: Any) -> str:
 
 
 def find_block(client: Client, block: str | None) -> str:
-    """The hash of the block that the user named by number or hash."""
+    """Return the hash of a block given by number or hash, or of the best block. Exits if it is unknown."""
     if block is not None and re.fullmatch("0x[0-9a-fA-F]{64}", block):
         hash_ = block
         known = client.call("chain_getHeader", hash_) is not None
@@ -225,7 +225,7 @@ def show(value: Any) -> str:
 
 
 def tell(url: str, as_json: bool, method: str, *params: Any) -> Any:
-    """A method's result; with ``--json`` it is printed and None is returned."""
+    """Call a method and return its result; with ``--json``, print it and return None."""
     with connect(url) as client:
         found = client.call(method, *params)
     if as_json:
@@ -235,11 +235,15 @@ def tell(url: str, as_json: bool, method: str, *params: Any) -> Any:
 
 
 def flat(values: dict[str, Any], prefix: str = "") -> list[tuple[str, str]]:
-    """Nested figures as rows; lists by their length."""
+    """Flatten nested statistics into rows: amounts in SOLV, heights in decimal, lists by their length."""
     rows: list[tuple[str, str]] = []
     for name, value in values.items():
         if isinstance(value, dict):
             rows += flat(value, f"{prefix}{name}.")
+        elif value is not None and prefix + name in ("issuance", "treasury", "paid", "slashed"):
+            rows.append((name, show_amount(int(value))))
+        elif isinstance(value, str) and name in ("number", "from"):
+            rows.append((prefix + name, str(int(value, 16))))
         else:
             rows.append((prefix + name, f"{len(value)} items" if isinstance(value, list) else str(value)))
     return rows
@@ -323,12 +327,15 @@ def timeline(url: str, as_json: bool, task: bytes, follow: bool) -> None:
     """List the events of TASK (its id in hex), oldest first."""
     with connect(url) as client:
         entries = following.follow_task(client, task) if follow else following.timeline(client, task)
+        entry = None
         for entry in entries:
             if as_json:
                 click.echo(json.dumps(entry))
                 continue
             loss = f"step {entry['step']}, loss {entry['loss']}" if entry["kind"] == "heartbeat" else ""
             say(f"{int(entry['block'], 16):>7}  {entry['attempt']}  {entry['kind']:<18} {loss}")
+    if entry is None:
+        click.echo(f"This node has no events of task 0x{task.hex()}; check the id and --url.", err=True)
 
 
 @command.command()

@@ -30,7 +30,7 @@ def command() -> None:
 
 @dataclass(frozen=True)
 class Sending:
-    """The options that every transaction has: who signs it, for which tip, and where it goes."""
+    """The options of every transaction: the signer, the tip, the node and the output mode."""
 
     suri: str
     tip: int

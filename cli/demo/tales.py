@@ -69,7 +69,7 @@ LINES = {
 
 @dataclass(frozen=True)
 class Actor:
-    """Somebody's worker: the name of its process, its role, its key, and options."""
+    """A worker in a scenario: its process name, role, secret URI and options."""
 
     name: str
     role: str
@@ -159,7 +159,7 @@ def write_genesis(folder: Path, tale: Tale) -> Path:
 
 
 def node_options(folder: Path, tale: Tale) -> tuple[str, ...]:
-    """How the chain of a tale is started."""
+    """Return the options that start a scenario's chain."""
     return ("--chain", str(write_genesis(folder, tale)), *(("--holder", tale.holder) if tale.holder else ()))
 
 
@@ -204,7 +204,7 @@ def _account_json(value: Any) -> Any:
 
 
 def tell_field(name: str, value: Any) -> str:
-    """A field of an event for people."""
+    """Format an event's field for the narration."""
     known = {to_ss58(key): who for key, who in NAMES.items()}
     if isinstance(value, list):
         return tell_range(value) or ", ".join(tell_field(name, one) for one in value) or "none"
@@ -218,7 +218,7 @@ def tell_field(name: str, value: Any) -> str:
 
 
 def tell_range(values: list[Any]) -> str:
-    """Numbers without a gap by the first and the last; nothing of other lists."""
+    """Format consecutive numbers as "first to last". Returns an empty string for other lists."""
     if len(values) < 3 or not all(isinstance(one, str) and one.isdecimal() for one in values):
         return ""
     first, last = int(values[0]), int(values[-1])

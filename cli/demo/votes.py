@@ -36,7 +36,7 @@ WIDTH = 40
 
 
 class Forum:
-    """A chain and the people who decide on it."""
+    """The governance scenario's chain, client and narrator."""
 
     def __init__(self, stage: Stage, block_seconds: float) -> None:
         """Start it with a first council."""
@@ -104,7 +104,7 @@ def play(stage: Stage, block_seconds: float = BLOCK_SECONDS) -> dict[str, Any]:
 
 
 def tell(forum: Forum) -> dict[str, Any]:
-    """All that happens, in its order."""
+    """Run the scenario's five steps and return their results."""
     stage = forum.stage
     before = propose_lower_fees(forum)
     stage.lap("proposal")
@@ -129,7 +129,7 @@ def transfer_fee(forum: Forum) -> int:
 
 
 def propose_lower_fees(forum: Forum) -> int:
-    """Alice has an idea; returns what a transfer costs before it."""
+    """Have Alice propose to halve the fees. Returns the fee of a transfer before that."""
     forum.stage.console.rule("[bold]1. A proposal", align="left")
     fee, deposit = transfer_fee(forum), forum.client.read(governance.FIGURES).proposal_deposit
     forum.say(f"A transfer costs {show_amount(fee)}. Alice proposes to halve all fees:")
@@ -157,7 +157,7 @@ def pay_for_work(forum: Forum) -> None:
 
 
 def vote_on_fees(forum: Forum) -> int:
-    """Everybody says yes or no to the idea; returns the number of the referendum."""
+    """Vote on the fee proposal. Returns the referendum's number."""
     forum.stage.console.rule("[bold]3. A referendum", align="left")
     forum.until("the proposal is put to the vote", lambda: forum.client.read(democracy.RUNNING))
     number: int = forum.client.read(democracy.RUNNING)[0]

@@ -35,7 +35,7 @@ EXAMPLE = Path(__file__).parents[2] / "examples" / "mnist.py"
 
 
 class NoNetwork(SolventError):
-    """A folder holds no network that `solvent testnet` wrote."""
+    """A folder does not contain a network written by `solvent testnet`."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -116,7 +116,7 @@ def read_network(folder: Path) -> list[Member]:
 
 
 def _read_member(folder: Path, said: dict[str, str]) -> Member:
-    """A member by the command that runs it, whose options are followed by what was ``said`` of them."""
+    """Reconstruct a member from its command line; ``said`` maps each option to its value."""
     name, (_, _, host, _, port) = said["--name"], said["--listen-addr"].split("/")
     opens = said.get("--password-file")
     if opens is not None and (folder / name / "password").exists():
@@ -129,7 +129,7 @@ def _read_member(folder: Path, said: dict[str, str]) -> Member:
 
 
 def _write_keys(folder: Path, password: str | None) -> Validator:
-    """A new account and a new session key for a validator; both open with the password, made up unless it is given."""
+    """Generate a validator's account and session key, encrypted with ``password`` or else a random one."""
     folder.mkdir(parents=True)
     account, session = os.urandom(32), os.urandom(32)
     if password is None:
@@ -147,7 +147,7 @@ def _peer_id(folder: Path) -> str:
 
 
 def arguments_of(folder: Path, member: Member, members: list[Member]) -> list[str]:
-    """What ``solvent`` is called with to run a member: a full node, or a validator with its keys."""
+    """Return the arguments of ``solvent`` that run a member."""
     arguments = ["node", "--chain", str(folder / "genesis.json"), "--base-path", str(folder / member.name)]
     arguments += ["--name", member.name, "--listen-addr", f"/ip4/{member.host}/tcp/{member.port}"]
     arguments += ["--rpc-port", str(member.rpc_port)]
@@ -325,7 +325,7 @@ def _require_own(clients: dict[str, Client], members: list[Member]) -> None:
 
 
 def describe(clients: dict[str, Client]) -> str:
-    """How high the chain is, how much of it is final, and who lags behind."""
+    """Summarize the best and finalized heights, and list the nodes that lag or do not answer."""
     heights: dict[str, tuple[int, int]] = {}
     for name, client in clients.items():
         try:

@@ -19,8 +19,10 @@ def require_workers() -> None:
 
 
 def worker_arguments(folder: Path, role: str, url: str) -> list[str]:
-    """What ``solvent`` is called with to run a worker of that role, attached to the node at ``url``. They share a disk:
-    the others read the solver's states where it keeps them, so that none is copied."""
+    """Return the arguments of ``solvent`` that run a worker of this role against the node at ``url``.
+
+    The workers share a disk, so the others read the solver's checkpoints in place instead of copying them.
+    """
     workers = (folder / "workers").resolve()
     states = (workers / "solver" / to_ss58(public_key(derive_seed(WORKERS["solver"])))).as_uri()
     sharing = ["--states-url", states] if role == "solver" else ["--allow-url", f"{states}/"]

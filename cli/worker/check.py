@@ -22,7 +22,7 @@ class SolverFirst(click.Group):
 
 
 def build_check(roles: Iterable[click.Command], work_dir: Callable[[], Path]) -> click.Group:
-    """The command that checks these roles; a worker's files are in ``work_dir`` unless an option says otherwise."""
+    """Build the ``check`` group for these roles. ``work_dir`` returns the default of ``--work-dir``."""
 
     @click.group(cls=SolverFirst)
     def check() -> None:
@@ -39,7 +39,7 @@ def build_check(roles: Iterable[click.Command], work_dir: Callable[[], Path]) ->
 
 
 def _check_of(role: click.Command, work_dir: Callable[[], Path]) -> click.Command:
-    """The check of a role. None of its options has to be given."""
+    """Build a role's check command, with the role's options, all of them optional."""
 
     def look(as_json: bool, **options: Any) -> None:
         from solvent.cli.worker.readiness import check_worker

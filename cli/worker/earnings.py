@@ -18,7 +18,7 @@ PAGE = 100
 
 @dataclass
 class TaskEarnings:
-    """What one task brought. Amounts are units. Mutable while it is added up."""
+    """The earnings and penalties of one task, in units. Mutable."""
 
     earned: Counter[str] = field(default_factory=Counter)
     """By the role in which it was paid, see `solvent.runtime.pallets.tasks.storage.Payment`."""
@@ -35,7 +35,7 @@ class TaskEarnings:
 
 @dataclass
 class Earnings:
-    """The report. Mutable while it is added up. A bond, lost or won, counts to the task's figures."""
+    """An account's earnings report. Mutable. A dispute bond, won or lost, counts towards its task."""
 
     account: bytes
     tasks: dict[str, TaskEarnings] = field(default_factory=dict)
@@ -55,7 +55,7 @@ class Earnings:
         return self.roles.total() - self.penalties - self.fees.total()
 
     def document(self) -> dict[str, Any]:
-        """For programs: amounts are decimal strings of units."""
+        """Return the report as JSON, with amounts as decimal strings of units."""
         tasks = [
             {
                 "task": task,
@@ -81,7 +81,7 @@ class Earnings:
         return sorted(self.tasks.items(), key=lambda pair: (-pair[1].block, pair[0]))
 
     def rows(self) -> list[list[str]]:
-        """One row a task, for people."""
+        """Return one table row per task."""
         return [
             [
                 one.date,
@@ -126,7 +126,7 @@ def _pages(client: Client, method: str, address: str) -> Iterator[dict[str, Any]
 
 
 def _bonds_of_disputes(item: dict[str, Any], address: str) -> Iterator[dict[str, Any]]:
-    """Those won or lost at a place of the history, as earnings: what release 0.1.0 has indexed does not list them."""
+    """Yield the dispute bonds won or lost in a history entry. An index of release 0.1.0 lacks them as earnings."""
     for event in item["events"]:
         fields = event["fields"]
         if event["name"] == "DisputeDecided" and (bond := int(fields["bond"])):
@@ -149,14 +149,14 @@ def _count(report: Earnings, earning: dict[str, Any]) -> None:
 
 
 def _task(report: Earnings, task: str, at: tuple[int, int]) -> TaskEarnings:
-    """What is known of a task, to which something ``at`` a height and time is added."""
+    """Return a task's entry in the report, and advance its last height and time to ``at``."""
     found = report.tasks.setdefault(task, TaskEarnings())
     found.block, found.time = max((found.block, found.time), at)
     return found
 
 
 def print_earnings(report: Earnings) -> None:
-    """Tables for people."""
+    """Print the report as tables."""
     if report.tasks:
         print_table(
             "Tasks, newest first", ["last paid", "task", "role", ">earned", ">penalties", ">net"], report.rows()

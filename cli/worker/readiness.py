@@ -26,7 +26,7 @@ from solvent.runtime.releases.versions import advise, describe_version, draft_ve
 
 GIB = 2**30
 LATEST_TASKS = 20
-"""Tasks whose price limits say what is paid."""
+"""The number of recent tasks whose price limits are compared with ``--price``."""
 LEAST_DISK = GIB
 """A task's data and checkpoints are seldom less."""
 OLDEST_SECONDS = 60.0
@@ -109,7 +109,7 @@ def _check_chain(client: Client) -> Iterator[Check]:
 
 
 def _check_money(client: Client, role: str, account: bytes, bond: int) -> Check:
-    """Whether there is enough for the bond, or for that of a dispute, and for fees."""
+    """Check that the balance covers fees and the bond; for a whistleblower, the bond of a dispute."""
     network = client.read(system.PARAMETERS)
     if role not in workers.ROLES:
         bond, what = network.disputes.bond, "the bond of a dispute"
@@ -128,7 +128,7 @@ def _check_money(client: Client, role: str, account: bytes, bond: int) -> Check:
 
 
 def _check_place(client: Client, role: str, account: bytes | None, options: dict[str, Any]) -> Iterator[Check]:
-    """Whether the role takes a newcomer, and whether there is anybody in the other one: a task needs both."""
+    """Check that the role has a free slot, and that the other role has a worker: a task needs both."""
     from solvent.ml.workers.registration import Offer, OfferNotPossible, require_place
 
     try:
@@ -143,7 +143,7 @@ def _check_place(client: Client, role: str, account: bytes | None, options: dict
 
 
 def _check_price(client: Client, price: int) -> Iterator[Check]:
-    """What the latest tasks pay at most, where the node keeps an index."""
+    """Compare the price with the limits of recent tasks, if the node keeps an index."""
     with suppress(ClientError):
         found = client.call("tasks_list", None, None, LATEST_TASKS, None)["items"]
         limits = sorted((int(one["priceLimit"]) for one in found), reverse=True)

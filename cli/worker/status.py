@@ -37,7 +37,7 @@ def read_standings(client: Client, account: bytes) -> list[Standing]:
 
 
 def _ask_node(client: Client, account: bytes) -> dict[str, Any]:
-    """What the explorer shows, too; a node of release 0.1.0 cannot tell."""
+    """Query `workers_standing`. Returns an empty result if the node cannot report it, as in release 0.1.0."""
     try:
         return dict(client.call("workers_standing", to_ss58(account)))
     except RpcFailed:
@@ -49,7 +49,7 @@ def _kept(takings: dict[str, str] | None) -> str | None:
 
 
 def _find_shortage(client: Client, account: bytes, standings: list[Standing]) -> str | None:
-    """What money is missing to begin, or to go on."""
+    """Describe the balance that is missing to register or to continue, if any."""
     try:
         if standings:
             require_means(client, account)

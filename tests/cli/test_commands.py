@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -53,6 +54,9 @@ def test_people_get_one_calm_line(url: str) -> None:
     done = solvent("tx", "transfer", "--from", "//Alice", "--to", "//Bob", "2", "--url", url)
     assert done.returncode == 0
     assert done.stdout.startswith("Sent 2 SOLV to")
+    assert re.search(r"issuance +10,000,000 SOLV", solvent("query", "stats", "--url", url).stdout)
+    unknown = solvent("query", "timeline", "00" * 32, "--url", url)
+    assert (unknown.returncode, unknown.stdout, "no events" in unknown.stderr) == (0, "", True)
     for arguments in (("block",), ("events",), ("account", "//Alice"), ("items",), ("storage", "balances.accounts")):
         if arguments != ("items",):
             arguments = (*arguments, "--url", url)

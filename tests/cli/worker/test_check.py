@@ -47,5 +47,5 @@ def test_what_is_missing_has_a_line_that_says_what_to_do(url: str, tmp_path: Pat
     _, found = look("--suri", "//Solver", "--url", url, "--bond", "1")
     assert found["money"]["do"] == "set --bond to 10 SOLV or more"
     _, found = look("--url", "http://127.0.0.1:1")
-    assert found["key"]["do"].startswith("`solvent key generate`")
+    assert "`solvent key generate`" in found["key"]["do"]
     assert found["node"]["found"] == "no node answers at http://127.0.0.1:1"
