@@ -1,1 +1,1 @@
-"""Benchmarks: each module measures one thing and says what it found, as a table for people and figures for programs."""
+"""Benchmarks: each module measures one thing, and reports it as tables and as JSON."""

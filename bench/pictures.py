@@ -1,4 +1,4 @@
-"""Pictures in one style: SVG whose text and axes follow the reader's light or dark theme. Needs matplotlib."""
+"""Plot style of the benchmarks: SVG whose text and axes follow a light or dark theme. Needs matplotlib."""
 
 from __future__ import annotations
 

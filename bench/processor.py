@@ -1,4 +1,4 @@
-"""Processor time of other programs, and of work that they share in."""
+"""Measure the CPU time of other processes, and of work that they take part in."""
 
 from __future__ import annotations
 

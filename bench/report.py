@@ -1,7 +1,7 @@
-"""What every benchmark returns: figures for programs, tables and remarks for people, and the machine they came from.
+"""The report that every benchmark returns: JSON results, tables and remarks, and a description of the machine.
 
-A benchmark is a module in a room of this package with ``run(quick, progress) -> Report``. Figures are plain JSON values
-under names that carry their unit (``cold_per_second``, ``step_us``).
+A benchmark is a module in a subpackage of this one, with ``run(quick, progress) -> Report``. Its ``figures`` are plain
+JSON values whose names carry their unit (``cold_per_second``, ``step_us``).
 """
 
 from __future__ import annotations

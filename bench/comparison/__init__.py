@@ -1,1 +1,1 @@
-"""Solvent beside what else there is: plain proof-of-learning, replication, Ethereum."""
+"""Benchmarks that compare Solvent with plain proof-of-learning, replication and Ethereum."""

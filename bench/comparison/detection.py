@@ -1,11 +1,12 @@
-"""What gets caught: published spoofs, by plain proof-of-learning and by Solvent, and how soon audits meet a cheat.
+"""Detection benchmark: which published spoofs plain proof-of-learning and Solvent catch, and how likely an audit is to.
 
-Plain proof-of-learning (`solvent.bench.comparison.learning_proofs`) judges by a threshold, with batches and rates that
-the prover brings. In exact mode neither exists: the task fixes both, and a replay ends in the same state or it does
-not. So of a spoof only the invented checkpoints are left, and every segment between two of them is bad.
+Plain proof-of-learning (`solvent.bench.comparison.learning_proofs`) uses an error threshold, with batches and learning
+rates that the prover supplies. In exact mode the task fixes both, and a replay must match bit for bit. All that remains
+of a spoof is its invented checkpoints, and every segment between two of them is bad.
 
-The second part cheats in a share p of a task's segments, replays all of them, and lets the chain's own rule draw the
-audited ones, again and again: the measured chance against the exact one, and against 1 - (1 - p)^q of the literature.
+The second part cheats in a fraction p of a task's segments, replays them all, and repeatedly draws audits with the
+chain's rule. It compares the measured detection rate with the exact probability and with the literature's 1 - (1 -
+p)^q.
 """
 
 from __future__ import annotations
@@ -220,7 +221,7 @@ def run(
         ),
     )
     chances = Table(
-        f"The chance that a verifier meets a cheat in some of {SEGMENTS} segments ({runs * DRAWS} drawings each)",
+        f"Probability that an audit detects cheating in some of {SEGMENTS} segments ({runs * DRAWS} draws each)",
         (">cheated", ">audits", ">measured", ">exact", ">1-(1-p)^q"),
         tuple(
             (f"{one['cheated']:.1%}", f"{one['audits']:.0f}", *(f"{one[key]:.3f}" for key in CHANCES))
@@ -228,8 +229,9 @@ def run(
         ),
     )
     remarks = [
-        "Cost: gradients computed, against honest training. Error: the largest that the plain verifier met.",
-        f"Solvent's column: the same path as checkpoints of a task of {SEGMENTS} segments; its initialisation is real.",
+        "Cost: gradients computed, relative to honest training. Error: the largest that the plain verifier saw.",
+        f"Solvent's column uses the same weights as the checkpoints of {SEGMENTS} segments, with a real "
+        "initialisation.",
     ]
     if quick:
         remarks.append("The attacks with forged batches take minutes: --quick leaves them out.")

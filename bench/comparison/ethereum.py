@@ -1,9 +1,9 @@
-"""What a training job would take on Ethereum, from its gas table, and what an hour of a card costs with each approach.
+"""Theoretical cost of a training job on Ethereum, from its gas table, and the litepaper's prices of a GPU hour.
 
-Nobody has run one: like the litepaper's, these figures are arithmetic. A multiply-add in fixed point is counted by the
-instructions of the Ethereum Virtual Machine (Wood, "Ethereum: a secure decentralised generalised transaction ledger",
-appendix G): the bare product and sum, which nothing can undercut, and the least straight-line code that loads two
-operands, scales the product back and adds it.
+Like the litepaper's, these numbers are computed, not measured. A fixed-point multiply-add is counted in EVM
+instructions (Wood, "Ethereum: a secure decentralised generalised transaction ledger", appendix G) in two ways: the bare
+multiplication and addition, a lower bound; and the shortest straight-line code that loads two operands, rescales the
+product and adds it.
 """
 
 from __future__ import annotations
@@ -23,8 +23,8 @@ LITEPAPER_PRICES = (
     ("Truebit (and Ethereum)", 12.0),
     ("AWS on demand", 2.0),
     ("Vast.ai", 1.1),
-    ("one card in a datacentre", 0.4),
-    ("one's own card", 0.28),
+    ("single GPU in a datacentre", 0.4),
+    ("single personal GPU", 0.28),
 )
 """Dollars for an hour of work of a V100, as the litepaper has them."""
 CARD_HOUR = 0.28

@@ -1,10 +1,9 @@
-"""What it costs to trust nobody: the litepaper's job, a small network on handwritten digits for 100 epochs, on a real
-chain with real workers, against plain PyTorch, against replication, and against Ethereum.
+"""Protocol overhead benchmark: the litepaper's job (a small MNIST model, 100 epochs) on a real chain with real workers.
 
-Processor time is what counts, since it does not depend on who else runs. *Plain* training is the same model and batches
-in PyTorch eager, *exact* the same steps on Solvent's kernels without any protocol; both run here, each in a process of
-its own, with one thread. 60,000 digits make 93,750 steps of 64; the 5,000 real ones at hand are gone through twelve
-times as often. What a step costs does not depend on which digits are in it.
+It is compared with plain PyTorch, replication and Ethereum, in CPU time, which does not depend on other load. *Plain*
+training is the same model and batches in PyTorch eager; *exact* is the same steps on Solvent's kernels without the
+protocol. Each runs in its own process, with one thread. 60,000 digits make 93,750 steps of 64, so the 5,000 bundled
+digits are used for twelve times as many epochs. A step's cost does not depend on the digits.
 """
 
 from __future__ import annotations
@@ -66,7 +65,7 @@ def run(quick: bool = False, progress: Progress = silent, pictures: Path | None 
     baselines = measure_baselines(steps)
     with tempfile.TemporaryDirectory(prefix="solvent-bench-", ignore_cleanup_errors=True) as folder:
         market, modes, dispute = run_market(Path(folder), steps, SEGMENTS, 2.0 if quick else 10.0, progress)
-        progress("the same dispute on networks with other times between blocks")
+        progress("the same dispute with other block times")
         latencies = [measure_latency(Path(folder) / f"every{seconds}", seconds) for seconds in BLOCK_TIMES]
     figures = summarise(steps, baselines, market, dispute, latencies) | {"modes": compare_modes(modes)}
     if pictures is not None:
@@ -145,7 +144,7 @@ def _modes(found: dict[str, object]) -> tuple[Table, ...]:
         )
         for name in exact
     )
-    return (Table("A short task in both modes: processor seconds, and the fee of an audit", COLUMNS, rows),)
+    return (Table("A short task in both modes: CPU seconds, and the fee of an audit", COLUMNS, rows),)
 
 
 COLUMNS = ("", ">exact", ">tolerant, bf16", ">times")
@@ -170,37 +169,37 @@ def _costs(found: dict[str, object]) -> Table:
     rows += [(labels.get(role, role), roles[role], f"{idle[role] * _number(found, 'wall'):.1f}") for role in ROLES]
     rows.append(("all of Solvent", _number(found, "total"), ""))
     lines = tuple((name, f"{seconds:.1f}", waiting, f"{seconds / plain:.1%}") for name, seconds, waiting in rows)
-    title = f"Processor seconds of {_number(found, 'steps'):,.0f} steps"
-    return Table(title, ("", ">seconds", ">of it waiting", ">of plain PyTorch"), lines)
+    title = f"CPU seconds for {_number(found, 'steps'):,.0f} steps"
+    return Table(title, ("", ">seconds", ">of which idle", ">of plain PyTorch"), lines)
 
 
 def _additions(found: dict[str, object]) -> Table:
     """What trust costs beside the training itself."""
     labels = {
-        "overhead_exact": "all that is not the solver's kernels",
-        "without_replays": f"without the {found['replayed']} segments of {found['segments']} that others replayed",
-        "waiting": "waiting, of all four together",
+        "overhead_exact": "everything except the solver's kernels",
+        "without_replays": f"excluding the {found['replayed']} of {found['segments']} segments that were replayed",
+        "waiting": "idle time of all four processes",
     }
     rows = tuple((labels[name], f"{_number(found, name):.1%}", f"{goal:.0%}") for name, goal in GOALS.items())
-    return Table("What the protocol adds to the time of the exact kernels", ("", ">found", ">goal"), rows)
+    return Table("Protocol overhead, relative to the exact kernels", ("", ">found", ">goal"), rows)
 
 
 def _comparison(found: dict[str, object]) -> Table:
     rows = (
         ("overhead over plain PyTorch", f"{_number(found, 'overhead'):+.0%}", f"{LITEPAPER['overhead']:+.0%}"),
         (
-            f"times less than replication by {REPLICAS} verifiers",
+            f"times cheaper than replication by {REPLICAS} verifiers",
             f"{_number(found, 'over_replication'):.1f}",
             f"{(1 + REPLICAS) / (1 + LITEPAPER['overhead']):.1f} ({LITEPAPER['over_replication']:.1f} claimed)",
         ),
-        ("the same, replicated on our kernels", f"{_number(found, 'over_exact_replication'):.1f}", ""),
+        ("times cheaper than replication on the exact kernels", f"{_number(found, 'over_exact_replication'):.1f}", ""),
         (
-            "times less than on Ethereum",
+            "times cheaper than Ethereum",
             f"{_number(found, 'over_ethereum'):,.0f}",
             f"{LITEPAPER['over_ethereum']:,.0f}",
         ),
     )
-    return Table("Against the litepaper", ("", ">Solvent", ">litepaper"), rows)
+    return Table("Compared with the litepaper", ("", ">Solvent", ">litepaper"), rows)
 
 
 def _prices(found: dict[str, object]) -> Table:
@@ -209,7 +208,7 @@ def _prices(found: dict[str, object]) -> Table:
     ours = {
         "Ethereum": slowdown * CARD_HOUR,
         "Truebit (and Ethereum)": (1 + REPLICAS) * CARD_HOUR,
-        "one's own card": CARD_HOUR,
+        "single personal GPU": CARD_HOUR,
     }
     rows = [(name, f"{ours[name]:,.2f}" if name in ours else "", f"{price:,.2f}") for name, price in LITEPAPER_PRICES]
     rows.insert(2, ("Solvent: all fees", f"{_number(found, 'fees') * CARD_HOUR:.2f}", "0.40"))
@@ -222,7 +221,7 @@ def _latencies(found: dict[str, object]) -> Table:
         (f"{one['slot_seconds']} s", str(one["moves"]), str(one["blocks"]), f"{one['seconds']} s") for one in measured
     )
     return Table(
-        "A dispute among three validators, to the verdict", ("blocks every", ">moves", ">blocks", ">time"), rows
+        "Time to the verdict of a dispute, with three validators", ("block time", ">moves", ">blocks", ">time"), rows
     )
 
 
@@ -231,11 +230,11 @@ def remarks(found: dict[str, object]) -> tuple[str, ...]:
     phases = ", ".join(f"{name} {seconds:.1f} s" for name, seconds in _group(found, "phases").items())
     dispute = _group(found, "dispute")
     return (
-        f"On the clock: {_number(found, 'wall'):.1f} s from submission to settlement ({phases}).",
+        f"Wall time: {_number(found, 'wall'):.1f} s from submission to settlement ({phases}).",
         f"On Ethereum: {_number(found, 'ethereum_gas'):.2g} gas for the bare multiply-adds, "
         f"{_number(found, 'ethereum_seconds') / 86400:,.0f} days of the whole chain, "
         f"${_number(found, 'ethereum_dollars'):,.0f}; in straight-line code "
         f"{_number(found, 'ethereum_straight_seconds') / 86400:,.0f} days.",
-        f"The network of the dispute runs in virtual time, in which players think for nothing. Where every move has a "
-        f"block at once, one of {dispute['moves']:.0f} moves takes {dispute['seconds']:.1f} s.",
+        "Dispute latencies are in virtual time and exclude the players' computation. With instant blocks, a dispute "
+        f"of {dispute['moves']:.0f} moves takes {dispute['seconds']:.1f} s.",
     )

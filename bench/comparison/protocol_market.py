@@ -1,4 +1,4 @@
-"""One task on a real chain with real workers, each a process of its own, and the processor time that each took."""
+"""Run one task on a real chain with workers in separate processes, and measure each one's CPU time."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def run_market(
                 )
                 for mode, precision in MODES.items()
             }
-            progress("a cheat is caught")
+            progress("catching a cheating solver")
             return run, modes, _measure_dispute(stage, client, short)
 
 
@@ -143,7 +143,7 @@ def wait_long(stage: Stage, happened: Callable[[], bool]) -> None:
     while not happened():
         stage.require_alive()
         if time.monotonic() > deadline:
-            raise StoryFailed(f"the task was not over after {LONGEST_SECONDS:.0f} seconds")
+            raise StoryFailed(f"the task did not finish within {LONGEST_SECONDS:.0f} seconds")
         time.sleep(0.5)
 
 

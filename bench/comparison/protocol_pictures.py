@@ -1,4 +1,4 @@
-"""The litepaper's two figures with Solvent's measurements: against replication, and against Ethereum."""
+"""Plots of the litepaper's two figures with Solvent's measurements: against replication, and against Ethereum."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def _draw_replication(panel: Any, figures: dict[str, Any]) -> None:
     for place, seconds in ((0, figures["replication"]), (1, figures["total"]), (2, figures["plain"])):
         panel.annotate(f"{seconds:,.0f} s", (seconds, place), (4, 0), textcoords="offset points", va="center")
     panel.set_yticks(range(3), names)
-    panel.set(xlim=(0, 1.12 * figures["replication"]), xlabel="processor seconds")
+    panel.set(xlim=(0, 1.12 * figures["replication"]), xlabel="CPU seconds")
     panel.set_title(f"Training a small network on digits, {figures['steps']:,} steps")
     panel.legend(loc="upper right")
     panel.grid(axis="x")
@@ -47,6 +47,6 @@ def _draw_ethereum(panel: Any, figures: dict[str, Any]) -> None:
         panel.annotate(f"{one:,.0f} s", (one, place), (4, 0), textcoords="offset points", va="center")
     panel.set_yticks(range(3), ["Ethereum (theoretical)", "Solvent", "plain PyTorch"])
     panel.set_xscale("log")
-    panel.set(xlim=(1, 40 * seconds[0]), xlabel="seconds, each division ten times the one before")
+    panel.set(xlim=(1, 40 * seconds[0]), xlabel="seconds (log scale)")
     panel.set_title("The same job on Ethereum, from its gas table")
     panel.grid(axis="x")

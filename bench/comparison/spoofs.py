@@ -1,4 +1,4 @@
-"""Published attacks on proof-of-learning: proofs for a model that the attacker holds, and did not train.
+"""Published attacks on proof-of-learning: spoofed proofs for a model that the attacker holds but did not train.
 
 - Fang et al. 2023, "Proof-of-Learning is Currently More Broken Than You Think" (arXiv 2208.03567): `infinitesimal`
   updates, and `blindfold`, which keeps the verifier busy with a few real ones.

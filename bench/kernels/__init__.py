@@ -1,1 +1,1 @@
-"""Are the kernels' bits the defined ones, on every compiler, processor and float?"""
+"""Benchmarks that check that the kernels are bit-exact on every compiler, CPU, GPU and input."""

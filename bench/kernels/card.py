@@ -1,8 +1,8 @@
-"""Whether an NVIDIA card gives the processor's bits, kernel by kernel, and how fast it is beside cuBLAS.
+"""GPU benchmark: check that an NVIDIA GPU matches the CPU bit for bit, kernel by kernel, and compare its speed with
+cuBLAS.
 
-What matters most comes first, and the whole ends in time whatever the card does: a kernel that fails, never ends or
-takes the driver along costs its own line only (`solvent.bench.kernels.card_process`). The figures are written to a file
-after every stage.
+The most important checks run first, and the run ends on time whatever the GPU does: a kernel that fails, hangs or
+crashes the driver loses only its own row (`solvent.bench.kernels.card_process`). Results are saved after every stage.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ def run(
         figures["kernels"] = compare_kernels(card, progress)
         _report(figures, keep)
         for sizes in PRODUCTS[:1] if quick else PRODUCTS:
-            progress("product of {} x {}, inner dimension {}".format(*sizes))
+            progress("matmul of {} x {}, inner dimension {}".format(*sizes))
             figures["products"].append(measure_product(card, sizes))
         _report(figures, keep)
         for architecture in ARCHITECTURES[:1] if quick else (*ARCHITECTURES, *LARGE):
@@ -62,7 +62,7 @@ def run(
 def compare_kernels(card: CardProcess, progress: Progress) -> list[Row]:
     """One row for each kernel: the same bits in all cases, or the first that failed."""
     cases = list(enumerate(all_cases()))
-    progress(f"the bits of {len({case.kernel for _, case in cases})} kernels in {len(cases)} cases")
+    progress(f"comparing {len({case.kernel for _, case in cases})} kernels with the CPU in {len(cases)} cases")
     rows = []
     for kernel, group in groupby(cases, lambda one: one[1].kernel):
         row: Row = {"kernel": kernel, "result": SAME, "cases": 0}
@@ -118,7 +118,7 @@ def describe(row: Row) -> str:
     if row["result"] == DIFFERENT:
         found = row["difference"]
         return (
-            f"{case}{found['value']}, element {found['element']} is {found['card']} and not {found['cpu']}; "
+            f"{case}{found['value']}, element {found['element']} is {found['card']} instead of {found['cpu']}; "
             f"{found['differing']:,} of {found['elements']:,} elements differ"
         )
     return case + row["error"] if row["result"] != SAME else ""
@@ -127,7 +127,7 @@ def describe(row: Row) -> str:
 def faults(figures: Row) -> list[str]:
     """What did not give the processor's bits, by name. Training that the time did not reach is none."""
     wrong = [row["kernel"] for row in figures["kernels"] if row["result"] != SAME]
-    wrong += [f"product {row['sizes']}" for row in figures["products"] if row["result"] in (DIFFERENT, FAILED)]
+    wrong += [f"matmul {row['sizes']}" for row in figures["products"] if row["result"] in (DIFFERENT, FAILED)]
     return wrong + [row["model"] for row in figures["training"] if row["result"] in (DIFFERENT, FAILED)]
 
 
@@ -136,12 +136,12 @@ def _report(figures: Row, keep: Path | None) -> Report:
     tables = [table for table in (_kernels(figures), _products(figures), _training(figures)) if table.rows]
     remarks = sorted({row["cublas"] for row in figures["products"] if row["cublas"]})
     if figures["products"]:
-        remarks.append("Products are in float32: cuBLAS without TF32. A step on the processor uses all its cores.")
+        remarks.append("Matmuls are in float32 (cuBLAS without TF32). A CPU step uses all cores.")
     file = None
     if keep is not None:
         model = figures["card"]["model"] if figures["card"] else "no card"
         file = keep / f"cuda-{re.sub(r'[^A-Za-z0-9]+', '-', model).strip('-')}.json"
-        remarks.append(f"The figures are in {file}")
+        remarks.append(f"Results were saved to {file}")
     report = Report("card", figures, tuple(tables), tuple(remarks))
     if file is not None:
         file.parent.mkdir(parents=True, exist_ok=True)
@@ -151,7 +151,7 @@ def _report(figures: Row, keep: Path | None) -> Report:
 
 def _kernels(figures: Row) -> Table:
     rows = tuple((row["kernel"], f"{row['cases']}", row["result"], describe(row)) for row in figures["kernels"])
-    return Table("The card's bits beside the processor's", ("kernel", ">cases", "bits", "where"), rows)
+    return Table("Bit-exactness of the GPU against the CPU", ("kernel", ">cases", "bits", "where"), rows)
 
 
 def _products(figures: Row) -> Table:
@@ -161,9 +161,9 @@ def _products(figures: Row) -> Table:
         ours, theirs = row["solvent_gflops"], row["cublas_gflops"]
         beside = (_figure(theirs), f"{ours / theirs:.2f}" if ours and theirs else "-") if with_cublas else ()
         rows.append((" x ".join(map(str, row["sizes"])), _figure(ours), *beside, row["result"], describe(row)))
-    beside = (">cuBLAS GFLOP/s", ">to cuBLAS") if with_cublas else ()
+    beside = (">cuBLAS GFLOP/s", ">vs cuBLAS") if with_cublas else ()
     columns = ("rows x columns x inner", ">GFLOP/s", *beside, "bits", "where")
-    return Table("Products on the card", columns, tuple(rows))
+    return Table("Matmuls on the GPU", columns, tuple(rows))
 
 
 def _training(figures: Row) -> Table:
@@ -172,7 +172,7 @@ def _training(figures: Row) -> Table:
         card, processor = row.get("card_ms"), row.get("cpu_ms")
         ratio = f"{processor / card:.1f}" if card and processor else "-"
         rows.append((row["model"], _figure(card), _figure(processor), ratio, row["result"], describe(row)))
-    columns = ("model", ">card ms", ">processor ms", ">times faster", "bits", "where")
+    columns = ("model", ">GPU ms", ">CPU ms", ">times faster", "bits", "where")
     return Table("A training step", columns, tuple(rows))
 
 

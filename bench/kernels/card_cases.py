@@ -1,5 +1,5 @@
-"""What ``solvent bench card`` compares: every kernel on the self-test's cases, every operator on its example, every
-operation of a map, and awkward shapes."""
+"""Test cases of ``solvent bench card``: each kernel's self-test, each operator's example, each map operation, and odd
+shapes."""
 
 from __future__ import annotations
 

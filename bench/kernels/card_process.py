@@ -1,8 +1,7 @@
-"""The process that has the card for ``solvent bench card``, and its parent's end.
+"""The GPU subprocess of ``solvent bench card``, and the parent's handle to it.
 
-A kernel that leaves its memory or never ends takes the whole context with it, and the driver then refuses everything
-that the process asks for. So the card has a process of its own, which ends with the first failure; the next question
-starts another.
+A kernel that accesses invalid memory or hangs breaks the whole CUDA context. So the GPU runs in its own process, which
+exits at the first failure; the next request starts a new one.
 """
 
 from __future__ import annotations
@@ -85,7 +84,7 @@ class CardWorker:
         except CublasError as error:
             return {**found, "cublas": str(error)}
         apart = float(np.abs(machine.read(2) - ours).max() / np.abs(ours).max())
-        return {**found, "cublas": "" if apart < 1e-3 else f"cuBLAS computed something else: {apart:.1e} apart"}
+        return {**found, "cublas": "" if apart < 1e-3 else f"the result differs from that of cuBLAS by {apart:.1e}"}
 
     def compare_product(self, sizes: Sizes) -> dict[str, Any] | None:
         """Where the card's bits of a whole product first differ from the processor's."""
@@ -199,13 +198,13 @@ class CardProcess:
                 self._stop()
                 if left < seconds:
                     raise TimeUp("not finished: the time was up")
-                raise CardError(f"no answer within {seconds:.0f} seconds")
+                raise CardError(f"timed out after {seconds:.0f} seconds")
             done, answer = self.connection.recv()
         except (EOFError, ConnectionError):
             self.process.join(10)
             code = self.process.exitcode
             self._stop()
-            raise CardError(f"the process that had the card ended with exit code {code}") from None
+            raise CardError(f"the GPU process exited with code {code}") from None
         if not done:
             self._stop()
             raise CardError(answer)

@@ -1,11 +1,11 @@
-"""The same bits from every compiler, C library, instruction set and processor at hand.
+"""Cross-platform check: the kernels give the same bits with every available compiler, C library and instruction set.
 
 The self-test of every operator and whole training steps (``bench/kernels/cross_suite.py``) are replayed by a program
-without Python (``bench/kernels/cross.c``), compiled by gcc, clang and zig for x86-64, aarch64 and riscv64; foreign
-processors are emulated by qemu. What it prints must equal, byte for byte, what the kernels of this machine gave, which
-passed the committed self-test.
+without Python (``bench/kernels/cross.c``), compiled by gcc, clang and zig for x86-64, aarch64 and riscv64; other
+architectures are emulated by qemu. What it prints must equal, byte for byte, what the kernels of this machine gave,
+which passed the committed self-test.
 
-A tool that is missing is named with the package that brings it, and the run then fails: nothing is skipped in silence.
+If a tool is missing, the run names the package to install and fails; nothing is skipped silently.
 """
 
 from __future__ import annotations
@@ -89,7 +89,7 @@ BUILDS = (
 QUICK = (BUILDS[0], BUILDS[2])
 
 
-LACKING = "NOT RUN: this processor lacks it"
+LACKING = "NOT RUN: this CPU lacks it"
 """Of an instruction set. That is no fault of this machine, unlike a compiler that is not installed."""
 
 
@@ -149,7 +149,7 @@ def execute(command: Sequence[str]) -> bytes:
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=LIMIT, check=False)
     if done.returncode != 0:
         said = done.stderr.decode(errors="replace").strip()
-        raise CrossError(f"{command[0]} ended with {done.returncode}: {said[:600]}")
+        raise CrossError(f"{command[0]} exited with code {done.returncode}: {said[:600]}")
     return done.stdout
 
 

@@ -1,5 +1,5 @@
-"""What every compiler and processor has to compute alike: the operators' self-test and whole training steps, as a file
-that a program without Python replays (``bench/kernels/cross.c``).
+"""The cross-platform test suite: the operators' self-test and whole training steps, in a file that
+``bench/kernels/cross.c`` replays without Python.
 
 A suite is recorded: the ordinary self-test and executor run on a `Recorder`, a backend that passes everything on to the
 kernels of this machine and keeps what was written, run and read.

@@ -1,4 +1,4 @@
-"""NVIDIA's own matrix product in float32, to compare ours with: the library of the wheel ``nvidia-cublas-cu12``."""
+"""cuBLAS's float32 matmul, from the wheel ``nvidia-cublas-cu12``, as a baseline for the GPU kernels."""
 
 from __future__ import annotations
 

@@ -1,14 +1,14 @@
-"""Every float there is, through every function that has one argument: are the kernels' bits the defined ones?
+"""Exhaustive check of the unary kernels against their definitions, on every float32.
 
-*Correctly rounded* functions (exp, log, sqrt, rsqrt) are held against a reference of other making: NumPy's float64
-function, whose error is known to be far below the interval that is put around it. Where both ends of the interval round
-to one float32, that is the right answer; the few arguments that stay undecided go to mpmath with 300 bits. *Fixed
-programs* (tanh, sigmoid, erf, GELU and its slope) are held, bit for bit, against the same program in NumPy; against the
-reference it is counted how often they miss the nearest float32 and by how many floats at most. The quick GELU and its
-slope promise a bound instead, which every result is held to. All instruction sets of the processor must agree.
+*Correctly rounded* functions (exp, log, sqrt, rsqrt) are checked against an independent reference: NumPy's float64
+function, within an interval far wider than its known error. If both ends of the interval round to the same float32,
+that is the answer; the few undecided arguments go to mpmath with 300 bits. *Fixed programs* (tanh, sigmoid, erf, GELU
+and its derivative) are compared bit for bit with the same program in NumPy; the reference shows how often, and by how
+many ULPs, they miss the nearest float32. The quick GELU and its derivative are checked against their error bound. All
+instruction sets of the CPU must agree.
 
-Chunks that are done are kept in ``.exhaustive/``, so that a run that is broken off goes on where it was; a change of
-the kernels' arithmetic starts anew. ``--quick`` takes every 1,021st float and those around every power of two.
+Finished chunks are kept in ``.exhaustive/``, so an interrupted run resumes; a change of the kernels' arithmetic
+restarts it. ``--quick`` takes every 1,021st float and those around every power of two.
 """
 
 from __future__ import annotations
@@ -366,9 +366,9 @@ def _report(counts: dict[str, Count], seconds: float) -> Report:
                 *("-" if bounded else f"{figure:,}" for figure in misses.values()),
             )
         )  # fmt: skip
-        remarks += [f"{name} is off by at most {count.error:.3g}, where {QUICK_ERROR:.3g} is allowed"] * bounded
+        remarks += [f"{name}: maximum error {count.error:.3g}; {QUICK_ERROR:.3g} is allowed"] * bounded
         remarks += [f"{name} of {example}" for example in count.examples]
-    columns = ("function", "defined as", ">floats checked", ">wrong", ">not the nearest", ">floats off", ">by mpmath")
+    columns = ("function", "defined as", ">floats checked", ">wrong", ">not the nearest", ">max ULPs off", ">by mpmath")
     table = Table(f"Kernels ({', '.join(INSTRUCTION_SETS)}) against the definition", columns, tuple(rows))
-    remarks.append(f"{seconds:.0f} s of this process's time; 4,294,967,296 floats are all there are")
+    remarks.append(f"Took {seconds:.0f} s. There are 4,294,967,296 float32 values in all.")
     return Report("exhaustive", figures, (table,), tuple(remarks))

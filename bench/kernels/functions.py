@@ -1,7 +1,7 @@
-"""What each function of one argument takes for an element, on the exact kernels and on PyTorch's.
+"""Unary function benchmark: CPU time per element on the exact kernels and on PyTorch's.
 
-Both sides have one thread, and write into memory that is there already. They take turns, so that a busy machine slows
-both alike. Arguments are normally distributed, as activations are; roots and logarithms get their magnitudes.
+Both use one thread and preallocated outputs. They alternate, so that other load slows both alike. Arguments are
+normally distributed, like activations; roots and logarithms get their absolute values.
 """
 
 from __future__ import annotations
@@ -54,5 +54,5 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
     finally:
         torch.set_num_threads(threads)
     rows = tuple((name, *(f"{figure:.2f}" for figure in found.values())) for name, found in figures.items())
-    table = Table("Processor nanoseconds for an element", ("function", ">exact", ">PyTorch", ">ratio"), rows)
+    table = Table("CPU nanoseconds per element", ("function", ">exact", ">PyTorch", ">ratio"), rows)
     return Report("functions", figures, (table,), ())

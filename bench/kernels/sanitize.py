@@ -1,4 +1,4 @@
-"""The kernels under the address, undefined-behaviour and thread sanitizers, on the programs of the tests.
+"""Run the kernels under the address, undefined-behaviour and thread sanitizers, on the test suite's programs.
 
 The tests of the kernels run with a recording backend (``bench/kernels/cross_suite.py``); what they executed, random
 shapes and hostile attributes included, is replayed by a program that gcc compiled with sanitizers. There each value of

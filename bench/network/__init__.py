@@ -1,1 +1,1 @@
-"""What nodes and networks carry, and how soon they recover."""
+"""Benchmarks of node and network throughput, sync, upgrades and recovery."""

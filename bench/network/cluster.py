@@ -1,4 +1,4 @@
-"""A running network that a benchmark looks at, hurts and heals; the same in processes and in containers."""
+"""The interface through which a benchmark observes a running network and injects faults, in processes or containers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The nodes of ``docker-compose.yml`` as a network that a benchmark hurts and heals, under a project name of its own.
+"""A benchmark cluster of the nodes in ``docker-compose.yml``, under its own Compose project name.
 
 Only `docker compose` and `docker network` are used, and a node is asked inside its own container, so that it does not
 matter where the engine runs.
@@ -48,7 +48,7 @@ def docker(*arguments: str, timeout: float = 600.0) -> str:
             ["docker", *arguments], cwd=ROOT, capture_output=True, text=True, timeout=timeout, check=False
         )
     except FileNotFoundError:
-        raise ClusterError("there is no docker command here; install Docker Engine with the Compose plugin") from None
+        raise ClusterError("docker was not found; install Docker Engine with the Compose plugin") from None
     except subprocess.TimeoutExpired:
         raise ClusterError(f"docker {' '.join(arguments)} took more than {timeout:.0f} s") from None
     if done.returncode:
@@ -79,7 +79,7 @@ def wait(what: str, is_so: Callable[[], bool]) -> None:
     ends = monotonic() + PATIENCE_SECONDS
     while not is_so():
         if monotonic() > ends:
-            raise ClusterError(f"after {PATIENCE_SECONDS:.0f} s still not so: {what}")
+            raise ClusterError(f"timed out after {PATIENCE_SECONDS:.0f} s waiting until {what}")
         sleep(2.0)
 
 

@@ -1,7 +1,7 @@
-"""A network of processes on this machine: on the loopback interface, or, as root, each with a network of its own.
+"""A benchmark cluster of local processes: on the loopback interface or, as root, each in its own network namespace.
 
-In the second case the benchmark itself moves into a new network namespace with a bridge, and every node into one of its
-own behind a cable to that bridge, which can be pulled. All of it is gone when the last process ends.
+In the second case the benchmark moves into a new namespace with a bridge, and each node has a link to that bridge that
+can be cut. Everything disappears when the last process exits.
 """
 
 from __future__ import annotations
@@ -50,7 +50,7 @@ def ip(*arguments: str) -> None:
 def move_into_own_network() -> None:
     """Leave the machine's network for a new one with a bridge. Call it before any thread is started."""
     if ctypes.CDLL(None, use_errno=True).unshare(CLONE_NEWNET):
-        raise ClusterError(f"no network namespace: {os.strerror(ctypes.get_errno())}")
+        raise ClusterError(f"cannot create a network namespace: {os.strerror(ctypes.get_errno())}")
     ip("link", "set", "lo", "up")
     ip("link", "add", "bridge", "type", "bridge")
     ip("address", "add", f"{SUBNET}.1/24", "dev", "bridge")
@@ -112,7 +112,7 @@ class ProcessCluster:
         own = Path("/proc/self/ns/net").readlink()
         while Path(f"/proc/{pid}/ns/net").readlink() == own:
             if time.monotonic() > deadline:
-                raise ClusterError(f"{node} did not get a network of its own")
+                raise ClusterError(f"{node} did not get its own network namespace")
             time.sleep(0.01)
         ip("link", "add", cable(node), "type", "veth", "peer", "name", "eth0", "netns", str(pid))
         ip("link", "set", cable(node), "master", "bridge", "up")
@@ -174,7 +174,7 @@ def running_processes(isolated: bool, balances: dict[str, str] | None = None) ->
             deadline = time.monotonic() + START_SECONDS
             while any(cluster.look(node, ()) is None for node in NODES):
                 for child in family.dead():
-                    raise ClusterError(f"{child.name} ended by itself:\n{child.tail()}")
+                    raise ClusterError(f"{child.name} exited unexpectedly:\n{child.tail()}")
                 if time.monotonic() > deadline:
                     raise ClusterError(f"not all nodes answered within {START_SECONDS:.0f} seconds")
                 time.sleep(0.2)

@@ -1,9 +1,9 @@
-"""How long a network needs after a fault until finality advances again on every node, and whether anything is lost.
+"""Recovery benchmark: the time from the end of a fault until every node finalizes again, and whether anything is lost.
 
-A *fault* hurts one node, or two at once: four equal validators finalize without one of them, and stop without two. Then
-everything is healed, and the clock runs until every node has finalized a block above all that any node had
-finalized at that moment. *Lost* counts contradictions: a node whose finalized height fell, or whose chain lacks a block
-that some node called final before.
+A *fault* hits one node or two: four equal validators finalize without one of them, and stall without two. After the
+fault is repaired, the clock runs until every node has finalized a block above the highest that any had finalized at
+that moment. *Lost* counts safety violations: a node whose finalized height fell, or whose chain lacks a block that some
+node had finalized.
 """
 
 from __future__ import annotations
@@ -155,7 +155,7 @@ def suffer(cluster: Cluster, observer: Observer, fault: Fault) -> Outcome:
 
 def run(quick: bool = False, progress: Progress = silent, docker: bool = False) -> Report:
     """Every fault of the plan, on processes of this machine or on the containers of ``docker-compose.yml``."""
-    remarks = [f"Goal: at most {GOAL_SECONDS:.0f} s after the heal, nothing lost."]
+    remarks = [f"Goal: at most {GOAL_SECONDS:.0f} s after the fault ends, and no finalized block lost."]
     with _cluster(docker, progress, remarks) as cluster, ThreadPoolExecutor(len(NODES)) as pool:
         observer = Observer(cluster, pool)
         progress("waiting for the first blocks to be final")
@@ -164,7 +164,7 @@ def run(quick: bool = False, progress: Progress = silent, docker: bool = False) 
             progress(f"{fault.kind} {describe(fault.nodes)} for {fault.outage:.0f} s")
             outcomes.append(suffer(cluster, observer, fault))
             took = outcomes[-1].seconds
-            progress(f"  {'finality did not come back' if took is None else f'{took:.1f} s after the heal'}")
+            progress(f"  {'finality did not come back' if took is None else f'{took:.1f} s to recover'}")
         remarks.append(f"{max(observer.finalized.values())} blocks were final at the end.")
         return _report(cluster.kind, outcomes, tuple(remarks))
 
@@ -179,7 +179,7 @@ def _cluster(docker: bool, progress: Progress, remarks: list[str]) -> Iterator[C
     if isolated:
         move_into_own_network()
     else:
-        remarks.append("SKIPPED: no node was disconnected, which takes root and the tools ip and unshare.")
+        remarks.append("SKIPPED: no node was disconnected, which needs root and the tools ip and unshare.")
         progress(remarks[-1])
     progress("starting four validators and a full node")
     with running_processes(isolated) as processes:
@@ -198,7 +198,7 @@ def _report(kind: str, outcomes: list[Outcome], remarks: tuple[str, ...]) -> Rep
         where, outage = describe(one.fault.nodes), f"{one.fault.outage:.0f}"
         return (one.fault.kind, where, outage, cell(one.answering), cell(one.seconds), str(one.lost or "none"))
 
-    columns = ("fault", "node", ">outage, s", ">all answer after, s", ">finality again after, s", ">finalized lost")
+    columns = ("fault", "node", ">outage, s", ">RPC back after, s", ">finality back after, s", ">finalized lost")
     table = Table(f"Recovery from faults, in {kind}", columns, tuple(row(one) for one in outcomes))
     worst = [one.seconds for one in outcomes]
     figures = {

@@ -1,7 +1,7 @@
-"""Whether people can vote somebody a payment, and other rules, on a network of containers.
+"""End-to-end check of governance: pass a treasury payment and a runtime upgrade on a network of containers.
 
-Every step is a command of ``docs/governance.md``, typed into the container of the full node. What came of it is read
-from each node by itself: the payment, the rules in force, and that all of them go on under these.
+Every step is a command from ``docs/governance.md``, run in the full node's container. The results are read from each
+node separately: the payment, the runtime version, and that all nodes continue under it.
 """
 
 from __future__ import annotations
@@ -71,9 +71,9 @@ def vote(network: Voting, progress: Progress) -> Report:
     purpose = "a course for newcomers"
     network.type("gov", "propose", "pay", str(AMOUNT), "--to", PAID, "--for", purpose, "--from", "//Alice")
     network.type("gov", "propose", "rules", str(system.REHEARSAL), "--from", "//Bob")
-    note(f"a payment of {AMOUNT} SOLV and version {system.REHEARSAL} of the rules are proposed")
+    note(f"a payment of {AMOUNT} SOLV and runtime version {system.REHEARSAL} are proposed")
     for number in (PAYMENT, RULES):
-        wait(f"referendum {number} can be voted in", partial(is_held, number))
+        wait(f"referendum {number} is open for voting", partial(is_held, number))
         network.type("gov", "vote", str(number), "yes", "100", "--from", "//Charlie")
         note(f"referendum {number} is voted for")
 
@@ -81,7 +81,7 @@ def vote(network: Voting, progress: Progress) -> Report:
         return int(network.call(node, "explorer_account", paid)["free"]) == AMOUNT * TOKEN
 
     wait("every node knows of the payment", lambda: all(map(is_paid, NODES)))
-    note(f"{PAID} has {AMOUNT} SOLV, say all {len(NODES)} nodes")
+    note(f"all {len(NODES)} nodes report that {PAID} has {AMOUNT} SOLV")
 
     def is_enacted(node: str) -> bool:
         is_decided = network.call(node, "governance_referendum", RULES)["status"] == "enacted"
@@ -93,7 +93,7 @@ def vote(network: Voting, progress: Progress) -> Report:
     wait("every validator makes blocks that are final", lambda: have_all_authored(network.call, begun))
     wait("every node follows", lambda: min(map(height, NODES)) > begun)
     hashes = {network.call(node, "chain_getBlockHash", begun + 1) for node in NODES}
-    require(len(hashes) == 1, f"the nodes have different blocks {begun + 1}: {hashes}")
-    note("every validator has made final blocks under it, and all nodes have the same")
+    require(len(hashes) == 1, f"the nodes disagree on block {begun + 1}: {hashes}")
+    note("every validator has authored finalized blocks since the upgrade, and all nodes agree")
     table = Table("Referenda in containers", (">final block", "seen"), tuple((str(at), what) for at, what in seen))
     return Report("referendum", {"seen": [list(one) for one in seen]}, (table,))

@@ -1,9 +1,8 @@
-"""What one node answers over JSON-RPC while it makes blocks of 200 transfers a second: calls a second and how long one
-waits, by method, transport and batch; and how soon a thousand subscriptions hear of a block.
+"""JSON-RPC benchmark: throughput and latency of one node by method, transport and batch size, and subscription fan-out.
 
-The node is a process of its own, so are the callers (`solvent.bench.network.rpc_load`) and the sender of the transfers:
-on two cores the three share what there is, so the node's own time for a call is given, too, and the callers' time
-beside it.
+The node meanwhile authors blocks with 200 transfers per second, and a thousand subscriptions follow them. The node, the
+callers (`solvent.bench.network.rpc_load`) and the sender of the transfers are separate processes. They compete for
+cores, so the CPU time per call of the node and of the callers is reported, too.
 """
 
 from __future__ import annotations
@@ -54,7 +53,7 @@ class Worker:
         assert self.process.stdout is not None
         line = self.process.stdout.readline()
         if not line:
-            raise RuntimeError(f"a process of the benchmark ended with status {self.process.wait()}")
+            raise RuntimeError(f"a benchmark process exited with code {self.process.wait()}")
         return line.strip()
 
     def do(self, **job: Any) -> dict[str, Any]:
@@ -164,14 +163,14 @@ def build_report(rows: list[dict[str, Any]], told: dict[str, Any]) -> Report:
         "told_share": told["notices"] / (told["blocks"] * SUBSCRIPTIONS) if told["blocks"] else 0.0,
         "spread_ms_p50": spread[len(spread) // 2] if spread else 0.0,
     }
-    title = f"Calls while {RATE} transfers a second come, over {CONNECTIONS} connections"
+    title = f"RPC calls over {CONNECTIONS} connections, under a load of {RATE} transfers per second"
     columns = ("method", "way", ">calls/s", ">p50 ms", ">p99 ms", ">node us/call", ">callers us/call", ">answer")
     lines = tuple((row["method"], name, *_cells(row[way])) for row in rows for way, name in names.items())
     remarks = (
-        f"Least: {least['single_per_second']:,.0f} single calls/s (wanted {TARGETS['single_per_second']:,}), "
-        f"{least['batched_per_second']:,.0f} in batches of {BATCH} (wanted {TARGETS['batched_per_second']:,}); "
-        f"longest p99 {least['p99_ms']:.1f} ms (wanted {TARGETS['p99_ms']}).",
-        f"{SUBSCRIPTIONS:,} subscriptions over {SUBSCRIBERS} connections heard {100 * heads['told_share']:.1f} % of "
+        f"Slowest: {least['single_per_second']:,.0f} single calls/s (target {TARGETS['single_per_second']:,}), "
+        f"{least['batched_per_second']:,.0f} in batches of {BATCH} (target {TARGETS['batched_per_second']:,}); "
+        f"longest p99 {least['p99_ms']:.1f} ms (target {TARGETS['p99_ms']}).",
+        f"{SUBSCRIPTIONS:,} subscriptions over {SUBSCRIBERS} connections got {100 * heads['told_share']:.1f} % of "
         f"{heads['blocks']} blocks, the last {heads['spread_ms_p50']:.0f} ms after the first (median); "
         f"{told['node_seconds']:.1f} s of the node's time, {told['processor_seconds']:.1f} s of the subscribers'.",
     )

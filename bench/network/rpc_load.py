@@ -1,5 +1,4 @@
-"""The callers of `solvent.bench.network.rpc`, in a process of their own so that their work is not counted as the
-node's.
+"""The load generator of `solvent.bench.network.rpc`, in its own process so that its work is not counted as the node's.
 
 Reads jobs from standard input, one JSON object a line, and answers each with one line. A job is either ``calls``: some
 connections, each of which asks again as soon as it is answered; or ``heads``: many subscriptions over few connections,
@@ -100,7 +99,7 @@ def calls(job: dict[str, Any]) -> dict[str, Any]:
                     key.data[1] = time.perf_counter()
         seconds = time.perf_counter() - begun
     if b'"error"' in answer:
-        raise RuntimeError(f"{job['method']} is answered with {answer[:300]!r}")
+        raise RuntimeError(f"{job['method']} returned an unexpected response: {answer[:300]!r}")
     waits.sort()
     return {
         "calls": len(waits) * job["batch"],

@@ -1,5 +1,4 @@
-"""The node of `solvent.bench.network.rpc`: a development chain with its index that makes a block a second, in a process
-of its own."""
+"""The node process of `solvent.bench.network.rpc`: a development chain with an index and one block per second."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How fast a newcomer gets the chain: every block executed, or by a warp; and the state tree by itself.
+"""Sync benchmark: the speed of full sync and warp sync, and of state tree updates.
 
 A network of four validators has made empty blocks, as far as blocks are ever empty: each has a seal, a VRF proof, the
 inherents, the bookkeeping of sessions and eras, and every change of the authority set has its justification. A full
@@ -320,7 +320,7 @@ def run(quick: bool = False, progress: Progress = silent, blocks: int = 0) -> Re
 
 REMARKS = (
     "Rates are per second of CPU time, so that other work on the machine does not count; wall time includes the disk.",
-    "A node that warps waits three seconds for more peers than its first; this is not in the figure.",
+    "The warp sync time excludes the three seconds that a node waits for more peers.",
 )
 
 
@@ -329,12 +329,12 @@ def _tables(figures: dict[str, Any]) -> tuple[Table, ...]:
     imported = (
         (f"{STEADY:,} to {STEADY + sample:,}", f"{figures['low_blocks_per_second']:,}", f"{TARGET:,}"),
         (f"{height - sample:,} to {height:,}", f"{figures['high_blocks_per_second']:,}", f"{TARGET:,}"),
-        ("the first, without LevelDB's background work", f"{figures['own_low_blocks_per_second']:,}", ""),
-        ("the second, without it", f"{figures['own_high_blocks_per_second']:,}", ""),
-        (f"that work, with {figures['large_blocks']:,} blocks stored", f"+{figures['large_merging_share']:.0%}", ""),
+        ("early range, without LevelDB compaction", f"{figures['own_low_blocks_per_second']:,}", ""),
+        ("late range, without LevelDB compaction", f"{figures['own_high_blocks_per_second']:,}", ""),
+        (f"compaction, with {figures['large_blocks']:,} blocks stored", f"+{figures['large_merging_share']:.0%}", ""),
         ("all, wall time with the disk", f"{figures['wall_blocks_per_second']:,}", ""),
-        ("verifications of libsodium", f"{figures['verifications_per_second']:,}", ""),
-        ("in the time of one block", f"{figures['verifications_per_block']:.1f}", ""),
+        ("libsodium signature verifications", f"{figures['verifications_per_second']:,}", ""),
+        ("verifications in the time of one block", f"{figures['verifications_per_block']:.1f}", ""),
         *(
             (f"MiB of memory at block {height:,}", f"{mib:.0f}", "")
             for height, mib in figures["memory_mib_by_height"].items()
@@ -342,18 +342,18 @@ def _tables(figures: dict[str, Any]) -> tuple[Table, ...]:
     )
     warp = (
         ("seconds", f"{figures['warp_seconds']:.2f}"),
-        ("of CPU time", f"{figures['warp_cpu_seconds']:.2f}"),
+        ("CPU seconds", f"{figures['warp_cpu_seconds']:.2f}"),
         ("authority sets proved", str(figures["warp_sets"])),
-        ("entries of the state", f"{figures['warp_entries']:,}"),
+        ("state entries", f"{figures['warp_entries']:,}"),
         ("requests", str(figures["warp_requests"])),
-        ("times quicker than executing all blocks", f"{figures['full_over_warp']:.1f}"),
+        ("speedup over full sync", f"{figures['full_over_warp']:.1f}"),
     )
     tree = (
         ("entries changed per second", f"{figures['merkle_updates_per_second']:,}"),
-        ("in the time of one verification", f"{figures['merkle_updates_per_verification']:.1f}"),
+        ("entries in the time of one verification", f"{figures['merkle_updates_per_verification']:.1f}"),
     )
     return (
         Table("Empty blocks, every seal and VRF verified", ("blocks", ">per second", ">target"), imported),
-        Table(f"A warp to block {height:,}", ("", ">"), warp),
+        Table(f"Warp sync to block {height:,}", ("", ">"), warp),
         Table("The state tree", ("", ">"), tree),
     )

@@ -1,4 +1,5 @@
-"""Signed transfers per second through a whole network: four validators and a full node as processes of this machine.
+"""Network throughput benchmark: signed transfers per second through four validators and a full node, as local
+processes.
 
 Transfers are signed before the clock starts and handed to the validators at a steady rate. What counts is how many are
 in finalized blocks per second, how far finality lags behind the best block, and what a transfer costs each node in CPU
@@ -353,19 +354,22 @@ def _tables(found: Measured, figures: dict[str, Any]) -> tuple[Table, ...]:
         ("offered, per second", f"{found.rate}", ""),
         ("final, per second", f"{found.per_second:.0f}", f"{GOAL_PER_SECOND}"),
         ("final, of those offered", f"{found.landed.count:,} of {found.transfers:,}", ""),
-        ("times that a node had no room for more", f"{found.load.refused}", ""),
-        ("room in blocks, per second", f"{figures['capacity_per_second']}", "600"),
+        ("submissions refused by a full pool", f"{found.load.refused}", ""),
+        ("block capacity, per second", f"{figures['capacity_per_second']}", "600"),
         (
-            "lag of finality, blocks: median, 95 %, most",
+            "finality lag in blocks: median, p95, max",
             f"{lag['median']:g}, {lag['p95']}, {lag['most']}",
             f"{GOAL_LAG}",
         ),
-        *((f"lag of {size}, % of the time", f"{share}", "") for size, share in figures["finality_lag_percent"].items()),
+        *(
+            (f"finality lag of {size}, % of the time", f"{share}", "")
+            for size, share in figures["finality_lag_percent"].items()
+        ),
         ("CPU us per transfer and node", f"{figures['cpu_us_per_transfer_and_node']}", ""),
-        ("the same in signature verifications", f"{figures['verifications_worth_of_cpu']}", ""),
+        ("CPU per transfer, in signature verifications", f"{figures['verifications_worth_of_cpu']}", ""),
         ("CPU us per transfer of the generator", f"{figures['generator_cpu_us']}", ""),
-        ("verifications of libsodium, per second", f"{figures['libsodium_verifications_per_second']:,}", ""),
-        ("memory since a third of the time, %", "" if growth is None else f"{growth:+}", "5"),
+        ("libsodium verifications, per second", f"{figures['libsodium_verifications_per_second']:,}", ""),
+        ("memory growth after the first third, %", "" if growth is None else f"{growth:+}", "5"),
     )
     nodes = tuple(
         (

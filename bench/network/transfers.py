@@ -1,4 +1,4 @@
-"""Signed transfers per second on one node: into the pool, authored into blocks, and imported on another database.
+"""Single-node throughput benchmark: signed transfers per second into the pool, into blocks, and on import.
 
 Every transfer has a sender of its own and was signed before the clock starts. Blocks are as full as the development
 chain's limits allow, and every one is committed to LevelDB with ``sync=True`` and finalized. *Cold* import verifies

@@ -1,4 +1,4 @@
-"""Whether a network of containers outlives a change of its rules that one of its validators cannot follow.
+"""End-to-end check of a runtime upgrade on a network of containers, in which one validator lacks the new runtime.
 
 The network of ``docker-compose.yml`` begins on release 0.1.0 and trains a task there. Then its operators install
 today's code on one node after the other, with the block of the upgrade in the genesis file; one of the four validators
@@ -103,7 +103,7 @@ def build_images() -> None:
     with tempfile.TemporaryDirectory() as folder:
         packed = subprocess.run(["git", "archive", RELEASE], cwd=ROOT, capture_output=True, check=False)
         if packed.returncode:
-            raise ClusterError(f"this clone lacks commit {RELEASE}, the release 0.1.0: git fetch --unshallow brings it")
+            raise ClusterError(f"this clone lacks commit {RELEASE}, the release 0.1.0: run git fetch --unshallow")
         subprocess.run(["tar", "-x", "-C", folder], input=packed.stdout, check=True)
         for name in ("node", "worker"):
             docker("build", "--target", name, "--tag", f"solvent-{name}{OLD}", folder, timeout=3600.0)
@@ -141,27 +141,29 @@ def upgrade(network: MixedNetwork, progress: Progress) -> Report:
     network.genesis["upgrades"] = {"2": height}
     for node in (*LEADING, *READERS):
         network.install(node)
-        note(f"{node} runs today's code")
+        note(f"{node} runs the current code")
     require(network.finalized(FULL) < height, f"installing took longer than the {NOTICE} blocks until the upgrade")
     rules = network.call(FULL, "system_rules")
     require(rules["upgrades"][0]["height"] == hex(height), f"the node does not know of the upgrade: {rules}")
-    note(f"version {rules['version']} holds, version 2 comes at block {height}")
+    note(f"runtime version {rules['version']} is active; version 2 is scheduled for block {height}")
 
     wait("blocks after the upgrade are final", lambda: min(map(network.finalized, LEADING)) >= height + 4)
-    require(network.call(FULL, "system_rules")["version"] == 2, "the rules have not changed")
-    note(f"version 2 holds; {LAST} is at block {network.finalized(LAST)}; the task is {network.task()['status']}")
-    require(network.task()["status"] != "settled", "the task was settled before the upgrade, so it has shown nothing")
-    require(network.finalized(LAST) < height, "0.1.0 calls blocks final whose rules it does not know")
+    require(network.call(FULL, "system_rules")["version"] == 2, "the runtime version has not changed")
+    note(f"version 2 is active; {LAST} is at block {network.finalized(LAST)}; the task is {network.task()['status']}")
+    require(network.task()["status"] != "settled", "the task settled before the upgrade, so the run proves nothing")
+    require(network.finalized(LAST) < height, "0.1.0 finalized blocks of a runtime version that it does not support")
     wait("the task is settled", lambda: network.task()["status"] == "settled")
     note("the task is settled")
 
     network.install(LAST)
     began = network.finalized(FULL)
     wait(f"{LAST} has caught up", lambda: network.finalized(LAST) >= began)
-    note(f"{LAST} runs today's code and has caught up")
+    note(f"{LAST} runs the current code and has caught up")
     wait(f"{LAST} makes blocks again", lambda: have_all_authored(network.call, began))
     slashes = network.call(FULL, "explorer_events", "staking.Slashed", 10)["items"]
     require(not slashes, f"somebody was slashed: {slashes}")
     note(f"{LAST} makes blocks that are final, and nobody was slashed")
-    table = Table("An upgrade in containers", (">final block", "seen"), tuple((str(at), what) for at, what in seen))
+    table = Table(
+        "A runtime upgrade in containers", (">final block", "seen"), tuple((str(at), what) for at, what in seen)
+    )
     return Report("upgrade", {"height": height, "seen": [list(one) for one in seen]}, (table,))

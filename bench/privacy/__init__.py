@@ -1,1 +1,1 @@
-"""What strangers learn of a task's samples, by the choice of who may read what, and what the choice costs."""
+"""Privacy benchmark: what third parties learn of a task's samples under each privacy option, and what it costs."""

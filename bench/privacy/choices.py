@@ -1,7 +1,7 @@
-"""For each choice of who may read a task's samples: what it costs in accuracy, and what strangers recover all the same.
+"""Compare the privacy options: their cost in accuracy, and how much of the samples an attacker still recovers.
 
-The product's own functions make features and mapped samples; PyTorch trains, as the network would. Choices are compared
-in pairs: same samples, same first weights, same order.
+Solvent's own functions make the features and mapped samples, and PyTorch trains. Options are compared in paired runs,
+with the same samples, initial weights and order.
 """
 
 from __future__ import annotations
@@ -125,14 +125,14 @@ def run(quick: bool, progress: Progress, pictures: Path | None = None, only: str
     torch.set_num_threads(1)
     pairs, remarks, figures, rows = 2 if quick else PAIRS, list[str](), dict[str, Any](), list[tuple[str, ...]]()
     for kind in open_kinds(only, remarks):
-        progress(f"{kind.name}: {pairs} pairs of trainings")
+        progress(f"{kind.name}: {pairs} pairs of training runs")
         public = build(kind, PAIRS)
         train(public, "SGD", Dataset(dict(zip(("x", "y"), kind.similar, strict=True))), PAIRS)
         scores = defaultdict[tuple[str, str], list[float]](list)
         for seed in range(pairs):
             for way, accuracy in compare(kind, seed, public).items():
                 scores[way].append(accuracy)
-        progress(f"{kind.name}: reading what was uploaded")
+        progress(f"{kind.name}: reconstructing samples from the upload")
         guesses = read(kind, public)
         figures[kind.name] = found = summarise(scores, guesses)
         rows += [describe(kind, name, one) for name, one in found.items()]
@@ -140,10 +140,10 @@ def run(quick: bool, progress: Progress, pictures: Path | None = None, only: str
             from solvent.bench.privacy.picture import draw
 
             draw(guesses, pictures / f"privacy-{kind.name}.svg")
-    title = "Accuracy beside plain training, and how much strangers recover of unknown samples"
-    columns = ("samples", "choice", ">accuracy", ">beside plain", ">bytes a sample")
+    title = "Accuracy compared with plain training, and how much of unknown samples an attacker recovers"
+    columns = ("samples", "choice", ">accuracy", ">vs plain", ">bytes per sample")
     known = tuple(f">{number} known" for number in KNOWN)
-    remarks.insert(0, f"Means of {pairs} pairs; after ± half the width of the interval that holds 95 of 100 true ones.")
+    remarks.insert(0, f"Means of {pairs} paired runs, ± the half-width of the 95 % confidence interval.")
     return Report("privacy", figures, (Table(title, (*columns, *known), tuple(rows)),), tuple(remarks))
 
 

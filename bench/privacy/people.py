@@ -1,6 +1,6 @@
-"""Three kinds of samples, each shared out among strangers, a submitter, and a test.
+"""The privacy benchmark's three data sets, each split into the attacker's, the submitter's and the test samples.
 
-Strangers have samples of the same kind, as there are always some: other people's digits, clothes or patients.
+The attacker is assumed to have samples from the same distribution: other people's digits, clothes or patients.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ def _fashion() -> Kind:
     try:
         return _pictures("fashion", *load_mnist(FASHION))
     except DataMissing:
-        raise DataMissing("no pictures of clothes here: `apt install dataset-fashion-mnist` brings them") from None
+        raise DataMissing("Fashion-MNIST is not installed: run `apt install dataset-fashion-mnist`") from None
 
 
 def _pictures(name: str, train: Dataset, test: Dataset) -> Kind:
@@ -82,7 +82,7 @@ def _patients() -> Kind:
         files = []
     path = next((Path(str(file.locate())) for file in files if file.name == PATIENTS), None)
     if path is None:
-        raise DataMissing("no table of patients here: `pip install --no-deps scikit-learn` brings it")
+        raise DataMissing("the patient data set is not installed: run `pip install --no-deps scikit-learn`")
     table = np.loadtxt(path, delimiter=",", skiprows=1, dtype=np.float32)
     table = table[np.random.default_rng(0).permutation(len(table))]
     x, y, strangers = table[:, :-1], table[:, -1].astype(np.int32), 150

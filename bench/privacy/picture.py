@@ -1,4 +1,4 @@
-"""The picture of ``solvent bench privacy``: samples, and below them what strangers made of them."""
+"""The plot of ``solvent bench privacy``: samples, and below them an attacker's reconstructions."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
-"""What a stranger makes of the samples that were uploaded, by the choice of how.
+"""Reconstruction attacks on the samples that were uploaded, one for each privacy option.
 
-A reader has similar samples of other people, and knows some of these: the first ones. It gives its guess of every
-sample. Known samples break what keeps distances, as Giannella, Liu and Kargupta show (arXiv:0911.2942); that none are
-needed where others are alike is seen here.
+A *reader* (the attacker) has similar samples from other people and knows the first few of the submitter's. It outputs a
+guess for every sample. Known samples break distance-preserving transforms (Giannella, Liu and Kargupta,
+arXiv:0911.2942); these attacks show that similar samples suffice.
 """
 
 from __future__ import annotations

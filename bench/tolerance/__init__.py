@@ -1,1 +1,1 @@
-"""How far apart honest and dishonest trainings end in tolerant mode."""
+"""Benchmarks of tolerant mode: how far honest and dishonest training end from the exact replay."""

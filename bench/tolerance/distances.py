@@ -1,12 +1,12 @@
-"""How far honest training with PyTorch, noisy replays and cheats end from exact replay, in tolerant mode.
+"""Tolerance benchmark: the distance of honest PyTorch training, noisy replays and cheats from the exact replay.
 
-Example tasks are trained with ordinary PyTorch kernels at each precision. Some segments are then audited as a verifier
-would, as they were trained and as a cheat would claim them. A claim's *reach* is its distance in units of what is
-allowed: up to 1 it passes. The *margin* is how many times farther the nearest spoof lies than the farthest honest end;
-noisy replays count as honest ends of other machines.
+Example tasks are trained with PyTorch's kernels at each precision. Some segments are then audited, both as trained and
+as a cheater would claim them. A claim's *reach* is its distance divided by the tolerance: up to 1 it passes. The
+*margin* is the nearest spoof's distance divided by the farthest honest one; noisy replays count as honest results of
+other machines.
 
-The last column is about a rule that Solvent does not have: a limit that follows from the noise, so many times the
-farther of two noisy replays. It counts the honest ends that this would take for a cheat's.
+The last column evaluates a rule that Solvent does not use: a limit that is a multiple of the larger of two noisy
+replays' distances. It counts the honest results that this rule would reject.
 """
 
 from __future__ import annotations
@@ -100,15 +100,15 @@ def run(quick: bool, progress: Progress, picture: Path | None = None) -> Report:
         alarms = (f"{one[name]} of {one['honest_ends']}" for name in ("false_alarms", "beyond_noise"))
         rows.append((model, precision, *(short(one[name]) for name in shown), f"{one['margin']:,.0f}x", *alarms))
     columns = (
-        "task", "precision", ">farthest honest", ">noisy replay", ">nearest trained otherwise", ">not trained",
-        ">margin", ">false alarms", f">if noise times {NOISE_FACTOR} were the limit",
+        "task", "precision", ">farthest honest", ">noisy replay", ">nearest deviation", ">not trained",
+        ">margin", ">false alarms", f">false alarms at {NOISE_FACTOR} x noise",
     )  # fmt: skip
     limits = ", ".join(f"{precision} {TAU[precision] / PARTS:.0%}" for precision in PRECISIONS)
-    table = Table("Distance from exact replay, in units of what is allowed", columns, tuple(rows))
-    remark = f"Allowed, as a part of how far the exact replay went: {limits}. Segments of {INTERVAL} steps."
+    table = Table("Distance from the exact replay, relative to the tolerance", columns, tuple(rows))
+    remark = f"Tolerance, as a fraction of the segment's update: {limits}. Segments of {INTERVAL} steps."
     least = nearest(claims)
     cheats = tuple((kind, *(short(one[precision]) for precision in PRECISIONS)) for kind, one in least.items())
-    title = "The nearest of all tasks and segments, in the same units"
+    title = "Smallest distance of each cheat over all tasks and segments, relative to the tolerance"
     beside = Table(title, ("claim", *(f">{precision}" for precision in PRECISIONS)), cheats)
     return Report("tolerance", {"tasks": figures, "claims": least}, (table, beside), (remark,))
 

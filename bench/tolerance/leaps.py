@@ -1,7 +1,7 @@
-"""Where the size of a leap ranks among the segments of a proof: how many of the largest must be audited to meet it.
+"""Leap benchmark: how a forged jump ranks by magnitude among a proof's segments, and so how many must be audited.
 
 Tasks are trained with PyTorch. Then one segment is replaced by a leap, at some point of the training, and what follows
-is trained from there, rightly. A leap leads to a model that is nearly dead, every number a thousandth of what it was,
+is trained honestly from there. A leap leads to a model that is nearly dead, every number a thousandth of what it was,
 so that what is left to train can be cut short; or to the very model that the whole training ends in.
 """
 

@@ -1,4 +1,4 @@
-"""How noise changes in the course of a training, and whether the first segment, which the chain measures, tells so.
+"""Noise benchmark: how rounding noise changes during training, and whether the profiled first segment predicts it.
 
 Tasks are trained exactly, from several initial weights. At some segments each precision's noise is measured: every
 noisy replay is judged as if a solver had claimed it, by the noise of two others. Its *reach* is its distance in units
@@ -132,6 +132,6 @@ def run(quick: bool, progress: Progress) -> Report:
     columns = (
         "task", ">steps", "precision", ">first segment", ">later ones", ">farthest", ">called fit", ">later beyond 1",
     )  # fmt: skip
-    title = "Noisy replays' distance from the exact one, in units of what is allowed (medians)"
-    remark = f"{len(seeds)} initial weights, {REPLAYS} noisy replays a segment. Called fit: two profiles each."
+    title = "Median distance of noisy replays from the exact one, relative to the tolerance"
+    remark = f"{len(seeds)} initialisations, {REPLAYS} noisy replays per segment. Called fit: two profiles each."
     return Report("noise", {"tasks": figures}, (Table(title, columns, tuple(rows)),), (remark,))

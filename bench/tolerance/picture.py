@@ -1,4 +1,4 @@
-"""The picture of ``solvent bench tolerance``: every claim on one logarithmic axis, by task and precision.
+"""The plot of ``solvent bench tolerance``: every claim on one logarithmic axis, by task and precision.
 
 Plain SVG, whose colours follow the reader's light or dark scheme.
 """

@@ -1,4 +1,4 @@
-"""One task of ``solvent bench tolerance``: trained with PyTorch, and claimed in other ways than by training it."""
+"""One task of ``solvent bench tolerance``: honest training with PyTorch, and the cheats that imitate it."""
 
 from __future__ import annotations
 

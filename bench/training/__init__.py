@@ -1,1 +1,1 @@
-"""What exact training costs beside PyTorch, and what a dispute about it takes."""
+"""Benchmarks of exact training: its cost compared with PyTorch, and the cost of disputes."""

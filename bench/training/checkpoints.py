@@ -1,8 +1,7 @@
-"""A whole checkpoint of GPT-2 small with Adam, part by part: for how long training stands still, and what follows
-beside it, until the file is on the disk and the node has it.
+"""Checkpoint benchmark for GPT-2 small with Adam: how long training pauses, and what continues in the background.
 
-The state is copied from where a training holds it, and the parts are those of `solvent.ml.training.checkpoint_writer`,
-one after the other. Training and disk take seconds by the clock; those of the processor are beside them.
+The state is copied from the training's buffers, and the stages of `solvent.ml.training.checkpoint_writer` run one after
+the other, until the file is on disk and at the node. Both wall time and CPU time are reported.
 """
 
 from __future__ import annotations
@@ -61,10 +60,10 @@ def measure_parts(client: Blobs, node: int, folder: Path, layout: Layout) -> tup
 
 
 TOLD: dict[str, tuple[str, str]] = {
-    "copy": ("copying the state", "stands still"),
-    "hashes": ("roots of state and file", "goes on"),
-    "file": ("writing the file", "goes on"),
-    "upload": ("handing it to the node, if need be", "goes on"),
+    "copy": ("copying the state", "paused"),
+    "hashes": ("hashing state and file", "continues"),
+    "file": ("writing the file", "continues"),
+    "upload": ("uploading to the node, if needed", "continues"),
 }
 """Part -> what it is, and what training does meanwhile."""
 
@@ -75,5 +74,5 @@ def tabulate(size: int, parts: dict[str, Spent]) -> Table:
         (TOLD[name][0], TOLD[name][1], f"{one.seconds:.2f}", f"{one.processor:.2f}", f"{size / one.seconds / 1e9:.2f}")
         for name, one in parts.items()
     )
-    columns = ("part", "training", ">seconds", ">of the processor", ">GB a second")
+    columns = ("part", "training", ">seconds", ">CPU seconds", ">GB/s")
     return Table(f"A checkpoint of GPT-2 small with Adam, {size / 1e9:.2f} GB", columns, rows)

@@ -1,4 +1,4 @@
-"""How long a task takes to compile, beside ``torch.export`` of the same model in the same run.
+"""Compile-time benchmark: compiling a task, compared with ``torch.export`` of the same model in the same run.
 
 ``torch.export`` traces the forward pass, here down to simple operators (``run_decompositions``: it would else leave a
 recurrent layer whole); a task is that, the backward pass and the optimizer's update, lowered to operators of the chain,
@@ -128,4 +128,4 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
         for name, found in figures.items()
     )
     columns = ("model", ">nodes", ">torch.export", ">compile", ">ratio", ">comparison, once")
-    return Report("compiling", figures, (Table("Processor seconds", columns, rows),))
+    return Report("compiling", figures, (Table("CPU seconds", columns, rows),))

@@ -1,4 +1,4 @@
-"""How long a dispute gets: moves, bytes and chain time of whole games, by the size of the model and where the lie is.
+"""Dispute benchmark: moves, bytes and chain time of whole games, by model size and the position of the error.
 
 Real games are played by the workers' own players on kernels, with one wrong number planted in the last step of a
 segment. The longest way to be wrong is a *misread operand*: the arithmetic is then right everywhere, so that the game
@@ -212,7 +212,7 @@ def play(model: str, place: str, expected: int, cheat: ExecutorTracer, honest: E
         moves.append(move)
     total = time.perf_counter() - start
     assert game.winner is Party.CHALLENGER, f"{place}: the cheat won by {game.reason}"
-    assert len(moves) == expected, f"{place}: {len(moves)} moves where the widths say {expected}"
+    assert len(moves) == expected, f"{place}: {len(moves)} moves, but the tree widths predict {expected}"
     kinds, sizes = tuple(type(move).__name__ for move in moves), tuple(len(encode(move)) for move in moves)
     return Played(model, place, kinds, sizes, tuple(seconds), total)
 
@@ -284,7 +284,7 @@ def run(quick: bool = False, progress: Progress = silent, played: int = 0, place
         "move_kinds": _kinds(games),
     }
     remarks = (
-        f"{len(games)} games played, each in exactly the moves that the tree widths say; the challenger won all.",
+        f"{len(games)} games played, each in exactly the predicted number of moves; the challenger won all.",
         f"Target: at most {TARGET_MOVES} moves for a step of 100 M parameters.",
     )
     return Report("disputes", figures, _tables(figures, games), remarks)
@@ -373,7 +373,7 @@ def _tables(figures: dict[str, Any], games: list[Played]) -> tuple[Table, ...]:
         ),
         Table(
             "The longest game played of each model",
-            ("model", "lie planted in", ">moves", ">bytes", ">largest move", ">chain ms", ">s with players"),
+            ("model", "error planted in", ">moves", ">bytes", ">largest move", ">chain ms", ">s with players"),
             rows,
         ),
         Table("Moves", ("kind", ">played", ">largest bytes", ">mean chain us", ">longest"), kinds),

@@ -1,7 +1,7 @@
-"""What ``solvent task compile`` says that a task takes, against what it takes.
+"""Estimate benchmark: the time that ``solvent task compile`` predicts for a task, compared with the actual time.
 
-Time is the processor's, of one thread, so that other work on the machine does not count. The goal is 20 % for a
-perceptron, a convolutional network and a transformer.
+Times are single-thread CPU time, so that other load does not count. The goal is an error within 20 % for an MLP, a CNN
+and a transformer.
 """
 
 from __future__ import annotations
@@ -34,9 +34,9 @@ def run(quick: bool, progress: Progress) -> Report:
         )
         for name, found in figures.items()
     ]  # fmt: skip
-    columns = ("task", ">estimated s", ">actual s", ">estimated / actual", ">gas a second", ">memory MB")
+    columns = ("task", ">estimated s", ">actual s", ">estimated / actual", ">gas/s", ">memory MB")
     worst = max(abs(found["ratio"] - 1) for found in figures.values())
-    table = Table("estimate against actual", columns, tuple(rows))
+    table = Table("Estimated and actual training time", columns, tuple(rows))
     return Report("estimates", {**figures, "worst_error": round(worst, 4)}, (table,))
 
 

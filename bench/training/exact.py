@@ -1,9 +1,9 @@
-"""Exact training against PyTorch: time, memory and operators of a step, and what makes it provable costs.
+"""Exact training compared with PyTorch: time, memory and operators of a step, and the cost of making it provable.
 
 All sides train the same models on the same kind of batches, in processes of their own
 (`solvent.bench.training.exact_sides`). Measurements alternate, some steps each; a ratio is the median over neighbours,
-so that a busy machine slows all alike. Beside the clock stands the CPU time of all threads, which does not depend on
-who else runs. The absolute times mean little on a shared machine; the ratios are what counts.
+so that a busy machine slows all alike. Wall time is reported with the CPU time of all threads, which does not depend on
+other load. The absolute times mean little on a shared machine; the ratios are what counts.
 """
 
 from __future__ import annotations
@@ -110,8 +110,8 @@ def _remarks(models: list[Row], quick: bool, busy: bool, device: str) -> tuple[s
         "With QUICK_GELU: the CPU time of exact kernels with it, divided by theirs without.",
         "Targets: 0.8 for the MLP and the transformers, 1.0 for the convolutional networks.",
         "Memory: peak resident bytes on top of what the process held before the model was built, one thread.",
-        "Operators: our times by one instruction at a time, PyTorch's by its profiler, which makes small ones longer.",
-        *(["On a card, memory is the host's. A PyTorch without CUDA computes on the CPU."] if device != "cpu" else ()),
+        "Operators: exact kernels are timed per instruction, PyTorch by its profiler, which inflates small ones.",
+        *(["With a GPU, memory is the host's. PyTorch without CUDA runs on the CPU."] if device != "cpu" else ()),
         *(["Other programs were running, so PyTorch's threads slept instead of spinning."] if busy else ()),
         *(
             ["torch.compile takes up to a minute a model and was left out, as were large models (--quick)."]
@@ -137,7 +137,7 @@ def _times(models: list[Row]) -> Table:
                 f"{row['nodes']:,}", f"{row['bytes']:,}", f"{row['gas'] / 1e3:,.0f}",
             ))  # fmt: skip
     columns = (
-        "model", ">threads", ">exact ms", ">eager ms", ">to eager", "range", ">CPU", ">to compiled", ">CPU",
+        "model", ">threads", ">exact ms", ">eager ms", ">vs eager", "range", ">CPU", ">vs compiled", ">CPU",
         ">with QUICK_GELU", ">nodes", ">bytes", ">gas",
     )  # fmt: skip
     return Table("A training step, exact and by PyTorch", columns, tuple(rows))
@@ -150,7 +150,7 @@ def _memory(models: list[Row]) -> Table:
         ratios = [f"{peak['exact'] / peak[name]:.2f}" if peak.get(name) else "-" for name in ALL_SIDES[1:]]
         sizes = [f"{peak[name] / 1e6:.1f}" if peak.get(name) else "-" for name in ALL_SIDES]
         rows.append((model["model"], f"{planned / 1e6:.1f}", *sizes, *ratios))
-    columns = ("model", ">planned MB", ">exact MB", ">eager MB", ">compiled MB", ">to eager", ">to compiled")
+    columns = ("model", ">planned MB", ">exact MB", ">eager MB", ">compiled MB", ">vs eager", ">vs compiled")
     return Table("Peak memory of training", columns, tuple(rows))
 
 
@@ -195,5 +195,5 @@ def _disputes(figures: Row) -> Table:
         )
         for row in figures["disputes"]
     )  # fmt: skip
-    columns = ("model", ">parameters", ">most moves", ">bytes of a game played", ">bytes at most")
+    columns = ("model", ">parameters", ">max moves", ">bytes of a game played", ">max bytes")
     return Table("Disputes by size of the model, segments of 1,000 steps", columns, rows)

@@ -1,4 +1,4 @@
-"""Kinds of operators under which the time of a training step is counted, for both sides alike."""
+"""Operator categories by which a training step's time is broken down, for the exact kernels and PyTorch alike."""
 
 from __future__ import annotations
 

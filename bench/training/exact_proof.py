@@ -1,4 +1,4 @@
-"""What makes a training step provable costs: checkpoint roots, the trace of a step, and the longest dispute."""
+"""The cost of making a training step provable: checkpoint roots, a step trace, and the longest dispute."""
 
 from __future__ import annotations
 

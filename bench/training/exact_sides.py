@@ -300,7 +300,7 @@ class SideProcess:
         try:
             done, answer = self.connection.recv()
         except (EOFError, ConnectionError):
-            raise SideError(f"the process of {self.side} ended (exit code {self.process.exitcode})") from None
+            raise SideError(f"the {self.side} process exited with code {self.process.exitcode}") from None
         if not done:
             raise SideError(answer)
         return answer

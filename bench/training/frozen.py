@@ -1,8 +1,8 @@
-"""States of adapters on a frozen model: in whole files and in lean ones, open and sealed for chosen workers.
+"""Transfer cost of adapter checkpoints on a frozen model: with and without frozen weights, plain and encrypted.
 
-One state of each kind is really hashed, written, sent to a node, and fetched and checked again, by what solvers and
-verifiers use. It is not the first of its training, and the verifier has the task's start, which it needs at any rate.
-That lies open on its disk here; a sealed one is opened besides, for each state.
+One state of each kind is hashed, written, uploaded to a node, fetched and verified with the workers' own code. It is
+not the first of its training run, and the verifier already has the task's start state. That is unencrypted on its disk
+here; an encrypted one would also be decrypted for each state.
 """
 
 from __future__ import annotations

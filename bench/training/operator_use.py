@@ -1,4 +1,4 @@
-"""Which operators of PyTorch one model calls, forward and backward, and which of them the capture cannot say."""
+"""Trace which PyTorch operators one model calls, forward and backward, and which of them the capture cannot lower."""
 
 from __future__ import annotations
 

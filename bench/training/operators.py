@@ -1,7 +1,7 @@
-"""What public models call of PyTorch, forward and backward, and how much of that the capture has rules for.
+"""Operator coverage benchmark: which PyTorch operators public models call, and how many the capture can lower.
 
-Every model is traced by the capture itself, in a process of its own, bounded in memory and time. What counts is the
-share of models of which every operator can be said in the chain's.
+The capture traces every model in its own process, with memory and time limits. The main result is the share of models
+whose operators are all supported.
 """
 
 from __future__ import annotations
@@ -152,15 +152,15 @@ def _report(outcomes: Sequence[Outcome], missing: Sequence[str]) -> Report:
     }
     rows = [(name, str(calls[name]), str(refusals[name])) for name in order]
     tables = (
-        Table("operators by use", ("operator", ">models", ">refused in"), tuple(rows[:SHOWN])),
+        Table("Operators by use", ("operator", ">models", ">unsupported in"), tuple(rows[:SHOWN])),
         Table(
-            "models whose every operator has a rule",
+            "Models whose operators are all supported",
             ("library", ">models", ">of"),
             tuple((name, str(lowered), str(of)) for name, (lowered, of) in (*shares.items(), ("all", whole))),
         ),
     )
     remarks = [*map(_advice, missing)]
-    remarks += [f"{name} was left out: {why}" for name, why in failed.items()]
+    remarks += [f"{name} was skipped: {why}" for name, why in failed.items()]
     return Report("operators", figures, tables, tuple(remarks))
 
 

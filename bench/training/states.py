@@ -1,11 +1,10 @@
-"""What is moved of a training's states, and how much work that is: if all are handed over, if only those that somebody
-needs, and if workers share a disk.
+"""State transfer benchmark: bytes and time if all checkpoints are uploaded, only those needed, or workers share a disk.
 
-One state of each size is really written, hashed, sent to a node, and fetched and checked again, as solvers and
-verifiers do. A training of ten segments has eleven such states. A verifier replays three segments, and the submitter
-takes the last state. Everybody is on one machine, so that a network's seconds come on top. Those of the processor have
-the node's in them, and hardly depend on who else runs. What a checkpoint takes its solver is in
-`solvent.bench.training.checkpoints`, and states of which most is frozen are in `solvent.bench.training.frozen`.
+One state of each size is written, hashed, uploaded to a node, fetched and verified, as solvers and verifiers do. A task
+of ten segments has eleven such states. A verifier replays three segments, and the submitter fetches the last state.
+Everything runs on one machine, so network time is not included. CPU time includes the node's, and hardly depends on
+other load. See `solvent.bench.training.checkpoints` for the solver's cost of a checkpoint, and
+`solvent.bench.training.frozen` for mostly frozen states.
 """
 
 from __future__ import annotations
@@ -129,9 +128,13 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
             progress("a checkpoint, part by part")
             whole, parts = measure_parts(client, node, folder, gpt2_layout(1, ROWS) if quick else gpt2_layout())
     figures["checkpoint"] = {"bytes": whole, **{name: one._asdict() for name, one in parts.items()}}
-    columns = ("parameters", ">a state", ">all handed over", ">what is needed", ">on one disk")
-    title = "States of a task of ten segments, three of them audited: moved, waited for, and of the processor"
+    columns = ("parameters", ">state size", ">upload all", ">upload on demand", ">shared disk")
+    title = "State transfers of a task with ten segments, three of them audited: bytes, wall time, CPU time"
     table = Table(title, columns, tuple(rows))
-    kinds = (">whole files", ">lean", ">sealed, all whole", ">sealed, lean", ">lean, the result whole")
-    frozen = Table("The same for adapters on a frozen model", ("frozen", ">a state", *kinds), tuple(adapters))
+    kinds = (">full files", ">lean", ">encrypted, all full", ">encrypted, lean", ">lean, full result")
+    frozen = Table(
+        "State transfers of adapters on a frozen model (lean: without the frozen weights)",
+        ("frozen", ">state size", *kinds),
+        tuple(adapters),
+    )
     return Report("states", figures, (table, frozen, tabulate(whole, parts)))

@@ -1,10 +1,10 @@
-"""What many trainers are worth: the held-out loss and the time of one training in shards, beside one trainer; and how
-long a round has to be.
+"""Data-parallel benchmark: held-out loss and time of sharded training compared with one worker, and the round length
+needed.
 
-Every shard runs here, one after the other, with the chain's kernels, and as many samples are seen in each case. The
-path is that of machines of their own: the steps of one shard, what each round adds to them, and the blocks that it
-waits for on a network. How long a round has to be follows from three times by the size of a model: of a step, of one on
-a shard's part of the batch, and of what a round adds, whatever it trains.
+The shards run one after the other on the exact kernels, and every case sees the same number of samples. Times are the
+critical path with one machine per shard: one shard's steps, each round's overhead, and the block latency. The round
+length needed follows from three times per model size: a full step, a step on one shard's part of the batch, and the
+fixed overhead of a round.
 """
 
 from __future__ import annotations
@@ -235,10 +235,12 @@ def _table_of_rounds(found: Sequence[dict[str, float]]) -> Table:
             )
         )
     wanted = [f">{aim}" for aim in AIMS]
-    columns = ("parameters", ">a step, s", ">a shard's, s", ">merge and hashes, s", ">a state, MB", *wanted)
+    columns = ("parameters", ">step, s", ">shard step, s", ">merge and hashes, s", ">state, MB", *wanted)
     wait = seconds_of_round(TESTNET, SHARDS)
     return Table(
-        f"steps that rounds of {SHARDS} shards must have on a testnet, which adds {wait:.0f} s", columns, tuple(rows)
+        f"Steps per round that {SHARDS} shards need on a testnet, which adds {wait:.0f} s per round",
+        columns,
+        tuple(rows),
     )
 
 
@@ -253,7 +255,7 @@ def _table_of_losses(case: Case, found: dict[int, dict[str, float]]) -> Table:
         )
         for shards, one in found.items()
     ]
-    columns = ("shards", ">held-out loss", ">beside one", ">published", ">accuracy")
+    columns = ("shards", ">held-out loss", ">vs one shard", ">published", ">accuracy")
     return Table(f"{case.title}, {case.steps:,} steps, merged {case.rounds} times", columns, tuple(rows))
 
 
@@ -266,5 +268,5 @@ def _table_of_times(case: Case, found: dict[int, dict[str, float]]) -> Table:
         lengths = [f"{s / 3600:.1f} h" if (s := length_for(speed, alone, one)) else "-" for speed in (1, 3)]
         rows.append((str(shards), f"{one['workers_s']:.1f}", *paths, *lengths))
     path_columns = (">steps", ">with merges", ">on a development chain", ">on a testnet", ">faster from", ">3 x from")
-    title = f"{case.title}: the path with its waits, and how long one trainer must take for shards to gain on a testnet"
+    title = f"{case.title}: critical path, and the single-worker time above which shards are faster on a testnet"
     return Table(title, ("shards", ">all workers, s", *path_columns), tuple(rows))

@@ -47,14 +47,14 @@ def test_faults_of_a_card_are_told_kernel_by_kernel_and_kept(tmp_path: Path, mon
     assert card.describe(rows["softmax"]).startswith("softmax of sizes [100, 70, 20], scalars [1056964608, 1]: output")
     assert card.describe(rows["softmax"]).endswith("1 of 9,600 elements differ")
     assert rows["layer_norm"]["error"] == "CUDA: an illegal memory access was encountered"
-    assert rows["pad"]["error"] == "no answer within 5 seconds"
+    assert rows["pad"]["error"] == "timed out after 5 seconds"
     assert any(line.startswith("pad: pad of sizes") for line in lines)
     (product,) = report.figures["products"]
     assert product["result"] == card.SAME
     assert product["solvent_gflops"] > 0
     assert {table.title for table in report.tables} == {
-        "The card's bits beside the processor's",
-        "Products on the card",
+        "Bit-exactness of the GPU against the CPU",
+        "Matmuls on the GPU",
     }
     assert all(len(row) == len(table.columns) for table in report.tables for row in table.rows)
     assert json.loads((tmp_path / "cuda-Host.json").read_text()) == report.to_document()

@@ -22,4 +22,4 @@ def test_every_part_is_measured_and_the_node_gets_the_file(tmp_path: Path) -> No
     (file,) = tmp_path.iterdir()
     assert [len(data) for data in node.blobs.values()] == [size] == [file.stat().st_size]
     assert set(map_tensors(file, layout)) == set(layout)
-    assert [row[1] for row in tabulate(size, parts).rows] == ["stands still", "goes on", "goes on", "goes on"]
+    assert [row[1] for row in tabulate(size, parts).rows] == ["paused", "continues", "continues", "continues"]

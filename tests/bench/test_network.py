@@ -214,7 +214,7 @@ def test_an_upgrade_is_told_from_the_release_to_the_last_validator(monkeypatch: 
     assert network.new == {*VALIDATORS, *upgrade.READERS}
     told = [what for _, what in report.figures["seen"]]
     assert told[-1] == "validator-4 makes blocks that are final, and nobody was slashed"
-    assert f"version 1 holds, version 2 comes at block {report.figures['height']}" in told
+    assert f"runtime version 1 is active; version 2 is scheduled for block {report.figures['height']}" in told
 
 
 @pytest.mark.parametrize(
@@ -264,7 +264,7 @@ def test_votes_are_told_from_the_proposals_to_blocks_under_the_new_rules(monkeyp
     monkeypatch.setattr(cluster_docker, "sleep", lambda seconds: None)
     report = referendum.vote(ScriptedVoting(), silent)
     told = [what for _, what in report.figures["seen"]]
-    assert told[-3] == "//Newcomer has 50 SOLV, say all 5 nodes"
+    assert told[-3] == "all 5 nodes report that //Newcomer has 50 SOLV"
     assert told[-2] == "all nodes have enacted the upgrade"
-    with pytest.raises(ClusterError, match="the nodes have different blocks"):
+    with pytest.raises(ClusterError, match="disagree on block"):
         referendum.vote(ScriptedVoting(forks=True), silent)
