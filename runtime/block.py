@@ -179,15 +179,14 @@ def sign_extrinsic(  # noqa: PLR0913 - what users call keeps its arguments
 ) -> Extrinsic:
     """Sign a call and return the extrinsic.
 
-    Args:
-        seed: The signer's 32-byte Ed25519 secret.
-        call: The call to sign.
-        nonce: The signer's next nonce.
-        tip: Units to pay on top of the fee.
-        era: The blocks in which the extrinsic is valid.
-        genesis_hash: The chain's genesis hash.
-        era_hash: The hash of the era's birth block; the genesis hash for the immortal era.
-        spec_version: The ``specVersion`` that the node reports.
+    :param seed: The signer's 32-byte Ed25519 secret.
+    :param call: The call to sign.
+    :param nonce: The signer's next nonce.
+    :param tip: Units to pay on top of the fee.
+    :param era: The blocks in which the extrinsic is valid.
+    :param genesis_hash: The chain's genesis hash.
+    :param era_hash: The hash of the era's birth block; the genesis hash for the immortal era.
+    :param spec_version: The ``specVersion`` that the node reports.
     """
     unsigned = Extrinsic(call, public_key(seed), nonce, era, tip, bytes(64))
     signature = sign(seed, signing_message(unsigned, genesis_hash, era_hash, spec_version))

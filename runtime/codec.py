@@ -54,13 +54,10 @@ def encode(value: Any) -> bytes:
 def decode(data: bytes, kind: type[T] | Any, max_bytes: int = MAX_BYTES) -> T:
     """Decode a value from its canonical encoding.
 
-    Args:
-        data: The encoded value.
-        kind: The expected type, such as a `Record` class or a union of them.
-        max_bytes: The longest input to accept.
-
-    Raises:
-        CodecError: ``data`` is too long, of another type, or not canonical (``cd 00 05`` is not 5).
+    :param data: The encoded value.
+    :param kind: The expected type, such as a `Record` class or a union of them.
+    :param max_bytes: The longest input to accept.
+    :raises CodecError: ``data`` is too long, of another type, or not canonical (``cd 00 05`` is not 5).
     """
     if len(data) > max_bytes:
         raise CodecError(f"{len(data)} bytes where at most {max_bytes} are allowed")

@@ -22,7 +22,7 @@ ITEM_BYTES = {"f32": 4, "i32": 4, "u32": 4, "u8": 1}
 
 
 def element_count(shape: Sequence[int]) -> int:
-    """Number of elements of a shape; a scalar has one."""
+    """Return the number of elements of a shape. A scalar has one."""
     count = 1
     for size in shape:
         count *= size
@@ -34,7 +34,7 @@ def tensor_bytes(dtype: str, shape: Sequence[int]) -> int:
 
 
 def chunk_count(byte_count: int) -> int:
-    """Width of the tree over a tensor of that many bytes (at least one leaf)."""
+    """Return the number of chunks, at least one, of a tensor with this many bytes."""
     return max(1, -(-byte_count // CHUNK_BYTES))
 
 
@@ -48,7 +48,7 @@ def chunk_leaves(data: Bytes) -> bytes:
 
 
 def tensor_tree(data: Bytes) -> Tree:
-    """The tree over a tensor's bytes."""
+    """Return the tree over a tensor's bytes."""
     return Tree(split_hashes(chunk_leaves(data)))
 
 
@@ -72,7 +72,7 @@ def state_leaf(name: str, dtype: str, shape: Sequence[int], root: bytes) -> byte
 
 
 def state_tree(entries: Iterable[tuple[str, str, Sequence[int], bytes]]) -> Tree:
-    """The tree over (name, dtype, shape, tensor root); ``entries`` must already be sorted by name."""
+    """Return the tree over (name, dtype, shape, tensor root); ``entries`` must already be sorted by name."""
     return Tree([state_leaf(*entry) for entry in entries])
 
 
@@ -81,7 +81,7 @@ EMPTY_STATE_ROOT = Tree([]).root
 
 
 def data_tree(samples: Iterable[Sequence[bytes]]) -> Tree:
-    """The tree over the tensor roots of each sample's fields: leaf = sample * fields + field."""
+    """Return the tree over the tensor roots of each sample's fields: leaf = sample * fields + field."""
     return Tree([root for sample in samples for root in sample])
 
 

@@ -87,12 +87,9 @@ def derive_seed(suri: str) -> bytes:
 
     Hard junctions are derived as in Substrate's Ed25519, so ``//Alice`` is the same account as in Substrate's tools.
 
-    Args:
-        suri: ``//Alice``, ``//Alice//stash``, ``0x<64 hex digits>`` or ``0x...//path``. For a mnemonic, use
-            `solvent.keys.seed_of`.
-
-    Raises:
-        KeyFormatError: The URI is empty, malformed, longer than 1024 characters, or has a soft junction.
+    :param suri: ``//Alice``, ``//Alice//stash``, ``0x<64 hex digits>`` or ``0x...//path``. For a mnemonic, use
+        `solvent.keys.seed_of`.
+    :raises KeyFormatError: The URI is empty, malformed, longer than 1024 characters, or has a soft junction.
     """
     if len(suri) > 1024:
         raise KeyFormatError(f"the secret URI has {len(suri)} characters; at most 1024 are allowed")
@@ -137,8 +134,7 @@ def _seed_from_hex(text: str) -> bytes:
 def to_ss58(account: bytes) -> str:
     """Return the SS58 address, with prefix 42, of an account id.
 
-    Raises:
-        KeyFormatError: ``account`` does not have 32 bytes.
+    :raises KeyFormatError: ``account`` does not have 32 bytes.
     """
     if len(account) != 32:
         raise KeyFormatError(f"an account id has 32 bytes, not {len(account)}")
@@ -154,8 +150,7 @@ def to_ss58(account: bytes) -> str:
 def from_ss58(text: str) -> bytes:
     """Return the 32-byte account id of an SS58 address.
 
-    Raises:
-        KeyFormatError: The address is malformed, has a wrong checksum, or has a prefix other than 42.
+    :raises KeyFormatError: The address is malformed, has a wrong checksum, or has a prefix other than 42.
     """
     if not 46 <= len(text) <= 50:
         raise KeyFormatError(f"invalid SS58 address {text[:60]!r}: expected about 48 characters, got {len(text)}")

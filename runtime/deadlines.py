@@ -94,7 +94,7 @@ class DeadlineQueue(Generic[T]):
         ctx.drop_handled = None
 
     def lag(self, state: State, now: int) -> int:
-        """How many blocks ago the items that the queue is working through fell due."""
+        """Return how many blocks ago the items that the queue is working through fell due."""
         block = self.cursor.get(state).block
         return max(now - block, 0) if self.counts.contains(state, block) else 0
 

@@ -8,7 +8,7 @@ from solvent.runtime.trees import hash_tagged
 
 
 def derive_number(randomness: bytes, label: bytes, below: int) -> int:
-    """A number in [0, below) from a random string; the bias of reducing 256 bits is under 2^-190."""
+    """Return a number in [0, below) from a random string; the bias of reducing 256 bits is under 2^-190."""
     return int.from_bytes(hash_tagged(b"solvent:number", label + randomness), "big") % below
 
 

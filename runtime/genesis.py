@@ -54,13 +54,10 @@ class NoAuthorities(GenesisError):
 def parse_genesis(text: str | bytes, template: bool = False) -> dict[str, Any]:
     """Parse and validate a genesis file, and return its configuration.
 
-    Args:
-        text: The file's JSON.
-        template: Accept a file without authorities.
-
-    Raises:
-        GenesisError: A field is missing, unknown or invalid.
-        NoAuthorities: The file has no authorities, and ``template`` is false.
+    :param text: The file's JSON.
+    :param template: Accept a file without authorities.
+    :raises GenesisError: A field is missing, unknown or invalid.
+    :raises NoAuthorities: The file has no authorities, and ``template`` is false.
     """
     try:
         config = json.loads(text, object_pairs_hook=_without_repetition)

@@ -54,7 +54,7 @@ WATCHED = GovernanceParameters(
     payment_bond=50_000_000,
     minimum_payment_bond=TOKEN,
 )
-"""For development and test networks: everything happens within minutes, so that people can watch it."""
+"""For development and test networks: every period is minutes long."""
 
 HOUR = 1_800
 """Blocks of two seconds."""

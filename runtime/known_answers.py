@@ -104,7 +104,7 @@ def is_valid(known: KnownAnswer) -> bool:
 
 
 def validate_library() -> None:
-    """Raises `WrongLibrary` unless the installed library gives every known answer. Takes a few milliseconds."""
+    """Raise `WrongLibrary` unless the installed library gives every known answer. Takes a few milliseconds."""
     for known in KNOWN_ANSWERS:
         if is_valid(known) != known.is_valid:
             does, do = ("refuses", "accepts") if known.is_valid else ("accepts", "refuses")

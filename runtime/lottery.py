@@ -38,7 +38,7 @@ class InvalidLottery(SolventError):
 
 
 def slot_input(epoch_randomness: bytes, epoch: int, slot: int) -> bytes:
-    """The VRF's input (alpha) for a slot."""
+    """Return the VRF's input (alpha) for a slot."""
     return hash_tagged(b"solvent:slot", encode((epoch_randomness, epoch, slot)))
 
 
@@ -60,12 +60,12 @@ def threshold(stake: int, total: int, c_numerator: int, c_denominator: int) -> i
 
 
 def is_primary(vrf_output: bytes, threshold: int) -> bool:
-    """Whether a VRF output wins its slot outright."""
+    """Return whether a VRF output wins its slot outright."""
     return int.from_bytes(vrf_output[: OUTPUT_BITS // 8], "big") < threshold
 
 
 def secondary_author(randomness: bytes, slot: int, authorities: Sequence[Authority]) -> Authority:
-    """The authority whose turn a slot without primaries is; each is as likely, whatever its stake.
+    """Return the authority whose turn a slot without primaries is; each is as likely, whatever its stake.
 
     Reducing 256 bits modulo the number of authorities favours none by more than 2^-200.
     """

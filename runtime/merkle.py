@@ -117,7 +117,7 @@ class _Batch:
     writes: dict[bytes, bytes | None] = field(default_factory=dict)
 
     def split(self, depth: int, prefix: int, low: int, high: int) -> int:
-        """The first change of ``low..high`` in the right half of the node."""
+        """Return the first change of ``low..high`` in the right half of the node."""
         return bisect_left(self.places, (2 * prefix + 1) << (KEY_BITS - 1 - depth), low, high)
 
     def apply(self, half: bytes, depth: int, prefix: int, low: int, high: int) -> bytes:
@@ -244,7 +244,7 @@ class _ProofReader:
     hashes: list[bytes | None]
 
     def read_inner(self, depth: int, prefix: int, low: int, high: int) -> bytes:
-        """The hash of the inner node whose halves the next items describe."""
+        """Return the hash of the inner node whose halves the next items describe."""
         if depth >= KEY_BITS:
             raise _BadProof
         middle = bisect_left(self.places, (2 * prefix + 1) << (KEY_BITS - 1 - depth), low, high)

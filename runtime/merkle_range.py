@@ -81,7 +81,7 @@ def prove_range(get_node: GetNode, first: int, last: int) -> RangeProof:
 
 
 def verify_range(root: bytes, first: int, last: int, leaves: Sequence[Leaf], proof: RangeProof) -> bool:
-    """Whether these are all the leaves from ``first`` to ``last`` of the tree with that root. Never raises."""
+    """Return whether these are all the leaves from ``first`` to ``last`` of the tree with that root. Never raises."""
     places = [place for place, _ in leaves]
     if any(later <= earlier for earlier, later in pairwise(places)):
         return False
@@ -116,7 +116,7 @@ class _RangeReader:
     items: Iterator[bytes]
 
     def read_inner(self, depth: int, prefix: int) -> bytes:
-        """The hash of an inner node that the range cuts (or the root's)."""
+        """Return the hash of an inner node that the range cuts (or the root's)."""
         if depth >= KEY_BITS:
             raise _BadProof
         left = self._read_half(depth + 1, 2 * prefix)

@@ -60,15 +60,15 @@ BY_NAME = {pallet.name: pallet for pallet in PALLETS}
 
 
 def find_call(pallet: str, name: str) -> CallDefinition | None:
-    """The call of that name, or None."""
+    """Return the call of that name, or None."""
     return BY_NAME[pallet].calls.get(name) if pallet in BY_NAME else None
 
 
 def find_inherent(pallet: str, name: str) -> CallDefinition | None:
-    """The inherent of that name, or None."""
+    """Return the inherent of that name, or None."""
     return BY_NAME[pallet].inherents.get(name) if pallet in BY_NAME else None
 
 
 def decode_event(event: EventRecord) -> Record:
-    """The record that an event of a block carries."""
+    """Return the record that an event of a block carries."""
     return BY_NAME[event.pallet].decode_event(event)

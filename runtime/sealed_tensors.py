@@ -24,7 +24,7 @@ NAMED_LEVELS = depth_of(NAMED)
 
 
 def part_counts(size: int) -> tuple[int, ...]:
-    """How many parts a tensor of so many bytes has on each level: its chunks first, one part last."""
+    """Return how many parts a tensor of so many bytes has on each level: its chunks first, one part last."""
     counts = [chunk_count(size)]
     while counts[-1] > 1:
         counts.append(-(-counts[-1] // NAMED))
@@ -38,7 +38,7 @@ def sealed_tensor_bytes(size: int) -> int:
 
 
 def locate(size: int, part: int) -> tuple[int, int]:
-    """The level of a part, and its place there."""
+    """Return the level of a part, and its place there."""
     for level, count in enumerate(part_counts(size)):
         if part < count:
             return level, part
@@ -47,14 +47,14 @@ def locate(size: int, part: int) -> tuple[int, int]:
 
 
 def find_above(size: int, part: int) -> int | None:
-    """The part that names another one; None for the last, which the tensor's root names."""
+    """Return the part that names another one; None for the last, which the tensor's root names."""
     level, place = locate(size, part)
     counts = part_counts(size)
     return sum(counts[: level + 1]) + place // NAMED if level + 1 < len(counts) else None
 
 
 def hash_part(size: int, part: int, data: bytes) -> bytes:
-    """The node of the tensor's tree that a part stands for, given its plain bytes."""
+    """Return the node of the tensor's tree that a part stands for, given its plain bytes."""
     (level, place), counts = locate(size, part), part_counts(size)
     if not level:
         return chunk_leaf(data[: size - place * CHUNK_BYTES])
@@ -68,13 +68,13 @@ def hash_part(size: int, part: int, data: bytes) -> bytes:
 
 
 def name_of(size: int, part: int, above: bytes) -> bytes:
-    """What the plain bytes of the part above say that a part is."""
+    """Return the hash that the decrypted parent part ``above`` records for a part."""
     start = locate(size, part)[1] % NAMED * HASH_BYTES
     return above[start : start + HASH_BYTES]
 
 
 def part_input(placement: bytes, item: int, part: int) -> bytes:
-    """What the function is given for a part of a tensor that is placed under a name."""
+    """Return the VRF input from which a part's key is derived."""
     return encode((placement, item, part))
 
 
@@ -84,6 +84,6 @@ def cover_part(output: bytes, data: bytes) -> bytes:
 
 
 def open_part(public: bytes, given: bytes, proof: bytes, data: bytes) -> bytes | None:
-    """The plain bytes of a part, if the ``proof`` is that of its key."""
+    """Return the plain bytes of a part, if the ``proof`` is that of its key."""
     output = vrf.verify(public, given, proof)
     return None if output is None else cover_part(output, data)

@@ -90,16 +90,16 @@ class Stakes:
 
     @classmethod
     def of(cls, stakes: Iterable[tuple[bytes, int]]) -> Stakes:
-        """From a short list of (account, stake)."""
+        """Build stakes from a short list of (account, stake)."""
         return cls.priced((0, account, stake) for account, stake in stakes)
 
     @classmethod
     def priced(cls, stakes: Iterable[tuple[int, bytes, int]]) -> Stakes:
-        """From a short list of (price, account, stake)."""
+        """Build stakes from a short list of (price, account, stake)."""
         return cls(tuple(Entry(price, account, stake, 1, 0) for price, account, stake in sorted(stakes) if stake))
 
     def total(self, limit: int = ANY_PRICE) -> tuple[int, int]:
-        """The sum and the number of the stakes whose price is at most ``limit``."""
+        """Return the sum and the number of the stakes whose price is at most ``limit``."""
         node, stake, count = self._root, 0, 0
         while within := [entry for entry in node if entry.price <= limit]:
             whole = within[:-1] if within[-1].child else within
@@ -108,14 +108,15 @@ class Stakes:
         return stake, count
 
     def price_reaching(self, stake: int, count: int, limit: int) -> int:
-        """The lowest price up to which there are ``count`` accounts and ``stake`` units, or ``limit`` if lower."""
+        """Return the lowest price up to which there are ``count`` accounts and ``stake`` units, or ``limit``
+        if lower."""
         all_stake, all_count = self.total(limit)
         if all_stake < stake or all_count < count:
             return limit
         return max(self._find(stake - 1)[1].price, self._find(count - 1, by_count=True)[1].price)
 
     def order(self, randomness: bytes, limit: int = ANY_PRICE) -> Iterator[Entry]:
-        """Every account whose price is at most ``limit``, sampled by stake without replacement."""
+        """Yield every account whose price is at most ``limit``, sampled by stake without replacement."""
         left = self.total(limit)[0]
         taken: list[tuple[int, int]] = []
         while left:
@@ -132,7 +133,7 @@ class Stakes:
     def draw(
         self, ctx: Context, randomness: bytes, count: int, qualifies: Callable[[bytes], bool], limit: int = ANY_PRICE
     ) -> tuple[bytes, ...]:
-        """The first ``count`` accounts of the `order` that qualify, or fewer. Charges the block for the work."""
+        """Return the first ``count`` accounts of the `order` that qualify, or fewer. Charges the block for the work."""
         ctx.consume(CALLS["sortition.draw"])
 
         def is_drawn(entry: Entry) -> bool:
@@ -143,7 +144,7 @@ class Stakes:
         return tuple(entry.account for entry in islice(filter(is_drawn, candidates), count))
 
     def entries(self, node: Node | None = None) -> Iterator[Entry]:
-        """Every account, cheapest first."""
+        """Yield every account, cheapest first."""
         for entry in self._root if node is None else node:
             yield from self.entries(self._child(entry)) if entry.child else (entry,)
 
@@ -167,7 +168,7 @@ class Stakes:
 
 
 def most_candidates(count: int) -> int:
-    """How many candidates a draw of ``count`` accounts looks at before it gives up."""
+    """Return how many candidates a draw of ``count`` accounts looks at before it gives up."""
     return LOOKED_AT + count * LOOKED_AT_EACH
 
 
@@ -186,11 +187,12 @@ class Sortition:
         pallet.on_upgrade(4)(lambda state: self.obsolete.cursor.put(state, Cursor(system.CLOCK.get(state), 0)))
 
     def remembers(self, state: State, block: int) -> bool:
-        """Whether the stakes at the end of ``block`` are still readable."""
+        """Return whether the stakes at the end of ``block`` are still readable."""
         return self.versions.get(state)[0].block <= block
 
     def committed(self, state: State, block: int, among: Iterable[bytes] | None = None) -> Stakes:
-        """The stakes at the end of ``block``, or the oldest that are readable; only those ``among`` an allowlist."""
+        """Return the stakes at the end of ``block``, or the oldest that are readable; only those ``among`` an
+        allowlist."""
         versions = self.versions.get(state)
         version = versions[max(bisect_right(versions, block, key=_by_block) - 1, 0)]
         if among is None:
@@ -199,7 +201,7 @@ class Sortition:
         return Stakes.priced((offer.price, account, offer.stake) for account, offer in offers)
 
     def offer(self, state: State, block: int, account: bytes) -> Offer:
-        """An account's price and stake at the end of ``block``."""
+        """Return an account's price and stake at the end of ``block``."""
         offers = (Offer(0, 0, 0), *(self.offers.get(state, account) or ()))
         return offers[bisect_right(offers, block, key=_by_block) - 1]
 
@@ -228,7 +230,7 @@ class Sortition:
         ctx.consume(CALLS["sortition.prune"] * self._prune(ctx.state))
 
     def check(self, state: State, expected: Iterable[tuple[int, bytes, int]]) -> None:
-        """Raises `InvariantBroken` unless the present stakes are the ``expected`` (price, account, stake)."""
+        """Raise `InvariantBroken` unless the present stakes are the ``expected`` (price, account, stake)."""
         stakes, wanted = self.committed(state, self.versions.get(state)[-1].block), Stakes.priced(expected)
         if list(stakes.entries()) != list(wanted.entries()) or stakes.total() != wanted.total():
             raise InvariantBroken(f"{self.nodes.name} holds {stakes.total()} (stake, accounts), not {wanted.total()}")

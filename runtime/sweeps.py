@@ -20,17 +20,17 @@ class Sweep(Generic[K, V]):
         self._place: Value[bytes] = pallet.value(f"{swept.name}_swept", bytes, b"")
 
     def begin(self, state: State) -> None:
-        """Go through all that the map holds now. What is added on the way may be met, too (`is_ahead`)."""
+        """Start a sweep over the map's current entries. Entries added meanwhile may be visited, too (`is_ahead`)."""
         if next(self._swept.keys(state), None) is not None:
             self._place.put(state, self._swept.prefix)
 
     def is_ahead(self, state: State, key: K) -> bool:
-        """Whether the sweep has still to come to where an entry is, or would be."""
+        """Return whether the sweep has still to come to where an entry is, or would be."""
         place = self._place.get(state)
         return bool(place) and self._swept.key(key) > place
 
     def take(self, state: State, limit: int) -> list[tuple[K, V]]:
-        """The next entries, up to ``limit``. With fewer of them the sweep is over."""
+        """Return the next entries, up to ``limit``. With fewer of them the sweep is over."""
         place = self._place.get(state)
         if not place:
             return []

@@ -23,7 +23,7 @@ FOREVER = 2**63 - 1
 
 @dataclass(frozen=True, slots=True)
 class CheckedExtrinsic:
-    """A decoded extrinsic that passed every check except whether the block still has room."""
+    """A decoded extrinsic that passed every check except the block's remaining capacity."""
 
     extrinsic: Extrinsic
     definition: CallDefinition
@@ -83,7 +83,7 @@ def validate_extrinsic(state: State, parent: Header, raw: bytes, verified: bool 
 
 
 def nonce_tag(signer: bytes, nonce: int) -> bytes:
-    """The tag that an extrinsic provides, and that its successor requires."""
+    """Return the tag that an extrinsic provides, and that its successor requires."""
     return encode((signer, nonce))
 
 
@@ -99,7 +99,7 @@ def signature_of(state: State, number: int, parent_hash: bytes, item: Extrinsic)
 
 
 def birth_hash(state: State, number: int, parent_hash: bytes, era: Era) -> bytes:
-    """The hash of the block that an era was born at, for block ``number``; genesis for the immortal one.
+    """Return the hash of the block that an era was born at, for block ``number``; genesis for the immortal one.
 
     Raises `InvalidExtrinsic`: with code ``malformed`` for no era, ``expired`` when that block is no known ancestor.
     """
@@ -123,7 +123,7 @@ def _genesis_hash(state: State, number: int, parent_hash: bytes) -> bytes:
 def check_extrinsic(
     state: State, number: int, parent_hash: bytes, raw: bytes, item: Extrinsic, verified: bool
 ) -> CheckedExtrinsic:
-    """Every check that does not depend on the room left in the block; cheap ones before the signature."""
+    """Run every check that does not depend on the block's remaining capacity. Raises `InvalidExtrinsic`."""
     definition, arguments = _resolve(item)
     expected = system.nonce(state, item.signer)
     if item.nonce < expected:
@@ -160,7 +160,8 @@ def _resolve(item: Extrinsic) -> tuple[CallDefinition, Record]:
 def _classify(
     state: State, signer: bytes, definition: CallDefinition, arguments: Record, length: int
 ) -> tuple[int, bool, bool]:
-    """Weight and class of an extrinsic, and whether it is free; one that no block has room for is refused here."""
+    """Return an extrinsic's weight, its dispatch class and whether it is free. Reject one that exceeds its class's
+    limits."""
     try:
         weight = compute_extrinsic_weight(length, definition.compute_weight(state, arguments))
         operational = definition.is_operational(state, signer, arguments)

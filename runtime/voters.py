@@ -46,10 +46,10 @@ class VoterSet:
         return self._weights[key]
 
     def primary(self, round_: int) -> bytes:
-        """The voter that may propose in a round. Turns go round the set, whatever the weights."""
+        """Return the voter that may propose in a round. Turns go round the set, whatever the weights."""
         return self.authorities[round_ % len(self.authorities)].key
 
     def distance_from_primary(self, key: bytes, round_: int) -> int:
-        """How many turns ``key`` stands behind the primary: who should speak first when any one will do."""
+        """Return how many turns ``key`` stands behind the primary: who should speak first when any one will do."""
         position = next(index for index, authority in enumerate(self.authorities) if authority.key == key)
         return (position - round_) % len(self.authorities)

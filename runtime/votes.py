@@ -35,7 +35,7 @@ class SignedVote(Record):
 
 
 def vote_message(genesis_hash: bytes, vote: Vote) -> bytes:
-    """The 32 bytes that a voter signs."""
+    """Return the 32 bytes that a voter signs."""
     return hash_tagged(b"solvent:vote", encode((genesis_hash, vote)))
 
 
@@ -45,5 +45,5 @@ def sign_vote(seed: bytes, genesis_hash: bytes, vote: Vote) -> SignedVote:
 
 
 def verify_vote(genesis_hash: bytes, signed: SignedVote) -> bool:
-    """Whether the signature is the voter's."""
+    """Return whether the signature is the voter's."""
     return crypto.verify(signed.voter, signed.signature, vote_message(genesis_hash, signed.vote))

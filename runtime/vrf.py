@@ -35,7 +35,7 @@ _MAX_ATTEMPTS = 256
 
 
 def prove(seed: bytes, alpha: bytes) -> bytes:
-    """The 80-byte proof of the key of ``seed`` for ``alpha``. Deterministic (section 5.1; nonces of 5.4.2.2)."""
+    """Return the 80-byte proof of the key of ``seed`` for ``alpha``. Deterministic (section 5.1; nonces of 5.4.2.2)."""
     expanded = sha512(seed).digest()
     secret = bytes([expanded[0] & 248]) + expanded[1:31] + bytes([expanded[31] & 63 | 64])
     public = public_key(seed)
@@ -48,7 +48,7 @@ def prove(seed: bytes, alpha: bytes) -> bytes:
 
 
 def verify(public: bytes, alpha: bytes, proof: bytes) -> bytes | None:
-    """The 64-byte output that ``proof`` proves for this key and input, or None. Never raises (section 5.3)."""
+    """Return the 64-byte output that ``proof`` proves for this key and input, or None. Never raises (section 5.3)."""
     if len(public) != 32 or len(proof) != PROOF_BYTES:
         return None
     gamma, challenge, response = proof[:32], proof[32:48], proof[48:]
@@ -68,7 +68,7 @@ def verify(public: bytes, alpha: bytes, proof: bytes) -> bytes | None:
 
 
 def output(proof: bytes) -> bytes:
-    """The output of a proof known to be valid: one's own, or one that `verify` accepted (section 5.2).
+    """Return the output of a proof known to be valid: one's own, or one that `verify` accepted (section 5.2).
 
     Raises `PointError` for bytes that cannot be a proof.
     """

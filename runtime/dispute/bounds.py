@@ -20,12 +20,12 @@ INTERPRETED_OPERATION = 10_000
 
 
 def descent_moves(width: int) -> int:
-    """Reveals and selections from the root of a tree of that width to a leaf."""
+    """Return the number of reveals and selections from the root of a tree of this width to a leaf."""
     return 2 * -(-depth_of(width) // FAN_LEVELS)
 
 
 def maximum_moves(checked: CheckedProgram, job: Job) -> int:
-    """The most moves that any dispute of a job can take, by both sides together."""
+    """Return the most moves that any dispute of a job can take, by both sides together."""
     to_state = 1 + descent_moves(job.steps + 1)
     to_value = 1 + descent_moves(checked.step_width)
     in_pack = descent_moves(len(checked.state)) + 1
@@ -34,7 +34,7 @@ def maximum_moves(checked: CheckedProgram, job: Job) -> int:
 
 
 def element_moves(checked: CheckedProgram, value: int) -> int:
-    """The most moves from a disputed value to the end."""
+    """Return the most moves from a disputed value to the end."""
     to_element = descent_moves(chunk_count(checked.values[value].bytes)) + 2
     groups = _longest_recipe(checked, value)
     to_group = 1 + descent_moves(groups + 1) if groups > 1 else 0
@@ -51,7 +51,7 @@ def _longest_recipe(checked: CheckedProgram, value: int) -> int:
 
 
 def replay_gas(checked: CheckedProgram, game: Game) -> int:
-    """Scalar operations that a party must replay before it can take part in what follows a root; 0 between roots.
+    """Return the scalar operations that a party must replay before it can move after a root; 0 between roots.
 
     The states of a segment need all of its steps, and the values of one step all steps before it.
     """
@@ -63,8 +63,8 @@ def replay_gas(checked: CheckedProgram, game: Game) -> int:
 
 
 def replay_time(checked: CheckedProgram, game: Game) -> int:
-    """How long that replay takes, in scalar operations, with everything hashed that the root is over. The trace of one
-    element is interpreted, operation by operation."""
+    """Return how long that replay takes, in scalar operations, with everything hashed that the root is over. The trace
+    of one element is interpreted, operation by operation."""
     if game.phase is Phase.SEGMENT_ROOT:
         return step_time(checked) * game.claim.job.steps
     if game.phase is Phase.STEP_ROOT:

@@ -85,7 +85,7 @@ def open_game(claim: Claim) -> Game:
 
 
 def turn(game: Game) -> Party:
-    """The party that the game waits for."""
+    """Return the party that the game waits for."""
     return TURN[game.phase]
 
 

@@ -38,17 +38,18 @@ class Source(NamedTuple):
 
 
 def global_step(game: Game) -> int:
-    """The number of the disputed step in the whole task."""
+    """Return the number of the disputed step in the whole task."""
     return game.claim.job.first_step + game.step - 1
 
 
 def recipe_of(game: Game, checked: CheckedProgram) -> Recipe:
-    """The recipe of the disputed element."""
+    """Return the recipe of the disputed element."""
     return element_recipe(checked, game.claim.job, global_step(game), game.value, game.element)
 
 
 def holds_element(game: Game, checked: CheckedProgram, registers: bytes) -> bool:
-    """Whether register 0 of these canonical bytes is the claimed element. False for bytes that are no registers."""
+    """Return whether register 0 of these canonical bytes is the claimed element. False for bytes that are no
+    registers."""
     try:
         held = Registers.from_bytes(registers)
         return bool(held[0] == scalar_of(checked.values[game.value].dtype, game.bits))
@@ -89,7 +90,7 @@ def judge_group(game: Game, checked: CheckedProgram, after: bytes | None) -> Ver
 
 
 def operand_address(game: Game, checked: CheckedProgram) -> tuple[Address, str]:
-    """The address and dtype of the disputed operand, as far as the operands before it are right."""
+    """Return the address and dtype of the disputed operand, as far as the operands before it are right."""
     return _run(game, checked).addresses[game.operand]
 
 
@@ -142,7 +143,7 @@ def judge_pack(game: Game, checked: CheckedProgram, tensor: Hash) -> Verdict:
 
 
 def source_of(game: Game, checked: CheckedProgram, address: Address) -> Source:
-    """Where an address of the disputed step can be opened."""
+    """Return the tree and leaf at which an address of the disputed step can be opened."""
     job, tensor = game.claim.job, address.tensor
     if address.space == "value":
         return Source("value", f"{tensor}", game.step_root, checked.step_width, tensor, checked.values[tensor])

@@ -82,7 +82,7 @@ class Operation(Record):
 
 
 class Evidence(Record):
-    """The leaf of a dispute, for people: one operation, what was claimed of it and what the chain computed.
+    """The leaf of a dispute, for display: one operation, what was claimed of it and what the chain computed.
 
     ``step`` is the global step, ``value`` the number in the program, ``operator`` the program node's operator (or
     the kind of an input, or ``pack``), ``operation`` the number of the operation in the element's recipe, ``operand``

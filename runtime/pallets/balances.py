@@ -266,7 +266,7 @@ def pledged(state: State, who: bytes) -> int:
 
 
 def set_pledge(state: State, who: bytes, amount: int) -> None:
-    """Let ``amount`` bonded units back the account's governance locks."""
+    """Set how many bonded units back an account's governance locks."""
     if amount:
         PLEDGED.put(state, who, amount)
     elif PLEDGED.contains(state, who):
@@ -312,8 +312,8 @@ def withdraw(ctx: Context, who: bytes, amount: int, keep_alive: bool = True) -> 
 
 
 def credit(ctx: Context, who: bytes, amount: int) -> None:
-    """Add units that the caller took from somewhere. A sum too small to open the account is burned, never refused:
-    hooks that pay people rely on it."""
+    """Add units that the caller withdrew elsewhere. An amount too small to create the account is burned rather than
+    refused, which paying hooks rely on."""
     before = account(ctx.state, who)
     if before.free + amount >= existential_deposit(ctx.state):
         if before == EMPTY:
@@ -432,7 +432,8 @@ def _note_loss(ctx: Context, who: bytes) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Every unit is in one account, every hold is in its account's sum, and every account is alive."""
+    """Check the invariants: every unit is in one account, every hold is in its account's sum, and every account is
+    alive."""
     minimum, total, sums = existential_deposit(state), 0, dict[bytes, int]()
     for (who, reason), amount in HOLDS.items(state):
         if amount == 0:

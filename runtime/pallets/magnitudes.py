@@ -69,7 +69,7 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
 
 
 def build_claim(training: CheckedProgram, program: bytes, proof: Proof, args: Reveal) -> Claim:
-    """What the solver says of the segment's magnitude. Raises `WrongTensors`."""
+    """Return the solver's claim about a segment's magnitude. Raises `WrongTensors`."""
     for roots, checkpoint in ((args.start, args.segment - 1), (args.end, args.segment)):
         if len(roots) != len(training.state) or tasks.state_root_of(training, roots) != proof.checkpoints[checkpoint]:
             raise WrongTensors(f"the {len(roots)} tensor roots do not match checkpoint {checkpoint}")

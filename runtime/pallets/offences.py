@@ -118,7 +118,7 @@ class ReportEquivocation(Record):
 
 
 def report_weight(args: ReportEquivocation) -> int:
-    """Two signatures and a path; then every offender of the session, of whom there are at most as many as leaves."""
+    """Return a report's weight: two signatures, a path, and at most one offender per leaf of the session's tree."""
     members = 1 << min(len(args.ownership.path), MAXIMUM_DEPTH)
     return CALLS["offences.report_equivocation"] + members * CALLS["offences.report_equivocation.offender"]
 
@@ -195,7 +195,7 @@ def compute_forfeit(weight: int, offending: int, total: int) -> int:
 
 
 def validate_report(state: State, report: ReportEquivocation) -> session.Session:
-    """The session whose member a report convicts. Raises what `report_equivocation` would."""
+    """Return the session whose member a report convicts. Raises what `report_equivocation` would."""
     session.require_sessions(state)
     member = report.ownership.member
     key = validate_evidence(report.evidence, system.GENESIS_HASH.get(state))
@@ -208,21 +208,21 @@ def validate_report(state: State, report: ReportEquivocation) -> session.Session
 
 
 def validate_evidence(evidence: Evidence, genesis_hash: bytes) -> bytes:
-    """The key that contradicted itself. Raises `NoEquivocation` or `BadSignature`."""
+    """Return the key that contradicted itself. Raises `NoEquivocation` or `BadSignature`."""
     if isinstance(evidence, HeaderEquivocation):
         return validate_headers(evidence, genesis_hash)
     return validate_votes(evidence, genesis_hash)
 
 
 def offender_of(evidence: Evidence) -> bytes:
-    """The key that evidence accuses, which is not checked here."""
+    """Return the key that evidence accuses, which is not checked here."""
     if isinstance(evidence, HeaderEquivocation):
         return slot_of(evidence.first.digest).author
     return evidence.first.voter
 
 
 def is_of_the_future(state: State, evidence: Evidence) -> bool:
-    """Whether the session that evidence belongs to has not begun yet."""
+    """Return whether the session that evidence belongs to has not begun yet."""
     now = session.current(state)
     if isinstance(evidence, HeaderEquivocation):
         return session.epoch_of(state, slot_of(evidence.first.digest).slot) > now.epoch
@@ -239,12 +239,12 @@ def session_of(state: State, evidence: Evidence) -> session.Session:
 
 
 def build_inherent(report: ReportEquivocation) -> bytes:
-    """The bytes of the inherent that reports an equivocation."""
+    """Return the bytes of the inherent that reports an equivocation."""
     return encode(Inherent(Call(PALLET.name, "note_equivocation", encode(report))))
 
 
 def validate_headers(evidence: HeaderEquivocation, genesis_hash: bytes) -> bytes:
-    """The key that sealed both headers. Raises `NoEquivocation` or `BadSignature`."""
+    """Return the key that sealed both headers. Raises `NoEquivocation` or `BadSignature`."""
     try:
         first, second = slot_of(evidence.first.digest), slot_of(evidence.second.digest)
     except InvalidBlock as error:
@@ -260,7 +260,7 @@ def validate_headers(evidence: HeaderEquivocation, genesis_hash: bytes) -> bytes
 
 
 def validate_votes(evidence: VoteEquivocation, genesis_hash: bytes) -> bytes:
-    """The key that signed both votes. Raises `NoEquivocation` or `BadSignature`."""
+    """Return the key that signed both votes. Raises `NoEquivocation` or `BadSignature`."""
     first, second = evidence.first.vote, evidence.second.vote
     same_duty = (first.stage, first.set_id, first.round) == (second.stage, second.set_id, second.round)
     if evidence.first.voter != evidence.second.voter or not same_duty or first == second:
@@ -272,7 +272,8 @@ def validate_votes(evidence: VoteEquivocation, genesis_hash: bytes) -> bytes:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Nobody is punished twice for a session, or loses more than its weight; and only known sessions are kept."""
+    """Check the invariants: nobody is punished twice for a session, or loses more than its weight; and only known
+    sessions are kept."""
     for index, offenders in OFFENDERS.items(state):
         accused = session.SESSIONS.get(state, index)
         if accused is None and index >= session.OLDEST.get(state):

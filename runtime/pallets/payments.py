@@ -252,12 +252,12 @@ def _displace_smallest(ctx: Context, bond: int) -> None:
 
 
 def total(payment: Pay) -> int:
-    """All parts together."""
+    """Return the sum of a payment's parts."""
     return sum(part.amount for part in payment.parts)
 
 
 def bond_reason(number: int) -> bytes:
-    """The reason under which a request's bond is held."""
+    """Return the reason under which a request's bond is held."""
     return b"payment:" + number.to_bytes(8, "big")
 
 
@@ -321,7 +321,7 @@ def require_budget(ctx: Context, payment: Pay) -> None:
 
 
 def approve_request(ctx: Context, number: int) -> None:
-    """Let the treasury owe what somebody has asked for, out of the council's budget. Raises `OverBudget`."""
+    """Approve a request out of the council's budget. Raises `OverBudget`."""
     request, spent = require_request(ctx.state, number), spending_at(ctx.state, ctx.clock)
     require_budget(ctx, request.payment)
     SPENDING.put(ctx.state, replace(spent, amount=spent.amount + total(request.payment)))
@@ -337,7 +337,7 @@ def reject_request(ctx: Context, number: int) -> None:
 
 
 def approve(ctx: Context, payment: Pay) -> None:
-    """Let the treasury owe a payment. Raises `BadPayment`."""
+    """Approve a payment and schedule its parts. Raises `BadPayment`."""
     require_payable(ctx.state, payment)
     _owe(ctx, _take_number(ctx.state), payment)
 
@@ -394,7 +394,7 @@ def pay_dues(ctx: Context) -> None:
 
 
 def _put(ctx: Context, number: int, owed: Payment) -> None:
-    """Store what became of a payment; one that is over is forgotten later."""
+    """Store a payment, and schedule it for pruning if it is complete."""
     PAYMENTS.put(ctx.state, number, owed)
     if owed.paid + owed.lapsed == total(owed.payment):
         OVER.schedule(ctx.state, ctx.clock + KEPT, Over(number))
@@ -410,7 +410,8 @@ def forget_payments(ctx: Context) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Every bond is held, every part is paid, lapsed or due, and nobody is paid more than was approved."""
+    """Check the invariants: every bond is held, every part is paid, lapsed or due, and nobody is paid more than was
+    approved."""
     if sorted(REQUESTS.keys(state)) != sorted(WAITING.get(state)):
         raise InvariantBroken("a request is not on the council's list, or one on the list is gone")
     for number, request in REQUESTS.items(state):

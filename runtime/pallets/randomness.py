@@ -84,18 +84,18 @@ def build(state: State, config: dict[str, Any]) -> None:
 
 
 def epoch_at(state: State, slot: int) -> Epoch:
-    """Authorities and randomness for a block of that slot on top of the block whose state this is."""
+    """Return the authorities and randomness for a block in ``slot`` on top of this state."""
     return Epoch(session.epoch_of(state, slot), randomness_for(state, slot), session.authorities_for(state, slot))
 
 
 def randomness_for(state: State, slot: int) -> bytes:
-    """What that slot draws with, on top of the block whose state this is."""
+    """Return the epoch randomness for a block in ``slot`` on top of this state."""
     return CURRENT.get(state) if session.is_current(state, slot) else NEXT.get(state)
 
 
 @PALLET.check
 def check(state: State) -> None:
-    """Randomness exists exactly where there are sessions, and moves with them."""
+    """Check the invariants: randomness exists exactly where there are sessions, and moves with them."""
     values = (CURRENT.get(state), NEXT.get(state))
     if system.has_one_author(state):
         if any(value != bytes(32) for value in values):

@@ -183,7 +183,7 @@ def note_finalized(ctx: Context, args: NoteFinalized) -> None:
 
 @PALLET.on_initialize
 def record_parent(ctx: Context) -> None:
-    """Note the block's number, its parent's hash, its output, and what is final; forget the oldest page of links."""
+    """Record the block's number, parent hash, VRF output and finalized height, and prune the oldest page of links."""
     state = ctx.state
     parent = ctx.number - 1
     if parent == 0:
@@ -228,7 +228,7 @@ def raise_capacity(state: State) -> None:
 
 @PALLET.genesis
 def build(state: State, config: dict[str, Any]) -> None:
-    """Chain id, runtime version and the one author; `solvent.runtime.genesis` has already stored the parameters."""
+    """Store the chain id, runtime version and sole author. `solvent.runtime.genesis` has stored the parameters."""
     CHAIN_ID.put(state, config["id"])
     if has_one_author(state):
         AUTHORITIES.put(state, tuple(from_ss58(address) for address in config["authorities"]))
@@ -239,7 +239,7 @@ def build(state: State, config: dict[str, Any]) -> None:
 
 
 def parameters(state: State) -> Parameters:
-    """The network's parameters."""
+    """Return the network's parameters."""
     return PARAMETERS.get(state)
 
 
@@ -249,17 +249,18 @@ def has_one_author(state: State) -> bool:
 
 
 def allows_rehearsal(state: State) -> bool:
-    """Whether the network may vote for `REHEARSAL`."""
+    """Return whether the network may vote for `REHEARSAL`."""
     return PARAMETERS.get(state).preset in REHEARSING
 
 
 def is_draft(version: int) -> bool:
-    """Whether a version number is that of a draft."""
+    """Return whether a version number is that of a draft."""
     return version >= FIRST_DRAFT
 
 
 def newest_known(state: State) -> int:
-    """The highest version whose blocks this code executes on the network: its own, or the number it has as a draft."""
+    """Return the highest version whose blocks this code executes on the network: its own, or the number it has as a
+    draft."""
     version = RUNTIME_VERSION.get(state)
     return version if is_draft(version) else RULES_VERSION
 
@@ -270,17 +271,18 @@ def nonce(state: State, account: bytes) -> int:
 
 
 def finalized(state: State, parent_number: int) -> int:
-    """The height that a block on top of ``parent_number`` knows to be final before its author notes a higher one."""
+    """Return the height that a block on top of ``parent_number`` knows to be final before its author notes a higher
+    one."""
     return parent_number if has_one_author(state) else FINALIZED.get(state)
 
 
 def next_clock(state: State, final: int) -> int:
-    """The height that deadlines count in the next block, in which ``final`` is known to be final."""
+    """Return the height that deadlines count in the next block, in which ``final`` is known to be final."""
     return max(CLOCK.get(state), min(final, CLOCK_LIMIT.get(state)))
 
 
 def is_crowded(ctx: Context) -> bool:
-    """Whether operational work has used more of the block than the share that is reserved for it."""
+    """Return whether operational work has used more of the block than the share that is reserved for it."""
     limits = PARAMETERS.get(ctx.state).block
     reserved = PARTS - limits.normal_share
     weight, length = ctx.weight - ctx.normal_weight, ctx.length - ctx.normal_length
@@ -305,7 +307,7 @@ def block_hash(state: State, number: int) -> bytes | None:
 
 
 def beacon_due(state: State, number: int) -> int:
-    """The clock height from which the `beacon` after block ``number`` exists."""
+    """Return the clock height from which the `beacon` after block ``number`` exists."""
     return number if has_one_author(state) else number + PARAMETERS.get(state).consensus.beacon_outputs
 
 
@@ -335,13 +337,14 @@ def beacon(state: State, number: int, domain: bytes, identity: bytes) -> bytes |
 
 
 def build_inherent(finalized: int) -> bytes:
-    """The bytes of the inherent that notes a height as final."""
+    """Return the bytes of the inherent that notes a height as final."""
     return encode(Inherent(Call(PALLET.name, "note_finalized", encode(NoteFinalized(finalized)))))
 
 
 @PALLET.check
 def check(state: State) -> None:
-    """The window of block hashes reaches from the parent back as far as it should, and nothing final is to come."""
+    """Check the invariants: the window of block hashes reaches from the parent back as far as it should, and nothing
+    final is to come."""
     number = NUMBER.get(state)
     if not CLOCK.get(state) <= FINALIZED.get(state) <= number:
         raise InvariantBroken(

@@ -71,23 +71,23 @@ def set(ctx: Context, args: Set) -> None:
 
 
 def now(state: State) -> int:
-    """Milliseconds of the current block, or of the last one before its inherent ran."""
+    """Return the current block's timestamp in milliseconds, or its parent's until the inherent has run."""
     return NOW.get(state)
 
 
 def earliest_next(state: State) -> int:
-    """The earliest time that a block on top of this state may carry."""
+    """Return the earliest time that a block on top of this state may carry."""
     return NOW.get(state) + system.parameters(state).block.minimum_period_milliseconds
 
 
 def slot_start(state: State, slot: int) -> int:
-    """When a slot starts: slots are counted from the epoch of the clock."""
+    """Return a slot's start, in milliseconds since the Unix epoch."""
     return slot * system.parameters(state).block.slot_milliseconds
 
 
 @PALLET.check
 def check(state: State) -> None:
-    """Every block after genesis has a time; outside `dev` it is the start of a slot."""
+    """Check the invariants: every block after genesis has a time; outside `dev` it is the start of a slot."""
     time, number = NOW.get(state), system.NUMBER.get(state)
     if number > 0 and time == 0:
         raise InvariantBroken(f"block {number} has no time")
@@ -96,5 +96,5 @@ def check(state: State) -> None:
 
 
 def build_inherent(milliseconds: int) -> bytes:
-    """The bytes of the inherent that sets the time."""
+    """Return the bytes of the inherent that sets the time."""
     return encode(Inherent(Call(PALLET.name, "set", encode(Set(milliseconds)))))

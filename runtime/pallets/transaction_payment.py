@@ -87,14 +87,15 @@ def charge(ctx: Context, who: bytes, fee: int, tip: int) -> None:
 
 
 def compute_fullness(limits: BlockParameters, weight: int, length: int) -> int:
-    """How full a block's ordinary share is, in parts: the fuller of weight and length."""
+    """Return how full a block's ordinary share is, in parts: the fuller of weight and length."""
     weight_share = weight * PARTS * PARTS // (limits.weight_limit * limits.normal_share)
     length_share = length * PARTS * PARTS // (limits.length_limit * limits.normal_share)
     return min(max(weight_share, length_share), PARTS)
 
 
 def compute_next_multiplier(prices: FeeParameters, multiplier: int, fullness: int) -> int:
-    """The next block's multiplier. Steps are rounded down, so it moves by at least one part only when v d does."""
+    """Return the next block's multiplier. Steps are rounded down, so it moves by at least one part only when
+    v d does."""
     difference = fullness - prices.target_fullness
     first = prices.adjustment * abs(difference) // PARTS
     second = first * first // (2 * PARTS)
@@ -107,7 +108,7 @@ def compute_next_multiplier(prices: FeeParameters, multiplier: int, fullness: in
 
 @PALLET.check
 def check(state: State) -> None:
-    """The multiplier stays within its bounds."""
+    """Check the invariants: the multiplier stays within its bounds."""
     prices, multiplier = system.parameters(state).fees, MULTIPLIER.get(state)
     if not prices.minimum_multiplier <= multiplier <= prices.maximum_multiplier:
         raise InvariantBroken(f"the fee multiplier is {multiplier} parts")

@@ -70,12 +70,12 @@ def build(state: State, config: dict[str, Any]) -> None:
 
 
 def compute_share(state: State, amount: int) -> int:
-    """The treasury's share of fees, rounded down."""
+    """Return the treasury's share of fees, rounded down."""
     return amount * system.parameters(state).fees.treasury_share // PARTS
 
 
 @PALLET.check
 def check(state: State) -> None:
-    """The treasury's account and the pot exist."""
+    """Check the invariants: the treasury's account and the pot exist."""
     if min(balances.free(state, account) for account in (ACCOUNT, POT)) < balances.existential_deposit(state):
         raise InvariantBroken("the account of the treasury or of the pot is closed")

@@ -116,11 +116,11 @@ class CheckedProgram:
         return self._producers[value]
 
     def value_of(self, node: int, output: int) -> int:
-        """The value number of a node's output; node -1 is the inputs."""
+        """Return the value number of a node's output; node -1 is the inputs."""
         return output if node == -1 else self.node_starts[node] + output
 
     def application(self, node: int, step: int = 0) -> Application:
-        """A node with its types resolved, at a global step."""
+        """Return a node with its types resolved, at a global step."""
         record = self.program.nodes[node]
         start = self.node_starts[node]
         types, outputs = tuple(self.values[value] for value in record.inputs), self.values[start : self._end(node)]
@@ -132,7 +132,7 @@ class CheckedProgram:
 
 
 def decode_program(data: bytes) -> Program:
-    """The program behind its canonical bytes, unchecked but for its size."""
+    """Return the program behind its canonical bytes, unchecked but for its size."""
     try:
         program: Program = decode(data, Program, max_bytes=MAX_PROGRAM_BYTES)
     except CodecError as error:
@@ -180,7 +180,8 @@ def check_encoded(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram
 
 
 def bound_distinct(data: bytes) -> int:
-    """A number of distinct nodes that the program behind these bytes cannot exceed, found without decoding them."""
+    """Return a number of distinct nodes that the program behind these bytes cannot exceed, found without
+    decoding them."""
     return data.count(_NODE)
 
 

@@ -42,7 +42,7 @@ PADDING = GasNode(hash_tagged(b"solvent:gasnone", b""), 0)
 
 
 def gas_entries(checked: CheckedProgram) -> tuple[GasEntry, ...]:
-    """The leaves of the tree, in program order. Nodes that are alike share one."""
+    """Return the leaves of the tree, in program order. Nodes that are alike share one."""
     entries: dict[int, GasEntry] = {}
     for index in dict.fromkeys(checked.alike):
         node, application = checked.program.nodes[index], checked.application(index)
@@ -79,7 +79,8 @@ class GasTree:
 
 
 def verify_gas_path(root: GasNode, width: int, index: int, entry: GasEntry, path: Sequence[GasNode]) -> bool:
-    """Whether ``entry`` is leaf ``index`` of the tree with that root: both its content and its share of the sum."""
+    """Return whether ``entry`` is leaf ``index`` of the tree with that root: both its content and its share
+    of the sum."""
     if not 0 <= index < width or len(path) != depth_of(width):
         return False
     node = gas_leaf(entry)
@@ -97,9 +98,9 @@ def gas_units(operations: int) -> int:
 
 
 def step_time(checked: CheckedProgram) -> int:
-    """How long a step takes with the state after it hashed, in scalar operations. Gas says what is paid; deadlines must
-    also leave room for what costs time but no gas, or a program of many tiny nodes, or of a huge state that it hardly
-    touches, would make honest workers late."""
+    """Return how long a step takes with the state after it hashed, in scalar operations. Gas says what is paid;
+    deadlines must also leave room for what costs time but no gas, or a program of many tiny nodes, or of a huge state
+    that it hardly touches, would make honest workers late."""
     inputs = sum(kind.bytes for kind in checked.values[: len(checked.program.inputs)])
     state = sum(kind.bytes for _, _, kind in checked.state)
     return checked.gas + STEP_OVERHEAD + NODE_OVERHEAD * len(checked.program.nodes) + BYTE_OVERHEAD * (inputs + state)

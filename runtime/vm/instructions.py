@@ -97,7 +97,7 @@ def missing_element(dtype: str) -> int:
 
 
 def straight(instructions: Sequence[Instruction], constants: dict[int, Scalar] | None = None) -> Recipe:
-    """A recipe that is spelled out."""
+    """Return a recipe that is spelled out."""
     line = tuple(instructions)
     return Recipe(Registers.of(constants or {}), len(line), _gas(line), line.__getitem__)
 
@@ -109,7 +109,7 @@ def fold(count: int, first: Instruction, rest: Callable[[int], Instruction]) -> 
 
 
 def blocked_sum(count: int, term: Callable[[int, int, Register], Instruction]) -> Recipe:
-    """A sum in two levels: in blocks of 256 terms from +0, then the blocks' sums in order.
+    """Return a sum in two levels: in blocks of 256 terms from +0, then the blocks' sums in order.
 
     term(k, destination, accumulator) is the instruction that adds term k. Block 0 accumulates in register 0; a later
     block in register 1, begun from the +0 in register 2 and then added to register 0.
@@ -147,7 +147,8 @@ SCRATCH = Register(16)
 def lane_sum(
     count: int, term: Callable[[int], tuple[tuple[Instruction, ...], Source]], last: Sequence[Instruction] = ()
 ) -> Recipe:
-    """A row sum: 16 lanes from +0 take terms l, l + 16, ...; then lane l += lane l+8, l+4, l+2, l+1; then ``last``.
+    """Return a row sum: 16 lanes from +0 take terms l, l + 16, ...; then lane l += lane l+8, l+4, l+2, l+1; then
+    ``last``.
 
     term(k) gives the instructions that prepare term k (the same number for each k) and the source to add to its lane.
     """
@@ -170,7 +171,7 @@ def lane_sum(
 
 
 def with_constants(recipe: Recipe, constants: Mapping[int, int]) -> Recipe:
-    """A recipe with more f32 constants, by register."""
+    """Return a recipe with more f32 constants, by register."""
     cells = list(recipe.constants.cells)
     for number, bits in constants.items():
         cells[number] = f32(bits)

@@ -68,7 +68,7 @@ def load_group(recipe: Recipe, group: int, registers_before: Registers, load: Ca
 
 
 def trace(recipe: Recipe, load: Callable[[Address], int]) -> list[Registers]:
-    """The registers at every leaf of the element's trace: the constants, then after each group."""
+    """Return the registers at every leaf of the element's trace: the constants, then after each group."""
     registers = [recipe.constants]
     for group in range(1, recipe.groups + 1):
         registers.append(load_group(recipe, group, registers[-1], load).registers_after)
@@ -76,7 +76,7 @@ def trace(recipe: Recipe, load: Callable[[Address], int]) -> list[Registers]:
 
 
 def evaluate(recipe: Recipe, load: Callable[[Address], int]) -> Registers:
-    """The registers after the whole recipe; register 0 holds the element."""
+    """Return the registers after the whole recipe; register 0 holds the element."""
     cells = list(recipe.constants.cells)
 
     def fetch(address: Address, dtype: str) -> object:
@@ -168,7 +168,7 @@ def _apply(opcode: Opcode, operands: tuple[Scalar, ...]) -> Scalar:
 
 
 def element_bits(registers: Registers, dtype: str) -> int:
-    """The element that a finished recipe left in register 0; `VmHalt` when it is not of the tensor's dtype."""
+    """Return the element that a finished recipe left in register 0; `VmHalt` when it is not of the tensor's dtype."""
     kind, bits = registers[0]
     if dtype not in KIND_OF_DTYPE or kind != KIND_OF_DTYPE[dtype]:
         raise VmHalt(f"register 0 holds {kind.name}, not an element of {dtype}")

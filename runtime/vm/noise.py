@@ -35,5 +35,5 @@ def choose_columns(figures: bytes, columns: int, chosen: Sequence[int]) -> bytes
 
 
 def is_fit(worst: Judgement, limit: int) -> bool:
-    """Whether noise takes up at most ``limit`` parts per 10^9 of what the task tolerates."""
+    """Return whether noise takes up at most ``limit`` parts per 10^9 of what the task tolerates."""
     return worst.distance < MAX_DISTANCE and worst.distance * PARTS <= worst.threshold * limit

@@ -58,7 +58,7 @@ class Registers:
 
     @classmethod
     def from_bytes(cls, data: bytes) -> Registers:
-        """The registers behind a party's bytes; `VmHalt` unless they are exactly what `to_bytes` gives."""
+        """Return the registers behind a party's bytes; `VmHalt` unless they are exactly what `to_bytes` gives."""
         if len(data) != REGISTERS_BYTES:
             raise VmHalt(f"{len(data)} bytes of registers where {REGISTERS_BYTES} are needed")
         cells = []

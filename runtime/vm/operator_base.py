@@ -51,7 +51,7 @@ class Example:
 
 
 def example(*inputs: str, attributes: tuple[int, ...] = ()) -> Example:
-    """An example from the types of its inputs, written as in ``f32[3, 5]``."""
+    """Return an example from the types of its inputs, written as in ``f32[3, 5]``."""
     return Example(attributes, tuple(map(parse_type, inputs)))
 
 

@@ -35,7 +35,7 @@ class Window(NamedTuple):
     apart: int
 
     def pixel(self, output: int, tap: int, size: int) -> int | None:
-        """The pixel that a tap of an output reads, or None where there is none."""
+        """Return the pixel that a tap of an output reads, or None where there is none."""
         index, between = divmod(output * self.stride + tap * self.apart - self.before, self.spread)
         return index if between == 0 and 0 <= index < size else None
 

@@ -54,7 +54,7 @@ class Line(NamedTuple):
     kinds: tuple[Kind, ...]
 
     def needed(self, inputs: int, output: int) -> list[int]:
-        """The steps that an output needs, in order."""
+        """Return the steps that an output needs, in order."""
         first = inputs + len(self.constants)
         wanted, found = {self.outputs[output]}, []
         for step in range(len(self.steps) - 1, -1, -1):
@@ -66,7 +66,7 @@ class Line(NamedTuple):
 
 @lru_cache(maxsize=16)
 def decode_line(attributes: tuple[int, ...], inputs: Types) -> Line:
-    """The line behind a node's attributes. Raises `ProgramError` naming what is malformed."""
+    """Return the line behind a node's attributes. Raises `ProgramError` naming what is malformed."""
     cursor = _Cursor(attributes)
     constants = cursor.take(cursor.count("constants", 0, MAX_CELLS))
     outputs = cursor.take(cursor.count("outputs", 1, MAX_OUTPUTS))

@@ -24,12 +24,12 @@ def philox4x32(counter: Words4, key: tuple[int, int]) -> Words4:
 
 
 def key_words(seed: int) -> tuple[int, int]:
-    """The Philox key of a job's 64-bit seed: low word first."""
+    """Return the Philox key of a job's 64-bit seed: low word first."""
     return seed & _MASK, seed >> 32 & _MASK
 
 
 def element_counter(element: int, stream: int, step: int) -> Words4:
-    """The counter whose word ``element % 4`` is the random word of an element of a tensor at a global step. Different
-    streams are independent."""
+    """Return the counter whose word ``element % 4`` is the random word of an element of a tensor at a global step.
+    Different streams are independent."""
     block = element >> 2
     return block & _MASK, block >> 32 & _MASK, stream & _MASK, step & _MASK

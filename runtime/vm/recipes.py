@@ -49,7 +49,7 @@ __all__ = [
 
 
 def element_recipe(checked: CheckedProgram, job: Job, step: int, value: int, element: int) -> Recipe:
-    """The recipe of one element of a value at a global step. `VmHalt` when there is no such value or element."""
+    """Return the recipe of one element of a value at a global step. `VmHalt` when there is no such value or element."""
     if not 0 <= value < len(checked.values):
         raise VmHalt(f"value {value} of a step with {len(checked.values)} values")
     tensor = checked.values[value]

@@ -36,7 +36,8 @@ def evaluate_step(checked: CheckedProgram, job: Job, step: int, load: Callable[[
 def load_from(
     state: list[bytes], state_dtypes: list[str], scalars: bytes, samples: Callable[[int], tuple[bytes, str]]
 ) -> Callable[[Address], int]:
-    """A ``load`` over start-state tensors (sorted by name), the scalar table, and samples(leaf) -> (bytes, dtype)."""
+    """Return a ``load`` over start-state tensors (sorted by name), the scalar table, and samples(leaf) -> (bytes,
+    dtype)."""
 
     def load(address: Address) -> int:
         if address.space == "state":

@@ -16,12 +16,13 @@ _TAG = b"solvent:shuffle"
 
 
 def epoch_key(order_seed: bytes, epoch: int) -> bytes:
-    """The permutation key of one epoch."""
+    """Return the permutation key of one epoch."""
     return hash_tagged(b"solvent:epoch", order_seed + epoch.to_bytes(16, "little"))
 
 
 def sample_at(position: int, count: int, key: bytes) -> int:
-    """The sample at ``position`` of an epoch over ``count`` samples; a permutation of range(count) for every key."""
+    """Return the sample at ``position`` of an epoch over ``count`` samples; a permutation of range(count) for every
+    key."""
     if not 0 <= position < count:
         raise ValueError(f"position {position} of an epoch of {count} samples")
     index = position
@@ -35,7 +36,7 @@ def sample_at(position: int, count: int, key: bytes) -> int:
 
 
 def sample_index(data: DataSource, position: int) -> int:
-    """The sample at a position of the whole job: position = step * batch_size + row."""
+    """Return the sample at a position of the whole job: position = step * batch_size + row."""
     epoch, within = divmod(position, data.sample_count)
     return sample_at(within, data.sample_count, epoch_key(data.order_seed, epoch))
 

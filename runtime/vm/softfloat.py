@@ -86,7 +86,7 @@ def round_to(fmt: Format, number: int, exponent: int, zero_sign: int = 0) -> int
 
 
 def canonical(fmt: Format, a: int) -> int:
-    """The same number, its NaN made canonical."""
+    """Return the same number, its NaN made canonical."""
     return fmt.nan if is_nan(fmt, a) else a
 
 
@@ -226,7 +226,7 @@ def minimum(fmt: Format, a: int, b: int) -> int:
 
 
 def from_integer(fmt: Format, number: int) -> int:
-    """The nearest number to an integer; zero is +0."""
+    """Return the nearest number to an integer; zero is +0."""
     return round_to(fmt, number, 0)
 
 
@@ -244,7 +244,7 @@ def to_integer(fmt: Format, a: int, low: int, high: int) -> int:
 
 
 def convert(source: Format, target: Format, a: int) -> int:
-    """The nearest number of another format (exact from f32 to f64)."""
+    """Return the nearest number of another format (exact from f32 to f64)."""
     if is_nan(source, a):
         return target.nan
     sign = target.sign if a & source.sign else 0

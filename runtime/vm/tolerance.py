@@ -112,13 +112,14 @@ def perturb_program(training: CheckedProgram, precision: str) -> Program:
 
 
 def compared_states(replays: int) -> tuple[str, ...]:
-    """The states that a comparison reads, in the order in which `comparison_root` takes their tensors."""
+    """Return the states that a comparison reads, in the order in which `comparison_root` takes their tensors."""
     require_range("number of noisy replays", replays, 1, MAX_REPLAYS)
     return ("start", "claimed", "replayed", *(f"noisy{number}" for number in range(1, replays + 1)))
 
 
 def distance_program(state: Sequence[StateEntry], replays: int) -> Program:
-    """The program that compares states, given the training program's. Raises `ProgramError` where one has no distance.
+    """Return the program that compares states, given the training program's. Raises `ProgramError` where one has no
+    distance.
 
     It reads every tensor NAME of the training state as ``start/NAME``, ``claimed/NAME``, ``replayed/NAME`` and
     ``noisy1/NAME`` to ``noisyM/NAME``, and leaves `FIGURES`, f32[T + 1, 2 + M]. Rows: the T tensors by name, then the
@@ -180,7 +181,8 @@ def _join(writer: _Writer, parts: Sequence[int]) -> int:
 
 
 def comparison_root(state: Sequence[StateEntry], tensors: Sequence[Sequence[Hash]]) -> bytes:
-    """The root of the state that a comparison starts from: for each of `compared_states` its tensors' roots by name."""
+    """Return the root of the state that a comparison starts from: for each of `compared_states` its tensors' roots by
+    name."""
     names = compared_states(len(tensors) - 3)
     entries = [
         (f"{of}/{name}", kind.dtype, kind.shape, root)
@@ -191,7 +193,7 @@ def comparison_root(state: Sequence[StateEntry], tensors: Sequence[Sequence[Hash
 
 
 def figures_root(figures: bytes, replays: int) -> bytes:
-    """The root of the state that a comparison ends in."""
+    """Return the root of the state that a comparison ends in."""
     columns = 2 + replays
     return state_tree([(FIGURES, "f32", (len(figures) // (4 * columns), columns), tensor_root(figures))]).root
 
@@ -200,7 +202,7 @@ _NO_DATA = DataSource(bytes(32), 0, (), bytes(32), 0)
 
 
 def comparison_job(program: bytes, start: bytes) -> Job:
-    """The job that compares states: one step that reads nothing but them."""
+    """Return the job that compares states: one step that reads nothing but them."""
     return Job(
         program=program,
         start=start,
@@ -223,7 +225,7 @@ _SCALED_BACK = 0x2F800000
 
 
 def magnitude_program(state: Sequence[StateEntry]) -> Program:
-    """The program that tells how far a segment moved the state, given the training program's.
+    """Return the program that tells how far a segment moved the state, given the training program's.
 
     It reads every f32 tensor NAME as ``end/NAME`` and ``start/NAME``, and leaves `MAGNITUDE`, f32[1]: the Euclidean
     distance of the two states. It does a part of what `distance_program` does, and is always smaller.
@@ -241,7 +243,7 @@ def magnitude_program(state: Sequence[StateEntry]) -> Program:
 def magnitude_claim(
     state: Sequence[StateEntry], program: bytes, start: Sequence[Hash], end: Sequence[Hash], magnitude: int
 ) -> Claim:
-    """The claim that a segment moved the state by ``magnitude``, f32 bits. ``program`` is the root of
+    """Return the claim that a segment moved the state by ``magnitude``, f32 bits. ``program`` is the root of
     `magnitude_program`; ``start`` and ``end`` are the roots of the two states' tensors, by name."""
     named = [
         (f"{of}/{name}", kind.dtype, kind.shape, root)

@@ -47,7 +47,7 @@ def f32(bits: int) -> Scalar:
 
 
 def i32(number: int) -> Scalar:
-    """An i32 scalar from a signed integer, wrapped to 32 bits."""
+    """Return an i32 scalar from a signed integer, wrapped to 32 bits."""
     return Scalar(Kind.I32, number & 0xFFFFFFFF)
 
 
@@ -56,7 +56,7 @@ def u32(number: int) -> Scalar:
 
 
 def signed(bits: int) -> int:
-    """The signed integer behind an i32 bit pattern."""
+    """Return the signed integer behind an i32 bit pattern."""
     return bits - (1 << 32) if bits >> 31 else bits
 
 
@@ -79,13 +79,13 @@ class TensorType(NamedTuple):
 
 
 def parse_type(text: str) -> TensorType:
-    """The type that ``str`` writes as ``text``."""
+    """Return the type that ``str`` writes as ``text``."""
     dtype, _, sizes = text.removesuffix("]").partition("[")
     return TensorType(dtype, tuple(int(size) for size in sizes.split(",") if size))
 
 
 def scalar_of(dtype: str, bits: object) -> Scalar:
-    """A register's content for one element of a tensor; `VmHalt` when the bits do not fit the dtype."""
+    """Return a register's content for one element of a tensor; `VmHalt` when the bits do not fit the dtype."""
     if dtype not in ITEM_BYTES:
         raise VmHalt(f"an operand of unknown dtype {dtype!r}")
     if type(bits) is not int or bits < 0 or bits >> (8 * ITEM_BYTES[dtype]):
@@ -100,5 +100,5 @@ def read_element(data: bytes | bytearray | memoryview, dtype: str, element: int)
 
 
 def write_element(bits: int, dtype: str) -> bytes:
-    """The little-endian bytes of one element."""
+    """Return the little-endian bytes of one element."""
     return bits.to_bytes(ITEM_BYTES[dtype], "little")

@@ -222,7 +222,8 @@ def split_ballots(state: State) -> None:
 
 @PALLET.check
 def check_support(state: State) -> None:
-    """Support is the sum of all ballots, nobody has two seats or stands twice, and no member lacks a seat."""
+    """Check the invariants: support is the sum of all ballots, nobody has two seats or stands twice, and no member
+    lacks a seat."""
     sums = dict[bytes, int]()
     for voter, ballot in BALLOTS.items(state):
         if ballot.amount > governance.backing(state, voter) or not FIRST_ELECTION.contains(state, voter):

@@ -190,7 +190,8 @@ def pin_requests(state: State) -> None:
 
 @PALLET.check
 def check_motions(state: State) -> None:
-    """Every motion ends at some time, and a request is pinned once for each motion that names it."""
+    """Check the invariants: every motion ends at some time, and a request is pinned once for each motion that
+    names it."""
     if sorted(_named_requests(state)) != sorted(payments.PINNED.get(state)):
         raise InvariantBroken("the pinned requests are not those that motions name")
     pending = {due.motion for _, due in DUES.pending(state)}

@@ -50,7 +50,7 @@ def changed_group(state: State, decision: SetParameters) -> Record:
 
 
 def require_possible(ctx: Context, decision: Decision) -> None:
-    """Raises the error that the decision would end with if it took effect in this block."""
+    """Raise the error that the decision would end with if it took effect in this block."""
     if isinstance(decision, SetParameters):
         changed_group(ctx.state, decision)
     elif isinstance(decision, ScheduleRules):

@@ -38,7 +38,7 @@ DUES_PER_BLOCK = 8
 
 
 def money_behind(proposal: Proposal) -> int:
-    """All deposits of a proposal."""
+    """Return the sum of a proposal's deposits."""
     return proposal.deposit * len(proposal.backers)
 
 
@@ -50,7 +50,7 @@ def ranked_proposals(state: State) -> list[tuple[int, Proposal]]:
 
 
 def proposal_reason(number: int) -> bytes:
-    """The reason under which a proposal's deposits are held."""
+    """Return the reason under which a proposal's deposits are held."""
     return b"proposal:" + number.to_bytes(8, "big")
 
 
@@ -75,7 +75,7 @@ def begin(state: State) -> None:
 
 @PALLET.on_initialize
 def launch(ctx: Context) -> None:
-    """Put the public proposal with the most money behind it to the vote, once in each launch period."""
+    """Start a referendum on the best-backed public proposal, once per launch period."""
     state = ctx.state
     if ctx.clock < NEXT_LAUNCH.get(state) or len(RUNNING.get(state)) >= MAXIMUM_REFERENDA:
         return
@@ -125,7 +125,7 @@ def _enact(ctx: Context, number: int, found: Referendum) -> None:
 
 @PALLET.check
 def check_flow(state: State) -> None:
-    """Deposits are held, and every vote that runs or has passed is looked at again."""
+    """Check the invariants: deposits are held, and every vote that runs or has passed is looked at again."""
     for number in WAITING.get(state):
         proposal = PROPOSALS.get(state, number)
         if proposal is None or not proposal.backers:

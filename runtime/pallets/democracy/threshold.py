@@ -30,22 +30,22 @@ NOTHING = (0,) * CONVICTIONS
 
 
 def stakes_of(amount: int, conviction: int) -> tuple[int, ...]:
-    """An amount that votes with one conviction."""
+    """Return an amount that votes with one conviction."""
     return tuple(amount if level == conviction else 0 for level in range(CONVICTIONS))
 
 
 def add(first: Sequence[int], second: Sequence[int], sign: int = 1) -> tuple[int, ...]:
-    """The sum, or with ``sign`` -1 the difference."""
+    """Return the sum, or with ``sign`` -1 the difference."""
     return tuple(one + sign * other for one, other in zip(first, second, strict=True))
 
 
 def count(stakes: Sequence[int]) -> int:
-    """Tenths of votes."""
+    """Return the conviction-weighted votes, in tenths."""
     return sum(amount * tenths for amount, tenths in zip(stakes, TENTHS, strict=True))
 
 
 def is_carried(threshold: str, ayes: Sequence[int], nays: Sequence[int], electorate: int) -> bool:
-    """Whether a vote is carried as it stands. ``electorate`` is all tokens, in units."""
+    """Return whether a vote is carried as it stands. ``electorate`` is all tokens, in units."""
     pros, cons, turnout = count(ayes), count(nays), sum(ayes) + sum(nays)
     if threshold == MAJORITY:
         return pros > cons

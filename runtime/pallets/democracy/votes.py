@@ -64,7 +64,7 @@ def take_back(ctx: Context, who: bytes, referendum: int) -> None:
 
 
 def delegate(ctx: Context, who: bytes, to: bytes, amount: int, conviction: int) -> None:
-    """Have ``to`` vote with that money of ``who``, also in what is running."""
+    """Delegate ``amount`` units of ``who`` to ``to``. This also applies to running referenda."""
     _require_vote(amount, conviction)
     voter = settle(ctx, who)
     if voter.delegate:
@@ -111,8 +111,8 @@ def settle(ctx: Context, who: bytes) -> Voter:
 
 
 def free_from(found: Referendum, vote: Cast) -> int:
-    """The clock height at which a vote's tokens are free: the end of the vote for those who lost it, and any if it was
-    cancelled."""
+    """Return the clock height at which a vote's tokens are free: the end of the vote for those who lost it, and any if
+    it was cancelled."""
     if found.status == CANCELLED:
         return 0
     has_won = found.status in CARRIED if vote.aye else found.status == REJECTED
@@ -175,7 +175,7 @@ def reduce_votes(ctx: Context) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Every running vote counts what its voters and those who trust them have locked, once."""
+    """Check the invariants: every running vote counts what its voters and those who trust them have locked, once."""
     counted = {number: [NOTHING, NOTHING] for number in RUNNING.get(state)}
     trusted = dict[bytes, tuple[int, ...]]()
     for who, voter in VOTERS.items(state):

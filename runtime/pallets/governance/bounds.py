@@ -72,7 +72,7 @@ _TIMES = {
 
 
 def bounds_for(preset: str) -> tuple[Bound, ...]:
-    """All parameters that a vote may change on a network of that preset."""
+    """Return the bounds of all parameters that a referendum may change on a network of this preset."""
     first = {name: getattr(first_figures(preset), name) for name in _TIMES}
     times = (
         Bound(GOVERNANCE, name, first[name] // FACTOR, first[name] * FACTOR, "blocks", LATER_VOTES, words)
@@ -86,7 +86,7 @@ PAIRS = ((FEES, "minimum_multiplier", "maximum_multiplier"), (GOVERNANCE, "urgen
 
 
 def apply_changes(preset: str, group: str, before: Record, changes: Sequence[Change]) -> Record:
-    """The group's record with other values. Raises `UnknownParameter`, `OutOfBounds` or `NoChange`."""
+    """Return the group's record with other values. Raises `UnknownParameter`, `OutOfBounds` or `NoChange`."""
     bounds = {bound.name: bound for bound in bounds_for(preset) if bound.group == group}
     for change in changes:
         bound = bounds.get(change.name)

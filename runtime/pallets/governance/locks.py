@@ -22,8 +22,7 @@ MAXIMUM_CONVICTIONS = 16
 
 
 def set_lock(ctx: Context, who: bytes, purpose: str, amount: int) -> None:
-    """Let a purpose need that many tokens, none any more if it is 0. Raises `balances.InsufficientBalance` or
-    `balances.KeepAlive` where the account has too few."""
+    """Set the lock for a purpose; 0 removes it. Raises `balances.InsufficientBalance` or `balances.KeepAlive`."""
     others = tuple(lock for lock in _standing(ctx, who) if lock.purpose != purpose)
     _put(ctx, who, (*others, Lock(purpose, amount, 0)) if amount else others)
 
@@ -54,7 +53,7 @@ def refresh(ctx: Context, who: bytes) -> None:
 
 
 def locks_of(state: State, who: bytes) -> tuple[Lock, ...]:
-    """An account's locks, with those that are over and wait for `refresh`."""
+    """Return an account's locks, with those that are over and wait for `refresh`."""
     return LOCKS.get(state, who) or ()
 
 
@@ -63,7 +62,7 @@ def _standing(ctx: Context, who: bytes) -> tuple[Lock, ...]:
 
 
 def largest(locks: Iterable[Lock]) -> int:
-    """What overlapping locks hold together."""
+    """Return the amount that overlapping locks hold together: the largest."""
     return max((lock.amount for lock in locks), default=0)
 
 
@@ -97,7 +96,7 @@ def reduce_locks(ctx: Context) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """What is held and pledged for governance is what the largest lock needs."""
+    """Check the invariants: what is held and pledged for governance is what the largest lock needs."""
     for who, locks in LOCKS.items(state):
         if not locks or backing(state, who) != largest(locks):
             raise InvariantBroken(f"{who.hex()} has the locks {locks}, and {backing(state, who)} units behind them")

@@ -67,7 +67,7 @@ class Disband(Record):
 
 
 def group_reason(group: str) -> bytes:
-    """The reason under which an owner's deposit is held."""
+    """Return the reason under which an owner's deposit is held."""
     return b"group:" + group.encode()
 
 
@@ -77,7 +77,7 @@ def request_reason(group: str) -> bytes:
 
 
 def require_group(state: State, name: str) -> Group:
-    """The group of that name. Raises `UnknownGroup`."""
+    """Return the group of that name. Raises `UnknownGroup`."""
     found = GROUPS.get(state, name)
     if found is None:
         raise UnknownGroup(f"group {name!r} does not exist")
@@ -164,7 +164,7 @@ def _end_request(ctx: Context, request: Request) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Every group and every request holds its deposit, and nobody asks for what it has."""
+    """Check the invariants: every group and every request holds its deposit, and nobody asks for what it has."""
     for name, group in GROUPS.items(state):
         if balances.held(state, group.owner, group_reason(name)) != DEPOSIT:
             raise InvariantBroken(f"group {name!r} holds no deposit")

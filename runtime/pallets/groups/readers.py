@@ -116,7 +116,7 @@ def _find(ctx: Context, task: bytes) -> Readers | None:
 
 
 def allowlist(ctx: Context, task: bytes) -> list[bytes] | None:
-    """The accounts that may be drawn for a private task, its submitter included; None for any other task."""
+    """Return the accounts that may be drawn for a private task, its submitter included; None for any other task."""
     readers = _find(ctx, task)
     if readers is None:
         return None
@@ -135,7 +135,7 @@ def among(ctx: Context, task: bytes, asks: list[Ask]) -> list[Ask]:
 
 
 def require_reader(ctx: Context, task: bytes, who: bytes) -> None:
-    """Raises `NotAReader` for an account that cannot read a task."""
+    """Raise `NotAReader` for an account that cannot read a task."""
     readers = _find(ctx, task)
     if readers is not None and who != readers.submitter and all(one.account != who for one in readers.keys):
         raise NotAReader(
@@ -144,14 +144,14 @@ def require_reader(ctx: Context, task: bytes, who: bytes) -> None:
 
 
 def require_form(state: State, task: bytes, sealed: bool) -> None:
-    """Raises `NotForHolders` unless holders are to have the states of a task in this form."""
+    """Raise `NotForHolders` unless holders are to have the states of a task in this form."""
     if is_closed(state, task) != sealed:
         right = "are private: place them encrypted" if not sealed else "are public: place them unencrypted"
         raise NotForHolders(f"the states of task {task.hex()} {right}")
 
 
 def require_key(state: State, task: bytes, public: bytes) -> None:
-    """Raises `NotForHolders` unless a state that is sealed by the secret of this key can be read by those who may. Any
+    """Raise `NotForHolders` unless a state that is sealed by the secret of this key can be read by those who may. Any
     of the task's keys will do: a worker that was left out has to answer for its training, and has the older ones."""
     readers = READERS.get(state, task)
     if readers is None or public not in readers.publics:
@@ -161,6 +161,6 @@ def require_key(state: State, task: bytes, public: bytes) -> None:
 
 
 def pot_of(state: State, task: bytes) -> bytes:
-    """The account that has what people lose who bet against a task's witnesses: the pot for jackpots, unless the task
-    draws nothing from there."""
+    """Return the account that receives lost bets on a task's witnesses: the jackpot pool, or the treasury for a private
+    task."""
     return treasury.ACCOUNT if is_closed(state, task) else treasury.POT

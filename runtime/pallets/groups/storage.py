@@ -18,7 +18,7 @@ from solvent.runtime.state import Map
 PALLET = Pallet("groups")
 
 DEPOSIT = TOKEN
-"""Held of who owns a group, and of who asks to join one, until that ends."""
+"""Deposit for owning a group, and for a pending request to join one."""
 MAXIMUM_MEMBERS = 64
 """Members of a group, and accounts that can read a task besides its submitter."""
 KEY_BYTES = 32
@@ -34,7 +34,7 @@ LETTERS = "abcdefghijklmnopqrstuvwxyz0123456789"
 
 
 def is_name(text: str) -> bool:
-    """Whether a group may be called so. No address is a name."""
+    """Return whether a group may be called so. No address is a name."""
     is_short = 0 < len(text) <= MAXIMUM_NAME
     return is_short and text[0] in LETTERS and all(letter in LETTERS + ".-" for letter in text)
 
@@ -79,7 +79,7 @@ class Readers(Record):
 
 GROUPS: Map[str, Group] = PALLET.map("groups", str, Group)
 REQUESTS: Map[Request, int] = PALLET.map("requests", Request, U63)
-"""Who asks to join which group, since which height of the clock."""
+"""Pending join requests, with the clock height at which each was made."""
 READERS: Map[bytes, Readers] = PALLET.map("readers", Hash, Readers)
 """Task -> who can read it, where that is not everybody."""
 

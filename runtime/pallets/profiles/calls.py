@@ -87,7 +87,7 @@ class Reveal(Record):
 
 
 def require_profile(state: State, task: bytes, verifier: bytes, status: str) -> Profile:
-    """The profile of a verifier at a point of its life. Raises `NotTheProfiler` or `WrongProfileStatus`."""
+    """Return the profile of a verifier at a point of its life. Raises `NotTheProfiler` or `WrongProfileStatus`."""
     profile = PROFILES.get(state, ProfileKey(task, verifier))
     if profile is None:
         raise NotTheProfiler(f"{verifier.hex()} was not drawn to profile task {task.hex()}")
@@ -168,7 +168,7 @@ def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
 
 
 def may_commit(state: State, origin: bytes, args: Commit) -> bool:
-    """Whether a commitment may use that share: from somebody with a bond, about a profile that is there."""
+    """Return whether a commitment may use that share: from somebody with a bond, about a profile that is there."""
     profile = PROFILES.get(state, ProfileKey(args.task, LATEST.get(state, args.task) or b""))
     if profile is None or profile.status != REPORTED or profile.heard:
         return False

@@ -21,14 +21,14 @@ SEGMENT = 1
 
 
 def noises(beacon: bytes, verifier: bytes, replays: int) -> tuple[int, ...]:
-    """The seeds of the noisy replays of a profile, where an audit has ``replays``."""
+    """Return the seeds of the noisy replays of a profile, where an audit has ``replays``."""
     return reports.noises(beacon, verifier, SEGMENT, replays + 1)
 
 
 def claims_of(
     spec: TaskSpec, programs: AuditPrograms, beacon: bytes, verifier: bytes, found: Finding
 ) -> tuple[Claim, ...]:
-    """Every claim of a profile, in the order in which they rest on each other."""
+    """Return a profile's claims, in dependency order."""
     initialisation = range(tasks.first_segment(spec), SEGMENT)
     replay = tasks.segment_job(spec, (found.start,), SEGMENT)
     seeds = noises(beacon, verifier, len(found.noisy) - 1)
@@ -42,5 +42,5 @@ def claims_of(
 
 
 def challenge_of(task: bytes, verifier: bytes, part: int, salt: bytes, challenger: bytes) -> bytes:
-    """What a challenger of a profile commits to before anybody may know which claim it disputes."""
+    """Return the commitment of a challenge of claim ``part`` of a profile."""
     return hash_tagged(b"solvent:commit", challenger + task + verifier + b"profile" + part.to_bytes(4, "big") + salt)

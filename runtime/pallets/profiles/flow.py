@@ -54,7 +54,7 @@ def put_profile(ctx: Context, key: ProfileKey, profile: Profile) -> None:
 
 
 def draw_profiler(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bool:
-    """Give a task to a verifier that has had no part in it yet; whether there was one."""
+    """Draw a verifier that has had no role in the task yet. Return whether one was found."""
     barred = (task.submitter, *task.excluded, *task.reviewers)
     lock = parts_of(task.estimate.profile_fee, workers.parameters(ctx.state).verifier_lock)
     verifiers = tasks.Candidates(ctx, task, workers.VERIFIER, task.since, Reservation(lock, 0), barred)
@@ -75,7 +75,7 @@ tasks.LATER_STAGES.append(APPOINTMENTS)
 
 @PALLET.on_initialize
 def process_profiles(ctx: Context) -> None:
-    """Do what is due, oldest first; whatever no longer fits the state is passed over."""
+    """Handle the profile deadlines that are due, oldest first. Stale ones are skipped."""
     market = workers.parameters(ctx.state)
     for item in APPOINTMENTS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
         ctx.consume(CALLS["system.stale"])
@@ -116,13 +116,13 @@ def _end(ctx: Context, key: ProfileKey, profile: Profile, status: str) -> None:
 
 
 def is_heard(ctx: Context, profile: Profile) -> bool:
-    """Whether people can open their challenges of a profile now."""
+    """Return whether challenges of a profile can be revealed now."""
     return 0 < profile.heard <= ctx.clock
 
 
 def hearing_opens(ctx: Context, name: bytes) -> int:
-    """The clock height from which on challenges of a task's latest profile can be opened, as far as it is known; 0
-    where they can be now, or never."""
+    """Return the clock height from which on challenges of a task's latest profile can be opened, as far as it is known;
+    0 where they can be now, or never."""
     profile = PROFILES.get(ctx.state, ProfileKey(name, LATEST.get(ctx.state, name) or b""))
     if profile is None or profile.status != REPORTED or is_heard(ctx, profile):
         return 0
@@ -133,8 +133,11 @@ disputes.HEARINGS[disputes.BEFORE_ANY] = hearing_opens
 
 
 def _move_hearing(ctx: Context, key: ProfileKey, profile: Profile) -> bool:
-    """Begin the hearing of a profile whose window has ended, if anybody has committed to anything. Its time is counted
-    from when it is final: finality that has stood still may go on with a leap. Whether people have to be waited for."""
+    """Advance the hearing of a profile that has commitments, and return whether reveals are still awaited.
+
+    The reveal time counts from the block in which the hearing's start is final, because finality may jump after a
+    stall.
+    """
     if not profile.commitments or profile.deadline > ctx.clock:
         return bool(profile.commitments)
     if not profile.heard:
@@ -148,7 +151,7 @@ def _move_hearing(ctx: Context, key: ProfileKey, profile: Profile) -> bool:
 
 
 def _conclude(ctx: Context, key: ProfileKey, task: Task, profile: Profile) -> None:
-    """Once nobody disputes a profile any more, pay for it and let the task go on, or end it; or punish its author."""
+    """Once a profile's disputes have ended, pay the verifier and pool or fail the task; or slash the verifier."""
     if _move_hearing(ctx, key, profile) or disputes.LINES.contains(ctx.state, key.task):
         return
     loss, found = LOSSES.get(ctx.state, _loss_key(key)), FINDINGS.get(ctx.state, key)
@@ -184,7 +187,7 @@ def explain_unfit(task: Task, found: Finding) -> str:
 
 
 def percent(parts: int) -> str:
-    """Parts per 10^9 as people read them."""
+    """Format parts per 10^9 as a percentage."""
     return f"{parts // 10**7}.{parts // 10**3 % 10**4:04d} %"
 
 
@@ -228,7 +231,8 @@ tasks.FORGETTERS.append(forget_profiles)
 
 @PALLET.check
 def check(state: State) -> None:
-    """A task that a verifier profiles has that verifier's bond, and a deadline or a dispute that ends it."""
+    """Check the invariants: a task that a verifier profiles has that verifier's bond, and a deadline or a dispute that
+    ends it."""
     waiting = {(item.key, item.status) for _, item in APPOINTMENTS.pending(state)}
     for key, profile in PROFILES.items(state):
         at_work, task = profile.status in AT_WORK, tasks.require_task(state, key.task)

@@ -79,7 +79,7 @@ def _submission_weight(args: Submit) -> int:
 
 
 def weigh_audit(state: State, name: bytes) -> int:
-    """Nanoseconds of checking the programs that the audits of a tolerant task run."""
+    """Return the weight, in nanoseconds, of checking a tolerant task's audit programs."""
     task, programs = tasks.TASKS.get(state, name), tasks.AUDIT_PROGRAMS.get(state, name)
     if task is None or programs is None:
         return 0
@@ -143,7 +143,7 @@ def _require_parts(ctx: Context, program: CheckedProgram, proof: Proof, args: Su
 
 
 def may_contest(state: State, origin: bytes, args: Contest) -> bool:
-    """Whether a defence may use the reserved share of a block: that of the accused solver."""
+    """Return whether a defence may use the reserved share of a block: that of the accused solver."""
     task = tasks.TASKS.get(state, args.task)
     if task is None or task.solver != origin:
         return False

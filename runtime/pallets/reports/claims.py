@@ -21,14 +21,14 @@ from solvent.runtime.vm.tolerance import comparison_job
 
 
 def noises(beacon: bytes, verifier: bytes, segment: int, replays: int) -> tuple[int, ...]:
-    """The seeds of a verifier's perturbed replays of a segment; ``beacon`` opened its audit."""
+    """Return the seeds of a verifier's perturbed replays of a segment; ``beacon`` opened its audit."""
     return tuple(noise_seed(beacon, verifier, segment, number) for number in range(replays))
 
 
 def claims_of(
     spec: TaskSpec, programs: AuditPrograms, checkpoints: Sequence[bytes], beacon: bytes, key: ReportKey, report: Report
 ) -> tuple[Claim, ...]:
-    """Every claim of a report, in the order in which they rest on each other."""
+    """Return a report's claims, in dependency order."""
     replay = tasks.segment_job(spec, checkpoints, key.segment)
     seeds = noises(beacon, key.verifier, key.segment, len(report.noisy))
     perturbed = [replace(replay, program=programs.perturbed, noise=seed) for seed in seeds]
@@ -40,11 +40,12 @@ def claims_of(
 
 
 def count_replays(program: CheckedProgram, distance: CheckedProgram) -> int:
-    """How many perturbed replays a task's reports need: fixed by the comparison that was derived at its submission."""
+    """Return how many perturbed replays a task's reports need: fixed by the comparison that was derived at its
+    submission."""
     return len(distance.start_state) // len(program.state) - 3
 
 
 def challenge_of(task: bytes, verifier: bytes, segment: int, part: int, salt: bytes, challenger: bytes) -> bytes:
-    """What a challenger of a report commits to (`disputes.Commit`) before anybody may know what it disputes."""
+    """Return the commitment (`disputes.Commit`) of a challenge of claim ``part`` of a report."""
     where = verifier + segment.to_bytes(4, "big") + part.to_bytes(4, "big")
     return hash_tagged(b"solvent:commit", challenger + task + where + salt)

@@ -27,7 +27,7 @@ from solvent.runtime.weights import CALLS
 
 @PALLET.on_initialize
 def process_accusations(ctx: Context) -> None:
-    """Look at the accusations whose time to be disputed is over."""
+    """Uphold the accusations that were not refuted in time."""
     market = workers.parameters(ctx.state)
     for key in ACCUSATIONS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
         ctx.consume(CALLS["reports.deadline"])
@@ -83,7 +83,8 @@ disputes.OWNERS[disputes.REPORT] = on_report_decided
 
 @PALLET.check
 def check(state: State) -> None:
-    """Boards count the open disputes about their reports, and every accusation is disputed or will end."""
+    """Check the invariants: boards count the open disputes about their reports, and every accusation is disputed or
+    will end."""
     waiting = {key for _, key in ACCUSATIONS.pending(state)}
     passes = [name for name, _, _ in CONTESTED.keys(state)]
     contested: dict[tuple[bytes, int], int] = {}

@@ -31,18 +31,18 @@ from solvent.runtime.trees import Tree, hash_tagged, verify_path
 
 
 def require_sessions(state: State) -> None:
-    """Raises `NoSessions` where one author makes every block."""
+    """Raise `NoSessions` where one author makes every block."""
     if system.has_one_author(state):
         raise NoSessions("this chain has one block author and no validators")
 
 
 def epoch_of(state: State, slot: int) -> int:
-    """The epoch that a slot lies in."""
+    """Return the epoch that a slot lies in."""
     return slot // system.parameters(state).consensus.epoch_slots
 
 
 def current(state: State) -> Session:
-    """The session of the last block."""
+    """Return the session of the last block."""
     session = SESSIONS.get(state, INDEX.get(state))
     if session is None:
         raise NoSessions("this chain has one block author and no validators")
@@ -50,37 +50,38 @@ def current(state: State) -> Session:
 
 
 def has_begun(ctx: Context) -> bool:
-    """Whether this block is the first of its session."""
+    """Return whether this block is the first of its session."""
     return not system.has_one_author(ctx.state) and current(ctx.state).started == ctx.number
 
 
 def may_change(state: State) -> bool:
-    """Whether the next session may have other members: the change before must be final."""
+    """Return whether the next session may have other members: the change before must be final."""
     return CHANGED.get(state) <= system.FINALIZED.get(state)
 
 
 def upcoming(state: State) -> tuple[Member, ...]:
-    """The members of the next session, if it began with the next block."""
+    """Return the members of the next session, if it began with the next block."""
     return QUEUED.get(state) if may_change(state) else MEMBERS.get(state)
 
 
 def is_current(state: State, slot: int) -> bool:
-    """Whether a block of that slot, on top of the block whose state this is, belongs to the same session."""
+    """Return whether a block of that slot, on top of the block whose state this is, belongs to the same session."""
     return epoch_of(state, slot) <= current(state).epoch
 
 
 def authorities_for(state: State, slot: int) -> tuple[Authority, ...]:
-    """Who may make a block of that slot on top of the block whose state this is, skipped epochs included."""
+    """Return the authorities for a block in ``slot`` on top of this state, even after skipped epochs."""
     return authorities_of(MEMBERS.get(state) if is_current(state, slot) else upcoming(state))
 
 
 def authorities_of(members: Sequence[Member]) -> tuple[Authority, ...]:
-    """What voters and lotteries need of members: keys and weights."""
+    """Return the members' session keys and weights."""
     return tuple(Authority(member.key, member.weight) for member in members)
 
 
 def key_at(state: State, account: bytes, index: int) -> bytes | None:
-    """The session key that the account may use in session ``index``, as far as is announced; None if it has none."""
+    """Return the session key that the account may use in session ``index``, as far as is announced; None if it has
+    none."""
     keys = KEYS.get(state, account)
     if keys is None:
         return None
@@ -90,7 +91,7 @@ def key_at(state: State, account: bytes, index: int) -> bytes | None:
 
 
 def refresh(state: State, members: Sequence[Member]) -> tuple[Member, ...]:
-    """These members with the keys of the next session, without any who has none; unchanged if nobody would be left."""
+    """Return the members with their keys for the next session, dropping those without one, unless none would remain."""
     following, fresh = INDEX.get(state) + 1, []
     for member in members:
         key = key_at(state, member.account, following)
@@ -100,7 +101,7 @@ def refresh(state: State, members: Sequence[Member]) -> tuple[Member, ...]:
 
 
 def is_election_due(state: State) -> bool:
-    """Whether this is the last planned session of the era, and the next set is still to be elected."""
+    """Return whether this is the last planned session of the era, and the next set is still to be elected."""
     session = current(state)
     planned = session.era_first + system.parameters(state).consensus.era_sessions
     return session.index + 1 >= planned and not ELECTED.get(state)
@@ -128,14 +129,14 @@ def punishable_slots(state: State) -> int:
 
 
 def is_punishable(state: State, session: Session) -> bool:
-    """Whether offences of that session can still be reported. All stake that had weight in it is still bonded or
+    """Return whether offences of that session can still be reported. All stake that had weight in it is still bonded or
     unbonding then: what was unbonded in the era before (after its election) is the first to be free again."""
     window = system.parameters(state).consensus.unbonding_eras - 1
     return current(state).era < session.era + window
 
 
 def validate_ownership(state: State, proof: KeyOwnership) -> Session:
-    """The punishable session that a proof leads to. Raises `UnknownSession` or `FalseOwnership`."""
+    """Return the punishable session that a proof leads to. Raises `UnknownSession` or `FalseOwnership`."""
     session = SESSIONS.get(state, proof.session)
     if session is None or not is_punishable(state, session):
         raise UnknownSession(
@@ -149,7 +150,7 @@ def validate_ownership(state: State, proof: KeyOwnership) -> Session:
 
 
 def build_ownership(index: int, members: Sequence[Member], key: bytes) -> KeyOwnership:
-    """The proof that the owner of ``key`` was a member of session ``index``, which had these members. Raises
+    """Return the proof that the owner of ``key`` was a member of session ``index``, which had these members. Raises
     `ValueError` when none of them has the key."""
     position = [member.key for member in members].index(key)
     path = Tree([leaf_of(member) for member in members]).path(position)

@@ -64,7 +64,7 @@ def newest_rules(state: State, member: Member) -> int:
 
 
 def is_upgrade_due(state: State, number: int) -> bool:
-    """Whether the decided upgrade happens in block ``number``, on top of the block whose state this is."""
+    """Return whether the decided upgrade happens in block ``number``, on top of the block whose state this is."""
     upgrade = system.UPGRADE.get(state)
     if upgrade.version not in (system.RUNTIME_VERSION.get(state) + 1, system.REHEARSAL) or number < upgrade.height:
         return False

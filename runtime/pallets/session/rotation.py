@@ -123,7 +123,7 @@ def build(state: State, config: dict[str, Any]) -> None:
 
 
 def parse_authority(item: Any) -> Member:
-    """An authority of the genesis file. Raises `ValueError` or `KeyFormatError`."""
+    """Return an authority of the genesis file. Raises `ValueError` or `KeyFormatError`."""
     if not isinstance(item, dict) or sorted(item) != ["account", "session_key", "stake"]:
         raise ValueError("an authority must be an object with exactly the fields account, session_key and stake")
     stake = item["stake"]
@@ -137,7 +137,8 @@ def parse_authority(item: Any) -> Member:
 
 @PALLET.check
 def check(state: State) -> None:
-    """The present members are those their session commits to, keys have one owner, and history has no gaps."""
+    """Check the invariants: the present members are those their session commits to, keys have one owner, and history
+    has no gaps."""
     if system.has_one_author(state):
         if SESSIONS.contains(state, 0) or MEMBERS.get(state):
             raise InvariantBroken("a network with one author has sessions")

@@ -64,7 +64,7 @@ class Session(Record):
     root: Hash
 
     def covers(self, epoch: int) -> bool:
-        """Whether offences in slots of that epoch are this session's."""
+        """Return whether offences in slots of that epoch are this session's."""
         return (self.after_epoch < epoch or self.index == 0) and epoch <= self.epoch
 
 

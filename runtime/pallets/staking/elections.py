@@ -14,7 +14,7 @@ from solvent.runtime.weights import CALLS
 
 @PALLET.on_initialize
 def hold_election(ctx: Context) -> None:
-    """In the first block of an era's last session: announce the validators of the next era."""
+    """Elect the next era's validators, in the first block of an era's last session."""
     state = ctx.state
     if not session.has_begun(ctx) or not session.is_election_due(state):
         return
@@ -60,7 +60,8 @@ def build(state: State, config: dict[str, Any]) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Stakes are really held, chunks are ordered and not empty, and only accounts with a stake stand for election."""
+    """Check the invariants: stakes are really held, chunks are ordered and not empty, and only accounts with a stake
+    stand for election."""
     for account, ledger in LEDGERS.items(state):
         waiting = sum(chunk.amount for chunk in ledger.chunks)
         if balances.held(state, account, REASON) != ledger.stake + waiting:

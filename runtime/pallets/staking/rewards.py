@@ -72,7 +72,7 @@ def count_block(ctx: Context, transaction_fees: int) -> None:
 
 @PALLET.on_initialize
 def pay_rewards(ctx: Context) -> None:
-    """In the first block of a session, pay the authors of the last one."""
+    """Pay the last session's block authors, in the first block of a session."""
     if not session.has_begun(ctx):
         return
     for account, reward in pending_rewards(ctx.state).items():
@@ -85,7 +85,7 @@ def pay_rewards(ctx: Context) -> None:
 
 @PALLET.check
 def check_authors(state: State) -> None:
-    """Every validator with unpaid blocks is listed once."""
+    """Check the invariants: every validator with unpaid blocks is listed once."""
     unpaid = [account for account, earned in EARNINGS.items(state) if earned.unpaid_blocks]
     if sorted(unpaid) != sorted(AUTHORS.get(state)):
         raise InvariantBroken(f"{len(unpaid)} validators have unpaid blocks, and {len(AUTHORS.get(state))} are listed")

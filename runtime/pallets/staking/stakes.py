@@ -24,13 +24,14 @@ from solvent.runtime.state import State
 
 
 def elect(stakes: Iterable[tuple[bytes, int]], seats: int) -> list[bytes]:
-    """The accounts with the ``seats`` largest stakes, the largest first; equal ones in the order of their ids."""
+    """Return the accounts with the ``seats`` largest stakes, the largest first; equal ones in the order of
+    their ids."""
     ranked = sorted(stakes, key=lambda item: (-item[1], item[0]))
     return [account for account, _ in ranked[:seats]]
 
 
 def require_ledger(state: State, account: bytes) -> Ledger:
-    """The account's stake. Raises `NotBonded`."""
+    """Return the account's stake. Raises `NotBonded`."""
     ledger = LEDGERS.get(state, account)
     if ledger is None:
         raise NotBonded("this account has no stake")
@@ -38,7 +39,7 @@ def require_ledger(state: State, account: bytes) -> Ledger:
 
 
 def stake_of(state: State, account: bytes) -> int:
-    """What the account has bonded."""
+    """Return an account's bonded stake, in units."""
     ledger = LEDGERS.get(state, account)
     return ledger.stake if ledger else 0
 
@@ -86,5 +87,5 @@ def add_stake(ctx: Context, account: bytes, ledger: Ledger, amount: int) -> None
 
 
 def candidate_stakes(state: State) -> list[tuple[bytes, int]]:
-    """Candidates and their stakes."""
+    """Return the validator candidates with their stakes."""
     return [(account, stake_of(state, account)) for account in CANDIDATES.get(state)]
