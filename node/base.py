@@ -89,7 +89,7 @@ class BaseNode:
             config.blob_path,
             config.blob_capacity,
             config.blob_account_capacity,
-            lambda owners: find_pinned(self.ledger.state(), owners, holder, self.session_keys()),
+            lambda owners: find_pinned(self.ledger.state(), owners, holder),
             lambda owner: owes_states(self.ledger.state(), owner),
         )
         self.bell = Bell()

@@ -102,7 +102,7 @@ class Verifier(HasStrategy):
     def _act(self, name: bytes, task: Task, audit: Audit) -> bool:
         secret = self.secret(name, task.attempt)
         if audit.status == DRAWN:
-            fetch, decline = partial(self.auditor.prepare, name, task.spec), proofs.Decline(name)
+            fetch, decline = partial(self.auditor.reserve_states, name, task.spec), proofs.Decline(name)
             if not prepare_or_decline(self.session, ACCEPT_AUDIT, audit.deadline, fetch, "proofs", decline):
                 return True
             commitment = proofs.draw_commitment(secret, self.session.account, name)
@@ -140,6 +140,8 @@ class Verifier(HasStrategy):
         is_new = self._drawn.get(name) != task.attempt
         if is_new and not audit.reported:
             self.session.journal.event("audit_drawn", task=name.hex(), segments=list(segments))
+        if is_new:
+            self.auditor.reserve_states(name, task.spec, is_taken=True)  # a restart forgets reservations
         self._drawn[name] = task.attempt
         is_tolerant = task.spec.mode == tasks.TOLERANT
         try:

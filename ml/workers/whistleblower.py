@@ -5,17 +5,21 @@ that were not, and challenges what it finds: committed in the window, revealed w
 registration: the bond of a dispute is all that it stakes. What verifiers say of tolerant tasks before anybody trains
 them, it checks likewise. It joins and leaves by its own estimate of income (`income`), and says why, and what a task
 has brought when that leaves its solver.
+
+From runtime version 4 on it demands only the states of audited segments, which cost it nothing. It skips any other
+state that the solver does not serve.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from functools import partial
 
 from solvent.ml.workers.audit.auditing import Auditor
 from solvent.ml.workers.audit.betting import Bettor
 from solvent.ml.workers.audit.challenging import commit_challenge, commit_report_challenge, reveal_challenges
 from solvent.ml.workers.audit.vetting import question_profile
-from solvent.ml.workers.audit.withheld import Demander, StateMissing
+from solvent.ml.workers.audit.withheld import Demander, StateForged, StateMissing
 from solvent.ml.workers.common.closed import can_read
 from solvent.ml.workers.common.notebook import Notebook
 from solvent.ml.workers.common.session import Session
@@ -24,12 +28,13 @@ from solvent.ml.workers.income import History, Records, estimate_income
 from solvent.ml.workers.registration import report_end
 from solvent.runtime.drawing import derive_number
 from solvent.runtime.market_parameters import MarketParameters, parts_of
-from solvent.runtime.pallets import proofs, system, tasks
+from solvent.runtime.pallets import disputes, proofs, system, tasks
 from solvent.runtime.pallets.proofs import Board, Proof
+from solvent.runtime.pallets.proofs.board import LIVE_STATUSES, is_unaudited
 from solvent.runtime.pallets.proofs.rewards import spoils_share
 from solvent.runtime.pallets.proofs.storage import PASSED, WINDOW
 from solvent.runtime.pallets.tasks import Task, first_segment, segment_count
-from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, LIVE, PROFILING
+from solvent.runtime.pallets.tasks.storage import LIVE, PROFILING
 from solvent.runtime.trees import hash_tagged
 
 
@@ -71,7 +76,7 @@ class Whistleblower(HasStrategy):
                 if self.session.jobs.run(name, partial(question_profile, self.auditor, name, is_worth_it), is_worth_it):
                     return True
             heavy = self._may_check(name, task)
-            if task.status in (AUDITING, DISPUTED) and self.session.jobs.run(name, partial(self._work, name), heavy):
+            if task.status in LIVE_STATUSES and self.session.jobs.run(name, partial(self._work, name), heavy):
                 return True
         self.auditor.forget(live)
         self.session.room.hold(live)
@@ -121,42 +126,69 @@ class Whistleblower(HasStrategy):
         return self.notebook.read(name, f"checked-{task.attempt}") is not None
 
     def _check(self, name: bytes, task: Task, board: Board, proof: Proof) -> bool:
-        """Re-run the audited segments of a proof, and random others; challenge the first that differs. A state that its
-        solver withholds is demanded. Whether anything was done."""
+        """Replay the audited segments of a proof and random others, and challenge the first that differs. Demand the
+        states that its solver withholds, all at once. Return whether anything was done."""
         if self.demander.waits(name):
             return False
-        try:
-            if task.spec.mode == tasks.TOLERANT:
-                self._check_reports(name, task, board, proof)
+        has_free_demands = self.session.chain.read(disputes.DEMANDS_SINCE) > 0
+        free = proofs.list_audited_states(task.spec, board) if has_free_demands else []
+
+        def keep(segment: int) -> None:
+            state = self.auditor.state_before(name, task.spec, proof, segment)
+            self.auditor.keep_state(name, task.spec, proof, segment, state)
+
+        check = self._check_reports if task.spec.mode == tasks.TOLERANT else self._check_segments
+        missing = _collect_missing(keep, free) or check(name, task, board, proof)
+        is_done, is_waiting = False, False
+        for one in missing:
+            if not has_free_demands or one.segment in free or isinstance(one, StateForged):
+                is_done |= self.demander.see_to(name, task.attempt, b"", one, board.window)
+                is_waiting = True
             else:
-                self._check_segments(name, task, board, proof)
-        except StateMissing as missing:
-            return self.demander.see_to(name, task.attempt, b"", missing, board.window)
+                is_waiting |= self.demander.may_come(name, task.attempt, one, board.window)
+        if is_waiting:
+            return is_done
+        if missing:
+            self.session.journal.warn("states_skipped", task=name.hex(), segments=[one.segment for one in missing])
         self.notebook.write(name, f"checked-{task.attempt}", b"")
         return True
 
-    def _check_segments(self, name: bytes, task: Task, board: Board, proof: Proof) -> None:
+    def _check_segments(self, name: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:
+        """Replay segments of an exact task. Challenge the first that differs, or else return the missing states."""
         audited, segments = self._choose(name, task, board)
         self.session.journal.event("recheck", task=name.hex(), audited=audited, segments=segments)
-        wrong = [segment for segment in segments if not self.auditor.holds(name, task.spec, proof, segment)]
-        self.session.journal.event("finding", task=name.hex(), segments=segments, wrong=wrong, confirmed=not wrong)
+        wrong: list[int] = []
+
+        def replay(segment: int) -> None:
+            if not self.auditor.holds(name, task.spec, proof, segment):
+                wrong.append(segment)
+
+        missing = _collect_missing(replay, segments)
+        if wrong or not missing:
+            self.session.journal.event("finding", task=name.hex(), segments=segments, wrong=wrong, confirmed=not wrong)
         if wrong:
             commit_challenge(self.session, name, task.attempt, wrong[0])
+        return [] if wrong else missing
 
-    def _check_reports(self, name: bytes, task: Task, board: Board, proof: Proof) -> None:
-        """Re-run what verifiers have reported of a tolerant task, and the initialisation, which its solver claims
-        exactly; survey how far its segments moved the state. Challenge the first claim of each that is false."""
+    def _check_reports(self, name: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:
+        """Replay the verifiers' reports on a tolerant task and its initialisation, which the solver claims exactly, and
+        survey its magnitudes. Challenge the first false claim of each kind, and return the missing states."""
         if first_segment(task.spec) == 0 and not self.auditor.holds(name, task.spec, proof, 0):
             commit_challenge(self.session, name, task.attempt, 0)
-            return
-        false = self.auditor.reporter.find_false_report(name, task.spec, board, proof)
-        self.session.journal.event("finding", task=name.hex(), confirmed=false is None)
-        if false is not None:
-            commit_report_challenge(self.session, name, task.attempt, *false)
-        self.auditor.surveyor.survey(name, task.spec, proof)
+            return []
+        missing = []
+        try:
+            false = self.auditor.reporter.find_false_report(name, task.spec, board, proof)
+            self.session.journal.event("finding", task=name.hex(), confirmed=false is None)
+            if false is not None:
+                commit_report_challenge(self.session, name, task.attempt, *false)
+            self.auditor.surveyor.survey(name, task.spec, proof)
+        except StateMissing as error:
+            missing.append(error)
         misstated = self.auditor.surveyor.find(name, task.attempt)
         if misstated is not None:
             commit_challenge(self.session, name, task.attempt, misstated.segment)
+        return missing
 
     def _is_worth_it(self, name: bytes, task: Task, board: Board) -> bool:
         """Whether checking a proof is expected to bring more than it costs; says so when that changes."""
@@ -197,7 +229,8 @@ class Whistleblower(HasStrategy):
 
     def _choose(self, name: bytes, task: Task, board: Board) -> tuple[list[int], list[int]]:
         """The segments that were audited, and those together with random others."""
-        audited = sorted({segment for audit in board.audits for segment in audit.segments})
+        unaudited = board.required if is_unaudited(board) else ()
+        audited = sorted({*unaudited, *(segment for audit in board.audits for segment in audit.segments)})
         return audited, [*audited, *self._others(name, task, audited)]
 
     def _others(self, name: bytes, task: Task, audited: list[int]) -> list[int]:
@@ -209,3 +242,14 @@ class Whistleblower(HasStrategy):
         for turn in range(min(self.extra_segments, len(left))):
             drawn.append(left.pop(derive_number(randomness, turn.to_bytes(4, "big"), len(left))))
         return drawn
+
+
+def _collect_missing(use: Callable[[int], None], segments: Iterable[int]) -> list[StateMissing]:
+    """Call ``use`` for each segment, and return the `StateMissing` errors that it raised."""
+    missing = []
+    for segment in segments:
+        try:
+            use(segment)
+        except StateMissing as error:
+            missing.append(error)
+    return missing

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import blobs, proofs, tasks
@@ -10,14 +10,14 @@ from solvent.runtime.pallets.proofs.demands import BACKLOG
 from solvent.runtime.state import State
 
 
-def find_pinned(
-    state: State, owners: Mapping[bytes, str], holder: bytes = b"", session_keys: Collection[bytes] = ()
-) -> set[bytes]:
-    """Of the stored blobs (root -> owner's address), those that an open task names, and those that its submitter or its
-    solver stored: the chain names a proof's manifest, and only the manifest names the checkpoints. What the node's
-    ``holder`` has a seat for stays, too, and what its ``session_keys`` are asked for. Once a demanded state is placed,
-    the solver's and the validators' copies may make room: else strangers could fill their nodes by demanding every
-    state. One that is lost that way can be demanded again."""
+def find_pinned(state: State, owners: Mapping[bytes, str], holder: bytes = b"") -> set[bytes]:
+    """Return those of the stored blobs (root -> owner's address) that must not be evicted.
+
+    These are the blobs that an open task names, that the node's ``holder`` has a seat for, and that the submitter or
+    solver of an open task stored: the chain names a proof's manifest, and only the manifest names the checkpoints. Once
+    a demanded state is placed, the solver's copy may be evicted: else third parties could fill its node by demanding
+    every state. One that is lost that way can be demanded again.
+    """
     named: set[bytes] = set()
     parties: set[str] = set()
     for task in tasks.list_open(state):
@@ -31,9 +31,6 @@ def find_pinned(
             named.add(proof.manifest)
     for name, placement in blobs.PLACEMENTS.items(state) if holder else ():
         if any(seat.holder == holder for seat in placement.seats):
-            named |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
-    for name in blobs.list_validator_seats(state, session_keys):
-        if blobs.status(state, name) == blobs.PlacementStatus.PLACING:
             named |= {item.root for item in blobs.ITEMS.get(state, name) or ()}
     spare = _find_delivered(state)
     return {root for root, owner in owners.items() if root in named or (owner in parties and root not in spare)}

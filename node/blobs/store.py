@@ -6,14 +6,15 @@ A blob's *identity* is the root of the hash tree over its 4 KiB chunks (`solvent
 root is always whole and true. The *owner* of a blob is the account whose quota it counts against; a *cached* one was
 fetched and has none. A *pinned* blob is named by the chain and stays; of the rest, cached ones go first when room is
 needed, the least recently used before others. A fetch makes room among cached blobs alone, so that strangers cannot
-push out what users stored.
+push out what users stored. The exception is a *reserved* blob, which a validator owes to the chain: it stays, and its
+fetch evicts any blob that is not pinned.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -54,6 +55,7 @@ class BlobStore:
         self._uploads: dict[bytes, Upload] = {}
         self._parts: dict[bytes, Part] = {}
         self._entries: dict[bytes, _Entry] = {}
+        self._reserved: dict[bytes, Collection[tuple[bytes, int]]] = {}
         self.wanted = Wanted()
         self._clock = 0
         for path in sorted(folder.glob("??/*"), key=lambda path: path.stat().st_mtime_ns):
@@ -95,6 +97,21 @@ class BlobStore:
         fetched = sum(part.size for part in self._parts.values())
         return stored + arriving + fetched + sum(self._broken_parts(self._incoming, self._fetching).values())
 
+    def reservable(self) -> int:
+        """Return the bytes of the capacity that neither pinned blobs nor uploads take."""
+        pinned = sum(self._entries[root].size for root in self._pinned())
+        return self.capacity - pinned - sum(upload.size for upload in self._uploads.values())
+
+    def reserve(self, key: bytes, blobs: Collection[tuple[bytes, int]]) -> None:
+        """Reserve room for these (root, size), instead of what was reserved for the session ``key`` before."""
+        self._reserved[key] = blobs
+
+    def _is_reserved(self, root: bytes, size: int) -> bool:
+        return any((root, size) in blobs for blobs in self._reserved.values())
+
+    def _pinned(self) -> set[bytes]:
+        return self._find_pinned({root: entry.owner for root, entry in self._entries.items()})
+
     def _broken_parts(self, *folders: Path) -> dict[Path, int]:
         """Sizes of kept parts that nobody goes on with now."""
         busy = {self.incoming_path(root) for root in self._uploads} | {self.fetching_path(root) for root in self._parts}
@@ -126,10 +143,12 @@ class BlobStore:
 
     def begin_fetch(self, root: bytes, size: int) -> Part:
         """Start or continue a fetch from peers; end it with `end_fetch`. Raises `BlobTooLarge` or ``OSError``."""
-        path = self.fetching_path(root)
+        path, is_reserved = self.fetching_path(root), self._is_reserved(root, size)
+        if not is_reserved and any(root == one for blobs in self._reserved.values() for one, _ in blobs):
+            raise BlobTooLarge(size, f"blob {root.hex()} has {size} bytes, and another size was reserved for it")
         kept = path.stat().st_size if path.exists() else 0
         try:
-            self._make_room(size - kept, path, for_cache=True)
+            self._make_room(size - kept, path, for_cache=not is_reserved)
         except BlobQuotaExceeded as error:
             raise BlobTooLarge(size, str(error)) from None
         part = self._parts[root] = Part(path, root, size)
@@ -147,8 +166,8 @@ class BlobStore:
                 missing -= kept
         if missing <= 0:
             return
-        pinned = self._find_pinned({root: entry.owner for root, entry in self._entries.items()})
-        idle = [root for root, entry in self._entries.items() if root not in pinned]
+        pinned = self._pinned() | {root for root, one in self._entries.items() if self._is_reserved(root, one.size)}
+        idle = [root for root in self._entries if root not in pinned]
         idle = sorted((root for root in idle if not for_cache or self.is_cached(root)), key=self._eviction_rank)
         if sum(self._entries[root].size for root in idle) < missing:
             raise BlobQuotaExceeded(f"no room for {size} bytes: the store keeps at most {self.capacity}")

@@ -1,13 +1,19 @@
-"""A validator's part in availability: it holds the demanded states that holders do not.
+"""A validator's part in data availability: it stores the demanded states that holders do not.
 
 It needs no flag, bond or account key: the session key signs, without a fee. If a state does not arrive, the node
 reports that, and enough such reports slash the solver. So it reports only after it has tried for the whole period.
+
+If the states do not all fit into the blob store, some wait for a later round (`admit`). The node neither signs for nor
+reports a state that waits, and the chain asks again.
 """
 
 from __future__ import annotations
 
+import logging
 import math
 from collections import Counter
+from collections.abc import Sequence
+from typing import NamedTuple
 
 import trio
 
@@ -20,6 +26,33 @@ from solvent.runtime.state import State
 STATES = 16
 """States of one solver that a validator fetches at once. A solver that stalls them delays only its own others."""
 
+logger = logging.getLogger("solvent.holder")
+
+
+class Asked(NamedTuple):
+    """A demanded state of ``size`` bytes that has waited for receipts since block ``since``."""
+
+    since: int
+    placement: bytes
+    solver: bytes
+    size: int
+
+
+def admit(asked: Sequence[Asked], room: int) -> list[bytes]:
+    """Return the placements to store now within ``room`` bytes: the oldest state, then the smallest first.
+
+    Large, slow states thus cannot keep out a small one, and a stream of small ones cannot keep out a large one. All
+    validators use this order, so that enough of them work on the same states to decide them.
+    """
+    fitting = sorted(one for one in asked if one.size <= room)
+    admitted, taken = list[bytes](), Counter[bytes]()
+    for one in (*fitting[:1], *sorted(fitting[1:], key=lambda one: one.size)):
+        if one.size <= room and taken[one.solver] < STATES:
+            admitted.append(one.placement)
+            taken[one.solver] += 1
+            room -= one.size
+    return admitted
+
 
 class ValidatorHolder(BlobHolder):
     """The holder for one session key. Mutable: it remembers since when it has been trying to get each state."""
@@ -29,14 +62,19 @@ class ValidatorHolder(BlobHolder):
         self._fetches = trio.CapacityLimiter(math.inf)
         self._trying: dict[bytes, int] = {}
         """Placement -> the clock height since which nothing on this node has hindered its fetch."""
+        self._reserved: set[tuple[bytes, int]] = set()
+        """(root, size) of the tensors of the admitted states."""
+        self._running: dict[trio.CancelScope, Item] = {}
+        self._waiting: set[bytes] = set()
+        """Placements that were not admitted at the last look."""
 
     def _look(self, nursery: trio.Nursery) -> None:
         state, key = self._node.ledger.state(), self._signer.public
         trying, self._trying = self._trying, {}
         hindered, self._hindered = self._hindered, set()
-        names, fetched = blobs.list_validator_seats(state, [key]), Counter[bytes]()
-        solvers = _find_solvers(state) if names else {}
-        for name in sorted(names, key=lambda name: _deadline(state, name)):
+        names = blobs.list_validator_seats(state, [key])
+        admitted = self._reserve(state, names)
+        for name in names:
             account, placement = blobs.seat_owner(state, name, key), blobs.PLACEMENTS.get(state, name)
             items = blobs.ITEMS.get(state, name) or ()
             self._answer_all(state, account, name)
@@ -45,14 +83,38 @@ class ValidatorHolder(BlobHolder):
             missing = [item for item in items if not self._has(item)]
             if not missing:
                 self._send("sign_receipt", blobs.SignReceipt(name))
-            elif placement.status == blobs.PlacementStatus.PLACING:
-                solver = solvers.get(name, b"")
-                fetched[solver] += 1
-                if fetched[solver] <= STATES:
-                    self._fetch_all(nursery, name, missing)
+            elif name in admitted:
+                self._fetch_all(nursery, name, missing)
                 if self._is_connected() and hindered.isdisjoint(item.root for item in items):
                     self._trying[name] = trying.get(name, system.CLOCK.get(state))
                     self._report(state, name, items)
+
+    def _reserve(self, state: State, names: Sequence[bytes]) -> list[bytes]:
+        """Give the store's room to the states that are admitted, stop fetching the others, and return the former."""
+        asked = _list_asked(state, set(names)) if names else []
+        room = self._node.blobs.reservable() if asked else 0
+        admitted = admit(asked, room)
+        self._reserved = {(one.root, one.size) for name in admitted for one in blobs.ITEMS.get(state, name) or ()}
+        self._node.blobs.reserve(self._signer.public, self._reserved)
+        for scope, item in self._running.items():
+            if (item.root, item.size) not in self._reserved:
+                scope.cancel()
+        for one in asked:
+            if one.size > room and one.placement not in self._waiting:
+                text = "Demanded state %s needs %d bytes, and the blob store has room for %d; raise --blob-capacity."
+                logger.warning(text, one.placement.hex(), one.size, max(room, 0))
+        self._waiting = {one.placement for one in asked}.difference(admitted)
+        return admitted
+
+    async def _fetch(self, item: Item) -> bool:
+        """Fetch a tensor for as long as its state is admitted."""
+        with trio.CancelScope() as scope:
+            self._running[scope] = item
+            try:
+                return (item.root, item.size) in self._reserved and await super()._fetch(item)
+            finally:
+                del self._running[scope]
+        return False
 
     def _is_connected(self) -> bool:
         return self._node.is_development or (self._node.peer_count() > 0 and not self._node.is_syncing())
@@ -64,12 +126,12 @@ class ValidatorHolder(BlobHolder):
             self._send("report_missing", blobs.ReportMissing(name))
 
 
-def _find_solvers(state: State) -> dict[bytes, bytes]:
-    """Return the solver of each placement that a demand waits for."""
-    demands = ((key.task, demand.placement) for key, demand in disputes.DEMANDS.items(state) if demand.open)
-    return {placement: tasks.require_task(state, task).solver for task, placement in demands}
-
-
-def _deadline(state: State, name: bytes) -> int:
-    placement = blobs.PLACEMENTS.get(state, name)
-    return placement.deadline if placement else 0
+def _list_asked(state: State, names: set[bytes]) -> list[Asked]:
+    """Return those of these placements that a demand waits for."""
+    asked = []
+    for key, demand in disputes.DEMANDS.items(state):
+        name = demand.placement
+        if demand.open and name in names and (placement := blobs.PLACEMENTS.get(state, name)) is not None:
+            size = sum(item.size for item in blobs.ITEMS.get(state, name) or ())
+            asked.append(Asked(placement.since, name, tasks.require_task(state, key.task).solver, size))
+    return asked

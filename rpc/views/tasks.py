@@ -227,7 +227,8 @@ def _audit(audit: proofs.Audit) -> AuditJson:
 
 
 def _segments(task: Task, proof: Proof, board: Board, largest: int) -> list[SegmentJson]:
-    reasons = dict.fromkeys(board.required, "refuted")
+    refuted = {segment for audit in board.audits for segment in audit.segments}  # the rest were drawn for nobody
+    reasons = dict.fromkeys(refuted, "refuted")
     reasons[find_standstill(proof.checkpoints)] = "standstill"
     reasons |= dict.fromkeys(find_largest(proof.magnitudes, largest), "largest")
     return [
@@ -246,7 +247,7 @@ def _segment(task: Task, proof: Proof, board: Board, segment: int, reasons: dict
         "start": hex_of(job.start) if job.start != EMPTY_STATE_ROOT else None,
         "end": hex_of(proof.checkpoints[segment]),
         "magnitude": f32_number(proof.magnitudes[segment - 1]) if segment and proof.magnitudes else None,
-        "required": reasons[segment] if segment in board.required else None,
+        "required": reasons.get(segment) if segment in board.required else None,
         "passedBy": [to_ss58(audit.verifier) for audit in drawn if segment not in audit.failed],
         "failedBy": [to_ss58(audit.verifier) for audit in drawn if segment in audit.failed],
     }

@@ -185,6 +185,23 @@ def test_a_verifier_that_waits_for_a_state_which_somebody_else_demanded_has_as_m
     assert market.board.disputes == 0
 
 
+@pytest.mark.extended
+def test_a_verifier_outlasts_a_committee_whose_beacon_is_late(market: Withholding) -> None:
+    """Crowded blocks hold the clock back, and beacons go by block numbers: else a cheat could shed its verifier."""
+    verifier = market.to_drawn()
+    segment = market.drawn(verifier)
+    market.submit(verifier, market.demand(verifier))
+    market.submit(market.solver, market.answer_demand(segment))
+    name, state, late = market.record_of(segment).placement, market.state, market.audit(verifier).deadline + 10
+    blobs.PLACEMENTS.put(state, name, replace(blobs.PLACEMENTS.get(state, name), since=late))
+    market._commit(state.changes())
+    market.sign_state(segment)
+    market.until_event(StateDelivered)
+    assert market.number > late
+    assert market.audit(verifier).status == "opened"
+    assert market.audit(verifier).deadline >= market.number + market.record.estimate.verdict_blocks
+
+
 def test_nothing_but_the_registered_state_can_be_placed(market: Withholding) -> None:
     verifier = market.to_drawn()
     segment = market.drawn(verifier)

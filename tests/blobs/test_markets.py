@@ -12,8 +12,10 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import VALIDATORS, Rules
 from solvent.bench.market.harness.tasks import TaskPlan
+from solvent.ml.training.proof import read_manifest
+from solvent.ml.workers.common.limits import Limits
 from solvent.runtime.executive import upgrade
-from solvent.runtime.pallets import blobs, disputes, jackpot, proofs, system
+from solvent.runtime.pallets import blobs, disputes, jackpot, proofs, system, tasks
 from solvent.runtime.parameters import TOKEN
 
 pytestmark = pytest.mark.extended
@@ -121,16 +123,43 @@ def test_a_submitter_that_owns_all_holders_and_a_validator_does_not_get_the_mode
         require_paid(market, task)
 
 
-def test_an_honest_solver_keeps_its_stake_when_every_committee_is_silent() -> None:
-    with playing("mainnet") as market:
+@contextmanager
+def jammed(market: PalletMarket, task: bytes) -> Iterator[None]:
+    """Leave the holders away, and the validators without room until the demand made inside has outlasted its time."""
+    stores = [market.workers[name]._node.blobs for name in VALIDATORS if name in market.workers]
+    for name in market.workers.keys() & HOLDERS:
+        market.set_conduct(name, away=True)
+    for store in stores:
+        store.capacity = 0
+    yield
+    market.run(lambda: any(one.answered for _, one in disputes.DEMANDS.items(market.state)))
+    board = proofs.AUDITS.get(market.state, task)
+    end = max(board.window, *(audit.deadline for audit in board.audits))
+    market.run(lambda: market.clock > end + 100)
+    assert (market.task(task).status, phase(market, task)) == ("disputed", board.phase)
+    for store in stores:
+        store.capacity = 2**30
+
+
+@pytest.mark.parametrize("preset", PRESETS)
+def test_a_submitter_that_jams_the_validators_only_delays_the_solvers_pay(preset: str) -> None:
+    with playing(preset) as market:
         task = to_window(market)
-        for name in (*HOLDERS, *VALIDATORS):
-            market.set_conduct(name, away=True)
-        demand(market, task, 2)
-        market.run(lambda: phase(market, task) == "void")
-        assert market.slashes(task) == {}
-        assert -FEES < gain(market, SOLVER) < 0
-        assert -FEES < gain(market, STRANGER) < 0
+        with jammed(market, task):
+            demand(market, task, 2)
+        require_paid(market, task)
+
+
+@pytest.mark.parametrize("is_honest", [True, False])
+def test_a_verifier_outlasts_jammed_validators_and_is_paid(is_honest: bool) -> None:
+    with playing("testnet") as market:
+        market.set_conduct(SOLVER, trains=is_honest, shares=False)
+        task = market.submit(SUBMITTER, TaskPlan())
+        with jammed(market, task):
+            if not is_honest:
+                serve_nothing(market, task)
+        (require_paid if is_honest else require_slashed)(market, task)
+        assert gain(market, VERIFIER) > 0
 
 
 def test_junk_that_takes_every_seat_neither_blocks_a_demand_nor_cancels_a_task() -> None:
@@ -155,7 +184,8 @@ def test_demands_for_every_state_cost_the_solvers_friend_and_delay_only_as_long_
         assert proofs.AUDITS.get(market.state, task).window == window + market.clock - 1 - start, (
             "hooks see the last clock"
         )
-        assert 50 * TOKEN - FEES < before - market.wealth(SOLVER) - market.wealth(STRANGER) < 50 * TOKEN + FEES
+        cost = before - market.wealth(SOLVER) - market.wealth(STRANGER)
+        assert abs(cost - (10 - market.task(task).spec.audits) * 5 * TOKEN) < FEES, "audited states are free"
         require_paid(market, task)
 
 
@@ -171,6 +201,69 @@ def test_a_whistleblower_demands_in_time_and_refutes_a_proof_that_a_lazy_verifie
         market.run(lambda: phase(market, task) in ("void", "done"))
         assert market.slashes(task)[account(SOLVER)] == market.task(task).estimate.solver_lock
         assert gain(market, STRANGER) > 0
+
+
+@pytest.mark.parametrize("mode", ["exact", "tolerant"])
+@pytest.mark.parametrize("preset", PRESETS)
+def test_a_solver_that_serves_states_only_on_demand_costs_a_whistleblower_nothing(preset: str, mode: str) -> None:
+    with playing(preset, market={"forced_rarity": 2**31}) as market:
+        market.whistleblower(STRANGER, extra_segments=2, price=0)
+        market.solver(SOLVER, price=1)
+        market.verifier(VERIFIER, price=1)
+        task = to_window(market, mode=mode, fee=100 * TOKEN)
+        market.hosts.of.update(dict.fromkeys(_states(market, task), frozenset()))
+        require_paid(market, task)
+        demands = [one for _, one in disputes.DEMANDS.items(market.state) if one.demander == account(STRANGER)]
+        assert len(demands) >= market.task(task).spec.audits
+        assert -TOKEN // 10 < gain(market, STRANGER) < 0
+        assert "states skipped" in market.log()
+
+
+def _states(market: PalletMarket, task: bytes) -> list[bytes]:
+    manifest = read_manifest(market.connection(SUBMITTER), proofs.PROOFS.get(market.state, task).manifest)
+    return [state.blob for state in manifest.states]
+
+
+@pytest.mark.parametrize("verifier", ["", "rubber-stamp"], ids=["unaudited", "passed"])
+def test_a_free_demand_that_fails_slashes_the_solver_and_rewards_nobody(verifier: str) -> None:
+    with playing("testnet") as market:
+        if verifier:
+            market.verifier(HOLDERS[0], verifier)
+        market.whistleblower(STRANGER, price=0)
+        market.set_conduct(SOLVER, trains=False, shares=False, delivers=False)
+        task = market.submit(SUBMITTER, TaskPlan())
+        market.run_to_status(task, "assigned")
+        market.leave(VERIFIER)
+        market.run(lambda: phase(market, task) in ("void", "done"))
+        assert market.slashes(task) == {account(SOLVER): market.task(task).estimate.solver_lock}
+        assert -TOKEN // 10 < gain(market, STRANGER) < 0
+
+
+def test_a_solver_that_answers_every_demand_late_does_not_outlast_the_whistleblower() -> None:
+    def late(_: str, call: Any) -> Any:
+        if not isinstance(call, disputes.PlaceState):
+            return call
+        found = disputes.DEMANDS.get(market.state, disputes.DemandKey(call.task, call.segment))
+        return call if market.clock >= found.deadline - 30 else None
+
+    with playing("mainnet") as market:
+        market.leave(VERIFIER)
+        market.verifier(HOLDERS[0], "accomplice", friend=SOLVER)
+        market.whistleblower(STRANGER)
+        market.set_conduct(SOLVER, trains=False, shares=False, filter=late)
+        task = market.submit(SUBMITTER, TaskPlan())
+        market.run(lambda: phase(market, task) in ("void", "done"))
+        assert gain(market, STRANGER) > market.task(task).estimate.solver_lock // 2 - FEES
+
+
+def test_a_verifier_declines_an_audit_whose_states_it_could_not_keep() -> None:
+    with playing("testnet") as market:
+        task = market.submit(SUBMITTER, TaskPlan())
+        market.run_to_status(task, "assigned")
+        market.workers[VERIFIER].session.room.limits = Limits(2**40, tasks.FOOTPRINTS.get(market.state, task).disk)
+        require_paid(market, task)
+        assert "NoRoom" in market.log()
+        assert -TOKEN // 10 < gain(market, VERIFIER) < 0
 
 
 def test_a_verifier_defends_its_witness_after_the_solver_has_stopped_serving_the_state() -> None:

@@ -58,6 +58,13 @@ class Validated(Withholding, Network):
         assert placement is not None
         self.skip(placement.deadline - REPORT_BLOCKS - system.CLOCK.get(self.state))
 
+    def until_asked_again(self) -> None:
+        """Let the validators' round end, which must decide nothing."""
+        self.skip(1)
+        assert len(self.until_event(CommitteeDrawn).committee) == len(STAKES)
+        assert blobs.status(self.state, self.name) == "placing"
+        assert self.record_of(self.segment).open
+
     def loss_when_void(self) -> int:
         """What the solver loses from now until its proof is void."""
         before = self.owned(self.cheat)
@@ -98,7 +105,7 @@ def test_a_validator_answers_a_challenge_for_free_or_loses_its_seat_and_no_stake
 @pytest.mark.parametrize(
     ("reporters", "is_slashed"), [((), False), ((ALICE, CHARLIE), False), ((ALICE, BOB), True)], ids=str
 )
-def test_a_solver_that_answered_is_slashed_only_if_more_than_two_thirds_report_its_state_missing(
+def test_a_solver_that_answered_fails_only_if_more_than_two_thirds_report_its_state_missing(
     reporters: tuple[str, ...], is_slashed: bool
 ) -> None:
     market = Validated().answered()
@@ -109,7 +116,10 @@ def test_a_solver_that_answered_is_slashed_only_if_more_than_two_thirds_report_i
     for validator in reporters:
         assert market.submit(key(validator), report).fee == 0
         market.reject(validator, report, "NotAsked")
-    assert market.loss_when_void() == (market.stake if is_slashed else 0)
+    if is_slashed:
+        assert market.loss_when_void() == market.stake
+    else:
+        market.until_asked_again()
     assert {one.account for one in market.record.slashes} <= {account(market.cheat)}
 
 
@@ -121,12 +131,35 @@ def test_a_solver_that_serves_just_too_few_validators_is_slashed() -> None:
     assert market.loss_when_void() == market.stake
 
 
-def test_reports_of_a_third_slash_nobody() -> None:
+@pytest.mark.parametrize("is_served", [False, True])
+def test_an_inconclusive_round_is_repeated_from_scratch(is_served: bool) -> None:
     market = Validated().answered()
     market.submit(key(CHARLIE), blobs.SignReceipt(market.name))
     market.to_reports()
     market.submit(key(BOB), blobs.ReportMissing(market.name))
-    assert market.loss_when_void() == 0
+    market.until_asked_again()
+    market.to_reports()
+    market.submit(key(ALICE), blobs.ReportMissing(market.name))
+    market.until_asked_again()
+    if is_served:
+        market.submit(key(ALICE), blobs.SignReceipt(market.name))
+        market.until_event(StateDelivered)
+        assert market.audit(market.verifier).deadline > market.number + market.record.estimate.verdict_blocks
+    else:
+        market.to_reports()
+        market.author(*[(key(one), blobs.ReportMissing(market.name)) for one in (ALICE, BOB)])
+        assert market.loss_when_void() == market.stake
+
+
+def test_a_doomed_proof_does_not_wait_for_silent_validators() -> None:
+    market = Validated().answered()
+    market.submit(OUTSIDER, disputes.DemandState(market.task, market.segment % 4 + 1, b""))
+    market.until_event(StateWithheld)
+    for one in market.auditors("opened"):
+        market.submit(one, market.verdict(one))
+    voided = market.until_event(proofs.ProofVoided, 400)
+    assert voided.challengers == (account(OUTSIDER),)
+    assert blobs.PLACEMENTS.get(market.state, market.name) is None
 
 
 def test_a_downgrade_does_not_withdraw_consent_from_a_job_at_hand() -> None:

@@ -34,9 +34,17 @@ class _Store:
 
     def __init__(self, folder: Path) -> None:
         self.folder, self.kept = folder, dict[bytes, bytes]()
+        self.capacity = 2**63
+        """Bytes of the demanded states that a validator admits at once."""
 
     def size(self, root: bytes) -> int | None:
         return len(self.kept[root]) if root in self.kept else None
+
+    def reservable(self) -> int:
+        return self.capacity
+
+    def reserve(self, key: bytes, blobs: object) -> None:
+        """Nothing is evicted here."""
 
     def path(self, root: bytes) -> Path:
         if root in self.kept:

@@ -15,9 +15,12 @@ from solvent.ml.workers.common.materials import Materials, fetch_materials
 from solvent.ml.workers.common.notebook import Notebook
 from solvent.ml.workers.common.session import Session
 from solvent.moved import forward
-from solvent.runtime.pallets import proofs, tasks
+from solvent.runtime.commitments import tensor_bytes
+from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import TaskSpec, claim_of
+from solvent.runtime.pallets.tasks.footprints import FILE_HEADER
+from solvent.runtime.pallets.tasks.pricing import count_audited
 
 __getattr__ = forward(__name__)
 
@@ -60,19 +63,29 @@ class Replayer:
             end, inner = replay_roots(runner, job, start, proofs.inner_steps(job.steps))
             noted = self.note_roots(name, proof, segment, (*inner, end))
             same = end == proof.checkpoints[segment]
-            if segment and not same and spec.mode == tasks.EXACT:
-                # A solver that sees itself challenged may stop sharing the state that the dispute starts from.
-                self.materials_of(name, spec).store.save(job.first_step, start)
-            else:
-                self.keep_state(name, spec, proof, segment, start)
+            self.keep_state(name, spec, proof, segment, start, is_disputed=not same and spec.mode == tasks.EXACT)
             self.session.journal.event(
                 "segment_replayed", task=name.hex(), segment=segment, steps=job.steps, same=same, root=end.hex()
             )
         return [noted[place : place + 32] for place in range(0, len(noted), 32)]
 
-    def keep_state(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int, state: Tensors) -> None:
-        """Keep the state before a segment until the task is over, if the disk limit allows. Defending a pass, a witness
-        or a report needs it, and by then the solver may have stopped serving it. Frozen weights are not copied."""
+    def reserve_states(self, name: bytes, spec: TaskSpec, is_taken: bool = False) -> None:
+        """Reserve the disk for all states that one audit keeps. Raises `TaskRefused`, unless the audit ``is_taken``."""
+        materials = self.materials_of(name, spec)
+        audited = count_audited(spec, self.session.chain.read(system.PARAMETERS).market)
+        count = 2 * audited if spec.mode == tasks.TOLERANT else audited + 1  # a standstill may be required, too
+        frozen = {one.name for one in materials.left_out}
+        size = sum(tensor_bytes(*kind) for key, kind in materials.layout.items() if key not in frozen)
+        self.session.room.keep(name, min(count, tasks.segment_count(spec)) * (size + FILE_HEADER), is_taken)
+
+    def keep_state(
+        self, name: bytes, spec: TaskSpec, proof: Proof, segment: int, state: Tensors, is_disputed: bool = False
+    ) -> None:
+        """Keep the state before a segment until the task is over, if the disk limit allows or it ``is_disputed``.
+
+        A dispute about the segment, a pass, a witness or a report needs it, and by then the solver may have stopped
+        serving it. Frozen weights are not copied.
+        """
         if not segment:
             return
         materials = self.materials_of(name, spec)
@@ -82,8 +95,9 @@ class Replayer:
         roots = hash_tensors({one.name: state[one.name] for one in materials.left_out})
         frozen = {one.name: one for one in materials.left_out if roots[one.name] == one.root}
         kept = {key: tensor for key, tensor in state.items() if key not in frozen}
+        size = sum(tensor.nbytes for tensor in kept.values())
         try:
-            self.session.room.extend(name, sum(tensor.nbytes for tensor in kept.values()))
+            self.session.room.keep(name, _kept_bytes(materials) + size, is_disputed)
             materials.store.save(step, kept | pack_listing(list(frozen.values())), root)
         except (NoRoom, OSError) as error:
             self.session.journal.warn("state_not_kept", task=name.hex(), segment=segment, reason=str(error))
@@ -109,6 +123,7 @@ class Replayer:
         """What replaying a task takes, fetched once."""
         if name not in self._materials:
             self._materials[name] = fetch_materials(self.session, name, spec)
+            self.session.room.keep(name, _kept_bytes(self._materials[name]), is_taken=True)  # from before a restart
         return self._materials[name]
 
     def runner(self, name: bytes, spec: TaskSpec, segment: int) -> StepRunner:
@@ -129,6 +144,10 @@ class Replayer:
             return materials.store.load(checkpoint_steps(spec)[segment - 1], root)
         except (ArtifactError, OSError):
             return fetch_start(self.session, materials, proof, segment)
+
+
+def _kept_bytes(materials: Materials) -> int:
+    return sum(path.stat().st_size for path in materials.folder.glob("*.safetensors"))
 
 
 def _note_of(proof: Proof, segment: int) -> str:

@@ -185,18 +185,32 @@ class Demander:
             self.session.waking.within(left)
         return left > 0
 
-    def see_to(self, name: bytes, attempt: int, secret: bytes, missing: StateMissing, deadline: int = 0) -> bool:
-        """Do what can be done about a missing state, which is needed before clock height ``deadline``; whether anything
-        was. Where it cannot be demanded, that is to wait, and to raise it again when that was in vain."""
+    def may_come(self, name: bytes, attempt: int, missing: StateMissing, deadline: int) -> bool:
+        """Return whether it is still worth waiting for a state without a demand, before clock height ``deadline``."""
+        return self._is_early(name, attempt, missing) and not self._is_urgent(deadline)
+
+    def _is_early(self, name: bytes, attempt: int, missing: StateMissing) -> bool:
+        """Schedule the next try, and return whether a state's grace period still runs."""
         pause = min(AGAIN_SECONDS, self.grace)
         self._again[name] = time.monotonic() + pause
         self.session.waking.within(pause)
+        since = self._since.setdefault((name, attempt, missing.segment, missing.placement), time.monotonic())
+        return time.monotonic() - since < self.grace * (1 + missing.size / GRACE_BYTES)
+
+    def _is_urgent(self, deadline: int) -> bool:
+        return 0 < deadline <= self.session.clock() + LAST_BLOCKS
+
+    def see_to(self, name: bytes, attempt: int, secret: bytes, missing: StateMissing, deadline: int = 0) -> bool:
+        """Take the next step to get a state that is needed before clock height ``deadline``; return whether a call was
+        sent. A state that cannot be demanded is waited for, and ``missing`` is raised after the grace period.
+
+        Only a verifier, which has a ``secret``, risks the bond of a chunk challenge where it could appeal instead.
+        """
+        is_early = self._is_early(name, attempt, missing)
         if isinstance(missing, StateForged):
             return self._reject(name, attempt, missing)
-        if missing.placement and self._challenge(missing):
+        if missing.placement and (secret or not self._can_appeal(missing)) and self._challenge(missing):
             return True
-        since = self._since.setdefault((name, attempt, missing.segment, missing.placement), time.monotonic())
-        is_early = time.monotonic() - since < self.grace * (1 + missing.size / GRACE_BYTES)
         if not self._allows_demands(name):
             if is_early:
                 return False
@@ -207,9 +221,8 @@ class Demander:
         is_lost = demand is not None and _status(self.session, demand) == blobs.LOST
         if demand is not None and not is_lost and not self._can_appeal(missing):
             return False
-        is_urgent = 0 < deadline <= self.session.clock() + LAST_BLOCKS
         is_early = is_early or (bool(secret) and self._awaits_chunks(missing.placement))
-        if (is_early and not is_urgent) or self._is_doomed(name, attempt):
+        if (is_early and not self._is_urgent(deadline)) or self._is_doomed(name, attempt):
             return False
         self.session.call("disputes", disputes.DemandState(name, missing.segment, secret))
         self.session.journal.warn("state_demanded", task=name.hex(), segment=missing.segment, reason=str(missing))

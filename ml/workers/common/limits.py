@@ -11,7 +11,7 @@ import resource
 import shutil
 import threading
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from pathlib import Path
 
 from solvent.runtime.errors import SolventError
@@ -60,6 +60,8 @@ class Need:
     memory: int
     disk: int
     blobs: tuple[bytes, ...] = ()
+    states: int = 0
+    """The part of ``disk`` that is for the checkpoints which an auditor keeps."""
 
 
 def data_layout(spec: TaskSpec) -> dict[str, tuple[str, tuple[int, ...]]]:
@@ -117,12 +119,21 @@ class Room:
             self._needs[task] = need
             self.held.add(task)
 
-    def extend(self, task: bytes, disk: int) -> None:
-        """Reserve more disk for a task that was admitted. Raises `NoRoom`."""
+    def keep(self, task: bytes, states: int, is_taken: bool = False) -> None:
+        """Reserve at least ``states`` bytes of disk for the checkpoints that an auditor keeps of an admitted task.
+
+        Raises `NoRoom`, unless the job ``is_taken`` already.
+        """
         with self._lock:
-            self._make_room(Need(0, disk, ()))
-            if (need := self._needs.get(task)) is not None:
-                self._needs[task] = Need(need.memory, need.disk + disk, need.blobs)
+            need = self._needs.get(task)
+            if need is None or states <= need.states:
+                return
+            wanted = replace(need, disk=need.disk + states - need.states, states=states)
+            if not is_taken:
+                if wanted.disk > self.limits.disk:
+                    raise NoRoom("disk", wanted.disk, 0, self.limits.disk, 0)
+                self._make_room(Need(0, states - need.states))
+            self._needs[task] = wanted
 
     def reserved_memory(self) -> int:
         """Bytes of memory that the tasks at hand may take."""

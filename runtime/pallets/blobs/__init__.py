@@ -53,7 +53,6 @@ from solvent.runtime.pallets.blobs.storage import (
 from solvent.runtime.pallets.blobs.validators import (
     ReportMissing,
     asked_validators,
-    is_withheld,
     list_validator_seats,
     may_report,
     receipts_needed,
@@ -94,7 +93,6 @@ __all__ = [
     "compute_pot",
     "compute_time",
     "is_on",
-    "is_withheld",
     "list_validator_seats",
     "may_report",
     "open_placement",

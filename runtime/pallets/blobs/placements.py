@@ -53,6 +53,7 @@ from solvent.runtime.pallets.blobs.validators import (
     REPORT_BLOCKS,
     asked_validators,
     has_quorum,
+    is_inconclusive,
     is_session_key,
     list_validators,
     seat_owner,
@@ -319,11 +320,11 @@ def _ask(ctx: Context, name: bytes, placement: Placement, committee: tuple[bytes
 
 
 def _ask_validators(ctx: Context, name: bytes, placement: Placement) -> None:
-    """Replace the holders of a state by its last committee."""
+    """Begin a round in which the active validators are asked for a state. Earlier receipts and reports lapse."""
     _free_seats(ctx, name, placement.seats, placement.lock)
     validators = list_validators(ctx.state)
     FALLBACKS.put(ctx.state, name, Fallback(validators, ()))
-    last = replace(placement, committees=COMMITTEES, seats=(), lock=0)
+    last = replace(placement, committees=max(placement.committees + 1, COMMITTEES), seats=(), lock=0)
     _ask(ctx, name, last, tuple(one.account for one in validators))
 
 
@@ -336,16 +337,19 @@ def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
     PLACEMENTS.put(ctx.state, name, left)
     if placement.status == PLACED and not asked_validators(ctx.state, name):
         note_attendance(ctx, (seat.holder for seat in left.seats), (seat.holder for seat in unsigned))
-    elif placement.status == PLACING and placement.committees >= COMMITTEES:
+    elif placement.status == PLACING and _is_last_round(ctx.state, name, left):
         ctx.deposit(PlacementFailed(name, count_receipts(left)))
         _close(ctx, name, replace(left, pay=0))
-        receipts = left.seats if asked_validators(ctx.state, name) else ()  # for `is_withheld`
-        PLACEMENTS.put(ctx.state, name, replace(left, status=FAILED, seats=receipts, pot=0))
+        PLACEMENTS.put(ctx.state, name, replace(left, status=FAILED, seats=(), pot=0))
     elif placement.status == PLACING and FALLBACKS.contains(ctx.state, name):
         ctx.consume(weigh_validators(ctx.state))
         _ask_validators(ctx, name, left)
     elif placement.status == PLACING:
         _await_draw(ctx, name, left, ctx.number)
+
+
+def _is_last_round(state: State, name: bytes, placement: Placement) -> bool:
+    return placement.committees >= COMMITTEES and not is_inconclusive(state, name, placement)
 
 
 def _free_seats(ctx: Context, name: bytes, seats: Sequence[Seat], lock: int) -> None:

@@ -33,7 +33,7 @@ OPEN = (DRAWING, PLACING, PLACED, LOST)
 """Statuses in which the pot is held, and seats are answerable for what they signed."""
 
 COMMITTEES = 2
-"""Drawn for one placement before it fails."""
+"""Committees that are asked before a placement fails. An inconclusive round of validators is repeated beyond that."""
 
 
 class Holder(Record):

@@ -6,7 +6,8 @@ state: dishonest validators can neither block that nor reach it alone.
 
 Validators that could not fetch the state report that. It was withheld if it is not placed although more than two thirds
 of the stake signed or reported: then more than a third reported, so an honest validator did. Receipts count here, or a
-solver could serve just too few validators for either outcome. Silence shows nothing.
+solver could serve just too few validators for either outcome. Silence shows nothing: a round with too few receipts and
+too few reports is *inconclusive*, and the validators are asked again, as often as it takes.
 
 A validator's node has only its session key, whose account owns nothing. That key may sign for the validator's seat, and
 pays no fee for it. These seats lock no bond.
@@ -20,7 +21,6 @@ from solvent.runtime.codec import AccountId, Hash, Record, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import session, system
 from solvent.runtime.pallets.blobs.storage import (
-    FAILED,
     FALLBACKS,
     PALLET,
     PLACEMENTS,
@@ -87,13 +87,13 @@ def has_quorum(state: State, name: bytes, placement: Placement) -> bool:
     return _exceed(validators, signed, thirds=1)
 
 
-def is_withheld(state: State, name: bytes) -> bool:
-    """Whether a placement failed although more than two thirds of the validators' stake signed or reported."""
-    placement, fallback = PLACEMENTS.get(state, name), FALLBACKS.get(state, name)
-    if placement is None or placement.status != FAILED or fallback is None:
+def is_inconclusive(state: State, name: bytes, placement: Placement) -> bool:
+    """Whether validators were asked, and at most two thirds of their stake signed or reported."""
+    fallback = FALLBACKS.get(state, name)
+    if fallback is None or not fallback.validators:
         return False
     signers = (seat.holder for seat in placement.seats if seat.signed)
-    return _exceed(fallback.validators, {*signers, *fallback.reporters}, thirds=2)
+    return not _exceed(fallback.validators, {*signers, *fallback.reporters}, thirds=2)
 
 
 def _exceed(validators: tuple[Member, ...], some: set[bytes], thirds: int) -> bool:

@@ -4,13 +4,15 @@ Any segment's start may be *demanded* while its proof is at stake. The solver an
 tensors, which must hash to the registered checkpoint. A committee of holders or validators then fetches the tensors and
 signs (`solvent.runtime.pallets.blobs`). A solver delivers one state after the other, and has time for all.
 
-**A solver that fails a demand is not paid** (`_fail`). It also loses its stake if it did not answer, or if the
-validators report that it served no bytes; never because a committee is full or silent. If holders sign and do not
-serve, a second demand *appeals* to the validators.
+**A solver that fails a demand is not paid** (`_fail`). It fails, and loses its stake, if it does not answer or if the
+validators report that it served no bytes. A committee that is full or silent decides nothing: the validators are asked
+until they sign or report, and audits and settlement wait. If holders sign and do not serve, a second demand *appeals*
+to the validators.
 
-A solver pays the holders once for each state that a verifier drew. Any other demander pays them itself, and a part of a
-dispute's bond (`TROUBLE`) if the state is delivered. So nobody can delay a settlement for nothing, or demand states of
-every solver in the hope of finding one that is offline.
+A solver pays the holders once for each state that an audit needs, whoever demands it. A third party gets those states
+for free, and no reward if the demand fails. For any other state it pays the holders itself, and a part of a dispute's
+bond (`TROUBLE`) on delivery. So nobody can load a solver beyond what its price covers, or profit from demanding states
+of every solver in the hope of finding one that is offline.
 
 Of a task that not everybody may read, its readers demand, and holders get sealed states
 (`solvent.runtime.pallets.disputes.sealed`).
@@ -55,6 +57,7 @@ from solvent.runtime.pallets.disputes.storage import (
     StateWithheld,
     WrongState,
 )
+from solvent.runtime.pallets.proofs.board import is_doomed
 from solvent.runtime.pallets.tasks import Task, TaskSpec
 from solvent.runtime.pallets.tasks.duties import PLACE_STATE
 from solvent.runtime.pallets.tasks.money import hold_of_bond, is_short
@@ -67,7 +70,7 @@ from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 BEACON_BLOCKS = 64
 """Time allowed for the draw of a committee, whose beacon must become final first."""
 TROUBLE = 50_000_000
-"""Parts of its bond that a demander pays where it was not drawn. A dispute's bond is a fraction of most stakes, and a
+"""Parts of its bond that a demander pays for an unaudited state. A dispute's bond is a fraction of most stakes, and a
 solver has an hour to answer: at a twentieth, to fish for those who are away loses. The solver gets its costs, up to
 half, and the treasury the rest: so its friends pay, too, and it gains nothing by making others demand."""
 ANSWER_BYTES, ANSWER_BYTES_EACH = 256, 68
@@ -128,8 +131,8 @@ def allow_demands(state: State) -> None:
 
 @PALLET.call(weight=CALLS["disputes.demand_state"], operational=may_demand, load=weigh_state)
 def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
-    """Demand a state; where nobody who drew it does, the pay of its holders is held until it is placed. A verifier that
-    drew what somebody else has demanded only has the time to wait for it."""
+    """Demand a state of its solver. Unless an audit needs that state, a bond and the holders' pay are held. A verifier
+    that drew a state which somebody else has demanded only gets the time to wait for it."""
     groups.require_reader(ctx, args.task, origin)
     key = DemandKey(args.task, args.segment)
     task = tasks.require_task(ctx.state, args.task)
@@ -139,7 +142,7 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     earlier = before if before is not None and before.attempt == task.attempt else None
     sizes = state_items(ctx, task.spec, None, groups.is_closed(ctx.state, args.task))
     blobs.require_size(ctx.state, sizes)
-    committees = blobs.COMMITTEES * (blobs.compute_time(ctx.state, sizes) + BEACON_BLOCKS) + LOOK_BLOCKS
+    committees = _committee_blocks(ctx.state, sizes)
     is_appeal = earlier is not None and _can_appeal(ctx.state, earlier)
     if earlier is not None and not is_appeal and (earlier.open or not _is_lost(ctx.state, earlier)):
         can_wait = earlier.open and origin != earlier.demander
@@ -155,7 +158,8 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     if before is not None:
         SEALED.delete(ctx.state, before.placement)
     name = placement_name(key, task.attempt, number)
-    if not is_audit:
+    _, _, board = proofs.require_board(ctx.state, args.task)
+    if not is_audit and args.segment not in proofs.list_audited_states(task.spec, board):
         balances.hold(ctx, origin, blobs.pot_reason(name), blobs.compute_pot(ctx.state, sizes))
         balances.hold(ctx, origin, demand_reason(name), compute_bond(ctx.state, 0))
     if is_appeal:
@@ -168,6 +172,11 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     ctx.deposit(StateDemanded(args.task, args.segment, origin, is_audit, deadline))
 
 
+def _committee_blocks(state: State, items: Sequence[blobs.Item]) -> int:
+    """Blocks from an answer to the end of its demand, if no round is repeated or delayed."""
+    return blobs.COMMITTEES * (blobs.compute_time(state, items) + BEACON_BLOCKS) + LOOK_BLOCKS
+
+
 def _can_appeal(state: State, demand: Demand) -> bool:
     """Whether a demand has ended with the receipts of holders, who may be the solver's friends and serve nobody."""
     is_placed = not demand.open and blobs.status(state, demand.placement) == blobs.PLACED
@@ -176,6 +185,12 @@ def _can_appeal(state: State, demand: Demand) -> bool:
 
 def _is_lost(state: State, demand: Demand) -> bool:
     return blobs.status(state, demand.placement) == blobs.LOST
+
+
+def _is_bonded(state: State, demand: Demand) -> bool:
+    """Whether an open demand is at its demander's own cost."""
+    reasons = (demand_reason(demand.placement), blobs.pot_reason(demand.placement))
+    return any(balances.held(state, demand.demander, reason) for reason in reasons)
 
 
 def weigh_answer(tensors: Sequence[bytes]) -> int:
@@ -232,7 +247,7 @@ def answer(
 def _fund(ctx: Context, task: Task, key: DemandKey, demand: Demand, pot: int) -> bytes | None:
     """Hold the committee's pay, and return its payer; None where validators hold the state unpaid. The solver pays only
     what its job has reserved: once for each state, on a network with holders."""
-    if not demand.by_verifier:
+    if _is_bonded(ctx.state, demand):
         return demand.demander
     earlier = placement_name(key, demand.attempt, demand.number - 1) if demand.number else None
     if earlier is not None and blobs.status(ctx.state, earlier):
@@ -279,7 +294,7 @@ def process_demands(ctx: Context) -> None:
             continue
         found = blobs.status(ctx.state, demand.placement)
         if demand.open and demand.answered and found not in (blobs.FAILED, blobs.PLACED, blobs.LOST):
-            DEMAND_DUES.schedule(ctx.state, ctx.clock + LOOK_BLOCKS, due)
+            _wait(ctx, due, demand)
             continue
         ctx.consume(CALLS["disputes.timeout"])
         if not demand.open:
@@ -292,18 +307,36 @@ def process_demands(ctx: Context) -> None:
             ctx.deposit(StateDelivered(due.key.task, due.key.segment, demand.placement))
 
 
+def _wait(ctx: Context, due: DemandDue, demand: Demand) -> None:
+    """Look at a placement again later. If it has outlasted the time for its committees, as when validators are asked
+    again, everybody who needs the state gets that time once more; unless the proof is doomed anyway."""
+    items = blobs.ITEMS.get(ctx.state, demand.placement) if ctx.clock >= demand.deadline else None
+    if items is not None and ctx.clock >= demand.deadline + (committees := _committee_blocks(ctx.state, items)):
+        ctx.consume(CALLS["disputes.timeout"])
+        if is_doomed(ctx.state, due.key.task, tasks.require_task(ctx.state, due.key.task)):
+            _fail(ctx, due.key, demand)
+            return
+        DEMANDS.put(ctx.state, due.key, replace(demand, deadline=ctx.clock))
+        proofs.prolong_wait(ctx, due.key.task, ctx.clock + committees)
+    DEMAND_DUES.schedule(ctx.state, ctx.clock + LOOK_BLOCKS, due)
+
+
 def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
     """Doom the proof of a solver that failed a demand. Its stake is lost only if the fault is shown to be its own, and
     it had agreed to that risk: by working on a network with holders, or by declaring a version with demands everywhere.
     """
-    task = tasks.require_task(ctx.state, key.task)
+    state, task = ctx.state, tasks.require_task(ctx.state, key.task)
+    has_agreed = blobs.is_on(state) or has_declared(state, task.solver, workers.SOLVER, task.since)
+    is_failed = blobs.status(state, demand.placement) == blobs.FAILED
+    is_reported = is_failed and bool(blobs.asked_validators(state, demand.placement))
+    is_fault = has_agreed and (is_reported or not demand.answered)
+    is_rewarded = is_fault and (demand.by_verifier or _is_bonded(state, demand))
     _end(ctx, key, demand, trouble=0)
     ctx.deposit(StateWithheld(key.task, key.segment, task.solver, demand.demander))
-    has_agreed = blobs.is_on(ctx.state) or has_declared(ctx.state, task.solver, workers.SOLVER, task.since)
-    if has_agreed and (not demand.answered or blobs.is_withheld(ctx.state, demand.placement)):
+    if is_rewarded:
         proofs.on_state_withheld(ctx, key.task, key.segment, demand.demander)
     else:
-        proofs.on_state_unavailable(ctx, key.task, key.segment, demand.demander)
+        proofs.on_demand_failed(ctx, key.task, key.segment, demand.demander, is_fault)
 
 
 def _cost_of_answer(state: State, key: DemandKey, demand: Demand) -> int:

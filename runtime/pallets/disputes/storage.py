@@ -134,9 +134,10 @@ class DemandKey(Record):
 
 
 class Demand(Record):
-    """Who asks the solver of an attempt for a state, the ``number``-th time. ``by_verifier``: it drew the segment, so
-    the solver pays the holders. ``answered``: the solver has had the state placed under the name ``placement``, which
-    it must do before clock height ``deadline``; ``open`` until it is available, or lost the proof."""
+    """Who asks the solver of an attempt for a state, the ``number``-th time. ``by_verifier``: it drew the segment.
+    ``answered``: the solver has had the state placed under the name ``placement``, which it must do before clock height
+    ``deadline``; that moves on whenever the placement outlasts its time. ``open`` until the state is available, or
+    the demand has failed."""
 
     attempt: U32
     number: U32
@@ -252,7 +253,7 @@ class StateRejected(Record):
 
 @PALLET.event
 class StateWithheld(Record):
-    """The solver did not answer a demand, or no committee could get the state: the proof will be void."""
+    """The solver did not answer a demand, or did not serve the state: the proof will be void."""
 
     task: Hash
     segment: U32

@@ -20,6 +20,7 @@ from solvent.runtime.pallets.proofs.board import (
     replace_verifier,
     search_blocks,
 )
+from solvent.runtime.pallets.proofs.draw import draw_segments
 from solvent.runtime.pallets.proofs.endings import conclude
 from solvent.runtime.pallets.proofs.events import AuditOpened, SearchEnded, VerifierDrawn, WitnessCalled
 from solvent.runtime.pallets.proofs.rewards import offered_jackpot
@@ -164,6 +165,9 @@ def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: M
     if missing:
         passed = sum(audit.status == PASSED for audit in board.audits)
         ctx.deposit(SearchEnded(item.task, passed, task.spec.verifiers))
+    if missing == task.spec.verifiers:  # nobody audits, so whistleblowers get the states of one audit for free
+        drawn = draw_segments(randomness, tasks.segment_count(task.spec), task.spec.audits)[1:]
+        board = replace(board, required=tuple(sorted({*board.required, *drawn})))
     board = replace(board, phase=AUDITS_RUN)
     AUDITS.put(ctx.state, item.task, board)
     advance(ctx, item.task, task, board)

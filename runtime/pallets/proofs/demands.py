@@ -20,6 +20,7 @@ from solvent.runtime.pallets.proofs.board import (
     delivery_wait,
     find_audit,
     is_doomed,
+    is_unaudited,
     lengthen_window,
     move_window,
     put_audit,
@@ -38,6 +39,7 @@ from solvent.runtime.pallets.proofs.storage import (
     DISPUTES,
     OPENED,
     PALLET,
+    PASSED,
     PLACED_STATES,
     SEARCHING,
     WINDOW,
@@ -55,6 +57,16 @@ from solvent.runtime.state import Map
 
 BACKLOG: Map[bytes, int] = PALLET.map("backlog", AccountId, U63)
 """Solver -> the blocks that its open demands take to deliver."""
+
+
+def list_audited_states(spec: tasks.TaskSpec, board: Board) -> list[int]:
+    """Return the states that anybody may demand for free in the challenge window: those of the passed audits, or, if
+    there are none, of the board's required segments. The solver's price covers placing them."""
+    if board.phase != WINDOW:
+        return []
+    passed = (segment for audit in board.audits if audit.status == PASSED for segment in audit.segments)
+    starts = set(board.required if is_unaudited(board) else passed) - {0}
+    return sorted(starts | {segment + 1 for segment in starts if spec.mode == tasks.TOLERANT})
 
 
 def on_state_demanded(
@@ -138,6 +150,18 @@ def queue_delivery(ctx: Context, name: bytes, blocks: int, segment: int = 0, all
         lengthen_window(ctx, name, task, board)
 
 
+def prolong_wait(ctx: Context, name: bytes, until: int) -> None:
+    """Leave the open audits and the challenge window their whole time from clock height ``until`` on, because a
+    demanded state may not be placed before."""
+    task, _, board = require_board(ctx.state, name)
+    deadline, end = until + task.estimate.verdict_blocks, until + task.estimate.challenge_blocks
+    for place, audit in enumerate(board.audits):
+        if audit.status == OPENED and audit.deadline < deadline:
+            board = put_audit(ctx, name, board, place, replace(audit, deadline=deadline))
+    if board.phase == WINDOW and board.window < end:
+        move_window(ctx, name, board, end)
+
+
 def end_delivery(ctx: Context, name: bytes, segment: int) -> None:
     """Take a demand that has ended off its solver's queue. After the last one on a proof, the challenge window keeps
     only the time that was really spent waiting."""
@@ -162,14 +186,15 @@ def end_delivery(ctx: Context, name: bytes, segment: int) -> None:
             move_window(ctx, name, board, end)
 
 
-def on_state_unavailable(ctx: Context, name: bytes, segment: int, demander: bytes) -> None:
-    """A demand failed, possibly through no fault of the solver. That dooms the proof like a withheld state, but the
-    demander wins nothing, and a loss without winners takes no stake (`endings`)."""
+def on_demand_failed(ctx: Context, name: bytes, segment: int, demander: bytes, is_fault: bool) -> None:
+    """Doom a proof for a failed demand that earns its demander nothing. The solver loses its stake only if the failure
+    ``is_fault`` of its own (`endings`)."""
     task = tasks.require_task(ctx.state, name)
     key = LossKey(name, task.attempt, task.solver)
-    loss = LOSSES.get(ctx.state, key) or NOTHING
+    before = LOSSES.get(ctx.state, key) or NOTHING
     on_state_withheld(ctx, name, segment, demander)
-    LOSSES.put(ctx.state, key, loss)
+    after = LOSSES.get(ctx.state, key) or NOTHING
+    LOSSES.put(ctx.state, key, replace(after, winners=before.winners) if is_fault else before)
 
 
 def note_placed_state(ctx: Context, name: bytes, placement: bytes) -> None:

@@ -7,7 +7,8 @@ verifier whose own report, witness or pass was refuted loses its stake in the sa
 A solver can lose a dispute about a true segment on purpose, so its loss proves nothing about verifiers that passed the
 segment. Unless they lose a dispute of their own (`jackpot.passes`), their audits are *voided* and repaid.
 
-A loss without winners voids the proof and slashes nobody: it is not the solver's fault, or cannot be shown to be.
+A loss without a winner or a conceded segment voids the proof and slashes nobody: it is not the solver's fault, or
+cannot be shown to be.
 """
 
 from __future__ import annotations
@@ -100,9 +101,9 @@ def slash_verifier(
 
 
 def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board) -> None:
-    """Slash the solver if somebody has won against it, pay what is owed, and look for another solver."""
+    """Slash the solver if it is at fault, pay what is owed, and look for another solver."""
     due = pot_due(ctx.state, task, board.audits)
-    if loss.winners:
+    if loss.winners or loss.conceded:
         done = (audit for audit in board.audits if audit.status != REPLACED and audit.segments)
         owed = [(audit.verifier, audit.gas * task.spec.price_limit) for audit in done]
         task, spoils = tasks.end_refuted(ctx, task, key.loser, loss.winners, owed, pot=due)

@@ -121,7 +121,8 @@ class Board(Record):
     block whose beacon draws the next verifiers. The search, or the window, began at clock height ``begun``.
     ``disputes`` counts the open ones, and ``commitments`` the challenges that somebody has committed to and not
     revealed yet. ``contested`` counts open disputes about verifiers' reports and passes; ``required`` are the segments
-    that the next verifiers must audit in any case (`draw.required_segments`).
+    that the next verifiers must audit in any case (`draw.required_segments`); if no verifier is found, those of one
+    drawn audit are added for whistleblowers.
     """
 
     attempt: U32

@@ -96,6 +96,20 @@ def test_a_task_that_was_taken_before_stays_when_the_limit_is_lowered(tmp_path: 
     assert room.reserved_memory() == 60
 
 
+def test_kept_states_count_once_and_leave_less_room_for_other_tasks(tmp_path: Path) -> None:
+    room = Room(tmp_path, Limits(memory=10, disk=100))
+    room.admit(name_of(1), Need(0, 20))
+    for states in (50, 50, 10):
+        room.keep(name_of(1), states)
+    room.admit(name_of(2), Need(0, 30))
+    with pytest.raises(TaskRefused, match="disk"):
+        room.keep(name_of(2), 1)
+    room.keep(name_of(2), 1, is_taken=True)
+    room.hold([name_of(2)])
+    with pytest.raises(TaskRefused, match="disk"):
+        room.admit(name_of(3), Need(0, 70))
+
+
 def session_of(folder: Path, limits: Limits) -> Session:
     """A solver on a chain that knows the tiny task's programs, and no blob at all."""
     chain = DirectChain()

@@ -7,11 +7,14 @@ from pathlib import Path
 from unittest.mock import Mock
 
 import pytest
+import trio
+import trio.testing
 
 from solvent.client import Client
-from solvent.node.blobs.errors import BlobQuotaExceeded
+from solvent.node.blobs.errors import BlobQuotaExceeded, BlobTooLarge
 from solvent.node.blobs.pins import find_pinned
-from solvent.node.blobs.validator import STATES, ValidatorHolder
+from solvent.node.blobs.store import BlobStore
+from solvent.node.blobs.validator import STATES, Asked, ValidatorHolder, admit
 from solvent.node.config import development_genesis
 from solvent.node.keystore import SeedSigner
 from solvent.node.service import Node
@@ -94,9 +97,7 @@ def test_the_author_of_a_development_chain_holds_a_state_whatever_the_solvers_qu
     name = demand(client, serves=True)
     require_held(client, name)
     owners, state = dict.fromkeys(ROOTS, to_ss58(public_key(SOLVER))), node.ledger.state()
-    assert find_pinned(state, owners, session_keys=node.session_keys()) == set(), "a placed state may make room"
-    blobs.PLACEMENTS.put(state, name, replace(client.read(blobs.PLACEMENTS, name), status="placing"))
-    assert find_pinned(state, dict.fromkeys(ROOTS, ""), session_keys=node.session_keys()) == set(ROOTS)
+    assert find_pinned(state, owners) == set(), "a placed state may make room"
 
 
 @pytest.mark.extended
@@ -106,16 +107,19 @@ def test_it_reports_a_state_that_does_not_come(author: tuple[Node, Client]) -> N
 
 
 @pytest.mark.extended
-def test_it_reports_nothing_that_it_has_no_room_for(
-    author: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("is_admitted", [False, True])
+def test_it_reports_a_state_only_in_a_round_in_which_it_has_room(
+    author: tuple[Node, Client], monkeypatch: pytest.MonkeyPatch, is_admitted: bool
 ) -> None:
     async def refuse(root: bytes) -> None:
         raise BlobQuotaExceeded("no room")
 
     node, client = author
-    monkeypatch.setattr(node, "find_owed_blob", refuse)
-    demand(client, serves=False)
-    assert winners(client) == ()
+    with monkeypatch.context() as patch:
+        patch.setattr(*((node, "find_owed_blob", refuse) if is_admitted else (node.blobs, "capacity", 1)))
+        name = demand(client, serves=False)
+        wait(lambda: client.read(blobs.PLACEMENTS, name).committees > blobs.COMMITTEES)
+    assert winners(client) == (public_key(STRANGER),)
 
 
 @pytest.mark.extended
@@ -140,15 +144,87 @@ def test_a_solver_that_stalls_many_states_delays_only_its_own() -> None:
     stalled = [bytes([number]) * 32 for number in range(STATES + 2)]
     for number, name in enumerate(stalled):
         disputes.DEMANDS.put(state, disputes.DemandKey(TASK, number), replace(first, placement=name))
-        blobs.PLACEMENTS.put(state, name, replace(placement, deadline=number))
+        blobs.PLACEMENTS.put(state, name, replace(placement, since=number))
         blobs.ITEMS.put(state, name, (blobs.Item(name, 1),))
         blobs.FALLBACKS.put(state, name, blobs.FALLBACKS.get(state, market.name))
     node, nursery = Mock(), Mock()
-    node.ledger.state.return_value = state
+    node.ledger.state.return_value, node.blobs.reservable.return_value = state, 2**30
     holder = ValidatorHolder(node, SeedSigner(derive_seed(key(ALICE))))
     holder._look(nursery)
     assert {call.args[1] for call in nursery.start_soon.call_args_list} == {*stalled[:STATES], market.name}
-    assert set(holder._trying) == {*stalled, market.name}, "those that wait are reported, too"
+    assert set(holder._trying) == {*stalled[:STATES], market.name}, "those that wait are not reported"
+
+
+def test_the_oldest_state_that_fits_is_admitted_and_then_the_smallest() -> None:
+    sizes = {b"huge": 21, b"old": 16, b"slow": 4, b"large": 16, b"small": 1}
+    asked = [Asked(since, name, name, size) for since, (name, size) in enumerate(sizes.items())]
+    assert admit(asked, 20) == [b"old", b"small"]
+    assert admit([one for one in asked if one.placement != b"old"], 20) == [b"slow", b"small"]
+    assert admit(asked[3:], 16) == [b"large"]
+
+
+def test_a_smaller_state_takes_the_room_of_a_stalled_fetch(tmp_path: Path) -> None:
+    market, store = Validated().answered(), BlobStore(tmp_path, 20, 20)
+    state, first = market.state, market.record_of(market.segment)
+    placement, fallback = blobs.PLACEMENTS.get(state, market.name), blobs.FALLBACKS.get(state, market.name)
+    fetching: set[bytes] = set()
+
+    def ask(number: int, size: int) -> bytes:
+        name = bytes([number]) * 32
+        disputes.DEMANDS.put(state, disputes.DemandKey(market.task, 100 + number), replace(first, placement=name))
+        blobs.PLACEMENTS.put(state, name, replace(placement, since=placement.since + number))
+        blobs.ITEMS.put(state, name, (blobs.Item(name, size),))
+        blobs.FALLBACKS.put(state, name, fallback)
+        return name
+
+    async def stall(root: bytes) -> None:
+        fetching.add(root)
+        try:
+            await trio.sleep_forever()
+        finally:
+            fetching.remove(root)
+
+    async def play() -> None:
+        node = Mock(blobs=store, find_owed_blob=stall)
+        node.ledger.state.return_value = state
+        holder, oldest = ValidatorHolder(node, SeedSigner(derive_seed(key(ALICE)))), blobs.ITEMS.get(state, market.name)
+        async with trio.open_nursery() as nursery:
+            for number, size in ((1, 4), (2, 3)):
+                name = ask(number, size)
+                holder._look(nursery)
+                await trio.testing.wait_all_tasks_blocked()
+                assert fetching == {oldest[0].root, name}
+                assert set(holder._trying) == {market.name, name}
+            nursery.cancel_scope.cancel()
+
+    trio.run(play)
+
+
+def test_a_reserved_blob_evicts_unpinned_uploads_and_stays(tmp_path: Path) -> None:
+    pinned, upload, owed = (bytes([number]) * 10 for number in range(3))
+    store = BlobStore(tmp_path, 20, 20, lambda owners: owners.keys() & {tensor_root(pinned)})
+    for data in (pinned, upload):
+        arriving = store.begin(tensor_root(data), 10, "owner", 0)
+        arriving.write(data)
+        list(arriving.verify())
+        arriving.finish()
+    assert store.reservable() == 10
+    with pytest.raises(BlobTooLarge):
+        store.begin_fetch(tensor_root(owed), 10)
+    store.reserve(b"key", {(tensor_root(owed), 10)})
+    part = store.begin_fetch(tensor_root(owed), 10)
+    part.write(0, owed)
+    store.end_fetch(part, is_synced=True)
+    with pytest.raises(BlobQuotaExceeded):
+        store.begin(bytes(32), 10, "other", 0)
+    assert [store.size(tensor_root(data)) for data in (pinned, upload, owed)] == [10, None, 10]
+
+
+def test_a_blob_that_is_larger_than_its_state_says_gets_no_room(tmp_path: Path) -> None:
+    store = BlobStore(tmp_path, 20, 20)
+    store.reserve(b"key", {(bytes(32), 1)})
+    with pytest.raises(BlobTooLarge):
+        store.begin_fetch(bytes(32), 20)
 
 
 @pytest.mark.slow
