@@ -198,6 +198,8 @@ def put_task(
     init, market = init or init_program(), system.parameters(state).market
     spec = replace(fat_spec(program, salt, segments), init_program=checked(init).root, **changes)
     name, named = tasks.task_id(spec), {spec.program: encode(program), spec.init_program: encode(init)}
+    if status == "pooled":
+        tasks.storage.DRAWABLE.put(state, name, ())
     derived = derive_programs(spec, checked(program), market.noise_replays)
     if derived is not None:
         tasks.AUDIT_PROGRAMS.put(state, name, derived.roots)

@@ -9,7 +9,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import DEV_MARKET
 from solvent.runtime.pallets import groups, proofs, system, tasks, workers
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, accepts
-from tests.market.market import BOND, NAMES, SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market, with_salt
+from tests.market.market import BOND, SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market, with_salt
 from tests.market.test_groups import BOX, PUBLIC, Closed, keys_for
 from tests.market.tolerant import TOLERANT, Tolerant
 from tests.support.chain import account
@@ -155,14 +155,15 @@ def test_an_absent_verifier_with_a_small_bond_is_fined_by_what_it_locks() -> Non
     assert market.worker(VERIFIERS[1]).slashed == DEV_MARKET.minimum_bond // 200
 
 
-def test_a_verifier_whose_keys_are_taken_away_is_not_fined() -> None:
+@pytest.mark.parametrize("is_listed", [False, True], ids=["left out", "given unusable keys"])
+def test_a_verifier_whose_keys_are_taken_away_is_not_fined(is_listed: bool) -> None:
     market = Closed()
-    locked_out, silent = market.to_opened().auditors()
-    kept = keys_for(SUBMITTER, *(who for who in market.chosen if who != locked_out), box=BOX + bytes(32))
+    locked_out, _ = market.to_opened().auditors()
+    kept = keys_for(SUBMITTER, *(who for who in market.chosen if is_listed or who != locked_out), box=BOX + bytes(32))
     market.submit(SUBMITTER, groups.ChangeKeys(market.task, kept, PUBLIC))
     while market.auditors("opened"):
         market.skip(1)
-    assert [NAMES[one.account] for one in market.record.slashes] == [silent]
+    assert market.record.slashes == ()
 
 
 # --- tolerant tasks

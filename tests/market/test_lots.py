@@ -6,6 +6,7 @@ import pytest
 
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import tasks, workers
+from solvent.runtime.pallets.tasks.storage import DRAWABLE
 from tests.market.market import BOND, SPEC, submission
 from tests.staking.network import Network
 
@@ -15,11 +16,13 @@ OUTPUTS = 4
 
 
 def waiting(blocks: int, price: int = SPEC.price_limit) -> Network:
-    """A task has waited for so many blocks, of which none is final."""
+    """A task's beacon has had so many blocks, of which none is final."""
     network = Network(beacon_outputs=OUTPUTS)
     for role, people in (("solver", ("//Bob", "//Charlie")), ("verifier", ("//Dave", "//Eve"))):
         network.author(*[(suri, workers.Register(role, BOND, price, 8)) for suri in people])
     network.submit("//Alice", submission(LONG))
+    while not DRAWABLE.contains(network.state, TASK) and price <= SPEC.price_limit:
+        network.skip(1)
     network.lag = None
     network.skip(blocks)
     return network

@@ -13,6 +13,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, proofs, system, tasks, workers
 from solvent.runtime.pallets.tasks.assignment import MAXIMUM_LAG
+from solvent.runtime.pallets.tasks.storage import DRAWABLE
 from solvent.runtime.pallets.workers.auction import draw_solver
 from solvent.runtime.pallets.workers.draws import Ask, choose_solver
 from solvent.runtime.parameters import TOKEN
@@ -127,21 +128,49 @@ def test_holders_cannot_choose_the_solver_by_when_they_sign():
     assert chain.task(task).since > placed
 
 
-def test_a_verifier_that_the_task_needs_cannot_veto_a_solver_by_pausing():
-    chain = network()
-    send(chain, [(name, workers.SetAsk("verifier", PRICE, 0)) for name in VERIFIERS[1:]])
+@pytest.mark.parametrize("case", ["holders", "no holders", "solvers that verify"])
+def test_a_verifier_that_the_task_needs_cannot_veto_a_solver_by_pausing(case):
+    chain = network(preset="testnet" if case == "no holders" else "mainnet")
+    if case == "solvers that verify":
+        send(chain, [(name, workers.Register("verifier", 10**4 * TOKEN, 2 * PRICE, 8)) for name in SOLVERS])
+    send(chain, [(name, workers.SetAsk("verifier", PRICE, 0)) for name in VERIFIERS[1 + (case != "holders") :]])
     task, calls = order(chain, verifiers=2)
     send(chain, calls)
-    until(chain, "Placed")
-    for _ in range(4 * OUTPUTS):
-        chain.step()
-    assert chain.task(task).status == "pooled"
-    send(chain, [(VERIFIERS[1], workers.SetAsk("verifier", PRICE, 8))])
-    while chain.number < chain.task(task).since + OUTPUTS:
+    if case != "no holders":
+        until(chain, "Placed")
+    if case == "holders":
+        for _ in range(4 * OUTPUTS):
+            chain.step()
+        assert chain.task(task).status == "pooled"
+        send(chain, [(VERIFIERS[1], workers.SetAsk("verifier", PRICE, 8))])
+    while not DRAWABLE.contains(chain.state, task) or chain.number < chain.task(task).since + OUTPUTS:
         chain.step()
     drawn = until(chain.fork(), "Assigned", blocks=6).solver
     send(chain, [(VERIFIERS[1], workers.SetAsk("verifier", PRICE, 0))])
     assert until(chain, "Assigned", blocks=6).solver == drawn
+
+
+def test_a_verifier_that_the_task_needs_is_not_drawn_as_its_solver():
+    chain = network(preset="testnet")
+    send(chain, [(name, workers.SetAsk("verifier", PRICE, 0)) for name in VERIFIERS])
+    send(chain, [(name, workers.SetAsk("solver", PRICE, 0)) for name in SOLVERS[2:]])
+    send(chain, [(SOLVERS[0], workers.Register("verifier", 10**4 * TOKEN, PRICE, 8))])
+    send(chain, [(SOLVERS[0], workers.BondMore("solver", 8 * 10**5 * TOKEN))])
+    send(chain, order(chain)[1])
+    assert until(chain, "Assigned", blocks=3 * OUTPUTS).solver == account(SOLVERS[1])
+
+
+@pytest.mark.parametrize(("rules", "capacity", "is_drawn"), [(DRAFT, 1, True), (2, 1, False), (DRAFT, 0, False)])
+def test_tiny_audits_keep_no_verifier_out_of_the_draw_for_a_larger_one(rules, capacity, is_drawn):
+    chain, who = network(preset="testnet"), VERIFIERS[0]
+    send(chain, [(name, workers.SetAsk("verifier", PRICE, int(name == who))) for name in VERIFIERS])
+    send(chain, [(who, workers.BondMore("verifier", 10**5 * TOKEN)), (who, workers.Declare("verifier", rules))])
+    send(chain, order(chain)[1])
+    lock = until(chain, "VerifierDrawn").lock
+    send(chain, [(who, workers.SetAsk("verifier", PRICE, capacity))])
+    worker = workers.require_worker(chain.state, account(who), "verifier")
+    assert not workers.is_available(chain.state, worker, lock, chain.number, 1), "an audit of the same size"
+    assert workers.is_available(chain.state, worker, worker.locked + 1, chain.number, 1) == is_drawn
 
 
 @pytest.mark.parametrize("event", ["Submitted", "CommitteeDrawn", "Placed", "ProofRegistered"])
@@ -214,6 +243,7 @@ def test_a_market_that_is_behind_refuses_tasks_and_holds_back_solvers_until_it_h
     system.PARAMETERS.put(state, replace(limits, market=replace(limits.market, deadlines_per_block=1)))
     for _ in range(2 * MAXIMUM_LAG):
         proofs.APPOINTMENTS.schedule(state, chain.clock + 1, stale)
+    DRAWABLE.put(state, waiting, ())
     tasks.put_task(state, replace(chain.task(waiting), since=chain.number + MAXIMUM_LAG), 10**6, chain.number)
     chain.commit(state)
     for _ in range(2 * MAXIMUM_LAG - 10):

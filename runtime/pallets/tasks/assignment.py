@@ -18,6 +18,7 @@ from solvent.runtime.pallets.tasks.reserves import reservation_of, reserves_of
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
     CANCELLED,
+    DRAWABLE,
     EXPIRED,
     LOOKS,
     PALLET,
@@ -126,9 +127,11 @@ def next_draw(ctx: Context, market: MarketParameters, waited: int) -> int:
 
 
 def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParameters) -> None:
-    """Draw if the task is ready for it. Holders decide when its data are placed, and a verifier may decide whether
-    there are enough verifiers. So the beacon is one after both hold; meanwhile ``since`` is the task's deadline."""
+    """Draw if the task is ready. Holders decide when its data are placed, and a verifier may decide whether there are
+    enough verifiers. So its beacon is fixed only once both hold (`DRAWABLE`), and neither can choose it."""
     state, placed = ctx.state, blobs.status(ctx.state, item.task) if blobs.is_on(ctx.state) else blobs.PLACED
+    if placed != blobs.PLACED:
+        DRAWABLE.delete(state, item.task)
     is_over = ctx.clock >= task.deadline or placed == blobs.FAILED
     wait = 0 if is_over else _wait_until(ctx, item.task, task, placed)
     if wait:
@@ -140,27 +143,25 @@ def _look_for_worker(ctx: Context, item: Turn, task: Task, market: MarketParamet
         ctx.deposit(Expired(item.task, finish(ctx, task, EXPIRED)[1]))
     elif placed == blobs.FAILED:
         ctx.deposit(Cancelled(item.task, finish(ctx, task, CANCELLED)[1]))
-    elif placed != blobs.PLACED:
-        put_task(state, replace(task, since=task.deadline), task.deadline, ctx.clock + 1)
-    elif task.since == task.deadline or not workers.STAKES[role].remembers(state, task.since):
-        _draw_later(ctx, task, market, ctx.number, LOOKS)
+    elif not DRAWABLE.contains(state, item.task) or not workers.STAKES[role].remembers(state, task.since):
+        _draw_later(ctx, item.task, task, ctx.number, LOOKS)
     else:
         randomness = system.beacon(state, task.since, b"assignment", encode((item.task, task.attempt)))
-        if randomness is None or not DRAWS[task.status](ctx, item.task, task, randomness):
+        if randomness is not None and DRAWS[task.status](ctx, item.task, task, randomness):
+            DRAWABLE.delete(state, item.task)
+        else:
             again = min(next_draw(ctx, market, ctx.clock - task.pooled), task.deadline - 1)
-            _draw_later(ctx, task, market, again, RETRIES)
+            _draw_later(ctx, item.task, task, again, RETRIES)
 
 
 def _wait_until(ctx: Context, name: bytes, task: Task, placed: str) -> int:
-    """The clock height until which a task just waits: for its data, its beacon, or room for its proof; else 0."""
+    """Return the clock height until which a task waits for its data, its beacon, or room for its proof; else 0."""
     state = ctx.state
-    if task.since == task.deadline:
-        if placed == blobs.PLACED:
-            return 0
+    if placed != blobs.PLACED:
         placement = blobs.PLACEMENTS.get(state, name)
         drawn = system.beacon_due(state, placement.since if placement else ctx.clock)
         return max(drawn, ctx.clock + max(retry_after(workers.parameters(state), ctx.clock - task.pooled), 1))
-    if placed != blobs.PLACED:
+    if not DRAWABLE.contains(state, name):
         return 0
     if ctx.clock < system.beacon_due(state, task.since):
         return system.beacon_due(state, task.since)
@@ -168,29 +169,28 @@ def _wait_until(ctx: Context, name: bytes, task: Task, placed: str) -> int:
     return ctx.clock + MAXIMUM_LAG if is_full else 0
 
 
-def _draw_later(ctx: Context, task: Task, market: MarketParameters, since: int, queue: DeadlineQueue[Look]) -> None:
-    """Draw by the beacon after block ``since``, unless the task still lacks verifiers."""
-    look = system.beacon_due(ctx.state, since)
-    is_checked_now = task.status == POOLED and not system.has_one_author(ctx.state)
-    if is_checked_now and not _can_be_audited(ctx, task, b"", ctx.parent_hash):
-        since, queue = task.deadline, RETRIES
-        look = max(look, ctx.clock + retry_after(market, ctx.clock - task.pooled))
-    put_task(ctx.state, replace(task, since=since), task.deadline, look, queue)
-
-
-def _was_checked(state: State, task: Task) -> bool:
-    """Whether `_draw_later` found enough verifiers before the beacon was known."""
-    return task.since != task.pooled and not system.has_one_author(state)
+def _draw_later(ctx: Context, name: bytes, task: Task, since: int, queue: DeadlineQueue[Look]) -> None:
+    """Fix the beacon after block ``since`` for a task's draw. If it lacks verifiers, look again later instead."""
+    state, look = ctx.state, system.beacon_due(ctx.state, since)
+    is_checked_now = task.status == POOLED and not system.has_one_author(state)
+    needed = _find_needed_verifiers(ctx, task) if is_checked_now else ()
+    if needed is None:
+        DRAWABLE.delete(state, name)
+        look = max(look, ctx.clock + retry_after(workers.parameters(state), ctx.clock - task.pooled))
+        put_task(state, task, task.deadline, look, RETRIES)
+    else:
+        DRAWABLE.put(state, name, needed)
+        put_task(state, replace(task, since=since), task.deadline, look, queue)
 
 
 def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bool:
-    """Assign a task of the pool."""
-    solvers = _solvers(ctx, task)
+    """Assign a pooled task, and return whether a solver was found."""
+    needed = _find_needed_verifiers(ctx, task) if system.has_one_author(ctx.state) else DRAWABLE.get(ctx.state, name)
+    if needed is None:
+        return False
+    solvers = _solvers(ctx, task, needed)
     choice = solvers.auction(randomness)
     if choice is None:
-        return False
-    needs_check = not _was_checked(ctx.state, task) or workers.WORKERS.contains(ctx.state, (choice.account, "verifier"))
-    if needs_check and not _can_be_audited(ctx, task, choice.account, randomness):
         return False
     lock, deadline = reservation_of(ctx.state, task, workers.SOLVER), accept_by(ctx, task, ACCEPT_TASK)
     workers.lock(ctx, choice.account, workers.SOLVER, name, *lock)
@@ -205,28 +205,23 @@ def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bo
 DRAWS[POOLED] = _draw_solver
 
 
-def _is_lot_legible(state: State, task: Task) -> bool:
-    """Whether people can compute the lot of a task in the pool. Among several validators they can before the chain
-    does, which waits until the blocks behind it are final."""
-    last = system.beacon_due(state, task.since)
-    return task.status == POOLED and not system.has_one_author(state) and system.NUMBER.get(state) >= last
-
-
 def weigh_lot(state: State, name: bytes) -> int:
     """Nanoseconds that a call pays for `is_being_drawn`."""
     task = TASKS.get(state, name)
     if task is None or task.status != POOLED or system.has_one_author(state):
         return 0
-    return sum(workers.draw_weight(state, role) for role in workers.ROLES)
+    return 2 * workers.draw_weight(state, workers.SOLVER)
 
 
 def is_being_drawn(ctx: Context, name: bytes, task: Task) -> bool:
-    """Whether people can tell which of several solvers a task is about to get."""
-    has_data = not blobs.is_on(ctx.state) or blobs.status(ctx.state, name) == blobs.PLACED
-    if not has_data or not _is_lot_legible(ctx.state, task):
+    """Return whether anybody can compute which of several solvers a task is about to get. With several validators that
+    is possible before the draw, which waits until the beacon's blocks are final."""
+    state, needed = ctx.state, DRAWABLE.get(ctx.state, name)
+    if needed is None or task.status != POOLED or system.has_one_author(state):
         return False
-    has_choice = len(_solvers(ctx, task).draw(name, 2)) > 1
-    return has_choice and (_was_checked(ctx.state, task) or _can_be_audited(ctx, task, b"", name))
+    has_data = not blobs.is_on(state) or blobs.status(state, name) == blobs.PLACED
+    is_known = system.NUMBER.get(state) >= system.beacon_due(state, task.since)
+    return has_data and is_known and len(_solvers(ctx, task, needed).draw(name, 2)) > 1
 
 
 def _least_price(state: State, task: Task) -> int:
@@ -236,14 +231,19 @@ def _least_price(state: State, task: Task) -> int:
     return least_solver_price(task.estimate, prices, multiplier, reserves_of(state, task).demands)
 
 
-def _solvers(ctx: Context, task: Task) -> Candidates:
-    """The solvers that have no other role on the task."""
-    barred, lock = (task.submitter, *task.excluded, *task.reviewers), reservation_of(ctx.state, task, workers.SOLVER)
-    return Candidates(ctx, task, workers.SOLVER, task.since, lock, barred)
+def _solvers(ctx: Context, task: Task, verifiers: tuple[bytes, ...]) -> Candidates:
+    """Return the solvers that have no other role on the task, and are none of these ``verifiers``."""
+    barred = (task.submitter, *task.excluded, *task.reviewers, *verifiers)
+    return Candidates(ctx, task, workers.SOLVER, task.since, reservation_of(ctx.state, task, workers.SOLVER), barred)
 
 
-def _can_be_audited(ctx: Context, task: Task, solver: bytes, randomness: bytes) -> bool:
-    """Whether enough verifiers are there now: no solver should train what nobody will audit."""
-    barred, lock = (task.submitter, solver, *task.excluded), reservation_of(ctx.state, task, workers.VERIFIER)
-    verifiers = Candidates(ctx, task, workers.VERIFIER, ctx.number, lock, barred)
-    return len(verifiers.draw(randomness, task.spec.verifiers)) == task.spec.verifiers
+def _find_needed_verifiers(ctx: Context, task: Task) -> tuple[bytes, ...] | None:
+    """Return the solvers without which the task would have too few verifiers now, or None if it has too few anyway: no
+    solver should train what nobody will audit."""
+    lock, count = reservation_of(ctx.state, task, workers.VERIFIER), task.spec.verifiers
+    verifiers = Candidates(ctx, task, workers.VERIFIER, ctx.number, lock, (task.submitter, *task.excluded))
+    found = verifiers.draw(ctx.parent_hash, count)
+    if len(found) < count:
+        return None
+    solvers = tuple(who for who in found if workers.WORKERS.contains(ctx.state, (who, workers.SOLVER)))
+    return solvers if solvers and len(verifiers.draw(ctx.parent_hash, count + 1)) == count else ()

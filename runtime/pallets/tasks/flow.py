@@ -20,6 +20,7 @@ from solvent.runtime.pallets.tasks.spec import task_id
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
     CANCELLED,
+    DRAWABLE,
     ENDED,
     EXPIRED,
     FAILED,
@@ -153,8 +154,10 @@ def wait_again(ctx: Context, task: Task, line: Callable[[Context, Task, str], Ta
 
 
 def _wait_in_line(ctx: Context, task: Task) -> Task:
-    """Have a worker drawn for the task by the beacon of this block, which nobody knows yet. The time for that begins
-    when the clock gets here: it may be far behind."""
+    """Let the task wait for a draw. Its time begins when the clock, which may be far behind, reaches this block. A
+    single author chooses every beacon anyway, so there the beacon of this block will do."""
+    if system.has_one_author(ctx.state):
+        DRAWABLE.put(ctx.state, task_id(task.spec), ())
     deadline = ctx.number + workers.parameters(ctx.state).pool_blocks
     return put_task(ctx.state, replace(task, since=ctx.number, pooled=ctx.number), deadline, look=ctx.number)
 
@@ -196,8 +199,8 @@ def finish(ctx: Context, task: Task, status: str) -> tuple[Task, int]:
     if status in (CANCELLED, EXPIRED) or (status == FAILED and task.status in (ASSIGNED, TRAINING)):
         task = pay(ctx, task, treasury.ACCOUNT, PaymentRole.LISTING, min(task.estimate.listing_fee, task.escrow))
     blobs.release(ctx, task_id(task.spec))
-    LOCATIONS.delete(ctx.state, task_id(task.spec))
-    STARTS.delete(ctx.state, task_id(task.spec))
+    for stored in (DRAWABLE, LOCATIONS, STARTS):
+        stored.delete(ctx.state, task_id(task.spec))
     refund = task.escrow
     over = pay(ctx, task, task.submitter, PaymentRole.REFUND, refund)
     ended = put_task(ctx.state, replace(over, status=status))

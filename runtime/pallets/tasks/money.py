@@ -4,7 +4,7 @@ The rule of fault: **a worker that did what it was asked never loses stake throu
 Only two things take stake, and both are the worker's own:
 
 - It missed its own deadline (`end_silent`). The fine is a part of its fee and goes to the treasury, so nobody earns
-  from an outage. It is waived in a private task that the worker has not accepted, or was locked out of.
+  from an outage. It is waived in a private task that the worker has not accepted, or whose keys were changed.
 - Its own claim was refuted, or it did not defend that claim (`end_refuted`). It loses the job's stake. Another party's
   lost dispute says nothing about this worker, since anybody can lose one on purpose.
 
@@ -145,8 +145,8 @@ def _fee_at_risk(state: State, task: Task, who: bytes, is_absent: bool) -> int:
     """Return the fee that a fine is a part of, or 0 if the worker is not at fault."""
     name, role, fee = task_id(task.spec), _role_of(task, who), fee_of(task, who)
     readers = groups.READERS.get(state, name)
-    if readers is not None and (is_absent or all(one.account != who for one in readers.keys)):
-        return 0  # the submitter picked an absent worker, or changed the keys
+    if readers is not None and (is_absent or len(readers.publics) > 1):
+        return 0  # the submitter picked an absent worker, or changed the keys, perhaps to unusable ones
     if is_absent and role == workers.VERIFIER:
         # A late search draws verifiers that cannot lock the full stake, for a fee of the submitter's choice.
         return min(fee, workers.locked(state, who, name) * PARTS // terms_of(state, name).verifier_lock)

@@ -7,6 +7,7 @@ from collections.abc import Collection, Sequence
 from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, system, treasury
+from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.draws import Ask
 from solvent.runtime.pallets.workers.storage import (
     KNOWLEDGE,
@@ -17,6 +18,7 @@ from solvent.runtime.pallets.workers.storage import (
     ROSTER,
     STAKES,
     UNBONDING,
+    VERIFIER,
     WORKERS,
     BondInUse,
     BondLocked,
@@ -71,14 +73,25 @@ def standing_asks(
 def is_available(state: State, worker: Worker, lock_amount: int, before: int, rules: int) -> bool:
     """Whether a worker has capacity and enough unlocked bond, had declared runtime version ``rules`` by block
     ``before``, and has not changed its offer since."""
-    if len(worker.jobs) >= worker.capacity or worker.since > before or worker.bond < parameters(state).minimum_bond:
+    if worker.since > before or not _has_capacity(state, worker, lock_amount):
         return False
-    if balances.unpledged(state, worker.account, worker.bond - worker.locked) < lock_amount:
+    spare = balances.unpledged(state, worker.account, worker.bond - worker.locked)
+    if worker.bond < parameters(state).minimum_bond or spare < lock_amount:
         return False
     if rules <= system.FIRST_RULES:
         return True
     known = KNOWLEDGE.get(state, (worker.account, worker.role))
     return known is not None and known.rules >= rules and known.since <= before
+
+
+def _has_capacity(state: State, worker: Worker, lock_amount: int) -> bool:
+    """Return whether a worker takes another job. A full verifier still takes an audit that is larger than all its jobs
+    together: else tiny tasks could keep every honest verifier out of a draw for next to nothing."""
+    if len(worker.jobs) < worker.capacity:
+        return True
+    is_larger = worker.role == VERIFIER and worker.capacity > 0 and lock_amount > worker.locked
+    has_room = is_larger and len(worker.jobs) < parameters(state).maximum_capacity
+    return has_room and consent.can_resume(state, worker.account, worker.role)
 
 
 def lowest_ask(ctx: Context, role: str) -> int:
@@ -211,8 +224,9 @@ def put_worker(state: State, worker: Worker) -> None:
     if (_stake(before), before.price) != (_stake(worker), worker.price):
         STAKES[role].update(state, system.NUMBER.get(state), who, _stake(worker), worker.price)
     if bool(before.bond) != bool(worker.bond):
-        others = tuple(other for other in roster(state, role) if other != who)
-        ROSTER.put(state, role, (*others, who) if worker.bond else others)
+        members = roster(state, role)
+        place = members.index(who) if before.bond else len(members)
+        ROSTER.put(state, role, members[:place] + ((who,) if worker.bond else members[place + 1 :]))
 
 
 def _stake(worker: Worker) -> int:
