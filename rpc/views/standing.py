@@ -103,6 +103,8 @@ class Standing:
             return "it was private, and this worker has not opted in (--private-tasks)"
         if most is not None and reservation.stake > most:
             return f"it staked {format_amount(reservation.stake)}, and --max-stake is {format_amount(most)}"
+        if readers is not None and worker.role == workers.VERIFIER and 2 * (worker.locked + lock) > worker.bond:
+            return "it is private, and would leave less than half of the bond free: raise --bond"
         if lock > (spare := balances.unpledged(state, worker.account, self.spare)):
             return f"it took {format_amount(lock)} of free bond, and there is {format_amount(spare)}"
         return self._lack_of_room(state, name)

@@ -13,8 +13,10 @@ from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, proofs, system, tasks, workers
 from solvent.runtime.pallets.tasks.assignment import MAXIMUM_LAG
+from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.storage import DRAWABLE
 from solvent.runtime.pallets.workers.auction import draw_solver
+from solvent.runtime.pallets.workers.consent import ANY_STAKE
 from solvent.runtime.pallets.workers.draws import Ask, choose_solver
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.sortition import Stakes
@@ -166,11 +168,29 @@ def test_tiny_audits_keep_no_verifier_out_of_the_draw_for_a_larger_one(rules, ca
     send(chain, [(name, workers.SetAsk("verifier", PRICE, int(name == who))) for name in VERIFIERS])
     send(chain, [(who, workers.BondMore("verifier", 10**5 * TOKEN)), (who, workers.Declare("verifier", rules))])
     send(chain, order(chain)[1])
-    lock = until(chain, "VerifierDrawn").lock
+    task = chain.task(until(chain, "VerifierDrawn").task)
     send(chain, [(who, workers.SetAsk("verifier", PRICE, capacity))])
-    worker = workers.require_worker(chain.state, account(who), "verifier")
-    assert not workers.is_available(chain.state, worker, lock, chain.number, 1), "an audit of the same size"
-    assert workers.is_available(chain.state, worker, worker.locked + 1, chain.number, 1) == is_drawn
+    lock = task.estimate.verifier_lock
+    assert [can_audit(chain, task, who, stake) for stake in (lock, lock + 1)] == [False, is_drawn]
+
+
+def can_audit(chain, task, who, stake):
+    ctx = Context(chain.state, chain.number, chain.clock, b"", b"")
+    return tasks.Candidates(ctx, task, "verifier", chain.number, Reservation(stake, 0), ()).qualifies(account(who))
+
+
+def test_a_private_task_takes_neither_the_bond_nor_the_capacity_that_a_public_audit_needs():
+    chain, who = network(preset="testnet"), VERIFIERS[0]
+    calls = (workers.BondMore("verifier", 10**5 * TOKEN), workers.SetAsk("verifier", PRICE, 1))
+    calls += (workers.Declare("verifier", DRAFT), workers.SetTerms("verifier", ANY_STAKE, True))
+    send(chain, [(who, call) for call in calls])
+    (private, first), (public, second) = order(chain, readers=(SOLVERS[0], who)), order(chain, salt=1)
+    send(chain, first)
+    half = workers.require_worker(chain.state, account(who), "verifier").bond // 2
+    assert [can_audit(chain, chain.task(private), who, stake) for stake in (half, half + 1)] == [True, False]
+    assert until(chain, "VerifierDrawn").verifier == account(who)
+    send(chain, second)
+    assert can_audit(chain, chain.task(public), who, TOKEN)
 
 
 @pytest.mark.parametrize("event", ["Submitted", "CommitteeDrawn", "Placed", "ProofRegistered"])

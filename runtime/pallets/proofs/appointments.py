@@ -194,7 +194,7 @@ def _draw_verifiers(ctx: Context, name: bytes, task: Task, board: Board, randomn
     deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
     for verifier in verifiers.draw(randomness, wanted):
         ctx.consume(CALLS["proofs.beacon_verifier"])
-        spare = workers.spare_bond(ctx.state, verifier, workers.VERIFIER)
+        spare = verifiers.spare(verifier)
         stake = min(lock.stake, spare)
         workers.lock(ctx, verifier, workers.VERIFIER, name, stake, min(lock.reserve, spare - stake))
         figures = (0, False, board.required, ())

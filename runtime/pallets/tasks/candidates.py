@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import groups, workers
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, has_room
+from solvent.runtime.pallets.tasks.money import predates_upgrade
 from solvent.runtime.pallets.tasks.needs import needed_rules
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.spec import task_id
@@ -43,6 +45,7 @@ class Candidates:
         allowed = groups.allowlist(ctx, name)
         ctx.consume(CALLS["sortition.candidate"] * len(allowed or ()))
         self._is_private = allowed is not None
+        self._leaves_half = self._is_private and role == workers.VERIFIER and not predates_upgrade(state, task)
         self._stakes = workers.STAKES[role].committed(state, since, allowed)
 
     def count(self) -> int:
@@ -61,11 +64,36 @@ class Candidates:
         """Whether an account can take the job now."""
         state, role, since = self._ctx.state, self._role, self._since
         worker = None if account in self._barred else workers.WORKERS.get(state, (account, role))
-        if worker is None or not workers.is_available(state, worker, self._least, since, self._rules):
+        if worker is None:
             return False
-        stake = min(self._stake, worker.bond - worker.locked)
+        if len(worker.jobs) >= worker.capacity > 0 and self._outweighs_jobs(worker):
+            worker = replace(worker, capacity=workers.parameters(state).maximum_capacity)
+        if not workers.is_available(state, worker, self._least, since, self._rules):
+            return False
+        if (spare := self.spare(account)) < self._least:
+            return False
+        stake = min(self._stake, spare)
         has_agreed = consent.accepts(state, account, role, stake, self._is_private, since)
         return has_agreed and has_room(state, self._footprint, account, role)
+
+    def spare(self, account: bytes) -> int:
+        """Return how much of a worker's bond the job may lock. A private task names its verifiers, and costs next to
+        nothing if they decline. So it leaves half of a bond, or it could keep chosen verifiers out of another draw."""
+        spare = workers.spare_bond(self._ctx.state, account, self._role)
+        if not self._leaves_half:
+            return spare
+        worker = workers.require_worker(self._ctx.state, account, self._role)
+        return min(spare, worker.bond // 2 - worker.locked)
+
+    def _outweighs_jobs(self, worker: workers.Worker) -> bool:
+        """Return whether a verifier takes a public audit beyond its capacity: if that is larger than all its public
+        jobs together. Otherwise tiny or private tasks could cheaply keep every honest verifier out of a draw."""
+        state, who = self._ctx.state, worker.account
+        if self._is_private or self._role != workers.VERIFIER or not consent.can_resume(state, who, self._role):
+            return False
+        self._ctx.consume(2 * CALLS["workers.ask"] * len(worker.jobs))
+        public = (job for job in worker.jobs if not groups.is_closed(state, job))
+        return self._stake > sum(workers.locked(state, who, job) for job in public)
 
     def _committed_stake(self, account: bytes) -> int:
         return workers.STAKES[self._role].offer(self._ctx.state, self._since, account).stake

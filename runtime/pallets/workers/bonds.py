@@ -7,7 +7,6 @@ from collections.abc import Collection, Sequence
 from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, system, treasury
-from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.draws import Ask
 from solvent.runtime.pallets.workers.storage import (
     KNOWLEDGE,
@@ -18,7 +17,6 @@ from solvent.runtime.pallets.workers.storage import (
     ROSTER,
     STAKES,
     UNBONDING,
-    VERIFIER,
     WORKERS,
     BondInUse,
     BondLocked,
@@ -73,7 +71,7 @@ def standing_asks(
 def is_available(state: State, worker: Worker, lock_amount: int, before: int, rules: int) -> bool:
     """Whether a worker has capacity and enough unlocked bond, had declared runtime version ``rules`` by block
     ``before``, and has not changed its offer since."""
-    if worker.since > before or not _has_capacity(state, worker, lock_amount):
+    if worker.since > before or len(worker.jobs) >= worker.capacity:
         return False
     spare = balances.unpledged(state, worker.account, worker.bond - worker.locked)
     if worker.bond < parameters(state).minimum_bond or spare < lock_amount:
@@ -82,16 +80,6 @@ def is_available(state: State, worker: Worker, lock_amount: int, before: int, ru
         return True
     known = KNOWLEDGE.get(state, (worker.account, worker.role))
     return known is not None and known.rules >= rules and known.since <= before
-
-
-def _has_capacity(state: State, worker: Worker, lock_amount: int) -> bool:
-    """Return whether a worker takes another job. A full verifier still takes an audit that is larger than all its jobs
-    together: else tiny tasks could keep every honest verifier out of a draw for next to nothing."""
-    if len(worker.jobs) < worker.capacity:
-        return True
-    is_larger = worker.role == VERIFIER and worker.capacity > 0 and lock_amount > worker.locked
-    has_room = is_larger and len(worker.jobs) < parameters(state).maximum_capacity
-    return has_room and consent.can_resume(state, worker.account, worker.role)
 
 
 def lowest_ask(ctx: Context, role: str) -> int:
