@@ -3,8 +3,12 @@
 from __future__ import annotations
 
 import io
+import math
 import threading
+import time
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
@@ -26,6 +30,24 @@ CHECKED_BYTES = 8 * 1024 * 1024
 """An upload's timeout grows by one second per this many bytes, because the node rereads and hashes the blob."""
 MAX_RESUMES = 20
 """The number of interruptions after which an upload fails."""
+
+
+_DEADLINE = ContextVar("download_deadline", default=math.inf)
+
+
+@contextmanager
+def limit_downloads(seconds: float) -> Iterator[None]:
+    """Make this thread's downloads, from nodes and URLs, fail once ``seconds`` have passed."""
+    token = _DEADLINE.set(min(_DEADLINE.get(), time.monotonic() + seconds))
+    try:
+        yield
+    finally:
+        _DEADLINE.reset(token)
+
+
+def seconds_left() -> float:
+    """Return the time that `limit_downloads` leaves this thread; infinite without a limit."""
+    return max(_DEADLINE.get() - time.monotonic(), 0.0)
 
 
 def root_of_file(path: Path) -> bytes:
@@ -143,6 +165,8 @@ def _receive(transport: Transport, root: bytes, sink: BinaryIO, max_bytes: int) 
             if sink.tell() + int(answer.headers.get("Content-Length", "0")) > max_bytes:
                 raise BlobFailed(413, f"blob {root.hex()} is larger than the limit of {max_bytes} bytes")
             for piece in answer.iter_bytes():
+                if not seconds_left():
+                    raise BlobFailed(408, f"blob {root.hex()} did not arrive in time; {sink.tell()} bytes did")
                 sink.write(piece)
                 if sink.tell() > max_bytes:
                     raise BlobFailed(413, f"blob {root.hex()} is larger than the limit of {max_bytes} bytes")

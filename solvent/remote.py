@@ -31,7 +31,7 @@ import aiohttp
 import fsspec
 import yarl
 
-from solvent.blobs import root_of_file
+from solvent.blobs import root_of_file, seconds_left
 from solvent.errors import FetchFailed, UrlRefused
 from solvent.reach import Reach, Target, admit, is_public
 from solvent.runtime.commitments import tensor_root
@@ -188,7 +188,7 @@ class _Transfer:
 
 
 def _fetch(url: str, transfer: _Transfer, reach: Reach) -> None:
-    patience = PATIENCE_SECONDS + transfer.max_bytes / LEAST_SPEED
+    patience = min(PATIENCE_SECONDS + transfer.max_bytes / LEAST_SPEED, seconds_left())
 
     async def fetch() -> None:
         target = admit(url, reach)

@@ -87,9 +87,11 @@ class Solver(HasStrategy):
         found = [(name, self.session.chain.read(tasks.TASKS, name)) for name in names]
         mine = [(name, task) for name, task in found if task is not None and task.solver == self.session.account]
         self._serve_states([name for name, task in mine if task.status in CHECKED])
-        due = [(name, task.status) for name, task in mine if task.status in DUE[task.spec.mode]]
-        for name, status in sorted(due, key=lambda pair: pair[1] != DISPUTED):
-            if self.session.jobs.run(name, partial(self._work, name, status), heavy=status == TRAINING):
+        due = [(name, task) for name, task in mine if task.status in DUE[task.spec.mode]]
+        for name, task in sorted(due, key=lambda pair: pair[1].status != DISPUTED):
+            blocks = max(task.spec.training_blocks, task.estimate.training_blocks)
+            heavy = task.status == TRAINING and self.session.may_queue(task.deadline, blocks)
+            if self.session.jobs.run(name, partial(self._work, name, task.status), heavy):
                 return True
         return False
 

@@ -17,7 +17,7 @@ from solvent.ml.workers.audit.challenging import commit_challenge, reveal_challe
 from solvent.ml.workers.audit.vetting import continue_profile, profile_stage
 from solvent.ml.workers.audit.withheld import Demander, StateMissing, ask_for_all
 from solvent.ml.workers.audit.witnessing import Witness, forcing_secret
-from solvent.ml.workers.common.declining import prepare_or_decline
+from solvent.ml.workers.common.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.registration import Offer, attend, pause
@@ -68,13 +68,21 @@ class Verifier(HasStrategy):
         for name in names:
             stage = profile_stage(self.session, name)
             work = partial(self._profile, name, stage)
-            if stage and self.session.jobs.run(name, work, stage == profiles.OPENED):
+            if stage and self.session.jobs.run(name, work, stage == profiles.OPENED and self._may_queue(name)):
                 return True
             audit = self._audit(name)
             status = audit.status if audit else ""
-            if status in DUE and self.session.jobs.run(name, partial(self._work, name, status), status == OPENED):
+            heavy = status == OPENED and self._may_queue(name, audit)
+            if status in DUE and self.session.jobs.run(name, partial(self._work, name, status), heavy):
                 return True
         return False
+
+    def _may_queue(self, name: bytes, audit: Audit | None = None) -> bool:
+        """Whether an audit, or else this worker's profile of the task, may still wait for other jobs."""
+        read = self.session.chain.read
+        job = audit or read(profiles.PROFILES, profiles.ProfileKey(name, self.session.account))
+        task: Task | None = read(tasks.TASKS, name)
+        return job is None or task is None or self.session.may_queue(job.deadline, task.estimate.verdict_blocks)
 
     def _profile(self, name: bytes, stage: str) -> bool:
         return continue_profile(self.profiling, name, stage)
@@ -117,7 +125,8 @@ class Verifier(HasStrategy):
         if audit.reported and self._defend(name, task, proof):
             return True
         if audit.status == OPENED:
-            return self._give_verdict(name, task, proof, audit, secret)
+            with downloading_before(self.session, audit.deadline):
+                return self._give_verdict(name, task, proof, audit, secret)
         if audit.status == CALLED:
             return self._open_witness(name, task, proof, audit)
         if audit.status == PASSED:

@@ -21,6 +21,7 @@ from solvent.ml.workers.audit.challenging import commit_challenge, commit_report
 from solvent.ml.workers.audit.vetting import question_profile
 from solvent.ml.workers.audit.withheld import Demander, StateForged, StateMissing
 from solvent.ml.workers.common.closed import can_read
+from solvent.ml.workers.common.declining import downloading_before
 from solvent.ml.workers.common.notebook import Notebook
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
@@ -100,14 +101,15 @@ class Whistleblower(HasStrategy):
         proof: Proof | None = self.session.chain.read(proofs.PROOFS, name)
         if board is None or proof is None or not proof.attempt == board.attempt == task.attempt:
             return False
-        if not can_read(self.session, name):
-            return False  # it could neither replay it nor challenge it
         if board.commitments and self._reveal(name, task, board):
             return True
         if self.auditor.play(name, task.spec, proof):
             return True
+        if board.phase == WINDOW and not can_read(self.session, name):
+            return False  # it begins nothing then; but what it has begun it must finish, or it loses its bond
         if self._may_check(name, task) and self._is_due(name, task, board):
-            return self._check(name, task, board, proof)
+            with downloading_before(self.session, board.window):
+                return self._check(name, task, board, proof)
         return self._has_checked(name, task) and self.bettor.act(name, task, board, proof)
 
     def _is_due(self, name: bytes, task: Task, board: Board) -> bool:

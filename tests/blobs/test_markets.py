@@ -14,8 +14,10 @@ from solvent.bench.market.harness.rules import VALIDATORS, Rules
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.ml.training.proof import read_manifest
 from solvent.ml.workers.common.limits import Limits
+from solvent.runtime.codec import replace
 from solvent.runtime.executive import upgrade
 from solvent.runtime.pallets import blobs, disputes, jackpot, proofs, system, tasks
+from solvent.runtime.pallets.tasks.pricing import LINE_SPEED
 from solvent.runtime.parameters import TOKEN
 
 pytestmark = pytest.mark.extended
@@ -256,6 +258,20 @@ def test_a_solver_that_answers_every_demand_late_does_not_outlast_the_whistleblo
         assert gain(market, STRANGER) > market.task(task).estimate.solver_lock // 2 - FEES
 
 
+def test_a_verifier_appeals_although_its_chunk_challenges_fail() -> None:
+    def spoil(_: str, call: Any) -> Any:
+        return replace(call, item=99) if isinstance(call, blobs.ChallengeChunk) else call
+
+    with playing("mainnet") as market:
+        market.set_conduct(SOLVER, trains=False)
+        market.set_conduct(VERIFIER, filter=spoil)
+        task = market.submit(SUBMITTER, TaskPlan())
+        serve_nothing(market, task)
+        for name in HOLDERS:
+            market.set_conduct(name, signs_blindly=True)
+        require_slashed(market, task)
+
+
 def test_a_verifier_declines_an_audit_whose_states_it_could_not_keep() -> None:
     with playing("testnet") as market:
         task = market.submit(SUBMITTER, TaskPlan())
@@ -277,6 +293,13 @@ def test_a_verifier_defends_its_witness_after_the_solver_has_stopped_serving_the
         require_paid(market, task)
         assert gain(market, STRANGER) < -FEES
         assert market.payments(task)[who, "verifier"] > 0
+
+
+@pytest.mark.parametrize("preset", ["testnet", "mainnet"])
+def test_a_placement_leaves_a_solver_the_time_that_the_slowest_link_needs(preset: str) -> None:
+    with playing(preset) as market:
+        seconds = blobs.transfer_time(market.state, [blobs.Item(bytes(32), 1_500 * 2**20)]) * 2
+        assert seconds >= 1_500 * 2**20 // LINE_SPEED
 
 
 def upgraded(market: PalletMarket) -> None:

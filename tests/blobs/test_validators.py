@@ -1,4 +1,4 @@
-"""Validators as the last committee of a demanded state, and what missed receipts cost holders."""
+"""Validators as the last committee of a demanded state, and holders that miss a receipt."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import pytest
 
 from solvent.runtime.codec import replace
 from solvent.runtime.pallets import balances, blobs, disputes, proofs, system, workers
-from solvent.runtime.pallets.blobs.storage import MISSES, POOL, CommitteeDrawn, PlacementLost
+from solvent.runtime.pallets.blobs.storage import POOL, CommitteeDrawn, PlacementLost
 from solvent.runtime.pallets.blobs.validators import REPORT_BLOCKS
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
 from solvent.runtime.pallets.workers.consent import has_declared
@@ -216,15 +216,12 @@ def test_a_committee_that_fails_neither_voids_a_proof_nor_is_drawn_less() -> Non
     assert all(market.holder(holder).bond == BOND for holder in market.holders)
 
 
-def test_a_missed_receipt_halves_the_weight_until_the_next_receipt() -> None:
+def test_holders_that_sign_blindly_do_not_lower_the_weight_of_the_others() -> None:
     keeping = Keeping(holders=5, solvers=0).to_asked()
-    state, (recovered, *others) = keeping.state, keeping.asked
-    MISSES.put(state, account(recovered), 3)
-    POOL.update(state, keeping.number, account(recovered), BOND // 8)
-    keeping._commit(state.changes())
-    keeping.confirm(recovered, *others[:2])
+    keeping.confirm(*keeping.asked[:3])
     keeping.skip(8)
-    assert [weight(keeping, one) for one in (recovered, *others)] == [BOND, BOND, BOND, BOND // 2, BOND // 2]
+    assert len(keeping.placement.seats) == 3
+    assert [weight(keeping, one) for one in keeping.holders] == [BOND] * 5
 
 
 def test_blobs_that_nobody_got_cost_no_holder_anything() -> None:

@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 
 from solvent import remote
+from solvent.blobs import limit_downloads
+from solvent.client import BlobFailed, Client
 from solvent.errors import FetchFailed, UrlRefused
 from solvent.reach import PUBLIC_ONLY, Reach
 from solvent.remote import fetch_blob, fetch_url, save_blob
@@ -193,6 +195,24 @@ def test_a_server_that_keeps_a_worker_waiting_is_left(monkeypatch: pytest.Monkey
         try:
             with pytest.raises(FetchFailed):
                 fetch_url(site.url, 1000, trusting(site))
+        finally:
+            left.set()
+
+
+def test_a_trickle_ends_with_the_time_limit_for_downloads() -> None:
+    left = threading.Event()
+
+    def trickle(request: BaseHTTPRequestHandler) -> None:
+        reply(request, b"x", length=1000)
+        while not left.wait(0.02):
+            request.wfile.write(b"x")
+
+    with serving(trickle) as site, Client(site.url) as client:
+        try:
+            with limit_downloads(0.1), pytest.raises(FetchFailed):
+                fetch_url(site.url, 1000, trusting(site))
+            with limit_downloads(0.1), pytest.raises(BlobFailed, match="in time"):
+                client.get_blob(bytes(32))
         finally:
             left.set()
 

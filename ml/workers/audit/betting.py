@@ -7,11 +7,15 @@ from collections.abc import Sequence
 from solvent.ml.workers.audit.auditing import Auditor
 from solvent.ml.workers.audit.witnessing import secret_of
 from solvent.ml.workers.common.session import Session
-from solvent.runtime.pallets import jackpot, proofs
+from solvent.runtime.pallets import jackpot, proofs, system
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
+from solvent.runtime.pallets.jackpot.calls import compute_fee
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
 from solvent.runtime.pallets.proofs.storage import PASSED, REVEALING, WINDOW
 from solvent.runtime.pallets.tasks import Task
+
+CHEAP_BETS = 4
+"""The first bets on an audit cost about as much as a transaction, and are made however small the task is."""
 
 
 class Bettor:
@@ -43,13 +47,19 @@ class Bettor:
         the window is over."""
         witness = proofs.witness_root(audit.verifier, self._roots(name, task, proof, audit))
         is_shown = witness == (found.claim if found is not None and found.exposed else audit.witness)
-        if is_shown or self.session.clock() >= board.window:
+        if is_shown or self.session.clock() >= board.window or not self._pays(task, audit, found):
             return False
         salt = self._salt(name, proof.attempt, audit)
         hidden = jackpot.commitment_of(name, audit.verifier, witness, salt, self.session.account)
         self.session.call("jackpot", jackpot.Commit(name, audit.verifier, hidden))
         self.session.journal.event("witness_committed", task=name.hex(), verifier=audit.verifier.hex())
         return True
+
+    def _pays(self, task: Task, audit: Audit, found: Round | None) -> bool:
+        """Whether a bet can win its fee back, from the jackpot or the verifier's stake."""
+        taken, stake = len(found.sealed) if found is not None else 0, task.estimate.verifier_lock
+        fee = compute_fee(self.session.chain.read(system.PARAMETERS).market.witness_fee, stake, taken)
+        return taken < CHEAP_BETS or fee <= max(audit.jackpot >> taken, stake // 2)
 
     def _reveal(self, name: bytes, task: Task, proof: Proof, audit: Audit, found: Round) -> None:
         """Open the commitment; name the first leaf that differs, if there is one."""

@@ -10,7 +10,6 @@ from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit.withheld import fetch_start
-from solvent.ml.workers.common.limits import NoRoom
 from solvent.ml.workers.common.materials import Materials, fetch_materials
 from solvent.ml.workers.common.notebook import Notebook
 from solvent.ml.workers.common.session import Session
@@ -81,7 +80,7 @@ class Replayer:
     def keep_state(
         self, name: bytes, spec: TaskSpec, proof: Proof, segment: int, state: Tensors, is_disputed: bool = False
     ) -> None:
-        """Keep the state before a segment until the task is over, if the disk limit allows or it ``is_disputed``.
+        """Keep the state before a segment until the task is over. Raises `NoRoom`, unless it ``is_disputed``.
 
         A dispute about the segment, a pass, a witness or a report needs it, and by then the solver may have stopped
         serving it. Frozen weights are not copied.
@@ -96,11 +95,8 @@ class Replayer:
         frozen = {one.name: one for one in materials.left_out if roots[one.name] == one.root}
         kept = {key: tensor for key, tensor in state.items() if key not in frozen}
         size = sum(tensor.nbytes for tensor in kept.values())
-        try:
-            self.session.room.keep(name, _kept_bytes(materials) + size, is_disputed)
-            materials.store.save(step, kept | pack_listing(list(frozen.values())), root)
-        except (NoRoom, OSError) as error:
-            self.session.journal.warn("state_not_kept", task=name.hex(), segment=segment, reason=str(error))
+        self.session.room.keep(name, _kept_bytes(materials) + size, is_disputed)
+        materials.store.save(step, kept | pack_listing(list(frozen.values())), root)
 
     def note_roots(self, name: bytes, proof: Proof, segment: int, roots: Sequence[bytes]) -> bytes:
         """Note the state roots of an exact replay, at the inner steps and at the end."""

@@ -58,6 +58,8 @@ class Surveyor:
         said, found = proof.magnitudes[segment - 1], self._ruler(name, spec).measure(start, end)
         if said == found or self.find(name, proof.attempt) is not None:
             return
+        for number, state in ((segment, start), (segment + 1, end)):
+            self.replayer.keep_state(name, spec, proof, number, dict(state), is_disputed=True)
         misstated = Misstated(segment, list_roots(start), list_roots(end))
         self.replayer.notebook.write(name, f"misstated-{proof.attempt}", encode(misstated))
         figures = {"said": to_float(said), "found": to_float(found)}

@@ -53,7 +53,7 @@ def question_profile(auditor: Auditor, name: bytes, may_check: bool) -> bool:
     measure what it ``may_check`` to commit to the first false claim. Whether anything was done."""
     session = auditor.session
     task: Task | None = session.chain.read(tasks.TASKS, name)
-    if task is None or task.status != tasks.PROFILING or not can_read(session, name):
+    if task is None or task.status != tasks.PROFILING:
         return False
     key = ProfileKey(name, session.chain.read(profiles.LATEST, name) or b"")
     profile: Profile | None = session.chain.read(profiles.PROFILES, key)
@@ -62,7 +62,7 @@ def question_profile(auditor: Auditor, name: bytes, may_check: bool) -> bool:
     if reveal_profile_challenge(session, key, profile) or auditor.play(name, task.spec, None):
         return True
     note, is_over = f"questioned-{key.verifier.hex()}", profile.heard or session.clock() >= profile.deadline
-    if is_over or not may_check or auditor.notebook.read(name, note) is not None:
+    if is_over or not may_check or not can_read(session, name) or auditor.notebook.read(name, note) is not None:
         return False
     finding: Finding = session.chain.read(profiles.FINDINGS, key)
     part = auditor.profiler.find_false_claim(name, task.spec, key, profile, finding)

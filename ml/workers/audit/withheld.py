@@ -7,6 +7,7 @@ either, the verifier challenges every holder that signed for them, and demands t
 
 from __future__ import annotations
 
+import math
 import secrets
 import time
 from collections.abc import Sequence
@@ -15,7 +16,8 @@ from dataclasses import dataclass, field
 
 import numpy as np
 
-from solvent.client import BadAnswer, BlobFailed
+from solvent.blobs import limit_downloads
+from solvent.client import BadAnswer, BlobFailed, SubmissionRefused
 from solvent.errors import FetchFailed
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.privacy.blobs import SealedBlobs
@@ -29,7 +31,7 @@ from solvent.ml.training.tensor_files import file_limit
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
 from solvent.ml.workers.common.closed import blobs_of, find_keys
 from solvent.ml.workers.common.materials import Materials
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.common.session import CallFailed, Session
 from solvent.runtime.commitments import chunk_count, tensor_bytes
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
@@ -44,6 +46,8 @@ GRACE_SECONDS = 20.0
 may be between peers."""
 GRACE_BYTES = 16 * 1024 * 1024
 """A state has as long again for each of these: a large one takes long to come."""
+DEMANDED_SECONDS = 60.0
+"""The time for one download from a solver while its state is demanded: a trickle must not outlast the placement."""
 LAST_BLOCKS = 16
 """So many blocks before the demander's own deadline, a state is demanded without further grace."""
 
@@ -59,6 +63,8 @@ class StateMissing(SolventError):
     def __init__(self, segment: int, reason: str, placement: bytes = b"", item: int = 0, size: int = 0) -> None:
         super().__init__(f"the state before segment {segment} does not come: {reason}")
         self.segment, self.placement, self.item, self.size = segment, placement, item, size
+        self.waited = 0.0
+        """Seconds that the failed download took."""
 
 
 class StateForged(StateMissing):
@@ -79,16 +85,18 @@ def fetch_start(session: Session, materials: Materials, proof: Proof, segment: i
     demand = _find_demand(session, name, proof.attempt, segment)
     if demand is not None and _status(session, demand) == blobs.PLACED:
         return _fetch_placed(session, demand, layout, disputes.DemandKey(name, segment), proof.checkpoints[segment - 1])
+    began = time.monotonic()
     try:
-        shared = blobs_of(session, name)
-        manifest = fetch_manifest(shared, proof.manifest, name, spec, proof.checkpoints)
-        stored = manifest.states[segment - 1]
-        size = min(stored.size, file_limit(layout))  # else its solver would choose how long it is waited for
-        return _fetch_served(session, manifest.url, stored, materials) or fetch_state(
-            shared, stored, layout, materials.find
-        )
+        with limit_downloads(DEMANDED_SECONDS if demand is not None and demand.open else math.inf):
+            shared = blobs_of(session, name)
+            manifest = fetch_manifest(shared, proof.manifest, name, spec, proof.checkpoints)
+            stored = manifest.states[segment - 1]
+            size = min(stored.size, file_limit(layout))  # else its solver would choose how long it is waited for
+            served = _fetch_served(session, manifest.url, stored, materials)
+            return served or fetch_state(shared, stored, layout, materials.find)
     except NOT_THERE as error:
         missing = StateMissing(segment, str(error), size=size)
+        missing.waited = time.monotonic() - began
     if segment == first_segment(spec):
         with suppress(*NOT_THERE):
             return materials.start()
@@ -194,7 +202,8 @@ class Demander:
         pause = min(AGAIN_SECONDS, self.grace)
         self._again[name] = time.monotonic() + pause
         self.session.waking.within(pause)
-        since = self._since.setdefault((name, attempt, missing.segment, missing.placement), time.monotonic())
+        key = (name, attempt, missing.segment, missing.placement)
+        since = self._since.setdefault(key, time.monotonic() - missing.waited)
         return time.monotonic() - since < self.grace * (1 + missing.size / GRACE_BYTES)
 
     def _is_urgent(self, deadline: int) -> bool:
@@ -276,7 +285,10 @@ class Demander:
             known = (missing.placement, seat.holder)
             if seat.signed and known not in self._challenged and missing.item < len(items):
                 chunk = secrets.randbelow(chunk_count(items[missing.item].size))
-                self.session.call("blobs", blobs.ChallengeChunk(*known, missing.item, chunk))
+                try:
+                    self.session.call("blobs", blobs.ChallengeChunk(*known, missing.item, chunk))
+                except (CallFailed, SubmissionRefused):  # the holder's friends can cause that; the appeal must go on
+                    continue
                 self.session.journal.warn("holder_challenged", holder=seat.holder.hex(), item=missing.item, chunk=chunk)
                 self._challenged[known] = blobs.ChallengeKey(*known, missing.item, chunk)
                 done = True

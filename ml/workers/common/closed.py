@@ -52,6 +52,6 @@ def find_keys(session: Session, task: bytes) -> Keys:
             raise
         return tuple(map(bytes.fromhex, kept.read_text(encoding="ascii").split()))
     text = "\n".join(key.hex() for key in keys)
-    if kept.parent.exists() and not (kept.exists() and kept.read_text(encoding="ascii") == text):
+    if not (kept.exists() and kept.read_text(encoding="ascii") == text):
         write_atomically(kept, text.encode(), PRIVATE)
     return keys

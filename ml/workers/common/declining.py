@@ -7,9 +7,12 @@ terms it declines at once: it is drawn for that only if it has changed them sinc
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable
+from contextlib import AbstractContextManager
 
 from solvent.amounts import format_amount
+from solvent.blobs import limit_downloads
 from solvent.client import NodeUnreachable
 from solvent.ml.workers.common.limits import NoRoom
 from solvent.ml.workers.common.session import Session
@@ -18,12 +21,23 @@ from solvent.runtime.pallets import groups, profiles, proofs, system, tasks, wor
 from solvent.runtime.pallets.tasks import Duty
 
 Decline = tasks.Decline | proofs.Decline | profiles.Decline
+SPARE_BLOCKS = 64
+"""Blocks before a deadline in which a worker can still send a call instead of waiting for a download."""
 DECLINED_SINCE = 2
 """The first version of the rules under which a job can be declined."""
 
 
 class NotAgreed(SolventError):
     """The job is outside the terms of the worker's offer."""
+
+
+def downloading_before(session: Session, deadline: int) -> AbstractContextManager[None]:
+    """Abort downloads shortly before clock height ``deadline``, so that a source that trickles cannot keep the worker
+    from declining its job or demanding a state."""
+    block = session.chain.read(system.PARAMETERS).block
+    left = deadline - session.clock()
+    seconds = max(left - SPARE_BLOCKS, left / 2, 1) * block.slot_milliseconds / 1000
+    return limit_downloads(math.inf if block.instant_finality else seconds)
 
 
 def _require_terms(session: Session, task: bytes) -> None:
@@ -46,7 +60,8 @@ def prepare_or_decline(
     the time for that ``duty`` is over, the job is declined; before, what went wrong is raised."""
     try:
         _require_terms(session, decline.task)
-        prepare()
+        with downloading_before(session, deadline):
+            prepare()
     except NodeUnreachable:
         raise
     except (SolventError, OSError, MemoryError) as error:

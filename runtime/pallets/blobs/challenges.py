@@ -233,7 +233,7 @@ def check(state: State) -> None:
             raise InvariantBroken(f"{holder} is not on the roster")
     if locks or len(ROSTER.get(state)) != sum(1 for _ in HOLDERS.keys(state)):
         raise InvariantBroken("somebody has a seat, or is on the roster, without being registered")
-    POOL.check(state, [(0, account, draw_weight(state, holder)) for account, holder in HOLDERS.items(state)])
+    POOL.check(state, [(0, account, draw_weight(holder)) for account, holder in HOLDERS.items(state)])
     _check_challenges(state, now, behind)
 
 

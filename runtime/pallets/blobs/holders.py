@@ -2,15 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
-
 from solvent.runtime.codec import U63, AccountId, Record, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, treasury
 from solvent.runtime.pallets.blobs.storage import (
     HOLDER_REASON,
     HOLDERS,
-    MISSES,
     PALLET,
     POOL,
     ROSTER,
@@ -24,9 +21,6 @@ from solvent.runtime.pallets.blobs.storage import (
 )
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
-
-MOST_MISSES = 3
-"""How often missed receipts halve a holder's weight in draws."""
 
 
 class RegisterHolder(Record):
@@ -83,27 +77,10 @@ def require_holder(state: State, account: bytes) -> Holder:
     return holder
 
 
-def draw_weight(state: State, holder: Holder) -> int:
-    """A holder's weight in draws: its bond, halved for each receipt that it has missed in a row."""
-    return 0 if holder.leaving else holder.bond >> (MISSES.get(state, holder.account) or 0)
-
-
-def note_attendance(ctx: Context, signed: Iterable[bytes], absent: Iterable[bytes]) -> None:
-    """Lower the weight of holders that did not sign for blobs that others got, and restore that of the signers.
-
-    The chain cannot tell a lazy holder from one that was denied the bytes, so this costs future pay and never the bond.
-    """
-    for account, is_absent in {**dict.fromkeys(absent, True), **dict.fromkeys(signed, False)}.items():
-        before = MISSES.get(ctx.state, account) or 0
-        misses = min(before + 1, MOST_MISSES) if is_absent else 0
-        if misses == before or (holder := HOLDERS.get(ctx.state, account)) is None:
-            continue
-        if misses:
-            MISSES.put(ctx.state, account, misses)
-        else:
-            MISSES.delete(ctx.state, account)
-        ctx.consume(CALLS["sortition.update"])
-        _put(ctx, holder)
+def draw_weight(holder: Holder) -> int:
+    """Return a holder's weight in draws. Missed receipts do not lower it: rivals could cause them by signing for blobs
+    that nobody serves."""
+    return 0 if holder.leaving else holder.bond
 
 
 def can_sit(state: State, account: bytes, lock: int, before: int) -> bool:
@@ -175,13 +152,12 @@ def _make_room(ctx: Context, bond: int) -> None:
 def _put(ctx: Context, holder: Holder) -> None:
     """Store a holder whose weight in draws may have changed."""
     HOLDERS.put(ctx.state, holder.account, holder)
-    POOL.update(ctx.state, ctx.number, holder.account, draw_weight(ctx.state, holder))
+    POOL.update(ctx.state, ctx.number, holder.account, draw_weight(holder))
 
 
 def _dismiss(ctx: Context, holder: Holder) -> None:
     HOLDERS.delete(ctx.state, holder.account)
     balances.release(ctx, holder.account, HOLDER_REASON, holder.bond)
-    MISSES.delete(ctx.state, holder.account)
     POOL.update(ctx.state, ctx.number, holder.account, 0)
     ROSTER.put(ctx.state, tuple(other for other in ROSTER.get(ctx.state) if other != holder.account))
     ctx.deposit(HolderLeft(holder.account, holder.bond))
@@ -191,4 +167,4 @@ def _dismiss(ctx: Context, holder: Holder) -> None:
 def fill_pool(state: State) -> None:
     """Enter the registered holders into the sortition."""
     for account, holder in list(HOLDERS.items(state)):
-        POOL.update(state, 0, account, draw_weight(state, holder))
+        POOL.update(state, 0, account, draw_weight(holder))

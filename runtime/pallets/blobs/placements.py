@@ -8,7 +8,7 @@ from solvent.runtime.blob_parameters import BlobParameters
 from solvent.runtime.codec import AccountId, Hash, Record, encode, replace
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, system, treasury
-from solvent.runtime.pallets.blobs.holders import can_sit, leave_seat, note_attendance, take_seat
+from solvent.runtime.pallets.blobs.holders import can_sit, leave_seat, take_seat
 from solvent.runtime.pallets.blobs.storage import (
     CHALLENGED,
     COMMITTEES,
@@ -335,9 +335,7 @@ def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
     _free_seats(ctx, name, unsigned, placement.lock)
     left = replace(placement, seats=tuple(seat for seat in placement.seats if seat.signed))
     PLACEMENTS.put(ctx.state, name, left)
-    if placement.status == PLACED and not asked_validators(ctx.state, name):
-        note_attendance(ctx, (seat.holder for seat in left.seats), (seat.holder for seat in unsigned))
-    elif placement.status == PLACING and _is_last_round(ctx.state, name, left):
+    if placement.status == PLACING and _is_last_round(ctx.state, name, left):
         ctx.deposit(PlacementFailed(name, count_receipts(left)))
         _close(ctx, name, replace(left, pay=0))
         PLACEMENTS.put(ctx.state, name, replace(left, status=FAILED, seats=(), pot=0))

@@ -129,8 +129,6 @@ ROSTER: Value[tuple[bytes, ...]] = PALLET.value("roster", tuple[AccountId, ...],
 """Everybody with a bond."""
 POOL = Sortition(PALLET, "stakes")
 """The weights by which holders are drawn."""
-MISSES: Map[bytes, int] = PALLET.map("misses", AccountId, U32)
-"""Holder -> how many placements in a row succeeded without its receipt."""
 PLACEMENTS: Map[bytes, Placement] = PALLET.map("placements", Hash, Placement)
 ITEMS: Map[bytes, tuple[Item, ...]] = PALLET.map("items", Hash, tuple[Item, ...])
 """The blobs of each placement."""

@@ -22,6 +22,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from solvent.runtime.blob_parameters import NO_AVAILABILITY
 from solvent.runtime.codec import U32, AccountId, Hash, Record, encode, replace
 from solvent.runtime.commitments import state_tree, tensor_bytes
 from solvent.runtime.market_parameters import parts_of
@@ -61,6 +62,7 @@ from solvent.runtime.pallets.proofs.board import is_doomed
 from solvent.runtime.pallets.tasks import Task, TaskSpec
 from solvent.runtime.pallets.tasks.duties import PLACE_STATE
 from solvent.runtime.pallets.tasks.money import hold_of_bond, is_short
+from solvent.runtime.pallets.tasks.pricing import carried_bytes
 from solvent.runtime.pallets.workers.consent import has_declared
 from solvent.runtime.sealed_tensors import sealed_tensor_bytes
 from solvent.runtime.state import State
@@ -127,6 +129,15 @@ def allows_demands(receipts: int, since: int, task: Task) -> bool:
 def allow_demands(state: State) -> None:
     """Let states be demanded of every task that enters the pool from the next block on."""
     DEMANDS_SINCE.put(state, system.NUMBER.get(state) + 1)
+
+
+@PALLET.on_upgrade(DEMANDING_RULES)
+def slow_placements(state: State) -> None:
+    """Let placements assume no more bandwidth than all other deadlines do, unless the network has chosen its own."""
+    network = system.PARAMETERS.get(state)
+    if network.blobs.bytes_per_block == NO_AVAILABILITY.bytes_per_block:
+        speed = min(network.blobs.bytes_per_block, carried_bytes(network.block))
+        system.PARAMETERS.put(state, replace(network, blobs=replace(network.blobs, bytes_per_block=speed)))
 
 
 @PALLET.call(weight=CALLS["disputes.demand_state"], operational=may_demand, load=weigh_state)

@@ -25,7 +25,7 @@ from solvent.runtime.pallets.jackpot.storage import (
     WitnessRevealed,
     WrongOpening,
 )
-from solvent.runtime.pallets.proofs.board import IS_DOUBTED, tell_jackpot
+from solvent.runtime.pallets.proofs.board import BETTORS, IS_DOUBTED, tell_jackpot
 from solvent.runtime.pallets.proofs.storage import PASSED, REVEALING, WINDOW, Audit, Board, Proof
 from solvent.runtime.pallets.proofs.witness import (
     forcing_commitment,
@@ -80,14 +80,16 @@ def bond_reason(key: RoundKey) -> bytes:
     return b"witness:" + key.task + key.attempt.to_bytes(4, "big") + key.place.to_bytes(4, "big")
 
 
+def compute_fee(least: int, stake: int, taken: int) -> int:
+    """Return the fee of a bet on an audit on which ``taken`` bets stand. It at least doubles with each, and the last
+    place costs the verifier's ``stake``: its friends cannot keep others out for less than it saves by not replaying."""
+    return max(least << taken, stake >> 2 * max(MAXIMUM_COMMITMENTS - 1 - taken, 0))
+
+
 @PALLET.call(weight=CALLS["jackpot.commit"])
 def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
     """Commit to a witness while the window is open, with the bond of the dispute that it may lead to, and a fee that is
-    lost. Who can bet can also go through with it.
-
-    The fee doubles with each place that is taken: a verifier's friends cannot keep others out for less than what the
-    others stand to gain.
-    """
+    lost and rises with each bet."""
     task, _, board = proofs.require_board(ctx.state, args.task)
     place, audit = _require_audit(board, args.verifier)
     if board.phase != WINDOW or ctx.clock >= board.window or audit.proven:
@@ -104,7 +106,7 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
     market = workers.parameters(ctx.state)
     longest = max(tasks.replayed_gas(task.spec, task.estimate, (segment,)) for segment in audit.segments)
     bond = disputes.compute_bond(ctx.state, task.price * longest)
-    fee = market.witness_fee << len(found.sealed)
+    fee = compute_fee(market.witness_fee, task.estimate.verifier_lock, len(found.sealed))
     balances.transfer(ctx, origin, groups.pot_of(ctx.state, args.task), fee)
     balances.hold(ctx, origin, bond_reason(key), bond)
     made = Sealed(origin, args.commitment, bond, ctx.number)
@@ -173,7 +175,13 @@ def is_doubted(state: State, name: bytes, board: Board, place: int) -> bool:
     return ROUNDS.contains(state, RoundKey(name, board.attempt, place))
 
 
+def list_bettors(state: State, name: bytes, board: Board, place: int) -> list[bytes]:
+    """Return the accounts with a sealed bet against the witness of an audit."""
+    return [one.account for one in (ROUNDS.get(state, RoundKey(name, board.attempt, place)) or EMPTY).sealed]
+
+
 IS_DOUBTED.append(is_doubted)
+BETTORS.append(list_bettors)
 
 
 def may_reveal(state: State, origin: bytes, args: Reveal) -> bool:

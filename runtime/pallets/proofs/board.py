@@ -49,6 +49,8 @@ from solvent.runtime.pallets.tasks.duties import EXPOSE, OPEN_BET
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED
 from solvent.runtime.state import Map, State
 
+BETTORS: list[Callable[[State, bytes, Board, int], list[bytes]]] = []
+"""What lists the accounts with a sealed bet against the witness of an audit. The jackpot pallet enters itself."""
 IS_DOUBTED: list[Callable[[State, bytes, Board, int], bool]] = []
 """What says whether somebody has bet against the witness of an audit. The jackpot pallet enters itself."""
 

@@ -19,6 +19,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import system, tasks, treasury, workers
 from solvent.runtime.pallets.proofs.board import (
+    BETTORS,
     close,
     end_window,
     find_audit,
@@ -77,7 +78,10 @@ def conclude(ctx: Context, name: bytes, board: Board) -> None:
 
 
 def _refute_verifier(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board, place: int) -> Board:
-    """Slash a verifier whose report or pass was false, and have others audit the segment that it was about."""
+    """Slash a verifier whose report or pass was false, and have others audit the segment that it was about. Those who
+    have bet against its witness win, too: else its friend could take their reward by a sham dispute."""
+    bettors = (who for find in BETTORS for who in find(ctx.state, key.task, board, place))
+    loss = replace(loss, winners=tuple(dict.fromkeys((*loss.winners, *bettors)))[:MAXIMUM_WINNERS])
     task, board, spoils = slash_verifier(ctx, task, board, place, loss.winners)
     LOSSES.put(ctx.state, key, replace(loss, share=spoils.share))
     ctx.deposit(VerifierRefuted(key.task, key.loser, loss.winners, spoils.share, spoils.taken))

@@ -1,0 +1,141 @@
+"""The shipped workers against parties that try to take their bond, reward or time, with mainnet's amounts."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import Any
+
+import pytest
+
+from solvent import blobs as downloads
+from solvent.bench.market.harness.accounts import account
+from solvent.bench.market.harness.pallets import PalletMarket
+from solvent.bench.market.harness.rules import Rules
+from solvent.bench.market.harness.tasks import TaskPlan, key_of
+from solvent.ml.privacy.keys import public_keys, seal_keys
+from solvent.ml.workers.audit import withheld
+from solvent.ml.workers.common.declining import SPARE_BLOCKS
+from solvent.runtime.pallets import disputes, groups, jackpot, proofs, system
+from solvent.runtime.parameters import TOKEN
+from tests.blobs.test_markets import phase
+
+pytestmark = pytest.mark.extended
+
+SUBMITTER, SOLVER, VERIFIER, WATCHER = "//Submitter", "//Solver", "//Verifier", "//Whistleblower"
+FRIENDS = [f"//Friend{number}" for number in range(16)]
+HOLDERS = [f"//Holder{number}" for number in range(3)]
+BALANCE, FEES, SALT = 1_000_000 * TOKEN, TOKEN // 10, bytes(32)
+
+
+@contextmanager
+def playing(solver: str = "honest", verifier: str = "honest") -> Iterator[PalletMarket]:
+    people = dict.fromkeys((SUBMITTER, SOLVER, VERIFIER, WATCHER, *FRIENDS, *HOLDERS), BALANCE)
+    parameters = {"market": {"forced_rarity": 2**31}}
+    with PalletMarket(Rules.of(system.RULES_VERSION), "mainnet", people, faster=10, parameters=parameters) as market:
+        market.solver(SOLVER, solver, price=1, bond=BALANCE // 10)
+        market.verifier(VERIFIER, verifier, price=1, bond=BALANCE // 10)
+        market.whistleblower(WATCHER, extra_segments=2)
+        for name in HOLDERS:
+            market.holder(name)
+        market.play(lambda: False, 4)
+        yield market
+        market.check()
+
+
+def gain(market: PalletMarket, *names: str) -> int:
+    return sum(market.wealth(name) - BALANCE for name in names)
+
+
+def decide(market: PalletMarket, task: bytes) -> str:
+    market.run(lambda: phase(market, task) in ("void", "done"))
+    return phase(market, task)
+
+
+def bet(market: PalletMarket, task: bytes, friends: list[str]) -> None:
+    market.run(lambda: phase(market, task) == "window")
+    sent = market.step([(one, jackpot.Commit(task, account(VERIFIER), SALT)) for one in friends])
+    assert all(one.ok for one in sent)
+
+
+def test_all_bets_on_an_audit_cost_more_than_its_verifiers_stake() -> None:
+    with playing(verifier="rubber-stamp") as market:
+        task = market.submit(SUBMITTER, TaskPlan(fee=10_000 * TOKEN))
+        bet(market, task, FRIENDS)
+        assert gain(market, *FRIENDS) < -market.task(task).estimate.verifier_lock
+
+
+def test_a_whistleblower_makes_no_bet_that_costs_more_than_it_can_win() -> None:
+    with playing(verifier="false-alarm") as market:
+        task = market.submit(SUBMITTER, TaskPlan(fee=10 * TOKEN))
+        bet(market, task, FRIENDS[:13])
+        market.run(lambda: phase(market, task) != "window")
+        assert "finding" in market.log()
+        assert gain(market, WATCHER) == 0
+
+
+def test_a_sham_dispute_about_a_pass_does_not_take_a_bettors_reward() -> None:
+    with playing(verifier="rubber-stamp") as market:
+        task, friend = market.submit(SUBMITTER, TaskPlan()), FRIENDS[0]
+        market.run(lambda: any(jackpot.ROUNDS.items(market.state)))
+        segment = proofs.AUDITS.get(market.state, task).audits[0].segments[1]
+        market.step([(friend, disputes.Commit(task, disputes.commitment_of(task, segment, SALT, account(friend))))])
+        market.run(lambda: phase(market, task) == "hearing")
+        market.play(lambda: False, 4)
+        calls = disputes.Reveal(0, segment, SALT), jackpot.ContestPass(task, account(VERIFIER), segment)
+        assert all(one.ok for one in market.step([(friend, call) for call in calls]))
+        market.run(lambda: bool(market.slashes(task)))
+        assert gain(market, WATCHER) > market.task(task).estimate.verifier_lock // 4 - FEES
+
+
+def test_a_whistleblower_that_is_taken_off_a_private_tasks_allowlist_finishes_its_dispute() -> None:
+    with playing(verifier="rubber-stamp") as market:
+        market.set_conduct(SOLVER, trains=False)
+        task = market.submit(SUBMITTER, TaskPlan(segments=1, audits=1, readers=(SOLVER, VERIFIER, WATCHER)))
+        market.run(lambda: disputes.NEXT.get(market.state) > 0)
+        keys, readers = (key_of(SUBMITTER), bytes(32)), map(account, (SUBMITTER, SOLVER, VERIFIER))
+        assert market.step([(SUBMITTER, groups.ChangeKeys(task, seal_keys(keys, readers), public_keys(keys)[1]))])[0].ok
+        assert decide(market, task) == "void"
+        assert gain(market, WATCHER) > market.task(task).estimate.solver_lock // 2 - FEES
+
+
+def test_a_misstated_magnitude_is_refuted_after_its_solver_has_stopped_serving_the_states() -> None:
+    with playing(solver="understate") as market:
+        market.set_conduct(VERIFIER, filter=lambda _, call: None if isinstance(call, disputes.Commit) else call)
+        task = market.submit(SUBMITTER, TaskPlan(mode="tolerant", segments=30, interval=2, audits=1, fee=1_000 * TOKEN))
+        market.run(lambda: any(disputes.COMMITMENTS.items(market.state)) or phase(market, task) == "void")
+        market.set_offline(SOLVER)
+        assert decide(market, task) == "void"
+        assert gain(market, WATCHER) > 0
+
+
+def test_a_verifiers_downloads_end_in_time_for_a_demand(monkeypatch: pytest.MonkeyPatch) -> None:
+    limits: list[tuple[int, float]] = []
+
+    def fetch(*_: object) -> None:
+        (audit,) = proofs.AUDITS.get(market.state, task).audits
+        limits.append((audit.deadline - market.clock, downloads.seconds_left()))
+
+    monkeypatch.setattr(withheld, "_fetch_served", fetch)
+    with playing() as market:
+        market.set_conduct(SOLVER, shares=False, delivers=False)
+        task = market.submit(SUBMITTER, TaskPlan())
+        market.run(lambda: len(limits) > 1)
+    (blocks, before), (_, while_demanded) = limits[:2]
+    assert before == pytest.approx(2 * (blocks - SPARE_BLOCKS), abs=30)
+    assert while_demanded <= withheld.DEMANDED_SECONDS
+    assert downloads.seconds_left() == math.inf
+
+
+def test_a_busy_solver_starts_an_accepted_task_before_its_deadline() -> None:
+    def run(task: bytes, work: Any, heavy: bool = False) -> bool:
+        player.retries |= heavy
+        return not heavy and run_at_once(task, work)
+
+    with playing() as market:
+        player = market.players[SOLVER]
+        run_at_once, player.run, player.heavy = player.run, run, 1
+        task = market.submit(SUBMITTER, TaskPlan())
+        assert decide(market, task) == "done"
+        assert market.slashes(task) == {}
