@@ -5,6 +5,7 @@ If nobody listens, stages that last longer than `PATIENCE` are shown on stderr.
 
 from __future__ import annotations
 
+import math
 import os
 import shutil
 import sys
@@ -20,6 +21,8 @@ PATIENCE = 1.0
 """Seconds that a stage lasts before it is shown."""
 INTERVAL = 0.1
 """Seconds between two reports of a stage's count, at least."""
+REPEAT_SECONDS = 30.0
+"""In a log file, a stage that still runs gets another line after so long."""
 TERMINAL = "SOLVENT_TERMINAL"
 """Names the file descriptor of a terminal on which to show stages in place of stderr."""
 
@@ -37,7 +40,8 @@ class Progress:
     """What the work has found so far, such as its latest loss."""
 
     def __str__(self) -> str:
-        count = "" if self.total is None else f": {self.done:,} of {self.total:,} {self.unit}".rstrip()
+        of = "" if self.total is None else f" of {self.total:,}"
+        count = f": {self.done:,}{of} {self.unit}".rstrip() if self.done or of else ""
         return f"{self.stage}{count}{self.note and ', ' + self.note}"
 
 
@@ -92,6 +96,23 @@ def stage(name: str, total: int | None = None, unit: str = "") -> Iterator[Advan
             listener(outer())
 
 
+@contextmanager
+def transferring(name: str, total: int | None = None) -> Iterator[None]:
+    """Report this block as a stage that counts the bytes of its blob transfers, of which there are about ``total``."""
+    from solvent.blobs import ON_TRANSFER
+
+    done = 0
+    with stage(name, total, "bytes") as advance, ExitStack() as stack:
+
+        def count(length: int) -> None:
+            nonlocal done
+            done += length
+            advance(min(done, total or done))
+
+        stack.callback(ON_TRANSFER.reset, ON_TRANSFER.set(count))
+        yield
+
+
 class _Display:
     """Shows the current stage: in one rewritten line on a terminal or in a notebook, else in one line per stage.
 
@@ -103,7 +124,7 @@ class _Display:
         self._rewrites = self._lent is not None or sys.stderr.isatty() or "ipykernel" in sys.modules
         self._current: tuple[Progress, float] | None = None
         self._began: dict[str, float] = {}
-        self._printed: set[str] = set()
+        self._printed: dict[str, float] = {}
         self._width = 0
         self._closed = threading.Event()
         self._thread = threading.Thread(target=self._keep_drawing, name="progress", daemon=True)
@@ -136,8 +157,8 @@ class _Display:
             line = f"{progress} ({now - began:.0f} s)"[: shutil.get_terminal_size().columns - 1]
             self._width = max(self._width, len(line))
             self._write("\r" + line.ljust(self._width))
-        elif now - began >= PATIENCE and progress.stage not in self._printed:
-            self._printed.add(progress.stage)
+        elif now - began >= PATIENCE and now - self._printed.get(progress.stage, -math.inf) >= REPEAT_SECONDS:
+            self._printed[progress.stage] = now
             self._write(f"{progress} ...\n")
 
     def _write(self, text: str) -> None:

@@ -6,7 +6,7 @@ import io
 import math
 import threading
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
@@ -30,8 +30,8 @@ CHECKED_BYTES = 8 * 1024 * 1024
 """An upload's timeout grows by one second per this many bytes, because the node rereads and hashes the blob."""
 MAX_RESUMES = 20
 """The number of interruptions after which an upload fails."""
-
-
+ON_TRANSFER: ContextVar[Callable[[int], object]] = ContextVar("on transfer", default=lambda _: None)
+"""Called with the length of each piece that is uploaded or downloaded, to show progress."""
 _DEADLINE = ContextVar("download_deadline", default=math.inf)
 
 
@@ -118,12 +118,14 @@ def put_blob(
 def _pieces(data: bytes | Path, offset: int) -> Iterator[bytes]:
     if isinstance(data, bytes):
         for start in range(offset, len(data), PIECE_BYTES):
-            yield data[start : start + PIECE_BYTES]
+            yield (piece := data[start : start + PIECE_BYTES])
+            ON_TRANSFER.get()(len(piece))
         return
     with data.open("rb") as file:
         file.seek(offset)
         while piece := file.read(PIECE_BYTES):
             yield piece
+            ON_TRANSFER.get()(len(piece))
 
 
 def get_blob(transport: Transport, root: bytes, max_bytes: int) -> bytes:
@@ -168,6 +170,7 @@ def _receive(transport: Transport, root: bytes, sink: BinaryIO, max_bytes: int) 
                 if not seconds_left():
                     raise BlobFailed(408, f"blob {root.hex()} did not arrive in time; {sink.tell()} bytes did")
                 sink.write(piece)
+                ON_TRANSFER.get()(len(piece))
                 if sink.tell() > max_bytes:
                     raise BlobFailed(413, f"blob {root.hex()} is larger than the limit of {max_bytes} bytes")
 

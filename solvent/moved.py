@@ -128,7 +128,10 @@ ROWS_SINCE_0_2 = (
 
 SINCE_0_2 = {
     "solvent.cli.task.result": "solvent.cli.task.market",
-    "solvent.cli.task.stacking": "solvent.cli.task.continuing",
+    "solvent.cli.task.readers": "solvent.cli.task.options solvent.cli.task.market",
+    "solvent.cli.task.stacking": "solvent.cli.task.options solvent.cli.task.market solvent.cli.task.report",
+    "solvent.cli.task.submission": "solvent.cli.task.options solvent.cli.task.report",
+    "solvent.ml.submitter.progress": "solvent.ml.submitter.events",
     "solvent.cli.task.tolerance": "solvent.cli.task.local",
     "solvent.ml.submitter.chosen": "solvent.ml.submitter.private",
     "solvent.ml.submitter.hosted": "solvent.ml.submitter.files",
@@ -160,7 +163,7 @@ SINCE_0_2 = {
     "solvent.cli.task.parallel": "solvent.cli.task.train",
     "solvent.cli.task.restart": "solvent.cli.task.train",
     "solvent.cli.task.sweep": "solvent.cli.task.train",
-    "solvent.cli.task.watch": "solvent.ml.submitter.progress",
+    "solvent.cli.task.watch": "solvent.ml.submitter.events",
     "solvent.ml.submitter.parts": "solvent.ml.submitter.plan solvent.ml.submitter.terms",
     "solvent.ml.submitter.training": "solvent.ml.submitter.run solvent.ml.submitter.terms",
     "solvent.ml.workloads.agreed": "solvent.ml.workloads.released",

@@ -14,7 +14,7 @@ from pathlib import Path
 from solvent.cli.demo.stage import CHEAT, SOLVER, SUBMITTER, Stage, StoryFailed, account, worker_record
 from solvent.cli.dispute_report import DisputeRecord, read_disputes
 from solvent.client import Client
-from solvent.ml.submitter.progress import Display
+from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.results import fetch_result
 from solvent.ml.submitter.snapshots import Snapshot, follow, take_snapshot
 from solvent.ml.submitter.submission import submit_bundle

@@ -1,75 +1,46 @@
-"""Curves of several trainings as one picture: SVG that follows the reader's light or dark theme."""
+"""Loss curves as an SVG plot with a logarithmic axis, in the reader's light or dark theme."""
 
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from html import escape
-from typing import NamedTuple
 
-WIDTH, HEIGHT, LEFT, RIGHT, BOTTOM, TOP = 760, 360, 64, 180, 40, 24
-LINE = 14
-"""Between two labels."""
+WIDTH, HEIGHT, LEFT, RIGHT, BOTTOM, TOP, LINE_HEIGHT = 760, 360, 64, 180, 40, 24, 14
 COLOURS = ("#3b82e0", "#d9730d", "#2a9d62", "#d1495b", "#8b5cc7", "#868e99", "#b8860b", "#0b9aa8")
-"""Readable on white and on black."""
-STYLE = (
+HEAD = (
+    f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" role="img">'
     "<style>svg{font:13px sans-serif;--ink:#1b1f24;--faint:#c9ced4}"
     "@media(prefers-color-scheme:dark){svg{--ink:#e6e9ee;--faint:#454c55}}text{fill:var(--ink)}</style>"
 )
-Curve = Sequence[tuple[float, float]]
 
 
-class Frame(NamedTuple):
-    """What a picture shows: steps up to ``last``, and values from ``low`` to ``high`` on a logarithmic scale."""
+def draw_curves(curves: Mapping[str, Sequence[tuple[float, float]]], across: str, up: str) -> str:
+    """Plot curves of (step, value), each labelled at its end. Values that are not positive and finite are omitted."""
+    shown = {label: [point for point in curve if 0 < point[1] < math.inf] for label, curve in curves.items()}
+    steps, values = zip(*[point for curve in shown.values() for point in curve] or [(1.0, 1.0)], strict=True)
+    last, low, ratio = max(steps) or 1.0, min(values), max(max(values) / min(values), 1.05)
 
-    last: float
-    low: float
-    high: float
+    def locate(step: float, value: float) -> tuple[float, float]:
+        height = math.log(value / low) / math.log(ratio)
+        return LEFT + step / last * (WIDTH - LEFT - RIGHT), TOP + (1 - height) * (HEIGHT - TOP - BOTTOM)
 
-    def place(self, step: float, value: float) -> tuple[float, float]:
-        """Where a point lies."""
-        share = math.log(value / self.low) / math.log(self.high / self.low)
-        return LEFT + step / self.last * (WIDTH - LEFT - RIGHT), TOP + (1 - share) * (HEIGHT - TOP - BOTTOM)
-
-
-def draw_curves(curves: Mapping[str, Curve], across: str, up: str) -> str:
-    """A picture of the curves, each with its label where it ends. What is no positive number is left out."""
-    shown = {label: [(step, value) for step, value in curve if 0 < value < math.inf] for label, curve in curves.items()}
-    points = [point for curve in shown.values() for point in curve]
-    if not points:
-        points = [(1.0, 1.0)]
-    low, high = min(value for _, value in points), max(value for _, value in points)
-    frame = Frame(max(step for step, _ in points) or 1.0, low, max(high, 1.05 * low))
-    lines, taken = [*_grid(frame), _text(4, 12, up), _text(LEFT, HEIGHT - 6, across)], list[float]()
-    for number, (label, curve) in enumerate(shown.items()):
-        if not curve:
-            continue
-        colour, places = COLOURS[number % len(COLOURS)], [frame.place(*point) for point in curve]
-        path = " ".join(f"{x:.1f},{y:.1f}" for x, y in places)
+    lines, labels = [HEAD, _text(4, 12, up), _text(LEFT, HEIGHT - 6, across)], list[float]()
+    for step, value in ((last * part / 4, low * ratio ** (part / 4)) for part in range(5)):
+        x, y = locate(step, value)
+        lines.append(f'<line x1="{LEFT}" y1="{y:.1f}" x2="{WIDTH - RIGHT}" y2="{y:.1f}" stroke="var(--faint)"/>')
+        lines.append(_text(LEFT - 6, y + 4, f"{value:.3g}", ' text-anchor="end"'))
+        lines.append(_text(x, HEIGHT - BOTTOM + 18, f"{step:,.0f}", ' text-anchor="middle"'))
+    for number, (label, curve) in enumerate(one for one in shown.items() if one[1]):
+        colour, (x, y) = COLOURS[number % len(COLOURS)], locate(*curve[-1])
+        path = " ".join("{:.1f},{:.1f}".format(*locate(*point)) for point in curve)
+        for other in sorted(labels):  # move down until the label covers no other
+            y = other + LINE_HEIGHT if abs(other - y) < LINE_HEIGHT else y
+        labels.append(y)
         lines.append(f'<polyline points="{path}" fill="none" stroke="{colour}" stroke-width="2"/>')
-        taken.append(_free_height(places[-1][1] + 4, taken))
-        lines.append(_text(places[-1][0] + 6, taken[-1], label, f' style="fill:{colour}"'))
-    head = f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {HEIGHT}" role="img">'
-    return "\n".join((head, STYLE, *lines, "</svg>\n"))
+        lines.append(_text(x + 6, y + 4, label, f' style="fill:{colour}"'))
+    return "\n".join((*lines, "</svg>\n"))
 
 
-def _grid(frame: Frame) -> Iterable[str]:
-    """Five values with a line each, and five steps below."""
-    for part in range(5):
-        value, step = frame.low * (frame.high / frame.low) ** (part / 4), frame.last * part / 4
-        (x, y), (right, _) = frame.place(0, value), frame.place(frame.last, value)
-        yield f'<line x1="{x:.1f}" y1="{y:.1f}" x2="{right:.1f}" y2="{y:.1f}" stroke="var(--faint)"/>'
-        yield _text(x - 6, y + 4, f"{value:.3g}", ' text-anchor="end"')
-        yield _text(frame.place(step, value)[0], HEIGHT - BOTTOM + 18, f"{step:,.0f}", ' text-anchor="middle"')
-
-
-def _text(x: float, y: float, text: str, more: str = "") -> str:
-    return f'<text x="{x:.1f}" y="{y:.1f}"{more}>{escape(text)}</text>'
-
-
-def _free_height(wanted: float, taken: Sequence[float]) -> float:
-    """The height nearest below the wanted one at which a label covers no other."""
-    for other in sorted(taken):
-        if abs(other - wanted) < LINE:
-            wanted = other + LINE
-    return wanted
+def _text(x: float, y: float, text: str, attributes: str = "") -> str:
+    return f'<text x="{x:.1f}" y="{y:.1f}"{attributes}>{escape(text)}</text>'

@@ -1,4 +1,4 @@
-"""``solvent task``: what a training task costs, putting it on the market, following it, and fetching the model."""
+"""The ``solvent task`` command group, with ``estimate``, ``submit`` and ``watch``."""
 
 from __future__ import annotations
 
@@ -9,82 +9,60 @@ from typing import Any
 import click
 from rich.markup import escape
 
-from solvent.cli.asking import confirm
-from solvent.cli.options import NODE_URL
-from solvent.cli.output import fail, format_amount, print_json, say
+from solvent.cli.output import fail, print_json, say
 from solvent.cli.suri import SURI_HELP, read_secret
-from solvent.cli.task.continuing import lineage
 from solvent.cli.task.local import compile_file, measure_tolerance, opened, run_program
-from solvent.cli.task.market import cancel, disputes, list_tasks, result
-from solvent.cli.task.options import JSON, TASK_ARGUMENT, in_options
-from solvent.cli.task.readers import keys_command
-from solvent.cli.task.report import print_payments, profile_document, task_document
-from solvent.cli.task.submission import estimate_document, paying_options, show_estimate, take_request, task_options
-from solvent.cli.task.train import explaining_resume, resume, sweep, train
+from solvent.cli.task.market import cancel, disputes, keys_command, lineage, list_tasks, result
+from solvent.cli.task.options import paying_options, take_request, task_command, task_options
+from solvent.cli.task.report import estimate_document, print_payments, relative, show_estimate, task_document
+from solvent.cli.task.train import confirm_payment, explaining_resume, resume, sweep, train
 from solvent.client import Client
+from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.names import read_note, require_public_name
 from solvent.ml.submitter.private import KeyWatch, find_chosen, find_lacking
-from solvent.ml.submitter.progress import Display
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.snapshots import follow, take_snapshot
 from solvent.ml.submitter.submitter import limit_of
 from solvent.ml.submitter.terms import make_offer
 from solvent.runtime.crypto import public_key
 
+LOCAL = (compile_file, run_program, measure_tolerance)
+ON_CHAIN = (train, sweep, resume, list_tasks, cancel, disputes, lineage, result, keys_command)
 
-@click.group(name="task")
+
+@click.group(name="task", commands=[*LOCAL, *ON_CHAIN])
 def command() -> None:
-    """Have a network trained: compile, run here, estimate, submit, watch, and fetch the result."""
-
-
-for part in (
-    compile_file, run_program, measure_tolerance, train, sweep, resume, list_tasks, cancel, disputes, lineage, result,
-    keys_command,
-):  # fmt: skip
-    command.add_command(part)
+    """Train a model: compile, run locally, estimate, submit, watch, and fetch the result."""
 
 
 @command.command()
 @task_options
-@in_options()
 def estimate(file: Path | str, url: str, as_json: bool, **options: Any) -> None:
-    """Say what training FILE costs, before anything is paid. FILE may be the URL of a compiled folder."""
+    """Show what training FILE would cost. Nothing is paid. FILE may be the URL of a compiled folder."""
     request = take_request(options, file)
     with opened(file, reach=request.hosting.reach, **options) as given, Client(url) as client:
         offer, chosen = make_offer(client, given, request), find_chosen(client, request.readers)
-        lacking = find_lacking(client, chosen, offer.spec.verifiers)
-    if as_json:
-        print_json(estimate_document(offer, chosen))
-    else:
-        show_estimate(offer, chosen, lacking)
+        if as_json:
+            print_json(estimate_document(offer, chosen))
+        else:
+            show_estimate(offer, chosen, find_lacking(client, chosen, offer.spec.verifiers))
 
 
 @command.command()
 @task_options
 @paying_options
 @click.option(
-    "--start-url",
-    "start_urls",
-    multiple=True,
-    help="Where the state that --continue or --fine-tune starts from is hosted, as `task result --state` writes it; "
-    "repeatable.",
-)
-@click.option(
-    "--name",
-    "called",
-    help="What the task is called on the chain, for everybody to see. By default it is called as FILE, on this machine "
-    "only.",
-)
-@in_options()
+    "--start-url", "start_urls", multiple=True,
+    help="URL of the state for --continue or --fine-tune, as `task result --state` writes it; repeatable.",
+)  # fmt: skip
+@click.option("--name", "called", help="Public name on chain. Default: FILE's name, kept on this machine only.")
 def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | None, **options: Any) -> None:
-    """Put FILE on the market; the fee is shown first and held in escrow.
+    """Submit FILE as one task. The fee is shown first, and held in escrow.
 
     FILE is a Python file, a folder that `compile --out` wrote, or the URL of such a folder (https, http, s3, ipfs or
     file), from which workers then fetch the data.
     """
-    import solvent.ml.training.bundle  # noqa: F401 - a missing library is reported before a missing node
-
     seed, request = read_secret(suri), take_request(options, file)
     with Client(url) as client:
         if called is not None:
@@ -94,51 +72,38 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
         offer, (limit, covers_fees) = run.quote.rounds[0][0].offer, limit_of(run, options["max_fee"])
         if not as_json:
             show_estimate(offer, chosen, find_lacking(client, chosen, offer.spec.verifiers))
-            question = f"Hold {format_amount(offer.estimate.escrow)} and submit?"
-            if not options["yes"] and not confirm(question, "--yes submits without a question"):
-                fail("nothing was submitted")
+            confirm_payment(offer.estimate.escrow, options["yes"])
         run.start(limit, covers_fees, public=called or "")
         with explaining_resume(run, suri):
-            (name,), label = run.submit_round(), run.name
+            (task,) = run.submit_round()
     if as_json:
-        print_json(
-            {
-                "task": "0x" + name.hex(),
-                "name": label,
-                "bundle": str(tasks_folder() / name.hex()),
-                **estimate_document(offer, chosen),
-            }
-        )
+        document = {"task": "0x" + task.hex(), "name": run.name, "bundle": str(tasks_folder() / task.hex())}
+        print_json(document | estimate_document(offer, chosen))
     else:
-        say(f"Submitted task 0x{name.hex()}")
-        say(f"Follow it: solvent task watch {escape(quote(label))}")
+        say(f"Submitted task 0x{task.hex()}\nFollow it: solvent task watch {escape(quote(run.name))}")
 
 
 @command.command()
-@TASK_ARGUMENT
-@click.option("--timeout", type=float, help="Give up after so many seconds.")
-@click.option("--suri", help=f"The submitter's secret, {SURI_HELP}: keys change if a worker leaves the task's group.")
-@NODE_URL
-@JSON
+@task_command
+@click.option("--timeout", type=float, help="Stop following after this many seconds.")
+@click.option("--suri", help=f"The submitter's secret, {SURI_HELP}. Rotates keys if a worker leaves the task's group.")
 def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_json: bool) -> None:
-    """Follow TASK until it is over; exit code 0 only if it settled."""
+    """Follow TASK until it ends. The exit code is 0 only if it settled."""
     with Client(url) as client:
-        note = read_note(name)
-        label = note.name if note else f"task {name.hex()[:8]}"
+        label = note.name if (note := read_note(name)) else f"task {name.hex()[:8]}"
         snapshot, display = take_snapshot(client, name), Display()
-        for snapshot in follow(
-            client, name, timeout, KeyWatch.of_task(client, name, read_secret(suri) if suri else b"")
-        ):
+        keys = KeyWatch.of_task(client, name, read_secret(suri) if suri else b"")
+        for snapshot in follow(client, name, timeout, keys):
             if not as_json:
                 display.show(label, snapshot)
+    task, found = snapshot.task, snapshot.finding
     if as_json:
-        told = {"step": snapshot.step, "loss": snapshot.loss, "profile": profile_document(snapshot.finding)}
-        print_json({**task_document(name, snapshot.task), **told})
+        noise = found and {name: relative(getattr(found.worst, name)) for name in ("distance", "threshold")}
+        profile = {"fit": found.fit, **noise} if found and noise else None
+        print_json({**task_document(name, task), "step": snapshot.step, "loss": snapshot.loss, "profile": profile})
     else:
-        print_payments(snapshot.task)
+        print_payments(task)
     if not snapshot.over:
-        fail(
-            f"after {timeout:g} seconds the task is still {snapshot.task.status}; the same command goes on following it"
-        )
-    if snapshot.task.status != "settled":
-        fail(f"the task is {snapshot.task.status}{snapshot.failure and f': {snapshot.failure}'}")
+        fail(f"after {timeout:g} seconds the task is still {task.status}; repeat the command to keep following it")
+    if task.status != "settled":
+        fail(f"the task is {task.status}{snapshot.failure and f': {snapshot.failure}'}")

@@ -1,4 +1,4 @@
-"""Commands about tasks on chain: ``list``, ``cancel``, ``disputes`` and ``result``."""
+"""Commands about tasks on chain: ``list``, ``cancel``, ``disputes``, ``lineage``, ``result`` and ``keys``."""
 
 from __future__ import annotations
 
@@ -6,36 +6,41 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click import option
 from rich.markup import escape
 
 from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_leaf, print_moves, read_disputes
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import ACCOUNT, console, format_amount, print_json, print_table, say
+from solvent.cli.output import ACCOUNT, console, print_json, print_table, say, show_amount
 from solvent.cli.suri import SURI_HELP, read_secret
-from solvent.cli.task.options import JSON, OUTPUT_FILE, TASK_ARGUMENT, in_options, model_option, threads_option
+from solvent.cli.task import options as shared
+from solvent.cli.task.options import JSON, OUTPUT_FILE, TASK_ARGUMENT, in_options, task_command
 from solvent.cli.task.report import task_document
 from solvent.client import Client
+from solvent.ml.submitter.continuing import trace_lineage
 from solvent.ml.submitter.files import kept_bundle, open_compiled
 from solvent.ml.submitter.journal import Journal, list_runs
 from solvent.ml.submitter.names import list_names
+from solvent.ml.submitter.private import change_keys, keys_folder, restore_keys
 from solvent.ml.submitter.results import fetch_result, is_audited
 from solvent.ml.submitter.snapshots import find_tasks, take_snapshot
 from solvent.ml.submitter.submission import cancel_task
 from solvent.ml.submitter.terms import paid_for
+from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import tasks
-from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.pallets import proofs
+from solvent.runtime.pallets.tasks import OVER, Task
 
 
 @click.command(name="list")
-@click.option("--submitter", type=ACCOUNT, help="Only this account's.")
-@click.option("--status", help="Only those with this status, such as pooled or settled.")
-@click.option("--runs", "only_runs", is_flag=True, help="Only the runs of this machine, also with --json.")
+@option("--submitter", type=ACCOUNT, help="List only this account's tasks.")
+@option("--status", help="List only tasks with this status, such as pooled or settled.")
+@option("--runs", "only_runs", is_flag=True, help="List only this machine's runs, also with --json.")
 @NODE_URL
 @JSON
 @in_options()
 def list_tasks(submitter: bytes | None, status: str | None, only_runs: bool, url: str, as_json: bool) -> None:
-    """List this machine's runs and the tasks that the chain knows, the latest first."""
+    """List this machine's runs and the tasks on chain, newest first."""
     with Client(url) as client:
         found, names = find_tasks(client, submitter, status), list_names(client)
         chain, known = client.genesis_hash(), dict(found)
@@ -47,144 +52,138 @@ def list_tasks(submitter: bytes | None, status: str | None, only_runs: bool, url
     ]
     runs, of_task = [_run_document(run, known) for run in mine], {x.task: run.name for run in mine for x in run.entries}
     if as_json:
-        listed = [
-            {**task_document(name, task), "name": names.get(name), "run": of_task.get(name)} for name, task in found
-        ]
+        listed = [task_document(one, task) | {"name": names.get(one), "run": of_task.get(one)} for one, task in found]
         print_json(runs if only_runs else listed)
         return
     if runs:
         rows = [
             [escape(run["name"]), run["plan"], run["status"], str(len(run["tasks"])),
-             *(format_amount(int(run[amount])) for amount in ("paid", "fees", "budget"))]
+             *(show_amount(int(run[amount])) for amount in ("paid", "fees", "budget"))]
             for run in runs
         ]  # fmt: skip
         print_table("", ["run", "plan", "status", ">tasks", ">paid", ">fees", ">budget"], rows)
     if not (runs if only_runs else found):
         say("No runs." if only_runs else "No tasks.")
     elif not only_runs:
-        print_table(
-            "",
-            ["name", "task", "status", ">steps", ">attempts", ">escrow", ">cost"],
-            [[escape(names.get(name, "")), "0x" + name.hex(), *_figures(task)] for name, task in found],
-        )
+        rows = [
+            [escape(names.get(one, "")), "0x" + one.hex(), task.status, f"{task.spec.steps:,}", str(task.attempt),
+             show_amount(task.escrow), show_amount(paid_for(task))]
+            for one, task in found
+        ]  # fmt: skip
+        print_table("", ["name", "task", "status", ">steps", ">attempts", ">escrow", ">cost"], rows)
 
 
 def _run_document(run: Journal, known: dict[bytes, Task]) -> dict[str, Any]:
-    """A run as JSON. Its status is that of the tasks of its current round, which go on without a process."""
+    """Return a run as JSON. Its status is that of its current round's tasks, which continue without a process."""
     current = sorted({known[one.task].status for one in run.get_round(len(run.rounds)).values() if one.task in known})
     plan, status = run.plan[0].rpartition(":")[2], ", ".join(current) or "not submitted"
     paid = sum(paid_for(known[one.task]) if one.task in known else one.paid or 0 for one in run.entries)
     status = "finished" if run.is_finished else status if plan == "Single" else f"round {len(run.rounds) + 1}: {status}"
-    amounts = {"paid": str(paid), "fees": str(run.fees), "budget": str(run.limit)}
-    return {
-        "name": run.name,
-        "plan": plan,
-        "status": status,
-        "tasks": ["0x" + x.task.hex() for x in run.entries],
-        **amounts,
-    }
-
-
-def _figures(task: Task) -> list[str]:
-    return [
-        task.status,
-        f"{task.spec.steps:,}",
-        str(task.attempt),
-        format_amount(task.escrow),
-        format_amount(paid_for(task)),
-    ]
+    ids, amounts = ["0x" + one.task.hex() for one in run.entries], {"paid": paid, "fees": run.fees, "budget": run.limit}
+    return {"name": run.name, "plan": plan, "status": status, "tasks": ids} | {k: str(v) for k, v in amounts.items()}
 
 
 @click.command()
-@TASK_ARGUMENT
-@click.option("--suri", required=True, help=f"Secret of the account that submitted it, {SURI_HELP}.")
-@NODE_URL
-@JSON
+@task_command
+@option("--suri", required=True, help=f"Secret of the account that submitted it, {SURI_HELP}.")
 def cancel(name: bytes, suri: str, url: str, as_json: bool) -> None:
-    """Take TASK back before a solver trains. The escrow comes back, less the listing fee."""
+    """Cancel TASK before training starts. The escrow is refunded, minus the listing fee."""
     with Client(url) as client:
-        take_snapshot(client, name)  # says so when there is no such task, before a password is asked for
+        take_snapshot(client, name)  # report an unknown task before asking for a password
         refund = cancel_task(client, read_secret(suri), name)
-        task = take_snapshot(client, name).task
-    if as_json:
-        print_json({**task_document(name, task), "refund": str(refund)})
-    else:
-        say(f"Cancelled; {format_amount(refund)} came back.")
+        if as_json:
+            print_json({**task_document(name, take_snapshot(client, name).task), "refund": str(refund)})
+        else:
+            say(f"Cancelled; {show_amount(refund)} refunded.")
 
 
 @click.command()
-@TASK_ARGUMENT
-@NODE_URL
-@JSON
+@task_command
 def disputes(name: bytes, url: str, as_json: bool) -> None:
-    """Show every move of the disputes about TASK, and the scalar operation that decided them."""
+    """Show every move of TASK's disputes, and the scalar operation that decided each."""
     with Client(url) as client:
-        task = take_snapshot(client, name).task
-        records = read_disputes(client, name)
+        slashes, records = take_snapshot(client, name).task.slashes, read_disputes(client, name)
     if as_json:
-        print_json([dispute_document(record, _slashes(task, record), {}) for record in records])
+        print_json([dispute_document(one, [x for x in slashes if x.account == one.loser], {}) for one in records])
     elif not records:
-        say("Nobody disputes this task.")
+        say("This task has no disputes.")
     for record in () if as_json else records:
-        _show(record)
+        _show_dispute(record)
 
 
-def _slashes(task: tasks.Task, record: DisputeRecord) -> list[tasks.Payment]:
-    """What the loser lost for this task."""
-    return [slash for slash in task.slashes if slash.account == record.loser]
-
-
-def _show(record: DisputeRecord) -> None:
-    """A dispute for people."""
+def _show_dispute(record: DisputeRecord) -> None:
     dispute, verdict = record.dispute, record.verdict
-    parties: dict[str, Any] = {"challenger": to_ss58(dispute.challenger), "defender": to_ss58(dispute.defender)}
     say(f"[bold]Dispute {record.number}[/bold] about segment {dispute.segment}, {dispute.status.replace('_', ' ')}")
-    for party, account in parties.items():
-        waiting = ", whose turn it is" if dispute.waits_for == party else ""
-        say(f"  {party:<10} {account}{waiting}")
+    for party, account in (("challenger", dispute.challenger), ("defender", dispute.defender)):
+        say(f"  {party:<10} {to_ss58(account)}{', to move' if dispute.waits_for == party else ''}")
     print_moves(console, record, {})
-    if verdict is not None and verdict.evidence.opcode:
-        print_leaf(console, verdict.evidence, ("the defender", "the challenger"))
     if verdict is not None:
-        reason = verdict.reason.replace("_", " ")
-        say(f"The {verdict.winner} won: {reason}. Reward {format_amount(record.reward)}.")
+        if verdict.evidence.opcode:
+            print_leaf(console, verdict.evidence, ("the defender", "the challenger"))
+        say(f"The {verdict.winner} won: {verdict.reason.replace('_', ' ')}. Reward {show_amount(record.reward)}.")
 
 
 @click.command()
-@TASK_ARGUMENT
-@model_option()
-@click.option(
-    "--state",
-    "whole",
-    type=OUTPUT_FILE,
-    help="Write the whole training state here, too, optimizer and all: `task run --continue` starts from it.",
-)
-@click.option(
-    "--bundle",
-    "folder",
-    type=click.Path(path_type=Path),
-    help="Compiled folder whose test set scores the model. Default: the one kept at submission.",
-)
-@threads_option(help="For scoring the model.")
-@NODE_URL
-@JSON
-def result(
-    name: bytes, out: Path, whole: Path | None, folder: Path | None, threads: int, url: str, as_json: bool
-) -> None:
-    """Write the trained model of TASK as safetensors, checked against the chain, and say how good it is."""
-    bundle = open_compiled(folder) if folder else kept_bundle(name)
+@task_command
+def lineage(name: bytes, url: str, as_json: bool) -> None:
+    """Show TASK and the tasks that it descends from."""
     with Client(url) as client:
-        found = fetch_result(client, name, bundle, out, threads, whole)
-        audited = is_audited(client, name)
+        found, names = trace_lineage(client, name), list_names(client)
+        if as_json:
+            print_json([task_document(one, task) for one, task in found])
+            return
+        rows = []
+        for one, task in found:
+            steps = f"{task.spec.first_step:,} to {task.spec.first_step + task.spec.steps:,}"
+            rows.append(["0x" + one.hex(), task.status, task.spec.mode, steps, escape(names.get(one, ""))])
+        print_table("", ["task", "status", "mode", ">steps", "name"], rows)
+        for one, task in found:
+            if not task.spec.base and task.spec.start != EMPTY_STATE_ROOT and not client.read(proofs.ORIGINS, one):
+                say(f"Task 0x{one.hex()} started from uploaded weights: state 0x{task.spec.start.hex()}.")
+            if one != name and task.status in OVER and task.status != "settled":
+                say(f"Task 0x{one.hex()} has {task.status}, so nothing that descends from it is proven.")
+
+
+@click.command()
+@task_command
+@shared.model_option(help="Write the model to this file.")
+@option("--state", type=OUTPUT_FILE, help="Also write the training state with the optimizer, for --continue.")
+@option("--bundle", type=click.Path(path_type=Path), help="Score on this compiled folder. Default: the submitted one.")
+@shared.threads_option(help="Threads for scoring the model.")
+def result(
+    name: bytes, out: Path, state: Path | None, bundle: Path | None, threads: int, url: str, as_json: bool
+) -> None:
+    """Download TASK's model as safetensors, verify it against the chain, and score it."""
+    compiled = open_compiled(bundle) if bundle else kept_bundle(name)
+    with Client(url) as client:
+        found, audited = fetch_result(client, name, compiled, out, threads, state), is_audited(client, name)
     if as_json:
         print_json({"task": "0x" + name.hex(), "model": str(out), **found._asdict(), "audited": audited})
         return
-    say(f"Wrote {found.tensors} tensors to {out}; its state has the root that the chain settled.")
+    say(f"Wrote {found.tensors} tensors to {escape(str(out))}; the state matches the root that the chain settled.")
     if not audited:
-        say("No verifier was there to audit the training, and nobody has refuted it: test the model before you use it.")
+        say("No verifier audited the training, and nobody refuted it. Test the model before you use it.")
     if found.accuracy is not None:
         say(f"Test accuracy {found.accuracy:.1%}")
     elif found.loss is not None:
-        say(f"Loss {found.loss:.4f} on the test set, as training computes it, dropout and all")
+        say(f"Loss {found.loss:.4f} on the test set, in training mode (with dropout)")
     else:
-        say("Test accuracy unknown: no test set here.")
+        say("Test accuracy unknown: this machine has no test set.")
+
+
+@click.command(name="keys")
+@TASK_ARGUMENT
+@option("--suri", required=True, help=f"Secret of the submitter or of an allowlisted worker, {SURI_HELP}.")
+@option(
+    "--without", multiple=True, type=ACCOUNT, metavar="WORKER", help="Rotate the key to exclude WORKER; repeatable."
+)
+@NODE_URL
+def keys_command(name: bytes, suri: str, without: tuple[bytes, ...], url: str) -> None:
+    """Restore the keys of the private task TASK from the chain, or rotate them."""
+    seed = read_secret(suri)
+    with Client(url) as client, in_options():
+        if without:
+            say(f"Rotated the key; {change_keys(client, seed, name, without)} workers can read new checkpoints.")
+        else:
+            restore_keys(client, seed, name)
+    say(f"Its keys are in {escape(str(keys_folder() / name.hex()))}")

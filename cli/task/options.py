@@ -1,4 +1,4 @@
-"""Options and arguments that commands about tasks share, and how these become values of `solvent.ml.submitter`."""
+"""Options and arguments that the task commands share, and their conversion to a `Request`."""
 
 from __future__ import annotations
 
@@ -7,19 +7,31 @@ import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
 from functools import partial
+from importlib import import_module
 from inspect import signature
 from pathlib import Path
 from typing import Any, TypeVar
 
 import click
+from click import option
+from click.core import ParameterSource
 
 from solvent.cli.examples import EXAMPLES
-from solvent.cli.output import fail
+from solvent.cli.options import NODE_URL, Decorator, combine
+from solvent.cli.output import ACCOUNT, AMOUNT, fail
+from solvent.cli.suri import SURI_HELP
+from solvent.cli.url_options import take_reach, url_options
 from solvent.client import Client
 from solvent.errors import ClientError
 from solvent.ml.progress import reporting
+from solvent.ml.submitter import Hosting, Request, Start
 from solvent.ml.submitter.errors import AlreadyCompiled, DoesNotFit, NotMeasurable, StartMissing, TooDear, WrongRequest
+from solvent.ml.submitter.market import USUAL_LIMIT
 from solvent.ml.submitter.names import TASK_ID, find_task
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets.groups import is_name
+from solvent.runtime.pallets.tasks import EXACT, TOLERANT
+from solvent.runtime.vm.tolerance import PRECISIONS
 
 Value = TypeVar("Value")
 
@@ -32,9 +44,9 @@ OPTIONS = {
     "accuracy": "--stop-at",
     "loss": "--stop-below",
 }
-"""Arguments whose options have other names."""
+"""Python arguments whose options have different names."""
 NAMING = (AlreadyCompiled, DoesNotFit, NotMeasurable, StartMissing, TooDear, WrongRequest)
-"""Errors that name arguments."""
+"""Errors whose messages name Python arguments."""
 
 
 class TaskType(click.ParamType[bytes]):
@@ -45,9 +57,7 @@ class TaskType(click.ParamType[bytes]):
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> bytes:
         if isinstance(value, bytes):
             return value
-        if TASK_ID.fullmatch(value):
-            return bytes.fromhex(value.removeprefix("0x"))
-        url = ctx.params.get("url") if ctx is not None else None
+        url = ctx.params.get("url") if ctx is not None and not TASK_ID.fullmatch(value) else None
         try:
             with Client(url, patience=0.0) if url else nullcontext() as client:
                 return find_task(value, client)
@@ -66,7 +76,9 @@ class TaskOrStateType(TaskType):
         try:
             return super().convert(value, param, ctx)
         except click.BadParameter:
-            self.fail(f"{value!r} is neither a file here, nor a task's name or id (0x and 64 hex digits)", param, ctx)
+            self.fail(
+                f"{value!r} is neither an existing file nor a task's name or id (0x and 64 hex digits)", param, ctx
+            )
 
 
 class ExistingPath(click.Path):
@@ -88,7 +100,17 @@ class SourceType(ExistingPath):
     name = "source"
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        import_module("solvent.ml.training.bundle")  # report a missing library before a missing node
         return value if "://" in str(value) else super().convert(value, param, ctx)
+
+
+class ReaderType(click.ParamType[str]):
+    """An account, or the name of a group."""
+
+    name = "worker"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        return str(value) if is_name(str(value)) else to_ss58(ACCOUNT.convert(value, param, ctx))
 
 
 def _hide_progress(context: click.Context, _: click.Parameter, as_json: bool) -> bool:
@@ -98,24 +120,26 @@ def _hide_progress(context: click.Context, _: click.Parameter, as_json: bool) ->
     return as_json
 
 
-TASK_ARGUMENT = click.argument("name", metavar="TASK", type=TaskType())
-JSON = click.option("--json", "as_json", is_flag=True, callback=_hide_progress, help="Print one JSON document.")
-STEPS = click.option("--steps", type=click.IntRange(1), help="Training steps, in place of the file's STEPS.")
-BATCH_SIZE = click.option("--batch-size", type=click.IntRange(1), help="Samples a step, else the file's BATCH_SIZE.")
-OUTPUT_FILE = click.Path(dir_okay=False, path_type=Path)
-model_option = partial(click.option, "--out", type=OUTPUT_FILE, default=Path("model.safetensors"), show_default=True)
-threads_option = partial(click.option, "--threads", default=2, show_default=True, type=click.IntRange(1, 256))
+def if_given(context: click.Context, parameter: click.Parameter, value: Value) -> Value | None:
+    """Return an option's value, or None if it is only the default."""
+    return None if context.get_parameter_source(str(parameter.name)) is ParameterSource.DEFAULT else value
 
 
 def take(kind: type[Value], options: dict[str, Any], **others: Any) -> Value:
-    """A value made of the options that are named as its fields, which are taken out of ``options``, and of others."""
+    """Build a ``kind`` from the options named like its fields, and remove those from ``options``."""
     names = [name for name in signature(kind).parameters if name in options]
     return kind(**{name: options.pop(name) for name in names}, **others)
 
 
+def take_request(options: dict[str, Any], file: Path | str) -> Request:
+    """Build the request for ``file``, and remove its options from ``options``."""
+    hosting = take(Hosting, options, folder=file if isinstance(file, str) else "", reach=take_reach(options))
+    return take(Request, options, start=take(Start, options), hosting=hosting)
+
+
 @contextmanager
 def in_options() -> Iterator[None]:
-    """Let errors name options where they name arguments: what contradicts itself is wrong usage."""
+    """Make errors name options instead of Python arguments. A `WrongRequest` becomes a usage error."""
     try:
         yield
     except WrongRequest as error:
@@ -128,11 +152,88 @@ def in_options() -> Iterator[None]:
 
 
 def name_options(error: BaseException) -> str:
-    """What an error says, with the options in place of the arguments that it names. What a user's own code or a node
-    has said stays as it is."""
+    """Return an error's message with options in place of arguments. Text from user code or a node is unchanged."""
 
     def name(found: re.Match[str]) -> str:
-        option = OPTIONS.get(found[1], "--" + found[1].replace("_", "-"))
-        return f"{option} {found[2]}" if found[2] else option
+        flag = OPTIONS.get(found[1], "--" + found[1].replace("_", "-"))
+        return f"{flag} {found[2]}" if found[2] else flag
 
     return re.sub(r"`(\w+)(?:=(\w+))?`", name, str(error)) if isinstance(error, NAMING) else str(error)
+
+
+COUNT = click.IntRange(1)
+OUTPUT_FILE = click.Path(dir_okay=False, path_type=Path)
+TASK_ARGUMENT = click.argument("name", metavar="TASK", type=TaskType())
+JSON = option("--json", "as_json", is_flag=True, callback=_hide_progress, help="Print one JSON document.")
+STEPS = option("--steps", type=COUNT, help="Train for this many steps. Default: the file's STEPS.")
+BATCH_SIZE = option("--batch-size", type=COUNT, help="Use this many samples per step. Default: the file's BATCH_SIZE.")
+model_option = partial(option, "--out", type=OUTPUT_FILE, default=Path("model.safetensors"), show_default=True)
+threads_option = partial(option, "--threads", default=2, show_default=True, type=click.IntRange(1, 256))
+task_command = combine(TASK_ARGUMENT, NODE_URL, JSON)
+"""The parameters of a command about one task on chain."""
+
+
+def start_options(start: TaskType) -> Decorator:
+    """Return the options for the fields of a `Start`. ``start`` is the type of what can be continued."""
+    continues = (
+        "Start from this settled task's final state, including the optimizer. With the same file, the schedule "
+        "resumes where that task stopped; otherwise at --first-step, by default 0."
+    )
+    fine_tunes = (
+        "Start from this settled task's weights where names and shapes match. The other weights and the optimizer "
+        "are initialized from scratch."
+    )
+    return combine(
+        option("--continue", "continues", type=start, help=continues),
+        option("--fine-tune", "fine_tunes", type=start, help=fine_tunes),
+        option("--first-step", type=click.IntRange(0), help="Start at this step of the schedule, with --continue."),
+        option("--until", type=COUNT, help="Stop at this step of the schedule; --continue can train the rest later."),
+        in_options(),
+    )
+
+
+task_options = combine(
+    start_options(TaskType()),
+    url_options,
+    click.argument("file", type=SourceType()),
+    STEPS,
+    BATCH_SIZE,
+    option(
+        "--checkpoint-interval", type=COUNT,
+        help="Steps per segment; at least 2 in exact mode. Default: 10 to 100 segments; 10 steps if tolerant.",
+    ),
+    option(
+        "--mode", default=EXACT, show_default=True, type=click.Choice((EXACT, TOLERANT)),
+        help="exact: replays must match bit for bit. tolerant: PyTorch's own kernels, verified within --tau-max.",
+    ),
+    option("--precision", type=click.Choice(PRECISIONS), help="Matmul precision in tolerant mode. Default: bf16."),
+    option(
+        "--tau-max", type=click.FloatRange(1e-9, 1),
+        help="Maximum relative error per segment in tolerant mode: distance from the exact replay, divided by the "
+        "size of the segment's update. Default: 0.01 for fp32, 0.1 for tf32, 0.3 for bf16.",
+    ),
+    option(
+        "--audits", type=COUNT,
+        help="Segments that each verifier replays, besides the initialization. Default: 3, or as many as the "
+        "minimum stake needs to deter cheating. With fewer, the solver must stake more.",
+    ),
+    option("--verifiers", default=1, show_default=True, type=COUNT, help="Number of verifiers that audit the task."),
+    option(
+        "--price-limit", default=USUAL_LIMIT, show_default="the market price, at most 100", type=COUNT,
+        callback=if_given, help="Maximum gas price in nano-SOLV. A tiny task also covers its workers' transactions.",
+    ),
+    option("--training-blocks", type=COUNT, help="Blocks until the proof is due. Default: 5000, or 3 x the minimum."),
+    option("--seed", type=click.IntRange(0, 2**64 - 1), help="Seed for weights and sample order. Default: random."),
+    NODE_URL,
+    JSON,
+    option(
+        "--for", "readers", multiple=True, type=ReaderType(), metavar="WORKER",
+        help="Make the task private: only you and this worker (repeatable) or group can read the data and the model.",
+    ),
+)  # fmt: skip
+paying_options = combine(
+    option("--suri", required=True, help=f"Secret of the paying account, {SURI_HELP}."),
+    option("--data-url", "data_urls", multiple=True, help="URL of data.safetensors, instead of an upload; repeatable."),
+    option("--max-fee", type=AMOUNT, help="Refuse to submit if it may cost more than this, in SOLV."),
+    option("--yes", is_flag=True, help="Do not ask for confirmation."),
+)

@@ -1,4 +1,4 @@
-"""What each plan shows before it is paid for, and when it has ended."""
+"""What the commands print for each plan: its quote before payment, and its result."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any
 
 from rich.markup import escape
 
-from solvent.cli.output import format_amount, print_json, print_table, say
+from solvent.cli.output import print_json, print_table, say, show_amount
 from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.local import describe_seconds
-from solvent.cli.task.readers import tell_readers
-from solvent.cli.task.submission import describe_price
+from solvent.cli.task.report import describe_price
 from solvent.errors import RpcFailed
 from solvent.ml.submitter.events import RunFinished, TaskProgress
 from solvent.ml.submitter.plan import Parts, Rule, Single
+from solvent.ml.submitter.private import Chosen, describe_readers, find_chosen, find_lacking, stays_at_home
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.terms import most_of
 from solvent.ml.workloads.sweep import Sweep
@@ -33,24 +33,34 @@ def _course_of(run: Run) -> Course | None:
     return run.builder.course if isinstance(run.builder, ShardBuilder) else None
 
 
+def show_readers(run: Run) -> Chosen | None:
+    """Print who can read a run's tasks, and return its allowlist if it is private."""
+    chosen, bundle = find_chosen(run.client, run.request.readers, run.journal.account), run.builder.bundle
+    note = bundle.comparison_note if (is_local := stays_at_home(bundle)) else ""
+    for line in (find_lacking(run.client, chosen, run.request.verifiers), note, describe_readers(chosen, is_local)):
+        if line:
+            say(escape(line))
+    return chosen
+
+
 def show_quote(run: Run) -> None:
-    """Print what a run's rounds cost, what to expect, and who will be able to read what."""
+    """Print what a run's rounds cost, how long it may take, and who can read it."""
     quote, rows, first = run.quote, [], 1
     for (count, fee), same in itertools.groupby((len(one), most_of(one[0].offer.estimate)) for one in quote.rounds):
-        rounds = len(list(same))
-        rows.append([f"{first} to {first + rounds - 1}" if rounds > 1 else str(first), str(count), format_amount(fee)])
-        first += rounds
-    print_table("", ["round", ">tasks in each", ">fee of a task, at most"], rows)
+        last = first + len(list(same)) - 1
+        rows.append([f"{first} to {last}" if last > first else str(first), str(count), show_amount(fee, "up")])
+        first = last + 1
+    print_table("", ["round", ">tasks per round", ">maximum fee per task"], rows)
     say(describe_price(run.request.price_limit, quote.rounds[0][0].offer.needs.going))
-    chosen = tell_readers(run)
+    chosen = show_readers(run)
     if isinstance(run.plan, Parts) and len(quote.rounds) > 1 and not run.journal.entries:
         with suppress(SolventError):  # they may be too many steps for one task
-            say(f"In one part it would cost at most {format_amount(run.builder.quote(plan=Single()).tasks)}.")
+            say(f"As a single task it would cost at most {show_amount(run.builder.quote(plan=Single()).tasks, 'up')}.")
     if course := _course_of(run):
         _show_outlook(run, course, chosen.accounts if chosen else None)
-    tasks, fees = format_amount(quote.tasks), format_amount(quote.fees)
+    tasks, fees, deposits = (show_amount(one, "up") for one in (quote.tasks, quote.fees, quote.deposits))
     say(f"The tasks cost at most {tasks}; submitting them costs up to {fees} in fees.")
-    say(f"Listing fees of up to {format_amount(quote.deposits)} are held meanwhile, and come back as tasks settle.")
+    say(f"Listing fees of up to {deposits} are held meanwhile, and refunded as tasks settle.")
 
 
 def _show_outlook(run: Run, course: Course, among: tuple[bytes, ...] | None) -> None:
@@ -58,7 +68,7 @@ def _show_outlook(run: Run, course: Course, among: tuple[bytes, ...] | None) -> 
 
     scheme, record = course.scheme, course.whole.record
     if scheme.alone:
-        say(f"One trainer does the first {scheme.alone:,} steps, with the whole batch.")
+        say(f"A single solver trains the first {scheme.alone:,} steps, with the whole batch.")
     say(
         f"{scheme.shards} shards train {record.steps - scheme.alone:,} steps each, on batches of {record.batch_size} "
         f"of their own samples, and are merged {scheme.rounds} times "
@@ -66,13 +76,13 @@ def _show_outlook(run: Run, course: Course, among: tuple[bytes, ...] | None) -> 
     )
     solvers, fee, seconds, alone = look_ahead(run.client, course, [one[0].offer for one in run.quote.rounds], among)
     if fee is None or seconds is None or alone is None:
-        say("No solver asks for such work now: it begins when one does.")
+        say("No solver can take these tasks now. Training starts when one can.")
         return
     say(
-        f"{solvers} solver{' asks' if solvers == 1 else 's ask'} for such work now"
-        f"{', so that shards take turns' if solvers < scheme.shards else ''}. By what they ask it would cost about "
-        f"{format_amount(fee)}, and take about {describe_seconds(seconds)}. One trainer alone would take about "
-        f"{describe_seconds(alone)}{': this training is done sooner without --parallel' if alone <= seconds else ''}."
+        f"{solvers} solver{'s' * (solvers > 1)} can take these tasks now"
+        f"{', so shards take turns' if solvers < scheme.shards else ''}. At their prices it would cost about "
+        f"{show_amount(fee)}, and take about {describe_seconds(seconds)}. A single solver would take about "
+        f"{describe_seconds(alone)}{': this training is faster without --parallel' if alone <= seconds else ''}."
     )
 
 
@@ -129,16 +139,12 @@ def _end_parts(run: Run, plan: Parts, paid: dict[bytes, int], as_json: bool) -> 
     not_needed = run.builder.quote(run.journal.rounds, Parts(plan.steps)).tasks
     firsts = [run.builder.schedules[""].start, *(one.step for one in parts)]
     if not as_json and is_met:
-        say(
-            "That is good enough."
-            + (f" The rest, up to {format_amount(not_needed)}, was not needed." * bool(not_needed))
-        )
+        say("The target is reached." + f" Stopping early saved up to {show_amount(not_needed)}." * bool(not_needed))
     elif not as_json:
         if rule != Rule():
-            say("All steps are done, and the model is not as good as you wanted. To do the schedule once more, train")
-            say(f"with --continue 0x{last.task.hex()} --first-step 0")
+            say(f"The target was not reached. To repeat the schedule: --continue 0x{last.task.hex()} --first-step 0")
         if best.score.merit > last.score.merit:
-            say(f"It was better before, with {best.score}: solvent task result 0x{best.task.hex()}")
+            say(f"An earlier part was better, with {best.score}: solvent task result 0x{best.task.hex()}")
     listed = [
         {"task": "0x" + one.task.hex(), "first_step": first, "steps": one.step - first, "paid": str(paid[one.task]),
          **one.score._asdict()}
@@ -155,10 +161,8 @@ def _end_sweep(run: Run, picture: Path, curves: Curves, paid: dict[bytes, int], 
     trained = {key: [done.tasks[key] for done in rounds if key in done.tasks] for key in ranked}
     costs = {key: sum(paid[one.task] for one in parts) for key, parts in trained.items()}
     if not as_json:
-        rows = [
-            [key, str(len(parts)), str(parts[-1].score), format_amount(costs[key])] for key, parts in trained.items()
-        ]
-        print_table("", ["settings", ">rounds", "in the end", ">paid"], rows)
+        rows = [[escape(key), str(len(x)), str(x[-1].score), show_amount(costs[key])] for key, x in trained.items()]
+        print_table("", ["settings", ">rounds", "final score", ">paid"], rows)
         say(f"{rows[0][0]} is the best. Wrote a plot of all losses to {escape(str(picture))}.")
     listed = [
         {"figures": variants[key], "scores": [one.score._asdict() for one in parts], "paid": str(costs[key])}

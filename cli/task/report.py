@@ -1,25 +1,42 @@
-"""A task as the chain has it, for people and for programs."""
+"""What the task commands print about a task and its price: tables for people, and JSON documents."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from rich.console import Console
+from rich.markup import escape
 
 from solvent.cli.dispute_report import Names, payment_documents
 from solvent.cli.output import console as terminal
-from solvent.cli.output import format_amount, print_table
-from solvent.ml.submitter.terms import paid_for
+from solvent.cli.output import print_table, say, show_amount
+from solvent.ml import training
+from solvent.ml.submitter.continuing import drawn_anew
+from solvent.ml.submitter.market import USUAL_LIMIT
+from solvent.ml.submitter.private import Chosen, describe_readers, stays_at_home
+from solvent.ml.submitter.terms import Offer, paid_for
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.market_parameters import PARTS
-from solvent.runtime.pallets.profiles import Finding
-from solvent.runtime.pallets.tasks import Payment, Task
+from solvent.runtime.pallets import system
+from solvent.runtime.pallets.tasks import TOLERANT, Task, TaskSpec
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.tolerance import MAX_DISTANCE
+
+if TYPE_CHECKING:
+    from solvent.ml.training.bundle import Bundle
+    from solvent.ml.training.start_weights import Weights
+
+MOST_NAMED = 4
+"""How many tensors a message lists by name."""
+AMOUNTS = (
+    "gas", "audit_gas", "profile_gas", "solver_fee", "verifier_fee", "profile_fee", "treasury_fee", "jackpot_fee",
+    "listing_fee", "escrow", "solver_lock", "verifier_lock",
+)  # fmt: skip
+"""The fields of an `Estimate` that its JSON document has."""
 
 
 def task_document(name: bytes, task: Task, names: Names | None = None) -> dict[str, Any]:
-    """A task as JSON."""
+    """Return a task as JSON."""
     known = names or {}
     return {
         "id": "0x" + name.hex(),
@@ -39,27 +56,106 @@ def task_document(name: bytes, task: Task, names: Names | None = None) -> dict[s
     }
 
 
-def profile_document(finding: Finding | None) -> dict[str, Any] | None:
-    """What a verifier has measured of a tolerant task's noise, as JSON; distances are parts of the way that it
-    moves."""
-    if finding is None:
-        return None
-    distance = None if finding.worst.distance == MAX_DISTANCE else finding.worst.distance / PARTS
-    return {"fit": finding.fit, "distance": distance, "threshold": finding.worst.threshold / PARTS}
+def relative(distance: int) -> float | None:
+    """Return a tolerant segment's distance as a fraction of its update, or None if the training diverged."""
+    return None if distance == MAX_DISTANCE else distance / PARTS
 
 
 def print_payments(task: Task, names: Names | None = None, console: Console = terminal) -> None:
-    """Who was paid what for a task, who lost what, and what it all cost the submitter; nothing when nobody was paid."""
-    rows = [*_rows(task.payments, names or {}), *_rows(task.slashes, names or {}, slashed=True)]
+    """Print a task's payments, slashes and net cost, if it has any."""
+    rows = [
+        [(names or {}).get(one.account, to_ss58(one.account)), label.format(one.role.replace("_", " ")),
+         show_amount(sign * one.amount)]
+        for listed, label, sign in ((task.payments, "{}", 1), (task.slashes, "[red]slashed as {}[/red]", -1))
+        for one in listed
+    ]  # fmt: skip
     if rows:
         print_table("", ["account", "for", ">amount"], rows, console)
-        console.print(f"It cost its submitter {format_amount(paid_for(task))}, net of what came back.", soft_wrap=True)
+        console.print(f"It cost its submitter {show_amount(paid_for(task))} after refunds.", soft_wrap=True)
 
 
-def _rows(payments: Sequence[Payment], names: Names, slashed: bool = False) -> list[list[str]]:
-    def row(payment: Payment) -> list[str]:
-        role, amount = payment.role.replace("_", " "), format_amount(payment.amount)
-        account = names.get(payment.account, to_ss58(payment.account))
-        return [account, f"[red]slashed as {role}[/red]", f"-{amount}"] if slashed else [account, role, amount]
+def say_compiled(compared_steps: int, comparison_note: str, weights: Weights | None) -> None:
+    """Print the result of the comparison with PyTorch, and which initial weights are uploaded."""
+    if compared_steps:
+        say(f"Trains the same as PyTorch, over {compared_steps} step{'s' if compared_steps > 1 else ''}.")
+    if comparison_note:
+        say(escape(comparison_note))
+    if weights and weights.brought:
+        drawn, more = escape(", ".join(weights.drawn[:MOST_NAMED])) or "none", len(weights.drawn) - MOST_NAMED
+        drawn += f" and {more:,} others" if more > 0 else ""
+        count = f"{weights.brought:,} tensor{'s' if weights.brought > 1 else ''}"
+        say(f"Uploads {count} of initial weights, {weights.bytes / 1e6:,.1f} MB; initialized at random: {drawn}.")
 
-    return [row(payment) for payment in payments]
+
+def describe_part(bundle: Bundle, spec: TaskSpec) -> str:
+    """Describe where a task starts and which steps it trains; empty for a whole schedule from scratch."""
+    last = spec.first_step + spec.steps
+    part = f"steps {spec.first_step:,} to {last:,} of a schedule of {spec.scalar_rows:,}"
+    if spec.base and spec.init_program:
+        drawn = ", ".join(drawn_anew(bundle)) or "none"
+        return f"Starts with the model of task 0x{spec.base.hex()}; initialized at random: {drawn}."
+    if spec.base:
+        return f"Continues task 0x{spec.base.hex()}: {part}."
+    return f"Trains {part}; continue it when it has settled." if last < spec.scalar_rows else ""
+
+
+def describe_price(limit: int | None, going: int | None) -> str:
+    """Compare the market's gas price with a task's limit."""
+    market = "Too few workers for a market price" if going is None else f"Gas costs {going:,} nano-SOLV on the market"
+    return f"{market}; this task pays at most {limit or USUAL_LIMIT:,} (--price-limit)."
+
+
+def _uploaded(offer: Offer) -> Weights | None:
+    return None if offer.spec.base else training.start_weights.describe_weights(check_bytes(offer.bundle.record.init))
+
+
+def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
+    """Print a task's fees and who can read it. ``lacking`` says why no worker on its allowlist can take it."""
+    bundle, spec, estimate, needs = offer
+    if part := describe_part(bundle, spec):
+        say(escape(part))
+    say_compiled(bundle.compared_steps, bundle.comparison_note, _uploaded(offer))
+    if needs.rules > system.FIRST_RULES:
+        able = f"solvers: {needs.solvers}, verifiers: {needs.verifiers}"
+        say(f"It needs workers that support runtime version {needs.rules}. This network has {able}.")
+    for line in filter(None, (describe_price(spec.price_limit, needs.going), needs.obstacle, lacking)):
+        say(line)
+    audits = (
+        f"{spec.verifiers} audit{'s' * (spec.verifiers > 1)} of {spec.audits} segment{'s' * (spec.audits > 1)} each"
+    )
+    audits += f", also replayed with {spec.precision} noise" if spec.mode == TOLERANT else ""
+    fees = [
+        ("training and initialization" if spec.init_program else "training", estimate.gas, estimate.solver_fee),
+        (audits, spec.verifiers * estimate.audit_gas, spec.verifiers * estimate.verifier_fee),
+        *([("noise profile", estimate.profile_gas, estimate.profile_fee)] if estimate.profile_gas else []),
+        ("protocol fee", 0, estimate.treasury_fee),
+        ("jackpot pool, which pays whistleblowers" + (" (refunded)" if chosen else ""), 0, estimate.jackpot_fee),
+        ("listing fee, refunded if the task is trained", 0, estimate.listing_fee),
+    ]
+    rows = [[label, f"{gas:,}" if gas else "", show_amount(fee)] for label, gas, fee in fees]
+    rows.append(["[bold]escrow; the unused part is refunded", "", f"[bold]{show_amount(estimate.escrow, 'up')}"])
+    print_table("", ["", ">gas", ">fee"], rows)
+    say(describe_readers(chosen, stays_at_home(bundle)))
+    if not bundle.is_whole:
+        say("Part of the model stayed local. Give `task result --bundle` the folder in which the task was compiled.")
+
+
+def estimate_document(offer: Offer, chosen: Chosen | None) -> dict[str, Any]:
+    """Return a task's fees and terms as JSON."""
+    (bundle, spec, estimate, needs), weights = offer, _uploaded(offer)
+    return {
+        "base": "0x" + spec.base.hex() if spec.base else None,
+        "brought_tensors": weights.brought if weights else 0,
+        "brought_bytes": weights.bytes if weights else 0,
+        **{name: getattr(spec, name) for name in ("first_step", "steps", "mode", "precision", "training_blocks")},
+        "tau_max": spec.tau_max / PARTS,
+        **{name: str(getattr(estimate, name)) for name in AMOUNTS},
+        "price_limit": str(spec.price_limit),
+        "going_price": None if needs.going is None else str(needs.going),
+        "least_training_blocks": estimate.training_blocks,
+        "rules": needs.rules,
+        "able_solvers": needs.solvers,
+        "able_verifiers": needs.verifiers,
+        "obstacle": needs.obstacle,
+        "readers": describe_readers(chosen, stays_at_home(bundle)),
+    }

@@ -1,4 +1,4 @@
-"""``solvent task train``, ``sweep`` and ``resume``: they make a `Run`, ask before it pays, and show its events."""
+"""``solvent task train``, ``sweep`` and ``resume``: create or open a `Run`, confirm its price, and show its events."""
 
 from __future__ import annotations
 
@@ -12,20 +12,19 @@ from pathlib import Path
 from typing import Any
 
 import click
+from click import option
 from click.core import ParameterSource
 
 from solvent.cli.asking import confirm
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import AMOUNT, fail, format_amount
+from solvent.cli.output import AMOUNT, fail, show_amount
 from solvent.cli.suri import SURI_HELP, read_secret
-from solvent.cli.task.options import JSON, OUTPUT_FILE, in_options, model_option, name_options, take, threads_option
-from solvent.cli.task.plans import Curves, show_quote, show_result
-from solvent.cli.task.readers import tell_readers
-from solvent.cli.task.submission import paying_options, take_request, task_options
+from solvent.cli.task import options as shared
+from solvent.cli.task.options import COUNT, JSON, OUTPUT_FILE, in_options, name_options, take, take_request
+from solvent.cli.task.plans import Curves, show_quote, show_readers, show_result
 from solvent.client import Client
-from solvent.ml.submitter.events import RoundFinished, RunFinished, TaskProgress, TaskReplaced
+from solvent.ml.submitter.events import Display, RoundFinished, RunFinished, TaskProgress, TaskReplaced
 from solvent.ml.submitter.plan import Parts, Rule
-from solvent.ml.submitter.progress import Display
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.submitter import create_in_parts, limit_of
 from solvent.ml.submitter.waiting import Waiting, log
@@ -34,39 +33,26 @@ from solvent.runtime.errors import SolventError
 
 
 @click.command()
-@click.option("--part", type=click.IntRange(1), help="Steps of each part. Default: a fifth of the schedule.")
-@click.option(
-    "--parallel", "shards", type=click.IntRange(2, 64), help="Let so many train side by side, each on its own samples."
-)
-@click.option(
-    "--rounds", type=click.IntRange(1),
-    help="How often what they have learned is merged, with --parallel. Default: 40 with momentum, else 5.",
-)  # fmt: skip
-@click.option(
+@option("--part", type=COUNT, help="Steps per part. Default: a fifth of the schedule.")
+@option("--parallel", "shards", type=click.IntRange(2, 64), help="Train data-parallel, in this many shards.")
+@option("--rounds", type=COUNT, help="Merge the shards this many times. Default: 40 with momentum, else 5.")
+@option(
     "--merge", "merging", type=click.Choice(["mean", "momentum"]),
-    help="What a round of --parallel starts from: the mean of the models, or, after a start by one trainer, momentum "
-    "beyond it. Default: momentum for Adam and its kin if each sample is seen 8 times at most, else the mean.",
+    help="Merge shards by their mean, or with outer momentum after a warm-up on one solver. Default: momentum for "
+    "Adam-like optimizers and at most 8 epochs, else the mean.",
 )  # fmt: skip
-@click.option(
-    "--stop-at", "accuracy", type=click.FloatRange(0, 1), help="Stop at this accuracy on the test set, such as 0.97."
-)
-@click.option(
-    "--stop-below",
-    "loss",
-    type=click.FloatRange(0, min_open=True),
-    help="Stop when the loss on the test set, computed as in training, is below this: for models that are no "
-    "classifiers, too.",
-)
-@task_options
-@paying_options
-@model_option(help="The model, rewritten after every part.")
-@threads_option(help="For scoring the model.")
+@option("--stop-at", "accuracy", type=click.FloatRange(0, 1), help="Stop at this test accuracy, such as 0.97.")
+@option("--stop-below", "loss", type=click.FloatRange(0, min_open=True), help="Stop below this loss on the test set.")
+@shared.task_options
+@shared.paying_options
+@shared.model_option(help="Write the model to this file after every part.")
+@shared.threads_option(help="Threads for scoring the model.")
 def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **options: Any) -> None:
-    """Have FILE trained in parts until the model is good enough, and pay for no more than that took.
+    """Train FILE in parts or data-parallel, with early stopping.
 
-    Each part is a task that continues the one before, and is paid when it settles. The fee of all parts is shown first,
-    and --max-fee bounds it; only that of one part is held at a time. Without --stop-at and --stop-below the whole
-    schedule is done. After an interruption, `solvent task resume` goes on.
+    Each part is a task that continues the previous one, and is paid when it settles. The total is shown first, and
+    --max-fee limits it; only one part's fee is in escrow at a time. Without --stop-at or --stop-below, the whole
+    schedule is trained. After an interruption, use `solvent task resume`.
     """
     from solvent.ml.workloads.released import Division, create_shards, resume_shards
 
@@ -76,9 +62,9 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
     with Client(url) as client:
         run = resume_shards(seed, client, asked, rule, request, options["max_fee"])
         if part if run or asked.shards else asked.rounds or asked.merging:
-            fail("--rounds and --merge go with --parallel, and --part without it")
+            fail("--rounds and --merge need --parallel, and --part cannot be combined with it")
         if run is not None:
-            _tell_resumed(run, as_json)
+            _show_resumed(run, as_json)
         elif asked.shards:
             run = _start(create_shards(seed, client, file, asked, rule, request), out, as_json, options)
         else:
@@ -89,20 +75,18 @@ def train(file: Path | str, url: str, as_json: bool, out: Path, threads: int, **
 
 
 @click.command()
-@click.option(
+@option(
     "--set", "choices", multiple=True, required=True, metavar="NAME=VALUE,VALUE",
-    help="Values to compare: of an option of the optimizer, as in lr=0.001,0.003, or of a constant of the file, as in "
-    "BATCH_SIZE=32,64. Repeatable; every combination is tried.",
+    help="Values of an optimizer option (lr=0.001,0.003) or a constant (BATCH_SIZE=32,64); repeat it for a grid.",
 )  # fmt: skip
-@task_options
-@paying_options
-@model_option(help="The best model. A picture of all losses lies beside it, as .svg.")
+@shared.task_options
+@shared.paying_options
+@shared.model_option(help="Write the best model to this file, and a plot of all losses next to it as .svg.")
 def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out: Path, **options: Any) -> None:
-    """Train FILE with several hyperparameter settings, and continue with the best.
+    """Search FILE's hyperparameters by successive halving.
 
-    All variants do the first stretch of the schedule, the better half of them the next one, and so on; the last one
-    left has done all of it. Every stretch is a task that continues the one before. What is given up costs no more than
-    it has done.
+    All variants train the first part of the schedule, the better half trains the next, and so on until one has
+    finished it. A variant that is dropped costs only the parts that it trained.
     """
     _require_writable(out)
     seed, request = read_secret(options["suri"]), take_request(options, file)
@@ -117,14 +101,14 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
 
 @click.command()
 @click.argument("name")
-@click.option("--suri", help=f"Secret of the account that pays, {SURI_HELP}. On a development chain: //Submitter.")
-@click.option("--budget", type=AMOUNT, help="Change the run's budget, which includes what has been paid.")
-@click.option("--out", type=OUTPUT_FILE, help="The model. Default: as the run began.")
+@option("--suri", help=f"Secret of the paying account, {SURI_HELP}. Default on a development chain: //Submitter.")
+@option("--budget", type=AMOUNT, help="Change the run's budget, in SOLV. It includes what has been paid.")
+@option("--out", type=OUTPUT_FILE, help="Write the model to this file. Default: the one that the run started with.")
 @NODE_URL
 @JSON
 @in_options()
 def resume(name: str, suri: str | None, budget: int | None, out: Path | None, url: str, as_json: bool) -> None:
-    """Go on with the run NAME, at the node where it began unless one is given, and write its model.
+    """Resume the run NAME and write its model. By default it uses the node at which it started.
 
     Nothing is paid twice. A task that has failed, expired or was cancelled is submitted again.
     """
@@ -135,32 +119,36 @@ def resume(name: str, suri: str | None, budget: int | None, out: Path | None, ur
         with run.editing() as journal:
             journal.limit = journal.limit if budget is None else budget
         run.retry()
-        _tell_resumed(run, as_json)
+        _show_resumed(run, as_json)
         _follow(run, out, as_json, suri)
 
 
 def _require_writable(out: Path) -> None:
     if not os.access(out.absolute().parent, os.W_OK):
-        fail(f"the model cannot be written to {out}: there is no such folder, or it is not yours")
+        fail(f"cannot write the model to {out}: its folder does not exist or is not writable")
+
+
+def confirm_payment(most: int, is_confirmed: bool) -> None:
+    """Exit unless the user agrees to pay up to ``most`` nano-SOLV."""
+    if not is_confirmed and not confirm(f"Spend up to {show_amount(most, 'up')}?", "--yes submits without asking"):
+        fail("nothing was submitted")
 
 
 def _start(run: Run, out: Path, as_json: bool, options: dict[str, Any]) -> Run:
-    """Show what a run costs at most, and start it if that is wanted."""
+    """Show what a run costs at most, and start it if the user agrees."""
     limit, covers_fees = limit_of(run, options["max_fee"])
     if run.quote.rounds and not as_json:
         show_quote(run)
-        question = f"Spend up to {format_amount(run.quote.total if covers_fees else run.quote.tasks)}?"
-        if not options["yes"] and not confirm(question, "--yes begins without a question"):
-            fail("nothing was submitted")
+        confirm_payment(run.quote.total if covers_fees else run.quote.tasks, options["yes"])
     run.start(limit, covers_fees, out=str(out.absolute()))
     return run
 
 
-def _tell_resumed(run: Run, as_json: bool) -> None:
+def _show_resumed(run: Run, as_json: bool) -> None:
     if not as_json:
-        paid, limit = format_amount(run.journal.paid), format_amount(run.journal.limit)
+        paid, limit = show_amount(run.journal.paid), show_amount(run.journal.limit)
         click.echo(f"Resuming {run.name}: {paid} paid for tasks so far, of a budget of {limit}.")
-        tell_readers(run)
+        show_readers(run)
 
 
 def _follow(run: Run, out: Path, as_json: bool, suri: str | None) -> None:
@@ -183,15 +171,13 @@ def _follow(run: Run, out: Path, as_json: bool, suri: str | None) -> None:
 @contextmanager
 def explaining_resume(run: Run, suri: str | None) -> Iterator[None]:
     """End the program if a run is interrupted or fails, and print the command that resumes it, without a secret."""
-    is_public = suri and (
-        suri.startswith("@") or (suri.startswith(("//", "5")) and " " not in suri and "///" not in suri)
-    )
+    is_public = suri and (suri[0] == "@" or (suri.startswith(("//", "5")) and " " not in suri and "///" not in suri))
     secret = ["--suri", suri if is_public else "SECRET"] if suri else []
     advice = f"Resume with:\n  {shlex.join(['solvent', 'task', 'resume', run.name, *secret])}"
     try:
         yield
     except KeyboardInterrupt:
-        click.echo(f"\nStopped. Tasks on chain are trained and paid all the same. {advice}", err=True)
+        click.echo(f"\nStopped. Tasks that are on chain will still be trained and paid. {advice}", err=True)
         sys.exit(130)
     except (SolventError, OSError) as error:
         if not run.journal.entries:  # nothing was sent, so there is nothing to resume

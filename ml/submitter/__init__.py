@@ -1,6 +1,6 @@
 """The submitter's side of a training: `Run` prices, submits, follows and resumes it, and `Submitter` adapts that.
 
-What goes wrong is a `SubmitterError` or a `ClientError`. Warnings go to the loggers ``solvent.capture`` and
+Errors are a `SubmitterError` or a `ClientError`. Warnings go to the loggers ``solvent.capture`` and
 ``solvent.run``.
 """
 
@@ -14,16 +14,6 @@ from solvent.ml.submitter.submitter import SubmittedTask, Submitter, TrainedPart
 from solvent.ml.submitter.terms import Offer, Request
 
 __all__ = [
-    "Hosting",
-    "Offer",
-    "Request",
-    "Rule",
-    "Score",
-    "Snapshot",
-    "Start",
-    "SubmittedTask",
-    "Submitter",
-    "SubmitterError",
-    "Trained",
-    "TrainedPart",
-]
+    "Hosting", "Offer", "Request", "Rule", "Score", "Snapshot", "Start", "SubmittedTask", "Submitter", "SubmitterError",
+    "Trained", "TrainedPart",
+]  # fmt: skip

@@ -1,5 +1,4 @@
-"""A run's budget. Money leaves a submitter as escrow, as transaction fees and as holders' pay; each is counted at its
-most, and journaled, before it is sent."""
+"""A run's budget: escrows, transaction fees and holders' pay are journaled at their maximum before they are sent."""
 
 from __future__ import annotations
 
@@ -7,8 +6,9 @@ from collections.abc import Callable, Sequence
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 
-from solvent.amounts import format_amount
+from solvent.amounts import show_amount
 from solvent.client import Client, Outcome
+from solvent.ml import training
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.journal import Journal
 from solvent.ml.submitter.market import ENVELOPE_BYTES
@@ -39,7 +39,7 @@ def parse_solv(amount: float | str, argument: str) -> int:
     try:
         return int(Decimal(str(amount).strip().removesuffix("SOLV")) * TOKEN)
     except (ArithmeticError, ValueError):
-        raise WrongRequest(f"`{argument}` is {amount!r}; it is an amount in SOLV, such as 2.5") from None
+        raise WrongRequest(f"`{argument}` is {amount!r}; it must be an amount in SOLV, such as 2.5") from None
 
 
 class Budget:
@@ -55,8 +55,8 @@ class Budget:
         left, units = journal.limit - held - journal.fees * journal.covers_fees, escrow + fees * journal.covers_fees
         if units > max(left, 0):
             raise TooDear(
-                f"{what} may cost {format_amount(units)}, and {format_amount(max(left, 0))} are left of the budget of "
-                f"{format_amount(journal.limit)}; resume with a higher `budget`"
+                f"{what} may cost {show_amount(units, 'up')}, and {show_amount(max(left, 0), 'down')} are left of the "
+                f"budget of {show_amount(journal.limit)}; resume with a higher `budget`"
             )
 
     def recover(self) -> bool:
@@ -76,7 +76,7 @@ class Budget:
         return self._client.foresee(seed, pallet, args, anchor=anchor)
 
     def submit(self, seed: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Any:
-        """Count a call and hand it in. Raises `TooDear`."""
+        """Count a call and submit it. Raises `TooDear`."""
         fee = self._client.estimate_fee(seed, pallet, args)
         most, holders = fee + fee // RISE, self._pay_of_holders(args) if isinstance(args, tasks.PlaceData) else 0
         self.require(0, most + holders, "the next call to the chain")
@@ -112,7 +112,6 @@ def estimate_fees(
     """Return the most that the chain and its holders take for submitting a bundle with an ``init`` program, on the
     samples of one of so many ``shards``. ``more`` has the bytes and the weight of other calls for the task."""
     from solvent.ml.privacy.sealing import sealed_size
-    from solvent.ml.training.tensor_files import HEADER_ALLOWANCE
 
     network, multiplier = client.read(system.PARAMETERS), client.read(MULTIPLIER)
     chosen = find_chosen(client, request.readers)
@@ -126,7 +125,7 @@ def estimate_fees(
         weight = CALLS["blobs.holder"] * len(client.read(blobs.ROSTER)) + CALLS["tasks.submit.tensor"] * len(start)
         calls.append((0, CALLS["tasks.place_data"] + weight))
         size = bundle.data_file.stat().st_size // shards + len(bundle.scalars) + sum(start)
-        pot = blobs.pot_for(network.blobs, sealed_size(size + HEADER_ALLOWANCE))
+        pot = blobs.pot_for(network.blobs, sealed_size(size + training.tensor_files.HEADER_ALLOWANCE))
     sent = [(length + ENVELOPE_BYTES, weight) for length, weight in calls]
     fees = sum(fee_at(network.fees, multiplier, one[0], compute_extrinsic_weight(*one)) for one in sent)
     return fees + fees // RISE + pot

@@ -1,4 +1,4 @@
-"""Turning a plan's jobs into tasks: their bundles, terms and prices, and the states that they end in."""
+"""`Builder` turns a plan's jobs into tasks: their bundles, terms and prices, and their final states."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
-from solvent.ml.progress import stage
 from solvent.ml.submitter.budget import estimate_fees
 from solvent.ml.submitter.continuing import Part, Start, choose_part, with_init
 from solvent.ml.submitter.errors import NoResult, WrongRequest
@@ -39,7 +38,7 @@ class Price(NamedTuple):
 
 @dataclass(frozen=True)
 class Quote:
-    """The prices of a run's tasks, round by round, if it does not stop early. Amounts are in units."""
+    """The prices of a run's tasks, round by round, if it does not stop early. Amounts are in nano-SOLV."""
 
     rounds: list[list[Price]]
 
@@ -51,12 +50,8 @@ class Quote:
     @property
     def deposits(self) -> int:
         """The listing fees that are held at one time. They come back when a task settles."""
-        held = [
-            (prices[0].job.is_interim, sum(one.offer.estimate.listing_fee for one in prices)) for prices in self.rounds
-        ]
-        return sum(fee for is_open, fee in held if is_open) + max(
-            (fee for is_open, fee in held if not is_open), default=0
-        )
+        held = [(prices[0].job.is_interim, sum(x.offer.estimate.listing_fee for x in prices)) for prices in self.rounds]
+        return sum(fee for is_open, fee in held if is_open) + max([0, *(fee for is_open, fee in held if not is_open)])
 
     @property
     def fees(self) -> int:
@@ -147,8 +142,7 @@ class Builder:
     def fetch(self, task: bytes, end: End) -> Base:
         """Return the state in which a task ended, downloading it unless it is here. Raises `SolventError`."""
         if end.root not in self._ends:
-            with stage("downloading the trained state"):
-                self._ends[end.root] = self._download(task, end)
+            self._ends[end.root] = self._download(task, end)
         return self._ends[end.root]._replace(task=task)
 
     def _download(self, task: bytes, end: End) -> Base:
@@ -158,19 +152,16 @@ class Builder:
         """Return the state in which a task of an earlier round ended. Raises `SolventError`."""
         end = End(b"", finished.root, True) if finished.root in self._ends else find_end(self.client, finished.task)
         if end is None:
-            raise NoResult(f"the chain no longer says where the model of task 0x{finished.task.hex()} is")
+            raise NoResult(f"the chain no longer records the location of the model of task 0x{finished.task.hex()}")
         return self.fetch(finished.task, end)
 
     def score(self, arrived: Mapping[str, Finished], threads: int) -> Round:
         """Score the models of a round."""
         if not self.plan.is_scored:
             return Round(dict(arrived), UNSCORED)
-        scored = {
-            key: replace(
-                one, score=self.plan.rule.measure(self.bundles[one.job.variant], self.read_end(one).end, threads)
-            )
-            for key, one in arrived.items()
-        }
+        measure, scored = self.plan.rule.measure, dict[str, Finished]()
+        for key, one in arrived.items():
+            scored[key] = replace(one, score=measure(self.bundles[one.job.variant], self.read_end(one).end, threads))
         return Round(scored, Round(scored).ranking[0].score)
 
     def release(self, done: Sequence[Round]) -> None:
@@ -184,13 +175,11 @@ def make_builder(plan: Plan, client: Client, folder: Path, request: Request, com
     overrides = plan.variants.items()
     bundles = {name: compile_for(folder / f"model-{n}", 1, values) for n, (name, values) in enumerate(overrides)}
     if plan.is_scored and not all(bundle.is_whole for bundle in bundles.values()):
-        raise WrongRequest(
-            "scoring a model takes what stayed at home: give the folder in which the task was compiled, and not its URL"
-        )
+        raise WrongRequest("scoring needs the layers that stayed local: give the compiled folder, not its URL")
     for (ours, one), (theirs, other) in itertools.combinations(bundles.items(), 2):
         if one.record == other.record and (one.scalars, one.start_root) == (other.scalars, other.start_root):
             raise WrongRequest(
-                f"{ours} and {theirs} are the same training: the file makes no use of that setting, or an option "
-                "overrides it. LEARNING_RATES, for one, takes the place of lr: compute it from a constant, and set that"
+                f"{ours} and {theirs} are the same training: the file does not use that setting, or an option "
+                "overrides it. For example, LEARNING_RATES overrides lr: compute it from a constant, and set that"
             )
     return Builder(plan, client, folder, request, bundles)

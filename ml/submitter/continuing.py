@@ -1,8 +1,7 @@
-"""Going on from where a settled task ended: which steps of a file's schedule a submission does, and its first state.
+"""Continued and fine-tuned tasks: which steps of the schedule a task trains, and from which state.
 
-A *schedule* is what a task file says of its steps: the table of step scalars (learning rates, Adam's corrections), and
-the order of the samples. A long one can be cut into parts, each a task that is paid when it settles; together they end
-in the very state in which the whole would have ended.
+A *schedule* is the table of per-step scalars (learning rates, Adam's bias corrections) and the sample order. It can be
+split into parts, each a task that is paid when it settles; together they end in the same bits as a single task.
 """
 
 from __future__ import annotations
@@ -13,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import BlobFailed, Client
+from solvent.ml import training
 from solvent.ml.submitter.errors import DoesNotFit, StartMissing, WrongRequest
 from solvent.ml.submitter.files import UPLOADED, Hosting, kept_bundle
 from solvent.ml.submitter.results import MODEL, fetch_final_state
@@ -32,34 +32,32 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Start:
-    """Where a training begins, and where it stops: with fresh weights at step 0 and at the schedule's end, unless told
-    otherwise. Raises `WrongRequest`."""
+    """Where a training starts and stops; by default from scratch, to the end of the schedule. Raises `WrongRequest`."""
 
     continues: bytes | Path | None = None
-    """A settled task whose final state is the first one, optimizer and all. With the same task file it goes on with the
-    schedule where that task stopped. Only a run on this machine can continue a state file instead."""
+    """The id of a settled task whose final state, with the optimizer, is the start. With the same task file, the
+    schedule resumes where that task stopped. Only a local run can continue a state file instead."""
     fine_tunes: bytes | Path | None = None
-    """A settled task whose model's weights are taken over, as far as names and shapes agree; the others are drawn anew,
-    and the optimizer begins afresh."""
+    """The id of a settled task whose weights are used where names and shapes match. The optimizer starts afresh."""
     first_step: int | None = None
-    """The step of the schedule to begin with, where another task is continued."""
+    """The step of the schedule to start at, with ``continues``."""
     until: int | None = None
     """The step of the schedule to stop at."""
 
     def __post_init__(self) -> None:
         if self.continues is not None and self.fine_tunes is not None:
-            raise WrongRequest("`continues` goes on with the whole state, `fine_tunes` with the model alone: give one")
+            raise WrongRequest("`continues` starts from the whole state, `fine_tunes` from the weights: give one")
         if self.first_step and self.continues is None:
-            raise WrongRequest("`first_step` needs `continues`: fresh weights begin at step 0")
+            raise WrongRequest("`first_step` needs `continues`: training from scratch starts at step 0")
 
     @property
     def before(self) -> bytes | Path | None:
-        """What the training goes on from, if anything."""
+        """The task or state file that the training starts from, if any."""
         return self.fine_tunes if self.continues is None else self.continues
 
     @property
     def base(self) -> bytes | None:
-        """The task that it goes on from, if any."""
+        """The task that the training starts from, if any. Raises `WrongRequest` for a file."""
         if isinstance(self.before, Path):
             raise WrongRequest(f"a task starts from another task, not from a file such as {self.before}")
         return self.before
@@ -69,9 +67,7 @@ FRESH = Start()
 
 
 class Part(NamedTuple):
-    """The steps that a task does of its file's schedule, and the state that it starts from: that in which its base
-    ended, else what the file brings. A task that goes on with a schedule keeps the seeds of the one before, of dropout
-    and of the samples' order."""
+    """A task's steps and start state. A task that resumes a schedule keeps its base's seeds for dropout and order."""
 
     base: bytes
     start: bytes
@@ -81,8 +77,7 @@ class Part(NamedTuple):
 
 
 def choose_start(client: Client, bundle: Bundle, start: Start) -> Bundle:
-    """The bundle with the init program that ``start`` asks for: none to continue a task, and one that takes over its
-    model to fine-tune that. Raises `DoesNotFit` or `UnknownTask`."""
+    """Return the bundle with the init program that ``start`` needs. Raises `DoesNotFit` or `UnknownTask`."""
     before = start.base
     if before is None:
         return bundle
@@ -91,58 +86,51 @@ def choose_start(client: Client, bundle: Bundle, start: Start) -> Bundle:
 
 
 def require_same_map(bundle: Bundle, before: bytes, spec: TaskSpec) -> None:
-    """Raises `DoesNotFit` where the first layer has learned to read other numbers than it would be given."""
-    from solvent.ml.training.bundle import MAPPED_FIELD
-
-    is_mapped, ours = any(field.name == MAPPED_FIELD for field in spec.data.fields), _maps_of(bundle)
+    """Raise `DoesNotFit` if the first layer was trained on another secret map of the samples."""
+    is_mapped, ours = any(field.name == training.bundle.MAPPED_FIELD for field in spec.data.fields), _maps_of(bundle)
     if spec.data.root == bundle.record.data_root or not (is_mapped or ours):
         return
     if not ours or ours != _maps_of(kept_bundle(before)):
         reads = "samples of another map" if is_mapped else "plain samples"
         raise DoesNotFit(
             f"the first layer of task 0x{before.hex()} reads {reads}, and this task would give it "
-            f"{'mapped' if ours else 'plain'} ones: a map goes with its samples, so go on with the same, or begin anew"
+            f"{'mapped' if ours else 'plain'} ones: continue with the same samples, or start from scratch"
         )
 
 
 def _maps_of(bundle: Bundle | None) -> dict[str, bytes]:
     """The secret maps of a task's samples."""
-    from solvent.ml.training.bundle import MAP
-
     home = bundle.home if bundle else {}
-    return {name: matrix.tobytes() for name, matrix in home.items() if name.startswith(MAP)}
+    return {name: matrix.tobytes() for name, matrix in home.items() if name.startswith(training.bundle.MAP)}
 
 
 def _start_from(bundle: Bundle, start: Start, theirs: Layout, whose: str) -> Bundle:
-    """The bundle with the init program that makes its first state of another one, which has the layout ``theirs``."""
+    """Return the bundle with an init program that starts from a state with the layout ``theirs``."""
     if start.continues is not None:
         require_fit(bundle, theirs, whose)
         return with_init(bundle, b"")
     from solvent.ml.capture.init.warm_start import find_common, inherit
-    from solvent.ml.training.start_weights import find_taken
 
     init = check_bytes(bundle.record.init)
     taken = find_common(init, theirs, [tensor.state for tensor in bundle.record.model_tensors])
     if not taken:
-        raise DoesNotFit(f"no weight of this file has name and shape of one in {whose}")
-    own = sorted(name.removeprefix(MODEL) for name in find_taken(init) - taken)
+        raise DoesNotFit(f"no weight of this file matches the name and shape of one in {whose}")
+    own = sorted(name.removeprefix(MODEL) for name in training.start_weights.find_taken(init) - taken)
     if own:
         raise DoesNotFit(
-            f"this file brings numbers for {', '.join(own)}, which {whose} does not have, and a task starts from one "
-            'state only: have them drawn anew, with INITIAL = {"name": (low, high)}'
+            f"this file has fixed values for {', '.join(own)}, which {whose} lacks, and a task starts from one "
+            'state only: initialize them at random with INITIAL = {"name": (low, high)}'
         )
     return with_init(bundle, encode(inherit(init, theirs, taken)))
 
 
 def with_init(bundle: Bundle, init: bytes) -> Bundle:
     """The bundle with another init program, or with none."""
-    from solvent.ml.training.bundle import Bundle
-
-    return Bundle(bundle.folder, codec.replace(bundle.record, init=init))
+    return training.bundle.Bundle(bundle.folder, codec.replace(bundle.record, init=init))
 
 
 def choose_part(client: Client, bundle: Bundle, start: Start) -> Part:
-    """What a submission does of its file's schedule. Raises `WrongRequest`, `DoesNotFit` or `UnknownTask`."""
+    """Return the part of the schedule to train. Raises `WrongRequest`, `DoesNotFit` or `UnknownTask`."""
     base, first, whole = start.base, start.first_step, bundle.record.steps
     if base is None:
         first, last = choose_steps(whole, start)
@@ -165,26 +153,23 @@ def choose_steps(whole: int, start: Start) -> tuple[int, int]:
 
 
 def choose_course(url: str, bundle: Bundle, start: Start) -> tuple[Bundle, Course]:
-    """What a run on this machine does of its file's schedule, and from where: fresh weights, a state file, or a task of
-    the network behind the node at ``url``. Raises `SolventError`."""
-    from solvent.ml.training.local import Course
-    from solvent.ml.training.tensor_files import parse_tensors
-    from solvent.ml.training.tensors import ArtifactError, layout_of
-
+    """Return what a local run trains, from scratch, a state file, or a task at ``url``. Raises `SolventError`."""
     before = start.before
     if isinstance(before, bytes):
         with Client(url) as client:
             bundle, part = choose_start(client, bundle, start), choose_part(client, bundle, start)
             state = _fetch_end(client, before, "continue that instead of the task")
-        return bundle, Course(part.first_step, part.first_step + part.steps, state)
+        return bundle, training.local.Course(part.first_step, part.first_step + part.steps, state)
     steps = choose_steps(bundle.record.steps, start)
     if before is None:
-        return bundle, Course(*steps, bundle.start)
+        return bundle, training.local.Course(*steps, bundle.start)
     try:
-        state = parse_tensors(before.read_bytes())
-    except ArtifactError as error:
-        raise ArtifactError(f"{before} holds no state: {error}") from None
-    return _start_from(bundle, start, layout_of(state), f"the state in {before}"), Course(*steps, state)
+        state = training.tensor_files.parse_tensors(before.read_bytes())
+    except training.tensors.ArtifactError as error:
+        raise training.tensors.ArtifactError(f"{before} holds no state: {error}") from None
+    return _start_from(
+        bundle, start, training.tensors.layout_of(state), f"the state in {before}"
+    ), training.local.Course(*steps, state)
 
 
 def is_same_course(bundle: Bundle, before: TaskSpec) -> bool:
@@ -227,23 +212,17 @@ def _settled(client: Client, base: bytes) -> Task:
 
 
 def _layout_of(client: Client, base: bytes, bundle: Bundle) -> Layout:
-    """The tensors of the state in which a task ended: those of its program, which the chain forgets after a while. Then
-    the bundle may have the same one, and else the state itself tells."""
-    from solvent.ml.training.proof import state_layout
-    from solvent.ml.training.tensors import layout_of
-
+    """Return the layout of a task's final state: from its program or, once that is pruned, from the state."""
     program = _settled(client, base).spec.program
     data, own = client.read(tasks.PROGRAMS, program), check_bytes(bundle.record.train)
     if data is None and own.root != program:
-        return layout_of(_fetch_end(client, base, "continue that with `task run`"))
-    return state_layout(own if data is None else check_bytes(data))
+        return training.tensors.layout_of(_fetch_end(client, base, "continue that with `task run`"))
+    return training.proof.state_layout(own if data is None else check_bytes(data))
 
 
 def require_fit(bundle: Bundle, theirs: Layout, whose: str) -> None:
     """Raises `DoesNotFit` where a bundle trains other tensors than those that were left before."""
-    from solvent.ml.training.proof import state_layout
-
-    ours = state_layout(check_bytes(bundle.record.train))
+    ours = training.proof.state_layout(check_bytes(bundle.record.train))
     for name in sorted({*ours, *theirs}):
         if ours.get(name) != theirs.get(name):
             raise DoesNotFit(
@@ -253,39 +232,32 @@ def require_fit(bundle: Bundle, theirs: Layout, whose: str) -> None:
 
 
 def _describe(layout: Layout, name: str) -> str:
-    if name not in layout:
-        return "missing"
-    dtype, shape = layout[name]
-    return f"{dtype}[{', '.join(map(str, shape))}]"
+    return f"{layout[name][0]}{list(layout[name][1])}" if name in layout else "missing"
 
 
 def _fetch_end(client: Client, base: bytes, instead: str) -> Tensors:
-    """The state in which a settled task ended, from nodes. Raises `StartMissing` where they have it no more, which says
-    what who has it in a file can do ``instead``."""
+    """Download a settled task's final state. Raises `StartMissing`, which advises what to do ``instead``."""
     try:
         return fetch_final_state(client, base)
     except BlobFailed as error:
         raise StartMissing(
-            f"nodes do not give the state in which task 0x{base.hex()} ended ({error}); "
-            f"who has it in a file can {instead}"
+            f"no node serves the final state of task 0x{base.hex()} ({error}); if you have it in a file, {instead}"
         ) from None
 
 
 def fetch_start(client: Client, bundle: Bundle, spec: TaskSpec, hosting: Hosting = UPLOADED) -> Tensors:
-    """The state that a task starts from: what its file brings, or that in which its base ended, from nodes or from the
-    ``start_urls``, each of which must give it. Raises `StartMissing`, or `FetchFailed`, which says what is wrong."""
-    from solvent.ml.training.tensor_files import decode_state, file_limit
+    """Return a task's start state, and check that each of the ``start_urls`` serves it. Raises `SolventError`."""
     from solvent.remote import fetch_checked
 
     state = {} if spec.base else bundle.start
     if not spec.base and not state and hosting.start_urls:
-        raise WrongRequest("`start_urls` needs `continues` or `fine_tunes`: fresh weights start from no state")
+        raise WrongRequest("`start_urls` needs `continues` or `fine_tunes`: training from scratch has no start state")
     if spec.base and not hosting.start_urls:
         return _fetch_end(client, spec.base, "host that, and name its URL in `start_urls`")
     layout = _layout_of(client, spec.base, bundle) if spec.base else bundle.start_layout
-    check = partial(decode_state, layout=layout, root=spec.start)
+    check = partial(training.tensor_files.decode_state, layout=layout, root=spec.start)
     for url in hosting.start_urls:
-        state = fetch_checked((url,), file_limit(layout), hosting.reach, check)
+        state = fetch_checked((url,), training.tensor_files.file_limit(layout), hosting.reach, check)
     return state
 
 
@@ -302,7 +274,7 @@ def trace_lineage(client: Client, name: bytes) -> list[tuple[bytes, Task]]:
 
 
 def drawn_anew(bundle: Bundle) -> list[str]:
-    """The weights that an init program takes over from nowhere, by their names in PyTorch."""
+    """Return the PyTorch names of the weights that the init program initializes at random."""
     init = check_bytes(bundle.record.init).program
     drawn = {entry.name for entry in init.state if entry.value >= len(init.inputs)}
     return [tensor.name for tensor in bundle.record.model_tensors if tensor.state in drawn]

@@ -1,4 +1,4 @@
-"""Whether two compiled tasks are the same training, although their programs differ.
+"""Decide whether two compiled tasks with different programs are the same training.
 
 Another release of Solvent or PyTorch may compile the same code to another program. So both programs are run on the
 exact kernels. A verdict needs evidence, and without it the answer is `Verdict.UNKNOWN`: the caller asks the user.

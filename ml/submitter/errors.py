@@ -1,6 +1,6 @@
-"""What can go wrong between a submitter and a trained model. Nothing was paid unless the error says so.
+"""The submitter's exceptions. Nothing was paid unless the message says so.
 
-A word in backticks, such as ```until```, is an argument. The command line names its option in that place.
+In messages, a word in backticks is a Python argument. The command line shows the matching option instead.
 """
 
 from __future__ import annotations
@@ -10,23 +10,23 @@ from solvent.runtime.pallets.tasks import TaskSpec
 
 
 class SubmitterError(SolventError):
-    """Base of the submitter's errors."""
+    """Base class of the submitter's exceptions."""
 
 
 class WrongRequest(SubmitterError):
-    """What is asked for contradicts itself, or the task file."""
+    """The arguments are out of range, or conflict with each other or with the task file."""
 
 
 class AlreadyCompiled(SubmitterError):
-    """Somebody wants other figures of a task that is compiled already."""
+    """A setting such as ``steps`` was given for a task that is already compiled."""
 
 
 class CaptureFailed(SubmitterError):
-    """The task file could not be turned into programs; the message is what its process said."""
+    """The task file does not compile. The message is the compiler's."""
 
 
 class DoesNotFit(SubmitterError):
-    """What is to go on differs from what was there before; the message says in what."""
+    """The task or state to continue has not settled, or does not match the model."""
 
 
 class StartMissing(SubmitterError):
@@ -34,19 +34,19 @@ class StartMissing(SubmitterError):
 
 
 class NotMeasurable(SubmitterError):
-    """A rule asks for a figure that the task's test set does not give."""
+    """A stopping rule needs a metric that the task's test set cannot provide."""
 
 
 class TooDear(SubmitterError):
-    """A task may cost more than its submitter allowed."""
+    """The price may exceed the budget, ``max_fee`` or ``limit``."""
 
 
 class TooLarge(SubmitterError):
-    """No block of the network has room for a task's programs."""
+    """The task's programs do not fit in a block of this network."""
 
 
 class ChainRefused(SubmitterError):
-    """The chain refused a call of the submitter's; the message says why."""
+    """The chain rejected one of the submitter's calls. The message says why."""
 
 
 class MarketBusy(ChainRefused):
@@ -66,7 +66,7 @@ class NoResult(SubmitterError):
 
 
 class PartFailed(SubmitterError):
-    """A part ended without a model, or with one that is not worth going on from. ``spec`` is what it was to do."""
+    """A task of a run ended without a model, or diverged. ``spec`` is that task's specification."""
 
     def __init__(self, message: str, spec: TaskSpec) -> None:
         super().__init__(message)

@@ -1,13 +1,23 @@
-"""What a `Run` reports. ``str(event)`` is a line for people."""
+"""The events that a `Run` yields, and their display. ``str(event)`` is a line for people."""
 
 from __future__ import annotations
 
+import shutil
+import sys
+import time
 from dataclasses import dataclass
+from typing import IO, Any
 
-from solvent.amounts import format_amount
+from solvent.amounts import show_amount
 from solvent.ml.submitter.plan import UNSCORED, Round
 from solvent.ml.submitter.snapshots import Snapshot
+from solvent.ml.submitter.terms import most_of, paid_for
 from solvent.ml.submitter.waiting import Waiting
+
+BAR = 20
+"""Characters of a full bar."""
+QUIET_SECONDS = 30.0
+"""Seconds between two lines in a log file while a task's stage does not change."""
 
 
 @dataclass(frozen=True)
@@ -61,14 +71,54 @@ class RoundFinished:
 
 @dataclass(frozen=True)
 class RunFinished:
-    """Every proof behind the model of ``task`` has settled. Amounts are in units."""
+    """Every proof behind the model of ``task`` has settled. Amounts are in nano-SOLV."""
 
     task: bytes
     paid: int
     fees: int
 
     def __str__(self) -> str:
-        return f"Paid {format_amount(self.paid)} for tasks and {format_amount(self.fees)} in fees."
+        return f"Paid {show_amount(self.paid)} for tasks and {show_amount(self.fees)} in fees."
 
 
 Event = TaskSubmitted | TaskProgress | TaskReplaced | RoundFinished | RunFinished | Waiting
+
+
+class Display:
+    """Shows each event that it is called with: as bars in a terminal or a notebook, else as lines. Mutable."""
+
+    def __init__(self, stream: IO[str] | None = None) -> None:
+        self._stream, self._began = stream or sys.stdout, time.monotonic()
+        ipython = sys.modules.get("IPython")
+        self._notebook = ipython.display.display if ipython and hasattr(ipython.get_ipython(), "kernel") else None
+        self._handle: Any = None
+        self._bars: dict[str, str] = {}
+        self._printed: dict[str, tuple[str, float]] = {}
+
+    def __call__(self, event: Event) -> None:
+        if isinstance(event, TaskProgress):
+            self.show(event.name, event.snapshot)
+        else:
+            self._bars, self._handle = {}, None  # they stay as they are, above this line
+            print(event, file=self._stream, flush=True)
+
+    def show(self, name: str, snapshot: Snapshot, note: str = "") -> None:
+        """Draw a task, described by ``note`` or by its stage."""
+        task, done, drawn, now = snapshot.task, snapshot.steps_done, len(self._bars), time.monotonic()
+        bar, stage = ("━" * (BAR * done // task.spec.steps)).ljust(BAR, "─"), note or snapshot.stage
+        loss = "" if snapshot.loss is None else f"  loss {snapshot.loss:.4f}"
+        cost = show_amount(paid_for(task)) if snapshot.over else f"up to {show_amount(most_of(task.estimate), 'up')}"
+        state = f"{done:,}/{task.spec.steps:,}{loss}  {stage}{snapshot.time_left}"
+        self._bars[name] = f"{name}  {bar} {state}  {now - self._began:.0f} s  {cost}"
+        if self._notebook is not None:
+            content = {"text/plain": "\n".join(self._bars.values())}
+            if self._handle is None:
+                self._handle = self._notebook(content, raw=True, display_id=True)
+            else:
+                self._handle.update(content, raw=True)
+        elif self._stream.isatty() and len(self._bars) < (size := shutil.get_terminal_size()).lines:
+            lines = "".join(f"{line[: size.columns - 1]}\x1b[K\n" for line in self._bars.values())
+            print("\x1b[F" * drawn + lines, end="", file=self._stream, flush=True)
+        elif stage != (last := self._printed.get(name, ("", now)))[0] or now - last[1] >= QUIET_SECONDS:
+            self._printed[name] = stage, now
+            print(f"{name}: {state}", file=self._stream, flush=True)

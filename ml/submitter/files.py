@@ -1,4 +1,4 @@
-"""Where a task's files come from and lie: compiled from a task file, read from a URL, and kept on disk."""
+"""A task's files: compiling them, downloading them from a URL, and keeping them on disk."""
 
 from __future__ import annotations
 
@@ -13,10 +13,12 @@ from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import TYPE_CHECKING, Any
 
+from solvent.ml import training
 from solvent.ml.capture.process import run_capture
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import AlreadyCompiled, CaptureFailed, WrongRequest
 from solvent.ml.torch_version import warn_if_torch_is_untested
+from solvent.ml.training.atomic_files import write_atomically
 from solvent.places import data_path
 from solvent.reach import PUBLIC_ONLY, Reach
 from solvent.runtime.codec import encode
@@ -36,17 +38,16 @@ MOST_RECORD_BYTES = 4 * MAX_PROGRAM_BYTES
 
 @dataclass(frozen=True)
 class Hosting:
-    """Where workers find what a submitter does not upload."""
+    """URLs from which workers fetch a task's files, instead of the submitter uploading them."""
 
     folder: str = ""
     """The URL of the compiled folder that the task was read from."""
     data_urls: tuple[str, ...] = ()
-    """Where the task's ``data.safetensors`` lies."""
+    """URLs of the task's ``data.safetensors``."""
     start_urls: tuple[str, ...] = ()
-    """Where the state lies that the task starts from: what `solvent task result --state` writes, or the compiled task's
-    ``start.safetensors``."""
+    """URLs of the start state: what `solvent task result --state` writes, or a compiled ``start.safetensors``."""
     reach: Reach = PUBLIC_ONLY
-    """Which URLs this program follows to check that."""
+    """Which URLs this process may fetch to check them."""
 
 
 UPLOADED = Hosting()
@@ -54,21 +55,22 @@ UPLOADED = Hosting()
 
 def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
     """Read a compiled task from below a URL into a folder. Raises `ClientError` or `ArtifactError`."""
-    from solvent.ml.training.bundle import DATA_FILE, RECORD_FILE, SCALARS_FILE, START_FILE, TEST_FILE, Bundle
-    from solvent.ml.training.tensor_files import file_limit
     from solvent.remote import save_url
 
-    def fetch(name: str, limit: int) -> None:
-        save_url(file_url(url, name), folder / name, limit, reach)
+    files, file_limit = training.bundle, training.tensor_files.file_limit
 
-    fetch(RECORD_FILE, MOST_RECORD_BYTES)
-    record = Bundle.open(folder).record
-    for name, samples in ((DATA_FILE, record.samples), (TEST_FILE, record.test_samples)):
+    def fetch(name: str, limit: int) -> None:
+        with stage(f"downloading {name}"):
+            save_url(file_url(url, name), folder / name, limit, reach)
+
+    fetch(files.RECORD_FILE, MOST_RECORD_BYTES)
+    record = open_compiled(folder).record
+    for name, samples in ((files.DATA_FILE, record.samples), (files.TEST_FILE, record.test_samples)):
         fetch(name, file_limit({one.name: (one.dtype, (samples, *one.shape)) for one in record.fields}))
-    fetch(SCALARS_FILE, 4 * record.steps * len(record.scalar_names))
-    bundle = Bundle.open(folder)
+    fetch(files.SCALARS_FILE, 4 * record.steps * len(record.scalar_names))
+    bundle = open_compiled(folder)
     if bundle.start_layout:
-        fetch(START_FILE, file_limit(bundle.start_layout))
+        fetch(files.START_FILE, file_limit(bundle.start_layout))
     return bundle
 
 
@@ -78,20 +80,19 @@ def file_url(url: str, name: str) -> str:
 
 
 def locate(hosting: Hosting, bundle: Bundle, spec: TaskSpec) -> tuple[Location, ...]:
-    """Where workers find what is not uploaded. Each URL of the data is checked to give them, as workers will do; raises
-    `FetchFailed`, which says what is wrong."""
-    from solvent.ml.training.bundle import DATA_FILE, SCALARS_FILE, START_FILE
+    """Return the locations of hosted files, after checking the data's URLs as workers will. Raises `FetchFailed`."""
     from solvent.remote import save_blob
 
-    files = [(spec.data_blob, DATA_FILE), (spec.scalars_blob, SCALARS_FILE)] if hosting.folder else []
+    files = training.bundle
+    hosted = [(spec.data_blob, files.DATA_FILE), (spec.scalars_blob, files.SCALARS_FILE)] if hosting.folder else []
     if hosting.folder and not spec.base and bundle.start_layout:
-        files.append((spec.start, START_FILE))
+        hosted.append((spec.start, files.START_FILE))
     with TemporaryDirectory() as folder:
         for url in hosting.data_urls:
             size = bundle.data_file.stat().st_size
-            save_blob((url,), spec.data_blob, Path(folder) / DATA_FILE, size, hosting.reach)
+            save_blob((url,), spec.data_blob, Path(folder) / files.DATA_FILE, size, hosting.reach)
     return (
-        *(Location(blob, file_url(hosting.folder, name)) for blob, name in files),
+        *(Location(blob, file_url(hosting.folder, name)) for blob, name in hosted),
         *(Location(spec.data_blob, url) for url in hosting.data_urls),
         *(Location(spec.start, url) for url in hosting.start_urls),
     )
@@ -110,10 +111,8 @@ def capture(
     file: Path, folder: Path, steps: int | None = None, batch_size: int | None = None,
     archive: Mapping[str, Any] | None = None, shards: int = 1, figures: Sequence[str] = (),
 ) -> Bundle:  # fmt: skip
-    """Run a task file in a process of its own and open the bundle it leaves. ``archive``: what is said beside a model
-    archive, as `solvent.ml.capture.frontends.archives.Settings` has it. ``shards``: the bundle is that of one of so
-    many who share each batch. ``figures``, such as lr=0.001, take the place of the file's own. Raises
-    `CaptureFailed`."""
+    """Compile a task file or model archive in a subprocess, with overrides (``figures``) such as lr=0.001, for one of
+    ``shards`` shards. ``archive`` has an archive's `Settings`. Raises `CaptureFailed`."""
     for library in ("torch", "numpy"):
         if importlib.util.find_spec(library) is None:
             raise ModuleNotFoundError(f"no {library}", name=library)
@@ -139,14 +138,11 @@ def open_task(
     source: Source, folder: Path, steps: int | None = None, batch_size: int | None = None,
     archive: Mapping[str, Any] | None = None, reach: Reach = PUBLIC_ONLY,
 ) -> Bundle:  # fmt: skip
-    """The bundle in a folder or below a URL, or that of a Python file or archive, which is captured first. What has to
-    be made or fetched for it goes into ``folder``. Raises `AlreadyCompiled`, `CaptureFailed` or `ClientError`."""
+    """Open a compiled task, or compile or download it into ``folder``. Raises `SolventError`."""
     if isinstance(source, str | Path) and not is_url(source) and not Path(source).is_dir():
         return capture(Path(source), folder, steps, batch_size, archive)
     if steps or batch_size or any(value is not None for value in (archive or {}).values()):
-        raise AlreadyCompiled(
-            "a compiled program is fixed; give the file that it was compiled from to change anything but `seed`"
-        )
+        raise AlreadyCompiled("a compiled program is fixed; give its task file to change anything but `seed`")
     if not isinstance(source, str | Path):
         return source
     return fetch_bundle(str(source), folder, reach) if is_url(source) else open_compiled(Path(source))
@@ -158,31 +154,26 @@ def compile_into(
 ) -> Bundle:  # fmt: skip
     """Put the bundle of any source into a run's folder, for one of so many shards and with overrides such as lr=0.1.
     Raises `WrongRequest`, or as `open_task`."""
-    from solvent.ml.training.atomic_files import write_atomically
-    from solvent.ml.training.bundle import RECORD_FILE, Bundle
-
-    if not isinstance(source, str | Path | Bundle):
+    if not isinstance(source, str | Path | training.bundle.Bundle):
         from solvent.ml.capture.compiler import compile_task
 
         if overrides:
             raise WrongRequest(f"{overrides[0]} overrides a setting of a task file: give a file, not a TrainingConfig")
         return compile_task(source, folder, shards=shards)
     if shards > 1 or overrides:
-        if isinstance(source, Bundle) or is_url(source) or Path(source).is_dir():
-            raise AlreadyCompiled("a compiled program has its batches and settings: give the file that it was made of")
+        if isinstance(source, training.bundle.Bundle) or is_url(source) or Path(source).is_dir():
+            raise AlreadyCompiled("a compiled program has fixed batches and settings: give its task file instead")
         return capture(Path(source), folder, steps, batch_size, shards=shards, figures=overrides)
     bundle = open_task(source, folder, steps, batch_size, reach=reach)
     if bundle.folder != folder:
         _copy_bundle(bundle, folder, "note.json", "fingerprint.json")
-        write_atomically(folder / RECORD_FILE, encode(bundle.record))
-    return Bundle.open(folder)
+        write_atomically(folder / training.bundle.RECORD_FILE, encode(bundle.record))
+    return training.bundle.Bundle.open(folder)
 
 
 def open_compiled(folder: Path, *_: object) -> Bundle:
     """Open a compiled task. Other arguments are ignored, so that it can stand in for `compile_into`."""
-    from solvent.ml.training.bundle import Bundle
-
-    return Bundle.open(folder)
+    return training.bundle.Bundle.open(folder)
 
 
 def keep_bundle(bundle: Bundle, task: bytes) -> Bundle:
@@ -208,9 +199,7 @@ def _copy_bundle(bundle: Bundle, folder: Path, *ignored: str) -> Path:
 
 def kept_bundle(task: bytes) -> Bundle | None:
     """The bundle of a task that was submitted from this machine."""
-    from solvent.ml.training.tensors import ArtifactError
-
     try:
         return open_compiled(tasks_folder() / task.hex())
-    except ArtifactError:
+    except training.tensors.ArtifactError:
         return None

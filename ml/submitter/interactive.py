@@ -1,29 +1,26 @@
-"""`solvent.train`: a training from a notebook, by one call that can be made again.
+"""`solvent.train`: train a model in one call, which can be repeated without paying twice.
 
-What tells a training from another one is its model, loss, optimizer, schedule and data. So the same call finds the task
-that it submitted before, also from another process or release, and never pays for it a second time
-(`solvent.ml.submitter.reuse`).
+A training is identified by its model, loss, optimizer, schedule and data (`solvent.ml.submitter.reuse`).
 """
 
 from __future__ import annotations
 
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import wraps
 from pathlib import Path
 from shlex import quote
 from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 
-from solvent.amounts import format_amount
+from solvent.amounts import show_amount
 from solvent.client import Client
 from solvent.ml.submitter.budget import parse_solv
 from solvent.ml.submitter.continuing import FRESH, Start
 from solvent.ml.submitter.errors import NoResult, PartFailed, WrongRequest
-from solvent.ml.submitter.events import TaskProgress
+from solvent.ml.submitter.events import Display, TaskProgress
 from solvent.ml.submitter.names import read_note, read_notes, write_note
-from solvent.ml.submitter.progress import Display
 from solvent.ml.submitter.results import Trained
 from solvent.ml.submitter.run import Run, connect
 from solvent.ml.submitter.submitter import Submitter
@@ -43,7 +40,7 @@ Result = TypeVar("Result")
 
 
 class Variables(TypedDict, total=False):
-    """What a task file may say, too, under the same names in capitals."""
+    """Keywords of `train` that a task file has too, in upper case."""
 
     target: str
     clip_norm: float
@@ -58,8 +55,7 @@ class Variables(TypedDict, total=False):
 
 
 def in_one_sentence(function: Callable[Given, Result]) -> Callable[Given, Result]:
-    """Let errors that explain themselves come up where the function was called, without the hundred lines of Solvent's
-    and PyTorch's own code that led to them."""
+    """Re-raise Solvent's own errors without their traceback through Solvent and PyTorch."""
 
     @wraps(function)
     def call(*args: Given.args, **kwargs: Given.kwargs) -> Result:
@@ -90,33 +86,29 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     request: Request = USUAL,
     **variables: Unpack[Variables],
 ) -> Module:
-    """Have a network train ``model``; returns that very object with what it has learned.
+    """Train ``model`` on the network, load the trained weights into it, and return it.
 
-    ::
+    The price is shown first. If the call is interrupted, the task continues, and the same call resumes it, also after a
+    restart. A training that has finished is loaded at no cost; give another ``name`` to train again.
 
-        model = nn.Sequential(nn.Linear(4, 16), nn.ReLU(), nn.Linear(16, 3))
-        optimizer = torch.optim.Adam(model.parameters(), lr=0.01)
-        solvent.train(model, nn.CrossEntropyLoss(), optimizer, (features, labels), epochs=20, limit=2)
-
-    The price is shown first. With a ``limit``, in SOLV, training begins if it costs no more; without one you are asked.
-    Interrupt it as you like: the task goes on, and the same call takes it up again, after a restart of the kernel, too.
-    What was trained before is loaded, and costs nothing. Another ``name`` trains anew.
-
-    :param loss: None where the model returns its own, as those of Hugging Face do.
+    :param loss: None if the model returns its own, as Hugging Face models do.
     :param data: arrays, tensors, a data frame, a ``Dataset`` or ``DataLoader``, a path, or a pair (train, test).
-    :param steps: of the optimizer; 1000 unless ``epochs`` are given.
-    :param batch_size: that of the loader, if ``data`` is one; else 64.
-    :param scheduler: of ``torch.optim.lr_scheduler``, stepped after every step, unless ``schedule_interval="epoch"``.
-    :param validation: samples that are held out to score the model, in any form that ``data`` may have.
-    :param metrics: by name, functions of (outputs, targets), computed on these samples in the end.
-    :param name: what the task is called, also on the chain, where everybody sees it. The id of an earlier task
-        (``0x...``) confirms that it is this training, where Solvent cannot tell.
-    :param account: a `Submitter`, or the secret of the account that pays. A development chain has one to begin with.
-        The node is that at the address in ``SOLVENT_URL``, or the one on this machine.
-    :param request: audits, verifiers, the mode: see `solvent.ml.submitter.Request`.
+    :param steps: optimizer steps; 1000 unless ``epochs`` is given.
+    :param batch_size: by default the loader's, or 64.
+    :param scheduler: from ``torch.optim.lr_scheduler``; stepped after every step, unless ``schedule_interval="epoch"``.
+    :param validation: held-out samples that score the model, in any form that ``data`` may have.
+    :param metrics: functions of (outputs, targets) by name, evaluated on the held-out samples at the end.
+    :param limit: the most to pay for the task, in SOLV. Without it, you are asked.
+    :param name: the task's name, which is public on chain. The id of an earlier task (``0x...``) confirms that it is
+        this training, where Solvent cannot tell.
+    :param account: a `Submitter`, or the paying account's secret; optional on a development chain. The node is at
+        ``SOLVENT_URL``, or on this machine.
+    :param request: audits, verifiers and mode: see `solvent.ml.submitter.Request`.
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/models.md), and ``features`` and ``mapped`` (docs/private-data.md).
-    :raises SolventError: with what is wrong and what to do. Nothing was paid unless it says so.
+    :raises TooDear: if the price exceeds ``limit``, or you decline it.
+    :raises NoResult: if the task ends without a model. The message has its cost.
+    :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
     warn_if_torch_is_untested()
     from solvent.ml.submitter.live import Setup, digest_of, stand_ins
@@ -124,38 +116,29 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
 
     most = None if limit is None else parse_solv(limit, "limit")
     if steps is not None and epochs is not None:
-        raise WrongRequest("`steps` and `epochs` both say how long it trains: give one")
-    said: dict[str, Any] = dict(variables)
-    if strange := [key for key in said if key not in Variables.__annotations__]:
-        raise WrongRequest(f"solvent.train takes no `{strange[0]}`; help(solvent.train) lists what it does")
-    with _opened(account) as me, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
-        before = _find_trainer(me.client, digest_of(model))
+        raise WrongRequest("`steps` and `epochs` both set the length of the training: give one")
+    if unknown := [key for key in variables if key not in Variables.__annotations__]:
+        raise WrongRequest(f"solvent.train has no argument `{unknown[0]}`; help(solvent.train) lists them")
+    settings: dict[str, Any] = {**variables, "steps": steps, "epochs": epochs, "batch_size": batch_size}
+    with _connected(account) as (seed, client), tempfile.TemporaryDirectory(prefix="solvent-") as folder:
+        payer, before = public_key(seed), _find_trainer(client, digest_of(model))
         start = Start(fine_tunes=before) if request.start == FRESH else request.start
         if before is not None:
-            said["initial"] = stand_ins(model) | dict(variables.get("initial", {}))
-        said |= {"steps": steps, "epochs": epochs, "batch_size": batch_size}
-        setup = Setup.of(model, loss, optimizer, data, scheduler=scheduler, validation=validation, **said)
-        note, held_out = setup.config.train.note, setup.config.test
-        if note:
-            print(f"{note[0].upper()}{note[1:]}.")
-        print("Trying out a few steps here, beside PyTorch ...", flush=True)
+            settings["initial"] = stand_ins(model) | dict(variables.get("initial", {}))
+        setup = Setup.of(model, loss, optimizer, data, scheduler=scheduler, validation=validation, **settings)
         given = setup.compile(Path(folder))
-        if given.compared_steps:
-            print(f"The network would train the same as PyTorch: {given.compared_steps} steps agree.")
-        if given.comparison_note:
-            print(given.comparison_note)
-        payer = public_key(me.seed)
         call = Call(payer, request, given, setup.take_fingerprint(payer, request, given, variables.get("initial")))
-        wanted = Wanted(me, call, replace(request, start=start), name or type(model).__name__, name is not None)
-        run = wanted.open(most)
-        trained, label, paid = _follow(run), run.name, format_amount(run.journal.paid)
+        label = name or type(model).__name__
+        run = Wanted(seed, client, call, replace(request, start=start), label, name is not None).open(most)
+        trained = _follow(run)
         trained.load_into(model)
-        _note_model(trained.name, digest_of(model))
+        if (note := read_note(trained.name)) is not None:
+            write_note(trained.name, replace(note, model=digest_of(model)))
     accuracy = trained.accuracy()
     scores = [] if accuracy is None else [f"accuracy {accuracy:.1%}"]
     scores += [f"{one} {value:.4g}" for one, value in setup.measure(metrics or {}).items()]
-    scored = f"; on {len(held_out):,} held-out samples: {', '.join(scores)}" if scores else ""
-    print(f"{label!r} is trained and loaded. It cost {paid}{scored}.")
+    scored = f"; on {len(setup.config.test):,} held-out samples: {', '.join(scores)}" if scores else ""
+    print(f"{run.name!r} is trained and loaded. It cost {show_amount(run.journal.paid)}{scored}.")
     return model
 
 
@@ -170,34 +153,19 @@ def _follow(run: Run) -> Trained:
     except PartFailed as error:
         raise NoResult(f"{error}; the same call submits it again") from None
     except KeyboardInterrupt:
-        raise KeyboardInterrupt(
-            f"{run.name!r} goes on without you. The same call takes it up again, and "
-            f"`solvent task watch {quote(run.name)}` shows how it does"
-        ) from None
+        advice = f"Repeat the call to resume, or follow it with `solvent task watch {quote(run.name)}`"
+        raise KeyboardInterrupt(f"{run.name!r} continues on the network. {advice}") from None
 
 
 @contextmanager
-def _opened(account: Submitter | str | None) -> Iterator[Submitter]:
-    """Whoever pays. Raises `NodeUnreachable` or `WrongRequest`, which say what to do."""
-    if isinstance(account, Submitter):
-        yield account
-        return
-    seed, client = connect(account, None)
-    with client, Submitter(seed, client) as me:
-        yield me
+def _connected(account: Submitter | str | None) -> Iterator[tuple[bytes, Client]]:
+    """Yield the payer's seed and a client. Raises `NodeUnreachable` or `WrongRequest`."""
+    seed, client = (account.seed, account.client) if isinstance(account, Submitter) else connect(account, None)
+    with nullcontext() if isinstance(account, Submitter) else client:
+        yield seed, client
 
 
 def _find_trainer(client: Client, model: str) -> bytes | None:
-    """The settled task that gave a model its weights, by their digest."""
-    for task, note in read_notes():
-        if note.model == model:
-            found = client.read(tasks.TASKS, task)  # a development chain may have begun anew since
-            if found is not None and found.status == "settled":
-                return task
-    return None
-
-
-def _note_model(task: bytes, model: str) -> None:
-    note = read_note(task)
-    if note is not None:
-        write_note(task, replace(note, model=model))
+    """Return the settled task that produced the weights with this digest. A development chain may have lost it."""
+    found = ((task, client.read(tasks.TASKS, task)) for task, note in read_notes() if note.model == model)
+    return next((task for task, record in found if record is not None and record.status == "settled"), None)

@@ -15,6 +15,7 @@ import msgspec
 
 from solvent.ml.submitter.errors import JournalUnreadable, RunBusy
 from solvent.ml.submitter.plan import Round
+from solvent.ml.training.atomic_files import write_atomically
 from solvent.places import data_path
 
 JOURNAL_FILE = "run.json"
@@ -78,8 +79,6 @@ class Journal:
             raise JournalUnreadable(f"{folder / JOURNAL_FILE} cannot be read ({error}): restore it") from None
 
     def write(self, folder: Path) -> None:
-        from solvent.ml.training.atomic_files import write_atomically
-
         write_atomically(folder / JOURNAL_FILE, json.dumps(msgspec.to_builtins(self)).encode())
 
     def get_round(self, number: int) -> dict[str, Entry]:
@@ -94,9 +93,8 @@ class Journal:
     @property
     def latest(self) -> bytes | None:
         """The task with the best model of the latest finished round, else the first task."""
-        return (
-            self.rounds[-1].ranking[0].task if self.rounds else next((x.task for x in self.get_round(0).values()), None)
-        )
+        first = next((one.task for one in self.get_round(0).values()), None)
+        return self.rounds[-1].ranking[0].task if self.rounds else first
 
 
 def list_runs() -> dict[Path, Journal]:

@@ -1,4 +1,4 @@
-"""Objects of a running program, such as those in a notebook, as a task: its fingerprint and its metrics."""
+"""The objects given to `solvent.train`: compiling them, fingerprinting them, and evaluating metrics on them."""
 
 from __future__ import annotations
 
@@ -21,12 +21,12 @@ from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.task import keeping_modes
 from solvent.ml.capture.trace.eager import Training, putting_back
 from solvent.ml.capture.trace.objective import find_logits, find_objective
+from solvent.ml.capture.trace.operation_digest import bytes_of, digest_operations
 from solvent.ml.capture.trace.wrappers import seeing_through, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import ROOT
-from solvent.ml.submitter.operations import bytes_of, digest_operations
 from solvent.ml.submitter.reuse import Fingerprint, describe_terms, digest_compiled
 from solvent.ml.submitter.terms import Request
 from solvent.ml.training.bundle import Bundle
@@ -44,7 +44,7 @@ TRACER = (
     "ml/capture/validate/coercion.py",
     "ml/capture/trace/objective.py",
     "ml/capture/trace/wrappers.py",
-    "ml/submitter/operations.py",
+    "ml/capture/trace/operation_digest.py",
 )
 """The sources that decide what `digest_operations` sees of it."""
 
@@ -69,8 +69,16 @@ class Setup:
         return self.config.trainer
 
     def compile(self, folder: Path) -> Bundle:
-        """The programs and the data of this training. The objects stay as they are. Raises `SolventError`."""
-        return compile_task(self.config, folder)
+        """Compile the training, and print how it compares with PyTorch. The objects are not changed."""
+        if note := self.config.train.note:
+            print(f"{note[0].upper()}{note[1:]}.")
+        print("Comparing a few steps with PyTorch ...", flush=True)
+        bundle = compile_task(self.config, folder)
+        if bundle.compared_steps:
+            print(f"The network would train the same as PyTorch: {bundle.compared_steps} steps agree.")
+        if bundle.comparison_note:
+            print(bundle.comparison_note)
+        return bundle
 
     def _begin(self, data: Dataset) -> Training:
         model, trainer = unwrap(self.trainer.model), self.trainer

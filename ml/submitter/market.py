@@ -1,4 +1,4 @@
-"""Whether the market would take a task: the going price, workers who meet its requirements, and room in a block.
+"""Whether the market would take a task: the gas price, workers that meet its requirements, and space in a block.
 
 A draw takes the cheapest `ELIGIBLE` solvers and pays the next one's ask, so one more has to be under the price limit,
 or the limit is paid. Verifiers are always paid the limit.
@@ -9,7 +9,7 @@ from __future__ import annotations
 from statistics import median_low
 from typing import TYPE_CHECKING, NamedTuple
 
-from solvent.amounts import format_amount
+from solvent.amounts import show_amount
 from solvent.client import Client
 from solvent.ml.submitter.errors import TooLarge
 from solvent.runtime.codec import encode
@@ -52,9 +52,8 @@ def usual_limit(client: Client) -> int:
 
 
 class Needs(NamedTuple):
-    """The version of the rules that a task's workers must know, how many solvers and verifiers with a bond have said
-    so, and in a sentence why none of them would take it at these terms; empty where some would. ``going`` is what a
-    unit of gas goes for, None where nobody offers to work."""
+    """A task's runtime version (``rules``), how many bonded solvers and verifiers support it, why none would take the
+    task (``obstacle``; empty if some would), and the market's gas price (``going``; None without workers)."""
 
     rules: int
     solvers: int
@@ -67,8 +66,7 @@ def needs_of(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate)
     """What a submission would need, and who is there for it."""
     rules, footprint = _measure(client, bundle, spec)
     solvers, verifiers = (len(find_knowing(client, role, rules)) for role in workers.ROLES)
-    obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate))
-    obstacle = obstacle or find_lack_of_room(client, spec, footprint)
+    obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate), footprint)
     return Needs(rules, solvers, verifiers, obstacle, going_price(client))
 
 
@@ -83,8 +81,7 @@ def _measure(client: Client, bundle: Bundle, spec: TaskSpec) -> tuple[int, tasks
 
 
 def find_solvers(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> list[Ask]:
-    """The asks of those who could be drawn to train a task now: by their price, their free bond and places, the rules
-    that they know and the limits that they have stated."""
+    """Return the asks of the solvers that could be drawn for a task now."""
     rules, footprint = _measure(client, bundle, spec)
     lock = compute_reservation(estimate, reserves_for(client, bundle, spec, estimate), workers.SOLVER).total
     least, needed = client.read(system.PARAMETERS).market.minimum_bond, footprint.of(workers.SOLVER)
@@ -122,48 +119,33 @@ def reserves_for(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estim
     return compute_reserves(spec, estimate, check_bytes(bundle.record.train), client.read(system.PARAMETERS))
 
 
-def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate, reserves: Reserves) -> str:
-    """Why a task would wait, though there are workers: all are too dear for it, or their bonds too small."""
-    there = [worker for _, worker in client.items(workers.WORKERS) if worker.bond and worker.capacity]
-    for role, wanted in ((workers.SOLVER, 1), (workers.VERIFIER, spec.verifiers)):
-        lock = compute_reservation(estimate, reserves, role).total
-        members = [worker for worker in there if worker.role == role]
-        if len(members) < wanted:
-            few = f"{len(members)} offer" if members else "nobody offers"
-            return f"It would wait: it takes {wanted} {role}{'s' * (wanted > 1)}, and {few} to be one."
-        price = sorted(worker.price for worker in members)[wanted - 1]
-        if price > spec.price_limit:
-            return (
-                f"It would wait for a {role}: they ask for {price:,} units and more for a unit of gas, and the price "
-                f"limit is {spec.price_limit:,}."
-            )
-        bond = sorted((worker.bond for worker in members if worker.price <= spec.price_limit), reverse=True)[wanted - 1]
-        if bond < lock:
-            return (
-                f"It would wait for a {role}: it locks {format_amount(lock)} of a bond, and theirs have at most "
-                f"{format_amount(bond)}. A lower price limit locks less."
-            )
-    return ""
-
-
-def find_lack_of_room(client: Client, spec: TaskSpec, footprint: tasks.Footprint) -> str:
-    """Why a task would wait that is larger than the limits which workers have stated."""
-    there = {key for key, worker in client.items(workers.WORKERS) if worker.bond and worker.capacity}
+def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate, reserves: Reserves, size: tasks.Footprint) -> str:
+    """Explain why a task would wait: too few workers, or their prices, bonds or resource limits. Empty if it won't."""
+    active = {key: worker for key, worker in client.items(workers.WORKERS) if worker.bond and worker.capacity}
     stated = dict(client.items(workers.LIMITS))
     for role, wanted in ((workers.SOLVER, 1), (workers.VERIFIER, spec.verifiers)):
-        needed = footprint.of(role)
-        able = sum(key[1] == role and stated.get(key, needed).covers(needed) for key in there)
-        if able < wanted:
-            memory, disk = (-(-size // 2**20) for size in (needed.memory, needed.disk))
+        lock, needed = compute_reservation(estimate, reserves, role).total, size.of(role)
+        members, waits = {key: one for key, one in active.items() if one.role == role}, f"It would wait for a {role}"
+        if len(members) < wanted:
+            return f"{waits}: it needs {wanted}, and {len(members)} are registered."
+        if (price := sorted(one.price for one in members.values())[wanted - 1]) > spec.price_limit:
+            return f"{waits}: they ask {price:,} nano-SOLV per gas or more, and the limit is {spec.price_limit:,}."
+        if (bond := sorted(one.bond for one in members.values() if one.price <= spec.price_limit)[-wanted]) < lock:
             return (
-                f"It would wait for a {role}: it needs {memory:,} MiB of memory and {disk:,} MiB of disk, and {able} "
-                "allow that much. Smaller batches take less memory, fewer checkpoints less disk."
+                f"{waits}: it locks {show_amount(lock, 'up')} of a bond, and theirs are at most "
+                f"{show_amount(bond, 'down')}. A lower price limit locks less."
+            )
+        if (able := sum(stated.get(key, needed).covers(needed) for key in members)) < wanted:
+            memory, disk = (-(-one // 2**20) for one in (needed.memory, needed.disk))
+            return (
+                f"{waits}: it needs {memory:,} MiB of memory and {disk:,} MiB of disk, and {able} allow that much. "
+                "Smaller batches take less memory, fewer checkpoints less disk."
             )
     return ""
 
 
 def find_knowing(client: Client, role: str, rules: int) -> frozenset[bytes]:
-    """The workers of a role who know a version of the rules."""
+    """Return the workers of a role that support a runtime version."""
     members = frozenset(client.read(workers.ROSTER, role) or ())
     if rules == system.FIRST_RULES:
         return members
@@ -173,7 +155,7 @@ def find_knowing(client: Client, role: str, rules: int) -> frozenset[bytes]:
 
 ENVELOPE_BYTES = 256
 """What an extrinsic has around a submission, at most."""
-ADVICE = "use fewer layers, or shorter sequences where a recurrent layer goes through them"
+ADVICE = "use fewer layers, or shorter sequences for recurrent layers"
 
 
 class Load(NamedTuple):
@@ -208,8 +190,7 @@ def describe_refusals(load: Load) -> str:
 
 
 def require_room(client: Client, submission: tasks.Submit) -> None:
-    """Raises `TooLarge` where no block of the client's network has room for it. One under the first rules, which count
-    otherwise, says so itself."""
+    """Raise `TooLarge` if a submission fits no block. Runtime version 1 counts differently, and refuses it itself."""
     if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
         return
     parameters = client.read(system.PARAMETERS)

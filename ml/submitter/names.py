@@ -1,6 +1,4 @@
-"""What tasks are called. Every task that is submitted here has a name, which is kept beside its bundle; a submitter may
-have the chain keep one, too, for everybody to see.
-"""
+"""Task names: a local one for every task submitted from this machine, and optionally a public one on chain."""
 
 from __future__ import annotations
 
@@ -18,6 +16,7 @@ from solvent.errors import ClientError, UnknownTask
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.journal import list_runs
+from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
 
@@ -47,8 +46,6 @@ class Note:
 
 def write_note(task: bytes, note: Note) -> None:
     """Keep a note with the task's bundle."""
-    from solvent.ml.training.atomic_files import write_atomically
-
     write_atomically(tasks_folder() / task.hex() / NOTE_FILE, json.dumps(asdict(note)).encode())
 
 
@@ -98,16 +95,14 @@ def find_task(text: str, client: Client | None = None) -> bytes:
     Raises `UnknownTask`, or `WrongRequest` where several are called so."""
     if TASK_ID.fullmatch(text):
         return bytes.fromhex(text.removeprefix("0x"))
-    chain = genesis_of(client)
+    chain, names = _ask(client)
     known = [(task, note.written, note.chain) for task, note in read_notes() if note.name == text]
-    known += [
-        (run.latest, run.created, run.chain.hex()) for run in list_runs().values() if run.name == text and run.latest
-    ]
+    known += [(x.latest, x.created, x.chain.hex()) for x in list_runs().values() if x.name == text and x.latest]
     known.sort(key=lambda one: -one[1])
     here = next((task for task, _, where in known if where == chain), None)
     if here is not None:
         return here
-    public = [task for task, name in read_public_names(client).items() if name == text]
+    public = [task for task, name in names.items() if name == text]
     if len(public) > 1:
         ids = ", ".join(f"0x{task.hex()}" for task in sorted(public))
         raise WrongRequest(f"{len(public)} tasks are called {text!r}; give the id of one: {ids}")
@@ -116,35 +111,25 @@ def find_task(text: str, client: Client | None = None) -> bytes:
     raise UnknownTask(f"no task is called {text!r}; `solvent task list` shows the names and the ids (0x and 64 digits)")
 
 
-def genesis_of(client: Client | None) -> str:
-    """Which chain the client speaks to; empty where nobody answers."""
+def _ask(client: Client | None) -> tuple[str, dict[bytes, str]]:
+    """Return the chain's genesis hash and public task names; both are empty if no node answers."""
     try:
-        return client.genesis_hash().hex() if client else ""
+        return (client.genesis_hash().hex(), dict(client.items(tasks.NAMES))) if client else ("", {})
     except ClientError:
-        return ""
-
-
-def read_public_names(client: Client | None) -> dict[bytes, str]:
-    """The names that the chain keeps; none where nobody answers."""
-    try:
-        return dict(client.items(tasks.NAMES)) if client else {}
-    except ClientError:
-        return {}
+        return "", {}
 
 
 def list_names(client: Client) -> dict[bytes, str]:
     """What the tasks of a chain are called: here, or else on the chain."""
-    return read_public_names(client) | {task: note.name for task, note in read_notes()}
+    return _ask(client)[1] | {task: note.name for task, note in read_notes()}
 
 
 def require_public_name(client: Client, name: str) -> None:
     """Raises `WrongRequest` where the chain would not keep a name, before anything is paid."""
     if not is_name(name):
-        raise WrongRequest(f"`name` is {name!r}; a chain keeps 1 to {MAXIMUM_NAME} printable characters of ASCII")
+        raise WrongRequest(f"`name` is {name!r}; it must be 1 to {MAXIMUM_NAME} printable ASCII characters")
     if not is_public(client, name):
-        raise WrongRequest(
-            f"`name` needs a chain with version {tasks.NAMES_SINCE} of the rules; without it, this machine keeps a name"
-        )
+        raise WrongRequest(f"`name` needs runtime version {tasks.NAMES_SINCE}; omit it to keep a local name only")
 
 
 def is_public(client: Client, name: str) -> bool:

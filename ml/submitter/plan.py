@@ -29,13 +29,13 @@ class Score(NamedTuple):
 
     @property
     def merit(self) -> float:
-        """More is better. A model that has diverged is the worst."""
+        """A number by which to rank models: higher is better, and a diverged model is worst."""
         merit = self.accuracy if self.accuracy is not None else -(self.loss or 0.0)
         return merit if math.isfinite(merit) else -math.inf
 
     @property
     def is_measured(self) -> bool:
-        """False without a test set, and in the dry run for a quote."""
+        """Whether a metric is known. It is not without a test set, or in the dry run for a quote."""
         return self.loss is not None or (self.accuracy is not None and self.accuracy >= 0)
 
     def __str__(self) -> str:
@@ -89,7 +89,7 @@ class Round:
 
 
 class Rule(NamedTuple):
-    """When a model is good enough: at this accuracy, or below this loss. Without either, never."""
+    """An early-stopping rule: stop at this test ``accuracy`` (0 to 1), or below this test ``loss``."""
 
     accuracy: float | None = None
     loss: float | None = None
@@ -106,7 +106,7 @@ class Rule(NamedTuple):
         )
 
     def require_measurable(self, bundle: Bundle, threads: int = 1) -> None:
-        """Raises `NotMeasurable` where the bundle has nothing to measure this by."""
+        """Raise `NotMeasurable` if the bundle's test set cannot provide this rule's metric."""
         if self == (None, None):
             return
         score, record = self.measure(bundle, bundle.blank_state(), threads), bundle.record
@@ -117,9 +117,7 @@ class Rule(NamedTuple):
             )
         if self.accuracy is not None and score.accuracy is None:
             instead = "; `loss=LOSS` works here" if score.loss is not None else ""
-            raise NotMeasurable(
-                f"`accuracy` needs a test set whose targets are classes, and this file has none{instead}"
-            )
+            raise NotMeasurable(f"`accuracy` needs a test set with class labels, and this file has none{instead}")
 
 
 NEVER = Rule()
@@ -162,14 +160,14 @@ class Single(Plan):
 
 @dataclass(frozen=True)
 class Parts(Plan):
-    """Train in tasks of so many ``steps``, by default a fifth of all, ``until`` the model is good enough."""
+    """Train in tasks of ``steps`` steps each (default: a fifth of all), and stop once the rule ``until`` is met."""
 
     steps: int | None = None
     until: Rule = NEVER
 
     def __post_init__(self) -> None:
         if self.steps is not None and self.steps < 1:
-            raise WrongRequest(f"`part` is {self.steps}; it is 1 or more")
+            raise WrongRequest(f"`part` is {self.steps}; it must be 1 or more")
 
     @property
     def rule(self) -> Rule:

@@ -1,7 +1,7 @@
-"""Private tasks: their allowlist, their keys, and changing these when a worker leaves the task's group.
+"""Private tasks: their allowlist, their keys, and key rotation when a worker leaves the task's group.
 
-The plain keys lie in `keys_folder`, which is worth a backup. They are also on the chain, in boxes that the submitter's
-and the workers' secrets open, so that `restore_keys` gets them back. Key changes go to the logger ``solvent.keys``.
+The plain keys are in `keys_folder`, which should be backed up. They are also on chain, encrypted for the submitter and
+the workers, so `restore_keys` can recover them. Rotations are logged to ``solvent.keys``.
 """
 
 from __future__ import annotations
@@ -9,12 +9,16 @@ from __future__ import annotations
 import logging
 import time
 from collections.abc import Collection, Iterator, Sequence
+from itertools import product
+from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
+from solvent.ml import training
 from solvent.ml.submitter.errors import ChainRefused, NoResult, WrongRequest
 from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.waiting import is_transient
+from solvent.ml.training.atomic_files import PRIVATE, write_atomically
 from solvent.runtime.crypto import KeyFormatError, from_ss58, public_key, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import groups, system, tasks, workers
@@ -23,20 +27,17 @@ from solvent.runtime.pallets.workers.consent import takes_private
 from solvent.sending import Line, describe_refusal, send_and_wait
 
 if TYPE_CHECKING:
-    from pathlib import Path
-
     from solvent.ml.privacy.blobs import PlainBlobs
     from solvent.ml.privacy.keys import Keys
     from solvent.ml.training.bundle import Bundle
 
-OPENED = "up to 4 KiB around each number that it is about, which can be a whole sample"
+OPENED = "up to 4 KiB around each disputed number, which can be a whole sample"
 TRIES, PAUSE_SECONDS = 60, 0.5
 """How long a change of keys waits for another one."""
 
 
 class Chosen(NamedTuple):
-    """The workers that a task is for, and the group that they belong to, if they were named by it. ``keys`` are those
-    of the task, once its samples have been sealed."""
+    """A private task's allowlist, the group that it came from if any, and the task's keys once they exist."""
 
     group: str
     accounts: tuple[bytes, ...]
@@ -44,14 +45,11 @@ class Chosen(NamedTuple):
 
 
 def find_chosen(client: Client, named: Sequence[str], submitter: bytes = b"") -> Chosen | None:
-    """Who is meant by some addresses, or by the name of one group; None where nobody is named, so that everybody is.
-    Raises `WrongRequest`."""
+    """Resolve addresses, or one group's name, to an allowlist; None for a public task. Raises `WrongRequest`."""
     if not named:
         return None
     if client.read(system.RUNTIME_VERSION) < CLOSED_SINCE:
-        raise WrongRequest(
-            f"`readers` needs a network that runs version {CLOSED_SINCE} of the rules; this one does not"
-        )
+        raise WrongRequest(f"`readers` needs runtime version {CLOSED_SINCE}; this network runs an older one")
     if len(named) == 1 and groups.is_name(named[0]):
         group = client.read(groups.GROUPS, named[0])
         if group is None:
@@ -61,10 +59,10 @@ def find_chosen(client: Client, named: Sequence[str], submitter: bytes = b"") ->
         try:
             found, name = tuple(dict.fromkeys(map(from_ss58, named))), ""
         except KeyFormatError as error:
-            raise WrongRequest(f"`readers` has addresses, or the name of one group: {error}") from None
+            raise WrongRequest(f"`readers` must be addresses, or the name of one group: {error}") from None
     accounts = tuple(one for one in found if one != submitter)
     if not 0 < len(accounts) <= groups.MAXIMUM_MEMBERS:
-        raise WrongRequest(f"`readers` names {len(accounts)} workers; it is 1 to {groups.MAXIMUM_MEMBERS}")
+        raise WrongRequest(f"`readers` names {len(accounts)} workers; it must be 1 to {groups.MAXIMUM_MEMBERS}")
     return Chosen(name, accounts)
 
 
@@ -75,7 +73,7 @@ def who_stayed(client: Client, chosen: Chosen) -> tuple[bytes, ...]:
     group: groups.Group | None = client.read(groups.GROUPS, chosen.group)
     stayed = tuple(who for who in chosen.accounts if group is not None and who in group.members)
     if not stayed:
-        raise WrongRequest(f"all who were chosen have left group {chosen.group!r}; nothing was submitted")
+        raise WrongRequest(f"all allowlisted workers have left group {chosen.group!r}; nothing was submitted")
     return stayed
 
 
@@ -83,52 +81,37 @@ def find_lacking(client: Client, chosen: Chosen | None, wanted: int) -> str:
     """Why none of the chosen workers could take a task that ``wanted`` verifiers audit; empty where some can."""
     if chosen is None:
         return ""
-    (solvers, out), (verifiers, more) = (_count(client, role, chosen.accounts) for role in workers.ROLES)
+    able, unwilling = dict.fromkeys(workers.ROLES, 0), dict[str, None]()
+    for who, role in product(chosen.accounts, workers.ROLES):
+        worker, declared = client.read(workers.WORKERS, (who, role)), client.read(workers.KNOWLEDGE, (who, role))
+        if worker is not None and worker.bond and declared is not None and declared.rules >= CLOSED_SINCE:
+            able[role] += (opted_in := takes_private(client.read(workers.TERMS, (who, role)), declared.rules))
+            unwilling |= {} if opted_in else {to_ss58(who): None}
+    solvers, verifiers = able[workers.SOLVER], able[workers.VERIFIER]
     if solvers and verifiers >= wanted:
         return ""
-    unwilling = ", ".join(map(to_ss58, dict.fromkeys(out + more)))
-    advice = f" Not opted in to private tasks: {unwilling}; ask them to run with --private-tasks." if unwilling else ""
+    advice = f" Not opted in to private tasks: {', '.join(unwilling)}; ask them to run with --private-tasks."
     return (
-        f"It would wait: of the {len(chosen.accounts)} chosen accounts, {solvers} solve and {verifiers} verify under "
-        f"version {CLOSED_SINCE} of the rules; it takes 1 and {wanted}.{advice}"
+        f"It would wait: the {len(chosen.accounts)} allowlisted accounts have {solvers} solvers and {verifiers} "
+        f"verifiers that support runtime version {CLOSED_SINCE}; it needs 1 and {wanted}.{advice if unwilling else ''}"
     )
-
-
-def _count(client: Client, role: str, accounts: Collection[bytes]) -> tuple[int, list[bytes]]:
-    """Return how many of these accounts take private tasks in a role, and those that could but have not opted in."""
-    willing, unwilling = 0, []
-    for who in accounts:
-        worker, said = client.read(workers.WORKERS, (who, role)), client.read(workers.KNOWLEDGE, (who, role))
-        if worker is None or not worker.bond or said is None or said.rules < CLOSED_SINCE:
-            continue
-        if takes_private(client.read(workers.TERMS, (who, role)), said.rules):
-            willing += 1
-        else:
-            unwilling.append(who)
-    return willing, unwilling
 
 
 def stays_at_home(bundle: Bundle) -> bool:
     """Whether the network sees something else than the samples."""
-    from solvent.ml.training import bundle as bundles
-
-    return bool(bundles.stays_at_home(bundle.record.fields))
+    return bool(training.bundle.stays_at_home(bundle.record.fields))
 
 
 def describe_readers(chosen: Chosen | None, features: bool = False) -> str:
     """One sentence that says who will be able to read what."""
     what = "what the network sees of the data" if features else "the data"
     if chosen is None:
-        return f"Everybody will be able to read {what}, and the trained model."
+        return f"Everybody can read {what}, and the trained model."
     of_group = f" of group {chosen.group!r}" if chosen.group else ""
     return (
-        f"You and {len(chosen.accounts)} chosen workers{of_group} will be able to read {what} and the trained model; "
-        "everybody else sees the architecture, learning rates, seeds and losses and, if there is a dispute, "
-        f"{OPENED}."
+        f"You and {len(chosen.accounts)} allowlisted workers{of_group} can read {what} and the trained model; "
+        f"everybody else sees the architecture, learning rates, seeds and losses and, in a dispute, {OPENED}."
     )
-
-
-# --- keys
 
 
 def keys_folder() -> Path:
@@ -138,8 +121,6 @@ def keys_folder() -> Path:
 
 def keep_keys(task: bytes, keys: Keys) -> None:
     """Write a task's keys where nobody else on this machine can read them."""
-    from solvent.ml.training.atomic_files import PRIVATE, write_atomically
-
     folder = keys_folder()
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_atomically(folder / task.hex(), "".join(f"{key.hex()}\n" for key in keys).encode(), PRIVATE)
@@ -153,7 +134,7 @@ def kept_keys(task: bytes) -> Keys:
     except (FileNotFoundError, ValueError):
         name = task.hex()
         raise NoResult(
-            f"task 0x{name} is for chosen workers, and its keys are not in {keys_folder()}: copy them there from a "
+            f"task 0x{name} is private, and its keys are not in {keys_folder()}: copy them there from a "
             f"backup, or run `solvent task keys 0x{name}` with the secret of its submitter or of one of the workers"
         ) from None
 
@@ -176,17 +157,16 @@ def find_leavers(client: Client, readers: groups.Readers) -> set[bytes]:
 
 
 def change_keys(client: Client, seed: bytes, task: bytes, without: Collection[bytes], line: Line | None = None) -> int:
-    """Keep what a task's workers store from now on from some of them, and from all who have left its group; returns
-    how many can read it still. Raises `SolventError`."""
+    """Rotate a task's key without some workers and those that left its group; return how many readers remain."""
     known = [one.account for one in _require_readers(client, task).keys]
     for who in without:
         if who not in known or who == public_key(seed):
-            raise WrongRequest(f"{to_ss58(who)} is none of the workers that task 0x{task.hex()} is for")
+            raise WrongRequest(f"{to_ss58(who)} is not on the allowlist of task 0x{task.hex()}")
     for _ in range(TRIES):
         if (left := _add_key(client, line or client, seed, task, without)) is not None:
             return left
         time.sleep(PAUSE_SECONDS)
-    raise ChainRefused(f"other keys for task 0x{task.hex()} are on their way, and have reached no block: try again")
+    raise ChainRefused(f"another key rotation of task 0x{task.hex()} is still in the mempool: try again")
 
 
 def _add_key(client: Client, line: Line, seed: bytes, task: bytes, without: Collection[bytes]) -> int | None:
@@ -205,7 +185,7 @@ def _add_key(client: Client, line: Line, seed: bytes, task: bytes, without: Coll
         if outcome.error is not None and outcome.error.code == groups.KeysOutdated.__name__:
             return None
         if not outcome.ok:
-            raise ChainRefused(f"the chain refused other keys: {describe_refusal(outcome)}")
+            raise ChainRefused(f"the chain refused the key rotation: {describe_refusal(outcome)}")
     _keep_more(task, keys)
     return len(left) - 1
 
@@ -253,8 +233,7 @@ def is_audited_by(client: Client, task: bytes, leavers: Collection[bytes]) -> bo
 
 
 class KeyWatch:
-    """Looks after one account's tasks for one ``group``; after none where that is empty. Without the account's ``seed``
-    it can only tell. Mutable: it goes through the tasks only when the members have changed."""
+    """Rotates the keys of an account's tasks when members leave ``group``; without ``seed``, only warns. Mutable."""
 
     def __init__(
         self, client: Client, group: str, submitter: bytes, seed: bytes = b"", line: Line | None = None
@@ -267,9 +246,8 @@ class KeyWatch:
     @classmethod
     def of_readers(cls, client: Client, seed: bytes, named: Sequence[str], line: Line | None = None) -> KeyWatch:
         """For what is submitted with these ``readers`` in its request."""
-        return cls(
-            client, named[0] if len(named) == 1 and groups.is_name(named[0]) else "", public_key(seed), seed, line
-        )
+        group = named[0] if len(named) == 1 and groups.is_name(named[0]) else ""
+        return cls(client, group, public_key(seed), seed, line)
 
     @classmethod
     def of_task(cls, client: Client, task: bytes, seed: bytes = b"") -> KeyWatch:
@@ -306,4 +284,4 @@ class KeyWatch:
                 raise
             logger.warning("%s: %s", exposed, error)
         else:
-            logger.warning("%s: task 0x%s has another key, for those who stay.", gone, task.hex())
+            logger.warning("%s: rotated the key of task 0x%s.", gone, task.hex())

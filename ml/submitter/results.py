@@ -1,4 +1,4 @@
-"""What a settled task leaves: the state in which its training ended, and the model in it."""
+"""A task's result: its final training state, and the model in it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from solvent.client import Client
-from solvent.ml.progress import stage
+from solvent.ml import training
+from solvent.ml.progress import transferring
 from solvent.ml.submitter.errors import DoesNotFit, NoResult
 from solvent.ml.submitter.files import kept_bundle
 from solvent.ml.submitter.private import readable_blobs
@@ -35,14 +36,14 @@ PROVEN = (PROVED, AUDITING, DISPUTED, SETTLED)
 
 @dataclass(frozen=True)
 class Trained:
-    """The state in which the task ``name`` ended, optimizer and all. ``bundle`` scores it, where there is one."""
+    """The final state of the task with id ``name``, with the optimizer. ``bundle`` scores it, if it is here."""
 
     name: bytes
     state: Tensors
     bundle: Bundle | None
 
     def model(self) -> dict[str, torch.Tensor]:
-        """The model's parameters and buffers, under their names in PyTorch."""
+        """Return the model's parameters and buffers by their PyTorch names."""
         import torch
 
         trained = {name.removeprefix(MODEL): array for name, array in self.state.items() if name.startswith(MODEL)}
@@ -50,7 +51,7 @@ class Trained:
         return {name: torch.tensor(array) for name, array in whole.items()}
 
     def load_into(self, module: Module) -> Module:
-        """Give a module like the one that was trained what it has learned, and return it. Raises `DoesNotFit`."""
+        """Copy the trained weights into ``module`` and return it. Raises `DoesNotFit` if names or shapes differ."""
         import torch
 
         own = {**dict(module.named_parameters()), **dict(module.named_buffers())}
@@ -67,16 +68,15 @@ class Trained:
                 tensor.copy_(trained[name])
         return module
 
-    def save(self, path: Path | str) -> None:
-        """Write the model to a safetensors file."""
-        from solvent.ml.training.atomic_files import write_atomically
-        from solvent.ml.training.tensor_files import encode_tensors
-
-        model = {name: array for name, array in self.state.items() if name.startswith(MODEL)}
-        write_atomically(Path(path), encode_tensors(self.bundle.export(self.state) if self.bundle else model))
+    def save(self, path: Path | str) -> int:
+        """Write the model to a safetensors file, and return its number of tensors."""
+        state = self.state
+        model = self.bundle.export(state) if self.bundle else {x: state[x] for x in state if x.startswith(MODEL)}
+        training.tensor_files.write_tensors(Path(path), model)
+        return len(model)
 
     def accuracy(self, threads: int = 1) -> float | None:
-        """The part of the test set that the model classifies rightly, if that is known here."""
+        """Return the test accuracy, from 0 to 1; None if this machine has no test set with class labels."""
         return self.bundle.accuracy(self.state, threads) if self.bundle else None
 
 
@@ -84,25 +84,16 @@ def _describe(shape: tuple[int, ...] | None) -> str:
     return "missing" if shape is None else f"of shape {list(shape)}"
 
 
-def fetch_trained(client: Client, name: bytes, have: Tensors | None = None) -> Trained:
-    """What a settled task's training ended in, with the bundle that was kept at submission. What one may ``have`` of
-    it is not fetched. Raises `SolventError`."""
-    state, bundle = fetch_final_state(client, name, have), kept_bundle(name)
-    _require_whole(client, name, bundle)
+def fetch_trained(client: Client, name: bytes, bundle: Bundle | None, have: Tensors | None = None) -> Trained:
+    """Download a settled task's result, except frozen weights that are in ``have``. Raises `SolventError`."""
+    state = fetch_final_state(client, name, have)
+    if bundle is None:
+        training.bundle.require_nothing_at_home(take_snapshot(client, name).task.spec.data.fields)
     return Trained(name, state, bundle)
 
 
-def _require_whole(client: Client, name: bytes, bundle: Bundle | None) -> None:
-    """Raises `ArtifactError` where a task's model makes sense only with what lies elsewhere."""
-    from solvent.ml.training.bundle import require_nothing_at_home
-
-    if bundle is None:
-        require_nothing_at_home(take_snapshot(client, name).task.spec.data.fields)
-
-
 class Result(NamedTuple):
-    """A model that was written: its number of ``tensors``, and its accuracy on the test set or, where that has no
-    classes, its loss on some of it."""
+    """A saved model's test accuracy or, without class labels, its test loss, and its number of tensors."""
 
     accuracy: float | None
     loss: float | None
@@ -113,18 +104,12 @@ def fetch_result(
     client: Client, name: bytes, bundle: Bundle | None, out: Path, threads: int = 1, whole: Path | None = None
 ) -> Result:
     """Fetch the settled model and write it, and the ``whole`` state where that is asked for. Raises `SolventError`."""
-    from solvent.ml.training.atomic_files import write_atomically
-    from solvent.ml.training.tensor_files import encode_tensors
-
-    state = fetch_final_state(client, name)
-    _require_whole(client, name, bundle)
-    model = bundle.export(state) if bundle else {key: state[key] for key in state if key.startswith(MODEL)}
-    write_atomically(out, encode_tensors(model))
+    trained = fetch_trained(client, name, bundle)
+    count, accuracy = trained.save(out), trained.accuracy(threads)
     if whole is not None:
-        write_atomically(whole, encode_tensors(state))
-    accuracy = bundle.accuracy(state, threads) if bundle else None
-    loss = bundle.held_out_loss(state, threads, SCORED) if bundle and accuracy is None else None
-    return Result(accuracy, loss, len(model))
+        training.tensor_files.write_tensors(whole, trained.state)
+    loss = bundle.held_out_loss(trained.state, threads, SCORED) if bundle and accuracy is None else None
+    return Result(accuracy, loss, count)
 
 
 def fetch_final_state(client: Client, name: bytes, have: Tensors | None = None) -> Tensors:
@@ -134,9 +119,8 @@ def fetch_final_state(client: Client, name: bytes, have: Tensors | None = None) 
         raise NoResult(f"task {name.hex()} is {record.status}; there is a model once it is settled")
     end = find_end(client, name)
     if end is None:
-        raise NoResult(f"task {name.hex()} is settled, and the chain does not say where its model is")
-    with stage("downloading the trained state"):
-        return fetch_end(client, name, end, have)[0]
+        raise NoResult(f"task {name.hex()} is settled, but the chain does not record where its model is")
+    return fetch_end(client, name, end, have)[0]
 
 
 class End(NamedTuple):
@@ -170,26 +154,23 @@ def find_end(client: Client, name: bytes) -> End | None:
 def fetch_end(
     client: Client, name: bytes, end: End, have: Tensors | None = None, layout: Layout | None = None
 ) -> tuple[Tensors, dict[str, bytes]]:
-    """The state in which a task ended by a proof, settled or not, and the roots of its tensors. Frozen ones are read
-    only, and not fetched where one does ``have`` them, by default among those that the task brought from this machine.
-    Only the ``layout`` tells that an end which is not settled is a state of this task. Raises `SolventError`."""
+    """Download a proof's final state and its tensors' roots, except frozen tensors in ``have`` (default: the task's
+    upload). An unsettled state must be checked against a ``layout``. Raises `SolventError`."""
     from solvent.ml.privacy.packs import fetch_elsewhere
-    from solvent.ml.training.proof import fetch_hashed
 
     readers: groups.Readers | None = client.read(groups.READERS, name)
     sealed = readers.start if readers is not None else ()
     find = partial(fetch_elsewhere, client, sealed, lambda: _read_brought(name) if have is None else have)
-    return fetch_hashed(readable_blobs(client, name), end.manifest, name, end.root, find, layout)
+    with transferring("downloading the trained state"):
+        return training.proof.fetch_hashed(readable_blobs(client, name), end.manifest, name, end.root, find, layout)
 
 
 def _read_brought(name: bytes) -> Tensors:
     """The weights that a task brought, as far as they still lie here."""
-    from solvent.ml.training.tensors import ArtifactError
-
     bundle = kept_bundle(name)
     try:
         return bundle.start if bundle else {}
-    except (OSError, ArtifactError):
+    except (OSError, training.tensors.ArtifactError):
         return {}
 
 

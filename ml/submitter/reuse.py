@@ -1,4 +1,4 @@
-"""How `solvent.train` finds the run of an earlier call, so that it pays for a training once.
+"""Find the run of an earlier call of `solvent.train`, so that a training is paid only once.
 
 A `Fingerprint` depends on what the user gave, so it outlasts new fields of `Request` and changes of the compiler. Tasks
 of 0.2.0 have none, only the `digest_compiled` in their note; their programs are compared instead.
@@ -14,7 +14,8 @@ from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from solvent.amounts import format_amount
+from solvent.amounts import format_amount, show_amount
+from solvent.client import Client
 from solvent.ml.submitter.continuing import FRESH
 from solvent.ml.submitter.equivalence import Verdict, compare_programs, starts_alike
 from solvent.ml.submitter.errors import TooDear, WrongRequest
@@ -25,7 +26,7 @@ from solvent.ml.submitter.plan import Single
 from solvent.ml.submitter.private import Chosen, describe_readers, find_chosen, stays_at_home
 from solvent.ml.submitter.run import SINGLE, Run, read_plan
 from solvent.ml.submitter.snapshots import take_snapshot
-from solvent.ml.submitter.submitter import Submitter, start_with_max_fee
+from solvent.ml.submitter.submitter import start_with_max_fee
 from solvent.ml.submitter.terms import Offer, Request
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.codec import decode
@@ -62,7 +63,7 @@ class Fingerprint:
     settings: str
     """Account, terms, samples, the model's shapes, optimizer, schedule, and keywords that are not at their default."""
     operations: str
-    """What model and loss compute (`solvent.ml.submitter.operations`); empty where one batch does not show it."""
+    """What model and loss compute (`digest_operations`); empty where one batch does not show it."""
     weights: str
     """The first weights. They are kept apart: a model that is built again after a restart has others."""
     tracer: str
@@ -169,7 +170,9 @@ class Call:
 
 
 LOST = ("failed", "cancelled", "expired")
-"""What became of tasks that have to be submitted anew."""
+"""Statuses of tasks that must be submitted again."""
+WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scalars_root")
+"""One bundle serves two specs that agree in these."""
 
 
 class Known(NamedTuple):
@@ -184,7 +187,8 @@ class Known(NamedTuple):
 class Wanted:
     """A training that somebody wants. ``request`` is the call's, with the task that gave the model its weights."""
 
-    me: Submitter
+    seed: bytes
+    client: Client
     call: Call
     request: Request
     name: str
@@ -195,7 +199,7 @@ class Wanted:
     def known(self) -> Known | None:
         """The task that an earlier call submitted. Raises `WrongRequest` where its name is another training's, or where
         it cannot be told whether a task that was paid for is this training."""
-        chain = self.me.client.genesis_hash().hex()
+        chain = self.client.genesis_hash().hex()
         notes = {task: note for task, note in read_notes() if note.chain == chain}
         if self.is_named:
             notes = {task: note for task, note in notes.items() if self.name in (note.name, f"0x{task.hex()}")}
@@ -203,19 +207,20 @@ class Wanted:
         if not any(verdict is Verdict.SAME and self._find_alive(task) for task, verdict in verdicts.items()):
             open_ones = [task for task in notes if verdicts[task] is Verdict.UNKNOWN and self._find_alive(task)]
             verdicts |= {task: self._replay(task, notes[task]) for task in open_ones}
-        same = [self._recognise(task, notes[task]) for task in notes if verdicts[task] is Verdict.SAME]
+        base, found = self.request.start.base or b"", [one for one in notes.items() if verdicts[one[0]] is Verdict.SAME]
+        same = [Known(task, note, self.call.begins_as(task, note, base)) for task, note in found]
         if same:
             return min(same, key=lambda one: (not one.begins_alike, not self._find_alive(one.task)))
         for task, verdict in verdicts.items():
             if verdict is Verdict.UNKNOWN and self._find_alive(task):
                 raise WrongRequest(
                     f"{notes[task].name!r} has the same data and terms, but another release of Solvent or PyTorch "
-                    "compiled it, and whether it is this training cannot be told. Nothing was paid: "
-                    f"name='0x{task.hex()}' takes it for this training, and a new `name` trains again"
+                    "compiled it, so it may or may not be this training. Nothing was paid: "
+                    f"name='0x{task.hex()}' confirms that it is, and a new `name` trains again"
                 )
             if verdict is Verdict.DIFFERENT and self.is_named:
                 raise WrongRequest(
-                    f"`name` {self.name!r} is that of another training, task 0x{task.hex()}: model, data, steps or "
+                    f"`name` {self.name!r} belongs to another training, task 0x{task.hex()}: model, data, steps or "
                     "terms differ. Give this one another name"
                 )
         return None
@@ -225,12 +230,9 @@ class Wanted:
         verdict = self.call.replay(task, note)
         return Verdict.SAME if verdict is Verdict.UNKNOWN and self.name == f"0x{task.hex()}" else verdict
 
-    def _recognise(self, task: bytes, note: Note) -> Known:
-        return Known(task, note, self.call.begins_as(task, note, self.request.start.base or b""))
-
     def _find_alive(self, task: bytes) -> Task | None:
         """A task on chain, if it came to something or still may."""
-        found: Task | None = self.me.client.read(tasks.TASKS, task)
+        found: Task | None = self.client.read(tasks.TASKS, task)
         return None if found is None or found.status in LOST else found
 
     def find(self) -> tuple[bytes, str] | None:
@@ -241,12 +243,12 @@ class Wanted:
         task, note, begins_alike = self.known
         if not begins_alike and note.model and not self.is_named:
             raise WrongRequest(
-                f"{note.name!r} was this very training, from other first weights: name={note.name!r} loads what it "
-                "learned, and another `name` trains anew from these"
+                f"{note.name!r} was this training, from other initial weights: name={note.name!r} loads its result, "
+                "and another `name` trains again from the current weights"
             )
         print(f"{note.name!r} was submitted before, and is {found.status}: task 0x{task.hex()}.")
         if not begins_alike:
-            print("It began with the weights that the model had then; another `name` trains anew from these.")
+            print("It started from other initial weights; another `name` trains again from the current ones.")
         fingerprint, before = self.call.fingerprint, read_fingerprint(task)
         if not begins_alike or self.request.start.base == task:  # these weights are not its first
             fingerprint = replace(fingerprint, weights=before.weights if before else "")
@@ -256,7 +258,7 @@ class Wanted:
     def open(self, most: int | None) -> Run:
         """Return the run of an earlier call, or start one if the price suits. What an interrupted call may have sent
         is sent again unchanged, so that the chain takes it once."""
-        (client, seed), known, found = (self.me.client, self.me.seed), self.known, self.find()
+        (client, seed), known, found = (self.client, self.seed), self.known, self.find()
         if found and (folder := find_run(found[0])) and isinstance(read_plan(Journal.read(folder)), Single):
             return Run.open(folder, seed, client)
         run = Run.create(seed, client, self.call.given, SINGLE, self.request, self.name)
@@ -269,17 +271,11 @@ class Wanted:
             return run
         offer = run.quote.rounds[0][0].offer
         _agree(offer, most, find_chosen(client, self.request.readers, public_key(seed)))
-        if known and client.read(tasks.TASKS, known.task) is None and _is_same_work(spec_in(known.note), offer.spec):
+        if known and client.read(tasks.TASKS, known.task) is None and WORK(spec_in(known.note)) == WORK(offer.spec):
             run.adopt(known.task, spec_in(known.note))
         public = self.name if self.is_named and is_public(client, self.name) else ""
         start_with_max_fee(run, most, training=self.call.fingerprint.compiled, public=public)
         return run
-
-
-def _is_same_work(one: TaskSpec, other: TaskSpec) -> bool:
-    """Whether two specs name the same programs, inputs and first state, so that one bundle serves both."""
-    named = attrgetter("program", "init_program", "base", "start", "data.root", "scalars_root")
-    return bool(named(one) == named(other))
 
 
 def _agree(offer: Offer, most: int | None, chosen: Chosen | None) -> None:
@@ -287,14 +283,12 @@ def _agree(offer: Offer, most: int | None, chosen: Chosen | None) -> None:
     escrow, steps, size = offer.estimate.escrow, offer.spec.steps, offer.bundle.record.batch_size
     what = f"{steps:,} steps of {size:,} samples"
     if most is not None and escrow > most:
-        raise TooDear(f"{what} may cost {format_amount(escrow)}, more than `limit` {format_amount(most)}")
-    going = f", at the price of {offer.spec.price_limit:,} a unit of gas" if offer.needs.going else ""
-    print(f"{what} cost at most {format_amount(escrow)}{going}; what is not needed comes back.")
+        raise TooDear(f"{what} may cost {show_amount(escrow, 'up')}, more than `limit` {format_amount(most)}")
+    going = f", at {offer.spec.price_limit:,} nano-SOLV per gas" if offer.needs.going else ""
+    print(f"{what} cost at most {show_amount(escrow, 'up')}{going}; the unused part is refunded.")
     print(describe_readers(chosen, stays_at_home(offer.bundle)))
     if not offer.needs.solvers or not offer.needs.verifiers:
-        print(
-            "Nobody is here to do it yet: `solvent worker solver` and `solvent worker verifier` start those it takes."
-        )
+        print("No workers can take it yet. Start them with `solvent worker solver` and `solvent worker verifier`.")
     elif offer.needs.obstacle:
         print(offer.needs.obstacle)
     if most is not None:
@@ -303,6 +297,6 @@ def _agree(offer: Offer, most: int | None, chosen: Chosen | None) -> None:
     try:
         answer = input("Train? [y/N] ")
     except (EOFError, OSError, RuntimeError):
-        raise WrongRequest(f"nobody can answer here; `limit={suggested:g}` trains without a question") from None
+        raise WrongRequest(f"cannot ask for confirmation here; `limit={suggested:g}` trains without asking") from None
     if answer.strip().lower() not in ("y", "yes"):
         raise TooDear("nothing was submitted")

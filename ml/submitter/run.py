@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from solvent.amounts import format_amount
+from solvent.amounts import format_amount, show_amount
 from solvent.arguments import require_seed
 from solvent.client import Client
 from solvent.errors import NodeUnreachable, WaitTimedOut
@@ -75,12 +75,12 @@ def connect(account: str | bytes | None, node: Client | str | None) -> tuple[byt
     client = Client(url) if isinstance(url, str) else url
     try:
         if account is None and patiently(client, partial(client.call, "system_chainType")) != "Development":
-            raise WrongRequest(f"`account` is missing: the secret of whoever pays on the chain at {client.url}")
+            raise WrongRequest(
+                f"`account` is missing: give the secret of the paying account on the chain at {client.url}"
+            )
     except NodeUnreachable:
-        raise NodeUnreachable(
-            f"no node answers at {client.url}: `solvent dev` starts a chain for trying things out, and {URL_VARIABLE} "
-            "names a node elsewhere"
-        ) from None
+        advice = f"start a development chain with `solvent dev`, or set {URL_VARIABLE}"
+        raise NodeUnreachable(f"no node answers at {client.url}: {advice}") from None
     account = account or DEVELOPMENT_ACCOUNT
     return seed_of(account) if isinstance(account, str) else require_seed(account), client
 
@@ -104,7 +104,7 @@ def submit(
     if run.client is not node:
         weakref.finalize(run, run.client.close)
     if run.quote.total > limit:
-        raise TooDear(f"it may cost {format_amount(run.quote.total)}, more than `budget` {format_amount(limit)}")
+        raise TooDear(f"it may cost {show_amount(run.quote.total, 'up')}, more than `budget` {format_amount(limit)}")
     run.start(limit)
     run.submit_round()
     return run
@@ -112,7 +112,7 @@ def submit(
 
 class Run:
     """A training on the network. Iterating advances it and yields its events; between two events nothing is paid.
-    Tasks on chain go on without a process, and `Run.open` resumes from there. Mutable."""
+    Tasks on chain continue without a process, and `Run.open` resumes from there. Mutable."""
 
     def __init__(self, seed: bytes, client: Client, folder: Path, journal: Journal, compile_for: Compile) -> None:
         self.client, self.folder, self.journal, self._seed = client, folder, journal, seed
@@ -135,7 +135,7 @@ class Run:
     ) -> Run:  # fmt: skip
         """Compile a run, to read its `quote` and `start` it. If it is never started, nothing of it stays."""
         if not isinstance(plan, Plan) or not isinstance(plan.rule, Rule):
-            raise WrongRequest(f"`plan` is {plan!r}; it is a plan, such as Parts(200, until=Rule(accuracy=0.9))")
+            raise WrongRequest(f"`plan` is {plan!r}; it must be a plan, such as Parts(200, until=Rule(accuracy=0.9))")
         if isinstance(source, str) and is_url(source):
             request = replace(request, hosting=replace(request.hosting, folder=source))
         request = patiently(client, partial(with_limit, client, request))
@@ -144,9 +144,8 @@ class Run:
             name, client.genesis_hash(), public_key(seed), client.url, describe_plan(plan),
             describe_request(request), secrets.randbits(62) if request.seed is None else request.seed,
         )  # fmt: skip
-        compile_for = (
-            source if callable(source) else partial(compile_into, source, request.hosting.reach, steps, batch_size)
-        )
+        reach = request.hosting.reach
+        compile_for = source if callable(source) else partial(compile_into, source, reach, steps, batch_size)
         data_path("runs").mkdir(parents=True, exist_ok=True)
         folder = Path(tempfile.mkdtemp(prefix="", dir=data_path("runs")))
         try:
@@ -170,9 +169,7 @@ class Run:
         journal = Journal.read(folder)
         seed, client = connect(account, node or os.environ.get(URL_VARIABLE, journal.url))
         if public_key(seed) != journal.account:
-            raise WrongRequest(
-                f"run {journal.name!r} is paid by {to_ss58(journal.account)}: give that account's secret"
-            )
+            raise WrongRequest(f"run {journal.name!r} is paid by {to_ss58(journal.account)}: give its secret")
         if client.genesis_hash() != journal.chain:
             raise WrongRequest(f"run {journal.name!r} is on another chain than {client.url}; it began at {journal.url}")
         run = cls(seed, client, folder, journal, open_compiled)
@@ -206,7 +203,7 @@ class Run:
         self.journal.request = describe_request(replace(self.request, start=start))  # in case it must be done again
 
     def start(self, limit: int, covers_fees: bool = True, **extras: str) -> None:
-        """Write the journal, with a budget of ``limit`` units."""
+        """Write the journal, with a budget of ``limit`` nano-SOLV."""
         journal = self.journal
         journal.limit, journal.covers_fees, journal.extras = limit, covers_fees, extras
         self._save()
@@ -235,7 +232,7 @@ class Run:
         return self.follow()
 
     def follow(self, timeout: float | None = None) -> Generator[Event, None, None]:
-        """Advance the run and yield its events, until it is finished or the seconds are up. Raises `SolventError`."""
+        """Advance the run and yield its events, until it ends or ``timeout`` seconds pass. Raises `SolventError`."""
         return self._repeat(self._advance, timeout)
 
     def submit_round(self) -> list[bytes]:
@@ -246,7 +243,7 @@ class Run:
         return [entry.task for entry in self.journal.get_round(len(self.journal.rounds)).values()]
 
     def rounds(self, timeout: float | None = None) -> Iterator[RoundFinished]:
-        """Advance the run as `follow` does, but yield only finished rounds, and log what is in the way."""
+        """Advance the run as `follow` does, but yield only finished rounds, and log delays."""
         for event in self.follow(timeout):
             if isinstance(event, RoundFinished):
                 yield event
@@ -331,9 +328,8 @@ class Run:
             self._save()
             keep_bundle(bundle, entry.task)
             training = journal.extras.get("training", "")
-            write_note(
-                entry.task, Note(entry.name, journal.chain.hex(), time.time(), training, training and entry.spec.hex())
-            )
+            note = Note(entry.name, journal.chain.hex(), time.time(), training, training and entry.spec.hex())
+            write_note(entry.task, note)
 
         record(spec)
         later = self.quote.rounds[len(done) + 1 :] if job.is_interim else []  # these may start before it settles
@@ -381,7 +377,7 @@ class Run:
         if len(jobs) - len(lost) < required:
             job, reason = lost.popitem()
             entry, task = entries[job.key], self._seen[entries[job.key].task][0].task
-            cost = format_amount(paid_for(task))
+            cost = show_amount(paid_for(task))
             raise PartFailed(f"{entry.name}, task 0x{entry.task.hex()}, {reason}; that cost {cost}", task.spec)
         now = time.monotonic()
         if len(arrived) >= required:
@@ -457,7 +453,7 @@ class Run:
         last = [one for done in self.journal.rounds[-1:] for one in done.tasks.values() if not one.job.is_interim]
         if last and self.plan.is_scored and not any(math.isfinite(one.loss or 0) for one in last):
             spec = take_snapshot(self.client, last[0].task).task.spec
-            raise PartFailed("the loss is not finite, and more steps will not mend that: lower the learning rate", spec)
+            raise PartFailed("the training diverged (the loss is not finite): lower the learning rate", spec)
 
 
 def _discard_unless_started(folder: Path) -> None:

@@ -1,12 +1,10 @@
-"""Following a task on chain: what it looks like at one moment, and every change until it is over."""
+"""`Snapshot`, a task's state on chain, and following it until the task ends."""
 
 from __future__ import annotations
 
 import struct
-from collections import deque
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
-from itertools import chain
 
 from solvent.client import Client
 from solvent.errors import UnknownTask
@@ -19,10 +17,13 @@ from solvent.runtime.pallets.proofs import Board
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.storage import ASSIGNED, EXPIRED, FAILED, LIVE, POOLED, PROFILING, TRAINING
 
+AUDIT_STAGES = {"opened": "replaying", "sealed": "committed", "called": "revealing"}
+"""Plain words for the statuses of audits that need them."""
+
 
 @dataclass(frozen=True)
 class Snapshot:
-    """A task as the chain has it: its record, the latest heartbeat, its audits, and what its profile found."""
+    """A task's state on chain: its record, latest heartbeat (step and loss), audits, and noise profile."""
 
     task: Task
     step: int
@@ -30,13 +31,13 @@ class Snapshot:
     board: Board | None
     finding: Finding | None = None
     rules: int = system.FIRST_RULES
-    """The version of the rules that its workers must know."""
+    """The runtime version that its workers must support."""
     seconds_left: int | None = None
-    """Of the challenge window, at the chain's nominal block time."""
+    """Seconds left in the challenge window, at the chain's nominal block time."""
 
     @property
     def time_left(self) -> str:
-        """The same, to append to `stage`."""
+        """The rest of the challenge window, as text to append to `stage`."""
         return "" if self.seconds_left is None else ", {}:{:02} left".format(*divmod(self.seconds_left, 60))
 
     @property
@@ -45,41 +46,41 @@ class Snapshot:
 
     @property
     def steps_done(self) -> int:
-        """As heartbeats tell of them. Past training it is all, since they end before."""
+        """Steps trained so far, according to the heartbeats."""
         return self.step if self.task.status in (PROFILING, POOLED, ASSIGNED, TRAINING) else self.task.spec.steps
 
     @property
     def failure(self) -> str:
-        """Why nobody took a task, or what to do about one that was unfit to be trained; else empty."""
+        """Why the task expired or was unfit for tolerant mode; otherwise empty."""
         if self.task.status == EXPIRED:
-            return f"no solver{self._who('who')}, or too few verifiers, could be found in time at its price limit"
+            return f"no solver{self._version}, or too few verifiers, could be found in time at its price limit"
         is_unfit = self.task.status == FAILED and self.finding is not None and not self.finding.fit
         return profiles.explain_unfit(self.task, self.finding) if is_unfit and self.finding else ""
 
-    def _who(self, link: str) -> str:
-        """What tells the workers that may be drawn from the others, if anything does."""
-        return f" {link} knows version {self.rules} of the rules" if self.rules > system.FIRST_RULES else ""
+    @property
+    def _version(self) -> str:
+        return f" with runtime version {self.rules}" if self.rules > system.FIRST_RULES else ""
 
     @property
     def stage(self) -> str:
-        """What is going on, in a few words."""
+        """The current stage, in a few words."""
         status = self.task.status
         if status in ("proved", "auditing") and self.board is not None:
             live = [audit for audit in self.board.audits if audit.status != "replaced"]
-            verdicts = ", ".join(f"audit {audit.status}" for audit in live)
+            verdicts = ", ".join(f"audit {AUDIT_STAGES.get(audit.status, audit.status)}" for audit in live)
             if self.board.phase == "window":
                 return f"challenge window of {self.board.window - self.board.begun} blocks ({verdicts})"
             if self.board.phase == "hearing":
                 return f"challenge hearing ({verdicts})"
             return verdicts or "drawing verifiers"
         if status == "training" and self.step == self.task.spec.steps:
-            return "storing its states, which are the proof"
+            return "storing its checkpoints"
         if status == "profiling":
             if self.task.deadline:
-                return f"waiting for a verifier that measures its noise{self._who('and')}"
-            return "profile open to challenges" if self.finding else "a verifier measures its noise"
+                return f"waiting for a verifier{self._version} to profile its noise"
+            return "profile open to challenges" if self.finding else "a verifier is profiling its noise"
         if status == "pooled":
-            return f"waiting for {'another' if self.task.attempt else 'a'} solver{self._who('who')}"
+            return f"waiting for {'another' if self.task.attempt else 'a'} solver{self._version}"
         return status
 
     def __str__(self) -> str:
@@ -102,10 +103,8 @@ def take_snapshot(client: Client, name: bytes, at: bytes | None = None) -> Snaps
     if board is not None and board.phase == "window" and task.status in LIVE:
         blocks = max(0, board.window - client.read(system.CLOCK, at=at))
         left = blocks * client.read(system.PARAMETERS).block.slot_milliseconds // 1000
-    if progress is None:
-        return Snapshot(task, 0, None, board, found, rules, left)
-    (loss,) = struct.unpack("<f", struct.pack("<I", progress.loss_bits))
-    return Snapshot(task, progress.step, loss, board, found, rules, left)
+    loss = struct.unpack("<f", struct.pack("<I", progress.loss_bits))[0] if progress else None
+    return Snapshot(task, progress.step if progress else 0, loss, board, found, rules, left)
 
 
 def look(client: Client, name: bytes) -> Snapshot | None:
@@ -121,8 +120,7 @@ def look(client: Client, name: bytes) -> Snapshot | None:
 def follow(
     client: Client, name: bytes, timeout: float | None = None, keys: KeyWatch | None = None
 ) -> Iterator[Snapshot]:
-    """Yield a snapshot whenever something changed, until the task is over or the time is up; ``keys`` looks
-    meanwhile."""
+    """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed."""
     last = None
 
     def step() -> Generator[Snapshot, None, bool]:
@@ -141,16 +139,10 @@ def follow(
             yield event
 
 
-def follow_to_end(client: Client, name: bytes, timeout: float | None = None, keys: KeyWatch | None = None) -> Snapshot:
-    """The last snapshot of a task, when it is over or the time is up. Raises `UnknownTask`."""
-    return deque(chain((take_snapshot(client, name),), follow(client, name, timeout, keys)), maxlen=1).pop()
-
-
 def find_tasks(client: Client, submitter: bytes | None = None, status: str | None = None) -> list[tuple[bytes, Task]]:
-    """The tasks that the chain knows, with their ids: all, or one account's, or those with one status. First comes the
-    one that was put on the market last. Raises `WrongRequest`."""
+    """List the tasks on chain with their ids, newest first, optionally filtered. Raises `WrongRequest`."""
     if status is not None and status not in list(tasks.TaskStatus):
-        raise WrongRequest(f"`status` is {status!r}; it is one of {', '.join(tasks.TaskStatus)}")
+        raise WrongRequest(f"`status` is {status!r}; it must be one of {', '.join(tasks.TaskStatus)}")
     found = [
         (name, task)
         for name, task in client.items(tasks.TASKS)

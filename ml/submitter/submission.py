@@ -1,4 +1,4 @@
-"""Putting a task on the market, and taking it back."""
+"""Uploading and submitting one task, and cancelling it."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.client import Client, Outcome
 from solvent.means import require_means
-from solvent.ml.progress import stage
+from solvent.ml import training
+from solvent.ml.progress import stage, transferring
 from solvent.ml.submitter.continuing import fetch_start
 from solvent.ml.submitter.errors import ChainRefused, MarketBusy, WrongRequest
 from solvent.ml.submitter.files import locate
@@ -29,8 +30,7 @@ if TYPE_CHECKING:
 
 
 class Submission(NamedTuple):
-    """All that a task needs, before anything is paid: ``state`` has the tensors that it starts from, and ``locations``
-    are where workers find what was not uploaded."""
+    """A task ready to submit: its offer, the locations of hosted files, and its start state."""
 
     offer: Offer
     locations: tuple[Location, ...]
@@ -80,7 +80,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
         if outcome.ok or client.read(tasks.TASKS, name) is None:
             require_accepted(outcome, "the task")
             break
-    undo, size = f"; cancel task 0x{name.hex()} to have the escrow back", bundle.data_file.stat().st_size
+    undo, size = f"; cancel task 0x{name.hex()} to recover the escrow", bundle.data_file.stat().st_size
     is_open = found is None or found.status not in tasks.OVER
     if is_open and locations and not client.read(tasks.LOCATIONS, name):
         require_accepted(send_and_wait(line, seed, "tasks", tasks.Locate(name, tuple(locations))), "its URLs", undo)
@@ -96,8 +96,7 @@ def require_kept_private(client: Client, spec: TaskSpec, chosen: Chosen | None) 
     """Raise `WrongRequest` if a public task would start from the state of a private one."""
     if chosen is None and spec.base and client.read(groups.READERS, spec.base) is not None:
         raise WrongRequest(
-            f"task 0x{spec.base.hex()} was for chosen workers, and everybody could read what it has trained if "
-            "this one went on from there: give `readers`, too"
+            f"task 0x{spec.base.hex()} is private, and a public task would reveal its model: give `readers`"
         )
 
 
@@ -105,9 +104,8 @@ def require_accepted(outcome: Outcome, what: str, advice: str = "") -> None:
     """Raise `ChainRefused`, or `MarketBusy`, if a call has failed."""
     if not outcome.ok:
         is_full = outcome.error is not None and outcome.error.code == tasks.MarketFull.__name__
-        raise (MarketBusy if is_full else ChainRefused)(
-            f"the chain refused {what}: {describe_refusal(outcome)}{advice}"
-        )
+        kind = MarketBusy if is_full else ChainRefused
+        raise kind(f"the chain refused {what}: {describe_refusal(outcome)}{advice}")
 
 
 def _upload(
@@ -117,22 +115,22 @@ def _upload(
     """Upload a task's blobs unless they are ``hosted``, and return the call that submits it."""
     from solvent.ml.privacy.keys import holders_seed, seal_keys
     from solvent.ml.privacy.packs import choose_packs, store_start
-    from solvent.ml.training.hashing import get_root, list_roots, tensor_content
 
-    record, size, start = bundle.record, bundle.data_file.stat().st_size, list[bytes]()
-    with stage("uploading", total=size + sum(array.nbytes for array in state.values()), unit="bytes") as advance:
+    record, start, hashing = bundle.record, list[bytes](), training.hashing
+    size = len(bundle.scalars) + (0 if chosen else bundle.data_file.stat().st_size)
+    with transferring("uploading", size + sum(array.nbytes for array in state.values())):
         if chosen is None and spec.data_blob not in hosted:
             client.put_blob(bundle.data_file, seed, spec.data_blob)
         if bundle.scalars and spec.scalars_blob not in hosted:
             client.put_blob(bundle.scalars, seed)
-        advance(size)
         for name, array in sorted(state.items()) if chosen is None else ():
-            data, root = tensor_content(array), get_root(array) if spec.base else bundle.start_roots.get(name)
+            data, root = (
+                hashing.tensor_content(array),
+                hashing.get_root(array) if spec.base else bundle.start_roots.get(name),
+            )
             start.append((root or tensor_root(data)) if spec.start in hosted else client.put_blob(data, seed, root))
-            advance(size := size + array.nbytes)
-        submission = tasks.Submit(
-            encode(spec), record.train, record.init, list_roots(state) if chosen else tuple(start)
-        )
+        roots = hashing.list_roots(state) if chosen else tuple(start)
+        submission = tasks.Submit(encode(spec), record.train, record.init, roots)
         if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
             return submission
         counted = tasks.SubmitCounted(submission, tasks.count_distinct(submission, market_of(client)))
@@ -147,23 +145,20 @@ def _upload(
 def seal_samples(
     client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, chosen: Chosen
 ) -> tuple[TaskSpec, Chosen]:
-    """Upload a task's samples for ``chosen`` workers alone. The spec that comes back names that blob, and with it the
-    task: who may be interrupted knows what to look for. Its key is kept on this machine. Raises `TooPoor`, before
-    anything is uploaded."""
+    """Encrypt and upload a private task's samples, keep the key, and return the final spec. Raises `TooPoor`."""
     from solvent.ml.privacy.blobs import SealedBlobs
     from solvent.ml.privacy.keys import make_key
 
     require_means(client, public_key(seed), price(client, bundle, spec).escrow, "the task's escrow")
     keys = (make_key(),)
-    with stage("encrypting and uploading the samples"):
+    with transferring("encrypting and uploading the samples", bundle.data_file.stat().st_size):
         spec = replace(spec, data_blob=SealedBlobs(client, lambda: keys).put_blob(bundle.data_file, seed))
     keep_keys(task_id(spec), keys)
     return spec, chosen._replace(keys=keys)
 
 
 def cancel_task(client: Client, seed: bytes, name: bytes) -> int:
-    """Take a task back before a solver trains; returns what came back of its escrow. Raises `UnknownTask`, before a fee
-    is paid, or `ChainRefused`."""
+    """Cancel a task before training, and return the refund in nano-SOLV. Raises `UnknownTask` or `ChainRefused`."""
     take_snapshot(client, name)
     outcome = send_and_wait(client, seed, "tasks", tasks.Cancel(name))
     require_accepted(outcome, "to cancel the task")

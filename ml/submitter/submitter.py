@@ -1,4 +1,4 @@
-"""`Submitter`, and what ``max_fee`` means: the released interface, as adapters of `Run`."""
+"""`Submitter` and ``max_fee``: the interface of release 0.2.0, as adapters of `Run`."""
 
 from __future__ import annotations
 
@@ -14,13 +14,13 @@ from solvent.errors import WaitTimedOut
 from solvent.keys import seed_of
 from solvent.ml.submitter.continuing import is_same_course, resumes
 from solvent.ml.submitter.errors import NoResult
-from solvent.ml.submitter.files import open_task
+from solvent.ml.submitter.files import kept_bundle, open_task
 from solvent.ml.submitter.names import find_task, require_public_name
 from solvent.ml.submitter.plan import Parts, Rule, Score, Single
 from solvent.ml.submitter.private import KeyWatch
 from solvent.ml.submitter.results import Trained, fetch_trained
 from solvent.ml.submitter.run import SINGLE, Run
-from solvent.ml.submitter.snapshots import Snapshot, find_tasks, follow, follow_to_end, take_snapshot
+from solvent.ml.submitter.snapshots import Snapshot, find_tasks, follow, take_snapshot
 from solvent.ml.submitter.submission import cancel_task
 from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, paid_for, require_affordable
 from solvent.reach import PUBLIC_ONLY, Reach
@@ -34,38 +34,38 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class SubmittedTask:
-    """A task on chain, by its id. To look at it, or wait for it, changes its keys if somebody has left its group."""
+    """A task on chain; ``name`` is its id. Polling it rotates its keys if a worker has left its group."""
 
     name: bytes
     submitter: Submitter = field(repr=False)
 
     def look(self) -> Snapshot:
-        """What the chain knows of it. Raises `UnknownTask`."""
+        """Return the task's current state. Raises `UnknownTask`."""
         self._watch_keys().look()
         return take_snapshot(self.submitter.client, self.name)
 
     def follow(self, timeout: float | None = None) -> Iterator[Snapshot]:
-        """A snapshot whenever something has changed, until the task is over or the seconds are up."""
+        """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed."""
         return follow(self.submitter.client, self.name, timeout, self._watch_keys())
 
     def wait(self, timeout: float | None = None) -> Snapshot:
-        """Wait until the task is over, however it ended. Raises `WaitTimedOut`."""
-        snapshot = follow_to_end(self.submitter.client, self.name, timeout, self._watch_keys())
+        """Wait until the task ends, with any status. Raises `WaitTimedOut` after ``timeout`` seconds."""
+        snapshot = [take_snapshot(self.submitter.client, self.name), *self.follow(timeout)][-1]
         if not snapshot.over:
-            raise WaitTimedOut(f"task 0x{self.name.hex()} is not over after {timeout:g} seconds: {snapshot}")
+            raise WaitTimedOut(f"task 0x{self.name.hex()} has not ended after {timeout:g} seconds: {snapshot}")
         return snapshot
 
     def result(self, timeout: float | None = None, have: Tensors | None = None) -> Trained:
-        """Wait until the task has settled, and fetch what was trained, but for frozen weights that one does ``have``.
-        Raises `NoResult` or `WaitTimedOut`."""
+        """Wait until the task settles, and download its result, except frozen weights that are in ``have``. Raises
+        `NoResult` if it ends otherwise, or `WaitTimedOut` after ``timeout`` seconds."""
         snapshot = self.wait(timeout)
         if snapshot.task.status != "settled":
             reason = snapshot.failure and f": {snapshot.failure}"
             raise NoResult(f"task 0x{self.name.hex()} ended as {snapshot.task.status}{reason}")
-        return fetch_trained(self.submitter.client, self.name, have)
+        return fetch_trained(self.submitter.client, self.name, kept_bundle(self.name), have)
 
     def cancel(self) -> int:
-        """Take it back before a solver trains; returns the units that came back. Raises `ChainRefused`."""
+        """Cancel the task before training starts, and return the refund in nano-SOLV. Raises `ChainRefused`."""
         return cancel_task(self.submitter.client, self.submitter.seed, self.name)
 
     def _watch_keys(self) -> KeyWatch:
@@ -73,8 +73,7 @@ class SubmittedTask:
 
 
 class TrainedPart(NamedTuple):
-    """A part of a training that has settled, how good the model is after it, and the units paid for all parts so
-    far."""
+    """A settled part of a training, its model and score, and the nano-SOLV paid for all parts so far."""
 
     task: SubmittedTask
     trained: Trained
@@ -83,18 +82,19 @@ class TrainedPart(NamedTuple):
 
 
 class Submitter:
-    """An account that pays for trainings, and the node that it speaks to. Mutable: it keeps connections, and a folder
-    for what it compiles; `close` it, or use it as a context."""
+    """An account that pays for tasks, and its connection to a node. Call `close`, or use it as a context manager.
+
+    :param secret: the account's 32-byte seed, a mnemonic, or a URI such as ``//Alice``.
+    :param node: the node's URL, or a `Client`, which `close` leaves open.
+    """
 
     def __init__(self, secret: str | bytes, node: Client | str = "http://127.0.0.1:9944") -> None:
-        """``secret`` is the account's seed, or what `solvent.keys.seed_of` reads: a mnemonic, or //Alice. A client in
-        place of an address stays open."""
         self.seed = seed_of(secret) if isinstance(secret, str) else require_seed(secret)
         self.client, self._is_mine = (Client(node), True) if isinstance(node, str) else (node, False)
         self._folder = tempfile.TemporaryDirectory(prefix="solvent-", ignore_cleanup_errors=True)
 
     def close(self) -> None:
-        """End the connections, and forget what was compiled but not submitted."""
+        """Close the connection, and delete what was compiled but not submitted."""
         if self._is_mine:
             self.client.close()
         self._folder.cleanup()
@@ -108,19 +108,30 @@ class Submitter:
     def compile(
         self, source: Source, steps: int | None = None, batch_size: int | None = None, reach: Reach = PUBLIC_ONLY
     ) -> Bundle:
-        """Make programs of a task file, in a process of its own. Whatever takes a file takes what this returns, too,
-        and need not do it again. Raises `CaptureFailed`."""
+        """Compile a task file in a subprocess; other methods accept the result as ``source``. ``steps`` and
+        ``batch_size`` override the file's. Raises `CaptureFailed`, or `AlreadyCompiled` if they cannot."""
         return open_task(source, Path(tempfile.mkdtemp(dir=self._folder.name)), steps, batch_size, reach=reach)
 
     def price(self, source: Source, request: Request = USUAL) -> Offer:
-        """What a training would cost; ``estimate.escrow`` is the most, in units. Nothing is paid."""
+        """Price a task without paying; ``estimate.escrow`` is the maximum, in nano-SOLV. Raises as `submit`."""
         return make_offer(self.client, self.compile(source, reach=request.hosting.reach), request)
 
     def submit(
         self, source: Source, request: Request = USUAL, max_fee: int | None = None, name: str = ""
     ) -> SubmittedTask:
-        """Put a task on the market, if it may cost no more than ``max_fee`` units. With a ``name`` it is called so on
-        the chain, too. Raises `SubmitterError`."""
+        """Submit one task, and return once it is on chain.
+
+        :param source: a task file, a compiled folder or its URL, or the result of `compile`.
+        :param max_fee: the maximum escrow, in nano-SOLV. Transaction fees come on top.
+        :param name: a public name on chain.
+        :raises WrongRequest: if the arguments conflict or are out of range.
+        :raises CaptureFailed: if the task file does not compile.
+        :raises TooDear: if the escrow exceeds ``max_fee``.
+        :raises TooLarge: if the programs do not fit in a block.
+        :raises DoesNotFit: if the task to continue has not settled, or does not match.
+        :raises ChainRefused: if the chain rejects a call.
+        :raises ClientError: such as `TooPoor` or `NodeUnreachable`.
+        """
         if name:
             require_public_name(self.client, name)
         run = Run.create(self.seed, self.client, source, SINGLE, request, name)
@@ -130,11 +141,10 @@ class Submitter:
     def train(
         self, source: Source, rule: Rule, request: Request = USUAL, part: int | None = None, max_fee: int | None = None
     ) -> Iterator[TrainedPart]:
-        """Have a model trained in parts of ``part`` steps until it is good enough, for ``max_fee`` units at most.
+        """Train in parts of ``part`` steps until ``rule`` is met, for at most ``max_fee`` nano-SOLV; yield each part.
 
-        Iterate over it: the next part is submitted when the loop comes back for it, so that a program that leaves the
-        loop pays for no more. `Start.continues` with the latest part goes on after an interruption, and waits for that
-        part if it is still in training. Raises `SubmitterError`.
+        A part is submitted only when the loop asks for it, so leaving the loop stops payments. To resume, give the
+        latest part as `Start.continues`. Raises as `submit`, and `NotMeasurable` or `PartFailed`.
         """
         run = create_in_parts(self.seed, self.client, source, Parts(part, rule), request)
         start_with_max_fee(run, max_fee)
@@ -145,11 +155,11 @@ class Submitter:
         )
 
     def task(self, name: bytes | str) -> SubmittedTask:
-        """A task by its id, in bytes or hex digits, or by its name. Raises `UnknownTask`."""
+        """Return a task by its id (bytes or hex) or its name. Raises `UnknownTask`."""
         return SubmittedTask(name if isinstance(name, bytes) else find_task(name, self.client), self)
 
     def tasks(self, status: str | None = None) -> list[SubmittedTask]:
-        """The account's tasks that the chain knows, or those of them with one status, the latest first."""
+        """List this account's tasks on chain, newest first, optionally only those with a ``status``."""
         found = find_tasks(self.client, public_key(self.seed), status)
         return [SubmittedTask(name, self) for name, _ in found]
 

@@ -1,4 +1,4 @@
-"""What a submitter asks for, and the terms and the price that follow from it."""
+"""`Request`, the terms that a submitter asks for, and the task specification and price that follow from it."""
 
 from __future__ import annotations
 
@@ -8,8 +8,9 @@ from dataclasses import dataclass
 from dataclasses import replace as fixed
 from typing import TYPE_CHECKING, NamedTuple, cast
 
-from solvent.amounts import format_amount
+from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
+from solvent.ml import training
 from solvent.ml.progress import stage
 from solvent.ml.submitter.continuing import FRESH, Part, Start, choose_part, choose_start
 from solvent.ml.submitter.errors import TooDear, WrongRequest
@@ -30,8 +31,7 @@ if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle, Terms
 
 KEPT_BYTE_OPERATIONS = 200
-"""Scalar operations that a worker does in the time that a byte of a checkpoint takes solver and node (`solvent bench
-protocol`)."""
+"""Scalar operations that take as long as storing one byte of a checkpoint (`solvent bench protocol`)."""
 USUAL_AUDITS = 3
 """Segments that each verifier replays where the submitter does not say."""
 USUAL_TOLERANCE = {"fp32": 0.01, "tf32": 0.1, "bf16": 0.3}
@@ -44,52 +44,49 @@ TRAINING_BLOCKS = 5000
 
 @dataclass(frozen=True)
 class Request:
-    """What a submitter asks for, beside the task file. None leaves a figure to what suits the task. Raises
-    `WrongRequest`."""
+    """The terms of a task. A field that is None gets a default that suits the task. Raises `WrongRequest`."""
 
     start: Start = FRESH
     hosting: Hosting = UPLOADED
     mode: str = tasks.EXACT
-    """``exact``: every replay ends in the same bits. ``tolerant``: the solver trains with ordinary PyTorch kernels, and
-    audits measure how far off it is."""
+    """``exact``: replays must match bit for bit. ``tolerant``: PyTorch's own kernels, verified within ``tau_max``."""
     precision: str | None = None
-    """Of the solver's products in tolerant mode: fp32, tf32 or bf16."""
+    """The matmul precision in tolerant mode: fp32, tf32 or bf16."""
     tau_max: float | None = None
-    """Most that a segment's end may be off in tolerant mode, as a part of the way that the state moved in it."""
+    """Maximum relative error per segment: distance from the exact replay, divided by the size of the update."""
     checkpoint_interval: int | None = None
-    """Steps of a segment."""
+    """Steps per segment."""
     audits: int | None = None
-    """Segments that each verifier replays, besides the initialisation."""
+    """Segments that each verifier replays, besides the initialization."""
     verifiers: int = 1
     price_limit: int | None = None
-    """Most units for a unit of gas; by default the going price, and 100 at most. A tiny task pays what its workers'
-    calls cost, too (`price_fairly`)."""
+    """Maximum gas price in nano-SOLV; by default the market's, at most 100. It is raised for tiny tasks."""
     training_blocks: int | None = None
     """Blocks until the proof is due."""
     seed: int | None = None
-    """Of the initial weights, dropout and the order of the samples."""
+    """The seed of the initial weights, dropout and the order of the samples."""
     readers: tuple[str, ...] = ()
     """Addresses of the workers that may read the task, or the name of one group; nobody else can. Empty: everybody."""
 
     def __post_init__(self) -> None:
         if self.mode not in (tasks.EXACT, tasks.TOLERANT):
-            raise WrongRequest(f"`mode` is {self.mode!r}; it is {tasks.EXACT} or {tasks.TOLERANT}")
+            raise WrongRequest(f"`mode` is {self.mode!r}; it must be {tasks.EXACT} or {tasks.TOLERANT}")
         if self.mode == tasks.EXACT and (self.precision or self.tau_max):
             raise WrongRequest("`precision` and `tau_max` need `mode=tolerant`: in exact mode nothing may differ")
         if self.precision not in (None, *PRECISIONS):
-            raise WrongRequest(f"`precision` is {self.precision!r}; it is one of {', '.join(PRECISIONS)}")
+            raise WrongRequest(f"`precision` is {self.precision!r}; it must be one of {', '.join(PRECISIONS)}")
         if self.readers and (self.hosting.folder or self.hosting.data_urls or self.hosting.start_urls):
-            raise WrongRequest("`readers` and URLs do not go together: what lies there is not encrypted")
+            raise WrongRequest("`readers` cannot be combined with URLs: hosted files are not encrypted")
         if self.seed is not None and not 0 <= self.seed < 2**64:
-            raise WrongRequest(f"`seed` is {self.seed}; it is 0 to 2**64 - 1")
+            raise WrongRequest(f"`seed` is {self.seed}; it must be 0 to 2**64 - 1")
         for name in ("checkpoint_interval", "audits", "verifiers", "price_limit", "training_blocks"):
             value = getattr(self, name)
             if value is not None and value < 1:
-                raise WrongRequest(f"`{name}` is {value}; it is 1 or more")
+                raise WrongRequest(f"`{name}` is {value}; it must be 1 or more")
 
     @property
     def tolerance(self) -> tuple[str, int]:
-        """Precision and tolerance in parts; nothing in exact mode."""
+        """The precision, and the tolerance in parts per billion; empty and 0 in exact mode."""
         if self.mode == tasks.EXACT:
             return "", 0
         precision = self.precision or "bf16"
@@ -98,14 +95,11 @@ class Request:
 
 USUAL = Request()
 LEAST_STEPS = 2
-"""Of a segment of an exact task: a single step has no inner state to show, so that a verifier could pass it without a
-replay."""
+"""Per exact segment. One step has no inner state to witness, so a verifier could pass it without a replay."""
 
 
 def thrifty_interval(bundle: Bundle, steps: int) -> int:
-    """Steps between checkpoints with which replaying drawn segments and keeping states cost least together: long tasks
-    are cut into up to a hundred segments, short ones into ten. No segment has a single step: a verifier could pass it
-    without a replay, since it has no inner states to show."""
+    """Return the checkpoint interval that minimizes replay plus storage: 10 to 100 segments, none of one step."""
     program = check_bytes(bundle.record.train)
     state = sum(kind.bytes for _, _, kind in program.state)
     segments = math.isqrt(USUAL_AUDITS * program.gas * steps // (KEPT_BYTE_OPERATIONS * state))
@@ -116,16 +110,13 @@ def thrifty_interval(bundle: Bundle, steps: int) -> int:
 
 
 def usable_interval(request: Request, usual: int, steps: int) -> int:
-    """Steps between checkpoints: as many as are asked for or else ``usual``, and no fewer than a replay can be proved
-    of."""
+    """Return the requested checkpoint interval, or else ``usual``, within the limits."""
     least = LEAST_STEPS if request.mode == tasks.EXACT else 1
     return min(max(request.checkpoint_interval or usual, least), steps)
 
 
 def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Terms:
     """The terms of a submission that does ``part`` of the schedule, with the defaults that depend on the task."""
-    from solvent.ml.training.bundle import Terms
-
     precision, most = request.tolerance
     steps, market = part.steps, market_of(client)
     usual = max(USUAL_STEPS, -(-steps // market.maximum_segments)) if precision else thrifty_interval(bundle, steps)
@@ -133,7 +124,7 @@ def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Te
     seed, order_seed = part.seeds or (secrets.randbits(63), secrets.token_bytes(32))
     segments, verifiers = -(-steps // interval), request.verifiers
     enough = max(USUAL_AUDITS, tasks.enough_audits(segments, verifiers, market))
-    return Terms(
+    return training.bundle.Terms(
         salt=secrets.token_bytes(32),
         base=part.base,
         start=part.start,
@@ -157,8 +148,7 @@ def with_limit(client: Client, request: Request) -> Request:
 
 
 def spec_of(client: Client, bundle: Bundle, request: Request, part: Part | None = None) -> TaskSpec:
-    """The spec of a submission; unless told how long training may take, long enough for a slow solver. ``part`` stands
-    for what the request says of the schedule."""
+    """Build a task's spec, by default with a deadline that a slow solver meets. ``part`` overrides the start."""
     with stage("hashing the task"):
         spec = bundle.spec(terms_of(client, bundle, request, part or choose_part(client, bundle, request.start)))
     return spec if request.training_blocks else allow_time(client, bundle, spec)
@@ -174,16 +164,14 @@ def allow_time(client: Client, bundle: Bundle, spec: TaskSpec) -> TaskSpec:
 
 
 def price(client: Client, bundle: Bundle, spec: TaskSpec) -> Estimate:
-    """The chain's estimate, by the very function that the chain prices a submission with. Raises `WrongRequest` where
-    the network does not take weights of one's own yet."""
+    """Return the chain's own estimate. Raises `WrongRequest` if the network cannot take uploaded weights yet."""
     network, rules = client.read(system.PARAMETERS), client.read(system.RUNTIME_VERSION)
     carried = tasks.carried_bytes(network.block)
     own = () if spec.base else tuple(name.removeprefix(MODEL) for name in bundle.start_layout)
     if own and rules < BROUGHT.since:
         raise WrongRequest(
-            f"this file brings weights of its own ({own[0]}{' and others' if own[1:] else ''}). Networks take them "
-            f"from version {BROUGHT.since} of the rules on, and this one runs version {rules}: wait until it has "
-            "changed, or say in INITIAL how to draw them"
+            f"this file uploads initial weights ({own[0]}{' and others' if own[1:] else ''}), which needs runtime "
+            f"version {BROUGHT.since}; this network runs {rules}. Wait for its upgrade, or initialize them with INITIAL"
         )
     programs = bundle.record.train, bundle.record.init
     tasks.require_keepable(spec, check_bytes(bundle.record.train), network.blobs)
@@ -191,8 +179,7 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec) -> Estimate:
 
 
 def price_fairly(client: Client, bundle: Bundle, spec: TaskSpec) -> tuple[TaskSpec, Estimate]:
-    """The same, and the spec with a price limit that pays workers for their calls and for holders: a tiny task would
-    cost them more than it brings."""
+    """Price a task, and raise its price limit if it is too small to cover its workers' transaction fees."""
     estimate = price(client, bundle, spec)
     prices, multiplier = client.read(system.PARAMETERS).fees, client.read(transaction_payment.MULTIPLIER)
     least = least_limit(estimate, prices, multiplier, reserves_for(client, bundle, spec, estimate).demands)
@@ -208,7 +195,7 @@ def market_of(client: Client) -> MarketParameters:
 
 
 class Offer(NamedTuple):
-    """A task with its terms and its price, of which nothing is on chain."""
+    """A priced task that has not been submitted. ``estimate.escrow`` is its maximum cost, in nano-SOLV."""
 
     bundle: Bundle
     spec: TaskSpec
@@ -217,8 +204,7 @@ class Offer(NamedTuple):
 
 
 def make_offer(client: Client, given: Bundle, request: Request = USUAL) -> Offer:
-    """What a request makes of the bundle that was ``given``. Raises `SolventError` where it does not fit what it is to
-    continue, or no block."""
+    """Price a request. Raises `SolventError` if the bundle does not fit its base or a block."""
     bundle = choose_start(client, given, request.start)
     spec = spec_of(client, bundle, request)
     require_room(client, tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, ()))
@@ -229,12 +215,11 @@ def make_offer(client: Client, given: Bundle, request: Request = USUAL) -> Offer
 def require_affordable(fee: int, max_fee: int | None) -> None:
     """Raises `TooDear` where a submission may cost more than was allowed."""
     if max_fee is not None and fee > max_fee:
-        raise TooDear(f"it may cost {format_amount(fee)}, more than `max_fee` {format_amount(max_fee)}")
+        raise TooDear(f"it may cost {show_amount(fee, 'up')}, more than `max_fee` {format_amount(max_fee)}")
 
 
 def paid_for(task: Task) -> int:
-    """What a task has cost its submitter so far: what has left its escrow, less what came back, also out of stakes that
-    others lost."""
+    """Return what a task has cost its submitter so far, in nano-SOLV, after refunds from escrow and slashes."""
     back = sum(payment.amount for payment in task.payments if payment.role == tasks.PaymentRole.REFUND)
     return task.estimate.escrow - task.escrow - back
 

@@ -1,4 +1,4 @@
-"""The one loop that waits for the chain: it wakes with each block, and sits out a node that is away or busy."""
+"""The loop that waits for the chain: it wakes on each block, and retries while the node is down or busy."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ RATE_LIMITED, POOL_FULL = -32999, 1016
 
 @dataclass(frozen=True)
 class Waiting:
-    """Something is in the way for now, and is tried again."""
+    """A temporary problem, such as a rate limit, delays the run. It is retried."""
 
     reason: str
 
@@ -39,7 +39,7 @@ def log(event: object) -> None:
 
 
 def describe_obstacle(error: BaseException) -> str:
-    """Return what an error means if waiting can mend it, else nothing."""
+    """Describe an error that is temporary; return an empty string for any other."""
     if isinstance(error, errors.NodeUnreachable):
         return "The node does not answer"
     if isinstance(error, errors.WaitTimedOut | errors.ExtrinsicExpired):

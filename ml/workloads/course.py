@@ -1,4 +1,4 @@
-"""The course of a training in shards: which steps each round does, and what it starts from.
+"""The schedule of a data-parallel training: each round's steps, samples and start state.
 
 Every shard does all steps of the schedule, each with its part of the batch, so learning rates stay as they are. With
 SGD the mean of the shards' steps is about the step of the whole batch. Adam divides each step by the gradients' size,
@@ -54,7 +54,7 @@ class Scheme:
 
     def __post_init__(self) -> None:
         if self.shards < 2 or self.rounds < 1:
-            raise WrongRequest(f"{self.shards} shards in {self.rounds} rounds: at least 2, and 1 round")
+            raise WrongRequest(f"{self.shards} shards in {self.rounds} rounds: use at least 2 shards and 1 round")
 
     @property
     def numbers(self) -> range:
@@ -103,7 +103,7 @@ class Course:
             raise WrongRequest(f"{steps} steps in {scheme.rounds} rounds: use fewer rounds")
         self.whole, self.scheme, self.folder, self.undivided = whole, scheme, folder, undivided
         if scheme.momentum and not optimized(self.layout):
-            raise WrongRequest("momentum is for optimizers that remember something of each weight, as Adam does")
+            raise WrongRequest("merging with momentum needs an optimizer with per-weight state, such as Adam")
 
     @cached_property
     def shards(self) -> list[Bundle]:
@@ -136,7 +136,7 @@ class Course:
         if self.undivided is None:
             raise WrongRequest(f"one trainer is to do {self.scheme.alone} steps, and no task is compiled for it")
         if layout_of_state(self.undivided) != self.layout:
-            raise WrongRequest("the model depends on the size of a batch, so that one trainer cannot begin with it")
+            raise WrongRequest("the model depends on the batch size, so it cannot warm up on one solver: merge by mean")
         given = self.undivided.record
         return Bundle(self.whole.folder, replace(self.whole.record, train=given.train, batch_size=given.batch_size))
 
@@ -251,12 +251,12 @@ def plan_course(
 def make_scheme(steps: int, shards: int, rounds: int | None, merging: Merging) -> Scheme:
     """Divide so many steps into rounds. Raises `WrongRequest`."""
     if merging not in ROUNDS:
-        raise WrongRequest(f"`merging` is {merging!r}; it is {MEAN} or {MOMENTUM}")
+        raise WrongRequest(f"`merging` is {merging!r}; it must be {MEAN} or {MOMENTUM}")
     rounds = rounds or min(ROUNDS[merging], max(1, steps // LEAST_STEPS))
     if merging == MEAN:
         return Scheme(shards, rounds)
     if 2 * shards > MOST_ORIGINS:
-        raise WrongRequest(f"merges of {shards} shards have no momentum: at most {MOST_ORIGINS // 2} can")
+        raise WrongRequest(f"merging with momentum supports at most {MOST_ORIGINS // 2} shards, not {shards}")
     return Scheme(shards, rounds, max(1, round(ALONE * steps)), _momentum(shards))
 
 

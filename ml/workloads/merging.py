@@ -1,12 +1,10 @@
-"""Merging what several tasks have trained: an init program that starts from all of their ends.
+"""Merging shards: an init program that averages the final states of several tasks.
 
-The mean of the models' weights is a program like any other, so that it is replayed, audited and disputed like any other
-first state. Tensor ``w`` of the k-th task is read as ``k/w``. What a model counts in whole numbers, what is frozen,
-and what the optimizer remembers, is taken over from one of them.
+The merge is a program like any other, so it is replayed, audited and disputed. Tensor ``w`` of the k-th task is read
+as ``k/w``. Integer buffers, frozen weights and optimizer state are copied from one of the tasks.
 
-A merge may have momentum: the weights go on beyond their mean, by a part of the way that they have come since the
-merge before (an outer step by Nesterov's rule). That earlier mean is in no task's end, so the program reads the ends
-that it was made of, too.
+With momentum, the merge is a Nesterov outer step as in DiLoCo: the weights move beyond their mean by a fraction of the
+change since the previous merge. That earlier mean is in no task's final state, so the program reads its inputs too.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""What a training in shards is expected to cost and to take, by the solvers that ask for work at this moment."""
+"""The expected cost and duration of a data-parallel training, from the solvers' current asks."""
 
 from __future__ import annotations
 
@@ -47,9 +47,7 @@ def seconds_of_round(network: Parameters, shards: int = 1) -> float:
 
 def seconds_waited(network: Parameters, scheme: Scheme) -> float:
     """What all rounds of a training wait for, and its last merge."""
-    return sum(seconds_of_round(network, len(scheme.shards_of(one))) for one in scheme.numbers) + seconds_of_round(
-        network
-    )
+    return sum(seconds_of_round(network, count) for count in (*map(len, map(scheme.shards_of, scheme.numbers)), 1))
 
 
 def standing_asks(client: Client, offers: Sequence[Offer]) -> list[Ask]:

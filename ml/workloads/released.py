@@ -39,7 +39,7 @@ class Division(NamedTuple):
 
 @dataclass(frozen=True)
 class Round:
-    """A round that is over: its tasks by shard, which of them arrived, and how good their mean is."""
+    """A finished round: its tasks by shard, the shards that arrived in time, and the score of their mean."""
 
     number: int
     tasks: Mapping[int, bytes]
@@ -55,8 +55,8 @@ def train_together(
     me: Submitter, source: Path | str, division: Division = SUITED, rule: Rule = NEVER, request: Request = USUAL,
     max_fee: int | None = None, tell: Callable[[Round], None] = lambda _: None,
 ) -> Trained:  # fmt: skip
-    """Train with `Shards` for ``max_fee`` units at most, fees included. ``tell`` hears of each merged round. To resume,
-    name any of its tasks in `Start.continues`. Raises `SubmitterError`."""
+    """Train with `Shards` for at most ``max_fee`` nano-SOLV, fees included, and call ``tell`` after each merged round.
+    To resume, give any of its tasks as `Start.continues`. Raises `SubmitterError`."""
     run = resume_shards(me.seed, me.client, division, rule, request, max_fee)
     if run is None:
         run = create_shards(me.seed, me.client, source, division, rule, request)
@@ -93,7 +93,7 @@ def resume_shards(
     began = Division(shards.count, shards.rounds, shards.merging, run.builder.bundle.record.steps)
     for name, value, wanted in zip(Division._fields[:4], began, asked, strict=False):
         if wanted not in (None, value):
-            raise WrongRequest(f"this training began with {value} {name}, and cannot go on with {wanted}")
+            raise WrongRequest(f"this training started with {value} {name}, and cannot resume with {wanted}")
     given = {name: value for name in ("readers", "price_limit") if (value := getattr(request, name))}
     with run.editing() as journal:
         journal.request |= given

@@ -25,17 +25,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import note_root
 from solvent.ml.training.partial_checkpoints import note_roots
 from solvent.ml.training.proof import INTERIM
-from solvent.ml.training.tensors import Tensors
-from solvent.ml.workloads.course import (
-    MEAN,
-    MOMENTUM,
-    Course,
-    Merging,
-    Scheme,
-    layout_of_state,
-    make_scheme,
-    plan_course,
-)
+from solvent.ml.workloads.course import MEAN, MOMENTUM, Course, Merging, layout_of_state, make_scheme, plan_course
 from solvent.ml.workloads.merging import merge_program, trace_ends
 from solvent.ml.workloads.storage import KeptEnds, make_room
 from solvent.moved import forward
@@ -51,8 +41,8 @@ MERGED = "merged"
 
 @dataclass(frozen=True)
 class Shards(Plan):
-    """Let ``count`` solvers train side by side, each on its own samples, ``until`` the model is good enough. By
-    default the number of ``rounds`` and their ``merging``, ``"mean"`` or ``"momentum"``, suit the optimizer."""
+    """Train data-parallel on ``count`` solvers, and stop once the rule ``until`` is met. By default the number of
+    ``rounds`` and their ``merging``, ``"mean"`` or ``"momentum"``, suit the optimizer. Raises `WrongRequest`."""
 
     count: int = 4
     rounds: int | None = None
@@ -101,10 +91,6 @@ class ShardBuilder(Builder):
     def _kept(self) -> KeptEnds:
         return KeptEnds(self.folder / "ends", self.course.frozen)
 
-    @property
-    def _scheme(self) -> Scheme:
-        return self.course.scheme
-
     @cached_property
     def _blank(self) -> Base:
         """Stands for the end of any task, in prices."""
@@ -116,23 +102,23 @@ class ShardBuilder(Builder):
         return {}
 
     def name(self, job: Job, number: int) -> str:
-        if job.key == MERGED or self._scheme.is_start(number):
+        if job.key == MERGED or self.course.scheme.is_start(number):
             return f".{MERGED if job.key == MERGED else 'start'}"
-        return f".{self._scheme.count(number)}.{job.key}"
+        return f".{self.course.scheme.count(number)}.{job.key}"
 
     def title(self, number: int, done: Round) -> str:
-        return "the last merge" if MERGED in done.tasks else self._scheme.title(number)
+        return "the last merge" if MERGED in done.tasks else self.course.scheme.title(number)
 
     def _merged(self, job: Job, done: Sequence[Round], is_blank: bool = False) -> list[dict[int, Base]]:
         """Return the ends that a job's merge reads, by round and shard."""
-        read = done[-1:] if job.key == MERGED else [done[number] for number in self._scheme.read_by(len(done))]
+        read = done[-1:] if job.key == MERGED else [done[number] for number in self.course.scheme.read_by(len(done))]
         return [
             {_shard_of(one.job): self._blank if is_blank else self.read_end(one) for one in past.tasks.values()}
             for past in read
         ]
 
     def _build(self, job: Job, number: int, merged: Sequence[Mapping[int, Base]]) -> tuple[Bundle, Request]:
-        ends = [_states_of(one) for one in merged]
+        ends = [{shard: base.end for shard, base in one.items()} for one in merged]
         if job.key == MERGED:  # it has one empty step
             return self.course.final_bundle(ends[0]), replace(self.request, audits=None, checkpoint_interval=None)
         return self.course.bundle(number, _shard_of(job), *ends), self.request
@@ -142,7 +128,7 @@ class ShardBuilder(Builder):
         offer, locations, state = prepare(self.client, bundle, request)
         if job.is_interim:
             offer = offer._replace(spec=codec.replace(offer.spec, salt=INTERIM + offer.spec.salt[len(INTERIM) :]))
-        return bundle, Submission(offer, locations, state), self._scheme.seed(seed, len(done), _shard_of(job))
+        return bundle, Submission(offer, locations, state), self.course.scheme.seed(seed, len(done), _shard_of(job))
 
     def complete(self, task: bytes, job: Job, done: Sequence[Round], bundle: Bundle) -> Sequence[codec.Record]:
         if not done:
@@ -166,7 +152,7 @@ class ShardBuilder(Builder):
                 for call in trace_ends(bytes(32), self.course.layout, bases, mix):
                     weight = CALLS["proofs.trace_start"] + CALLS["proofs.trace_start.tensor"] * len(call.tensors)
                     traces.append((len(codec.encode(call)), weight))
-            shards = 1 if self._scheme.is_start(len(done)) else self._scheme.shards
+            shards = 1 if self.course.scheme.is_start(len(done)) else self.course.scheme.shards
             fees = estimate_fees(self.client, request, self.bundle, init, shards, traces)
             self._prices[kind] = make_offer(self.client, bundle, request), fees
         return self._prices[kind]
@@ -194,18 +180,12 @@ class ShardBuilder(Builder):
         self._kept.leave([one.root.hex() for past in done[-2:] for one in past.tasks.values()])
 
 
-def _states_of(ends: Mapping[int, Base]) -> dict[int, Tensors]:
-    return {shard: base.end for shard, base in ends.items()}
-
-
 @make_builder.register
 def _make_builder(plan: Shards, client: Client, folder: Path, request: Request, compile_for: Compile) -> Builder:
     if request.start != FRESH:
-        raise WrongRequest("shards begin with the file's weights, or go on with a task of theirs (`--continue TASK`)")
+        raise WrongRequest("shards start from the file's weights; `continues` can only resume an earlier run in shards")
     if (version := client.read(system.RUNTIME_VERSION)) < BROUGHT.since:
         raise WrongRequest(f"merging shards needs runtime version {BROUGHT.since}, and this network runs {version}")
-    course = plan_course(
-        lambda path, count: compile_for(path, count, ()), folder, plan.count, plan.rounds, plan.merging
-    )
+    course = plan_course(lambda to, count: compile_for(to, count, ()), folder, plan.count, plan.rounds, plan.merging)
     plan = replace(plan, rounds=course.scheme.rounds, merging=MOMENTUM if course.scheme.momentum else MEAN)
     return ShardBuilder(plan, client, folder, request, {"": course.whole}, course)

@@ -18,7 +18,7 @@ SHORT_NAMES = {"learning_rate": "lr"}
 @dataclass(frozen=True)
 class Sweep(Plan):
     """Train every combination of some values, as in ``Sweep({"lr": [0.01, 0.1]})``; after each round only the better
-    half goes on. A name is an option of the optimizer or a constant of the task file. Values are kept as text."""
+    half continues. A name is an option of the optimizer or a constant of the task file. Values are kept as text."""
 
     values: Mapping[str, Sequence[int | float | str]]
 
@@ -39,7 +39,7 @@ class Sweep(Plan):
         for one in choices:
             name, _, listed = one.partition("=")
             if not name or not listed.strip(","):
-                raise WrongRequest(f"{one!r} is no NAME=VALUE,VALUE, such as lr=0.001,0.003")
+                raise WrongRequest(f"{one!r} is not of the form NAME=VALUE,VALUE, such as lr=0.001,0.003")
             values.setdefault(name, []).extend(filter(None, listed.split(",")))
         return cls(values)
 

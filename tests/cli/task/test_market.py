@@ -43,20 +43,20 @@ def test_a_task_is_listed_and_taken_back_once(url: str) -> None:
     shown = solvent("task", "list", "--submitter", "//Alice", "--url", url)
     assert name in shown.stdout
     assert json.loads(solvent("task", "list", "--submitter", "//Bob", "--json", "--url", url).stdout) == []
-    assert solvent("task", "disputes", name, "--url", url).stdout == "Nobody disputes this task.\n"
+    assert solvent("task", "disputes", name, "--url", url).stdout == "This task has no disputes.\n"
     waited = solvent("task", "watch", name, "--timeout", "0.5", "--url", url)
     assert (waited.returncode, "after 0.5 seconds the task is still pooled" in waited.stderr) == (1, True)
 
     refused = solvent("task", "cancel", name, "--suri", "//Bob", "--url", url)
     assert (refused.returncode, "tasks.NotTheSubmitter" in refused.stderr) == (1, True)
     done = solvent("task", "cancel", name, "--suri", "//Alice", "--url", url)
-    assert (done.returncode, "came back" in done.stdout) == (0, True)
+    assert (done.returncode, "refunded" in done.stdout) == (0, True)
     again = solvent("task", "cancel", name, "--suri", "//Alice", "--url", url)
     assert (again.returncode, "tasks.WrongStatus" in again.stderr) == (1, True)
     (document,) = json.loads(solvent("task", "list", "--status", "cancelled", "--json", "--url", url).stdout)
     assert document["id"] == name
     misspelt = solvent("task", "list", "--status", "canceled", "--url", url)
-    assert (misspelt.returncode, "--status is 'canceled'; it is one of" in misspelt.stderr) == (2, True)
+    assert (misspelt.returncode, "--status is 'canceled'; it must be one of" in misspelt.stderr) == (2, True)
 
 
 @pytest.mark.extended

@@ -55,10 +55,12 @@ def test_a_submitter_hears_who_can_do_a_task_before_it_pays_and_while_it_waits(
                 assert client.submit_and_wait(seed("//Bob"), "workers", call).ok
         come_with(NOW)
         found = outline(bundle)
-        assert describe_networks(found.rules, found.newest).startswith(f"networks with version {NOW} of the rules")
+        assert describe_networks(found.rules, found.newest).startswith(
+            f"networks and workers with runtime version {NOW}"
+        )
         priced = json.loads(ask("estimate", str(bundle.folder), "--json", *url))
         assert (priced["rules"], priced["able_solvers"], priced["able_verifiers"]) == (NOW, 1, 0)
-        assert "they ask for 1,000,000 units" in priced["obstacle"]
+        assert "they ask 1,000,000 nano-SOLV" in priced["obstacle"]
         for limit, obstacle in (("1000000", "^$"), ("1000000000000", "It would wait for a solver: it locks")):
             priced = json.loads(ask("estimate", str(bundle.folder), "--json", "--price-limit", limit, *url))
             assert re.search(obstacle, priced["obstacle"])
@@ -66,16 +68,16 @@ def test_a_submitter_hears_who_can_do_a_task_before_it_pays_and_while_it_waits(
         priced = json.loads(ask("estimate", str(bundle.folder), "--json", "--price-limit", "1000000", *url))
         assert "wait for a verifier: it needs 3 MiB of memory and 2 MiB of disk, and 0 allow" in priced["obstacle"]
         said = ask("submit", str(bundle.folder), "--suri", "//Alice", "--yes", *url)
-        words = f"workers who know version {NOW} of the rules can do it; on this network 1 solve and 0 verify."
+        words = f"runtime version {NOW}. This network has solvers: 1, verifiers: 0."
         assert words in " ".join(said.split())
         (task,) = client.call("tasks_list")["items"]
         assert client.call("tasks_get", task["task"])["rules"] == NOW
         roles = client.call("workers_get", "0x" + account("//Bob").hex())["roles"]
         assert [one["rules"] for one in roles] == [NOW, NOW - 1]
         waiting = take_snapshot(client, bytes.fromhex(task["task"][2:]))
-        assert waiting.stage == f"waiting for a solver who knows version {NOW} of the rules"
+        assert waiting.stage == f"waiting for a solver with runtime version {NOW}"
         ended = replace(waiting, task=changed(waiting.task, status=EXPIRED))
-        assert f"no solver who knows version {NOW} of the rules" in ended.failure
+        assert f"no solver with runtime version {NOW}" in ended.failure
         running = client.read(system.RUNTIME_VERSION)
         come_with(running + 1)
         words = f"matmul needs version {running + 1} of the rules, and this network runs version {running}"

@@ -11,7 +11,7 @@ from typing import cast
 import pytest
 from click.testing import CliRunner
 
-from solvent.amounts import format_amount
+from solvent.amounts import show_amount
 from solvent.bench.market.shards import HONEST, REQUEST, SOURCE, VERIFIERS, InTurns
 from solvent.cli.task.main import command
 from solvent.client import Client
@@ -53,7 +53,7 @@ def test_one_trainer_begins_and_the_same_command_goes_on(tmp_path: Path, stage: 
     typed += ["--price-limit", "100", "--suri", SUBMITTER, "--yes", "--out", str(out)]
     with Submitter(SUBMITTER, cast(Client, InTurns(stage.market.chain, stage.turn))) as me:
         said = " ".join(CliRunner().invoke(command, typed, catch_exceptions=False).output.split())
-        assert "One trainer does the first 2 steps, with the whole batch" in said
+        assert "A single solver trains the first 2 steps, with the whole batch" in said
         assert "4 shards train 38 steps each, on batches of 5 of their own samples, and are merged 2 times with" in said
         assert re.search(r"Finished the start .* Finished round 1 .* Finished round 2 .* Finished the last merge", said)
         assert out.exists()
@@ -62,7 +62,7 @@ def test_one_trainer_begins_and_the_same_command_goes_on(tmp_path: Path, stage: 
         calls = BALANCE - stage.market.wealth(SUBMITTER) - sum(paid_for(task) for _, task in tasks)
         (foretold,) = re.findall(r"costs up to ([\d.]+) SOLV in fees", said)
         assert calls <= float(foretold) * TOKEN < 1.5 * calls
-        assert f"and {format_amount(calls)} in fees" in said
+        assert f"and {show_amount(calls)} in fees" in said
         first, listed = tasks[-1][0], " ".join(CliRunner().invoke(command, ["list"]).output.split())
         assert "model Shards finished 10" in listed
         begun, rounds = replace(REQUEST, start=Start(continues=first)), list[Round]()
@@ -89,7 +89,7 @@ def test_who_goes_on_without_the_options_keeps_readers_division_and_bound(tmp_pa
         with pytest.raises(KeyboardInterrupt):
             train_together(me, file, division, request=closed, max_fee=50 * TOKEN, tell=interrupt)
         bare = replace(REQUEST, start=Start(continues=find_tasks(me.client)[0][0]))
-        with pytest.raises(WrongRequest, match="began with 2 rounds, and cannot go on with 3"):
+        with pytest.raises(WrongRequest, match="2 rounds, and cannot resume with 3"):
             train_together(me, file, Division(rounds=3), request=bare)
         trained = train_together(me, file, request=bare)
         assert [run.limit for run in list_runs().values()] == [50 * TOKEN]

@@ -49,12 +49,12 @@ def test_a_task_is_submitted_for_the_members_of_a_group(tmp_path: Path, monkeypa
         assert "member" in ask(group, "show", "friends", *url)
         assert "no group 'others'" in ask(group, "show", "others", *url)
 
-        assert "Everybody will be able to read the data, and the trained model." in ask(task, "estimate", file, *url)
+        assert "Everybody can read the data, and the trained model." in ask(task, "estimate", file, *url)
         told = ask(task, "estimate", file, "--for", "friends", *url)
-        assert "You and 2 chosen workers of group 'friends' will be able to read the data" in told
-        assert "up to 4 KiB around each number" in told
-        assert "of the 2 chosen accounts, 1 solve and 1 verify" not in told
-        assert "1 chosen accounts, 0 solve and 0 verify" in ask(task, "estimate", file, "--for", dave, *url)
+        assert "You and 2 allowlisted workers of group 'friends' can read the data" in told
+        assert "up to 4 KiB around each disputed number" in told
+        assert "2 allowlisted accounts have 1 solvers and 1" not in told
+        assert "1 allowlisted accounts have 0 solvers and 0" in ask(task, "estimate", file, "--for", dave, *url)
         for wrong, message in (
             ("others", "--for is 'others', and the chain has no group of that name"),
             ("5Fnot-an-address", "Invalid value for '--for'"),
@@ -72,7 +72,7 @@ def test_a_task_is_submitted_for_the_members_of_a_group(tmp_path: Path, monkeypa
         assert kept.read_text() == keys
         assert "allowlist" in ask(task, "keys", found["task"], "--suri", "//Charlie", *url)
         changed = ask(task, "keys", found["task"], "--suri", "//Alice", "--without", dave, *url)
-        assert "1 workers can read what is stored from now on" in changed
+        assert "1 workers can read" in changed
         assert kept.read_text().startswith(keys)
 
 

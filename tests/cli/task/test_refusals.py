@@ -111,10 +111,12 @@ def test_training_that_diverges_ends_as_defined_and_is_told(tmp_path: Path) -> N
     assert documents[0] == documents[1], "NaN has one bit pattern, so the root is the same"
     assert (documents[0]["broken_from"], documents[0]["last_loss"]) == (1, None)
     spoken = CliRunner().invoke(command, ["run", str(tmp_path / "out")])
-    assert "From step 1 on the loss is nan" in spoken.output
+    assert "from step 1 on, the loss is nan" in spoken.output
 
 
-@pytest.mark.parametrize(("values", "message"), [("lr=0.1", "2 to 64 can be compared"), ("lr", "is no NAME=VALUE")])
+@pytest.mark.parametrize(
+    ("values", "message"), [("lr=0.1", "2 to 64 can be compared"), ("lr", "NAME=VALUE,VALUE, such")]
+)
 def test_a_wrong_sweep_exits_with_1_as_released(tmp_path: Path, values: str, message: str) -> None:
     result = CliRunner().invoke(command, ["sweep", str(write(tmp_path)), "--set", values, "--suri", "//Alice"])
     assert result.exit_code == 1

@@ -14,9 +14,9 @@ import pytest
 from click.testing import CliRunner
 
 from solvent.bench.market.shards import InTurns
-from solvent.cli.task.continuing import describe_part
 from solvent.cli.task.main import command
 from solvent.cli.task.options import in_options
+from solvent.cli.task.report import describe_part
 from solvent.client import Client
 from solvent.ml.submitter.continuing import Start, choose_part, choose_start, fetch_start
 from solvent.ml.submitter.errors import DoesNotFit
@@ -132,7 +132,7 @@ def test_a_model_is_fine_tuned_with_another_head_and_a_fresh_optimizer(
     (audit,) = market.chain.read(proofs.AUDITS, task_id(tuned.spec)).audits
     assert audit.segments[0] == 0
     text = describe_part(choose_start(client, other, Start(fine_tunes=base)), tuned.spec)
-    assert text.endswith("drawn anew: 3.bias, 3.weight.")
+    assert text.endswith("at random: 3.bias, 3.weight.")
 
 
 @pytest.mark.extended
@@ -147,7 +147,7 @@ def test_a_state_that_nodes_have_lost_is_submitted_by_its_url(
     submission = ["submit", str(bundle.folder), "--suri", SUBMITTER, "--yes", "--json"]
     stacked = [*submission, "--continue", base.hex()]
     lost = CliRunner().invoke(command, stacked)
-    assert "can host that, and name its URL in --start-url" in str(lost.exception)
+    assert "host that, and name its URL in --start-url" in str(lost.exception)
     with serving(serve_files({"/state": state, "/other": state[:-1] + b"?"})) as site:
         hosted = [*stacked, "--allow-url", site.url, "--start-url", site.url + "state"]
         refused = CliRunner().invoke(command, [*hosted, "--start-url", site.url + "other"])

@@ -124,9 +124,7 @@ def test_parts_are_for_chosen_workers_alone_and_who_reads_them_is_said_first(mar
     common = ["train", str(bundle.folder), "--part", "2", "--stop-at", "0.9", "--suri", SUBMITTER, "--yes"]
     told = CliRunner().invoke(command, [*common, *readers])
     assert told.exit_code == 0, told.output
-    assert "You and 2 chosen workers will be able to read the data and the trained model" in " ".join(
-        told.stdout.split()
-    )
+    assert "You and 2 allowlisted workers can read the data and the trained model" in " ".join(told.stdout.split())
     parts = {name for name, _ in market.chain.items(tasks.TASKS)} - known
     assert len(parts) == 2
     assert all(market.chain.read(groups.READERS, name) for name in parts)
@@ -135,7 +133,7 @@ def test_parts_are_for_chosen_workers_alone_and_who_reads_them_is_said_first(mar
     runs = list_runs().keys()
     public = CliRunner().invoke(command, [*common, "--fine-tune", min(parts).hex()])
     assert (public.exit_code, list_runs().keys()) == (2, runs), "a run that can never go on was kept"
-    assert "give --for, too" in " ".join(public.output.split())
+    assert "give --for" in " ".join(public.output.split())
 
 
 @pytest.mark.extended
@@ -227,7 +225,7 @@ def test_what_cannot_be_measured_or_is_too_dear_is_refused_before_anything_is_pa
     (tmp_path / "untested" / RECORD_FILE).write_bytes(encode(replace(bundle.record, test_samples=0)))
     other = Bundle.open(tmp_path / "untested")
     for case, arguments, reason in (
-        (other, ("--stop-at", 0.9), "targets are classes"),
+        (other, ("--stop-at", 0.9), "class labels"),
         (other, ("--stop-below", 0.9), "0 samples in it, and batches of 5"),
         (bundle, ("--max-fee", "0.000000001"), "more than --max-fee"),
     ):

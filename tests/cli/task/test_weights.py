@@ -85,7 +85,7 @@ def test_a_task_trains_from_the_weights_that_its_file_brings_and_others_go_on_fr
     assert (taken["model.0.weight"] == market.final_state(base)["model.0.weight"]).all(), "not the file's own"
 
     other = compiled(tmp_path / "wider", SOURCE.replace("10, 6, 30", "10, 6, 60"))
-    with pytest.raises(DoesNotFit, match=r"brings numbers for 0\.bias, 0\.weight, .* INITIAL"):
+    with pytest.raises(DoesNotFit, match=r"fixed values for 0\.bias, 0\.weight, .* INITIAL"):
         choose_start(client, other, Start(fine_tunes=base))
 
 
@@ -101,7 +101,7 @@ def test_a_submitter_is_told_what_it_brings(
 ) -> None:
     monkeypatch.setattr("solvent.cli.task.main.Client", lambda url: InTurns(market.chain))
     monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
-    said = "Starts with 2 tensors as `build` leaves them, 0.0 MB to be uploaded; drawn anew: 2.bias, 2.weight."
+    said = "Uploads 2 tensors of initial weights, 0.0 MB; initialized at random: 2.bias, 2.weight."
     assert said in ask("compile", bundle.folder.parent / "model.py")
     assert said in ask("estimate", bundle.folder)
     priced = json.loads(ask("estimate", bundle.folder, "--json"))
@@ -117,7 +117,7 @@ def test_a_network_under_the_first_rules_takes_no_weights_yet(
     read = market.chain.read
     old = {system.RUNTIME_VERSION: system.FIRST_RULES}
     monkeypatch.setattr(market.chain, "read", lambda one, *key: old.get(one) or read(one, *key))
-    with pytest.raises(WrongRequest, match=r"\(0\.bias and others\)\. .* this one runs version 1: .* INITIAL"):
+    with pytest.raises(WrongRequest, match=r"\(0\.bias and others\).* this network runs 1\. .* INITIAL"):
         make_offer(cast(Client, market.chain), bundle)
 
 

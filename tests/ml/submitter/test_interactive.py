@@ -71,7 +71,7 @@ def test_a_call_trains_the_users_own_model_and_the_same_call_pays_once(
     assert same(again, model)
     assert "'halves' was submitted before, and is settled" in capsys.readouterr().out
     assert len(me.tasks()) == 1
-    with pytest.raises(WrongRequest, match="is that of another training"):
+    with pytest.raises(WrongRequest, match="another training"):
         solvent.train(*setup(), (X, Y), steps=5, limit=2, name="halves")
 
 
@@ -90,7 +90,7 @@ def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
             patches.setattr(module, function, interrupt)
             with pytest.raises(KeyboardInterrupt) as caught:
                 solvent.train(model, loss, optimizer, (X, Y), steps=20, limit=2, request=request)
-    assert "'Sequential' goes on without you. The same call takes it up again" in str(caught.value)
+    assert "'Sequential' continues on the network" in str(caught.value)
     solvent.train(model, loss, optimizer, (X, Y), steps=20, limit=2, request=request)
     assert len(me.tasks()) == before + 1
     first = find_task("Sequential", me.client)
@@ -117,12 +117,12 @@ def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
         with pytest.raises(KeyboardInterrupt):
             call()
     call(call())
-    with pytest.raises(WrongRequest, match="from other first weights: name='Linear' loads what it learned"):
+    with pytest.raises(WrongRequest, match="other initial weights: name='Linear'"):
         call()
     assert len(me.tasks()) == before + 1
     lineage = CliRunner().invoke(command, ["lineage", "Linear", "--url", url]).output
     assert "Linear" in lineage
-    assert "began with weights that its submitter brought" in " ".join(lineage.split())
+    assert "started from uploaded weights" in " ".join(lineage.split())
 
 
 @pytest.mark.extended
@@ -151,17 +151,17 @@ def test_a_mistake_is_told_without_the_frames_that_led_to_it(me: Submitter) -> N
 def test_nothing_is_paid_without_a_limit_or_an_answer(me: Submitter, monkeypatch: pytest.MonkeyPatch) -> None:
     before = len(me.tasks())
     call = (*setup(), (X, Y))
-    with pytest.raises(WrongRequest, match="takes no `epoch`"):
+    with pytest.raises(WrongRequest, match="no argument `epoch`"):
         solvent.train(*call, epoch=3, limit=2)
     with pytest.raises(TooDear, match=r"more than `limit` 0\.0001 SOLV"):
         solvent.train(*call, steps=7, limit=0.0001)
-    with pytest.raises(WrongRequest, match=r"nobody can answer here; `limit=0\.1\d` trains without a question"):
+    with pytest.raises(WrongRequest, match=r"`limit=0\.1\d`"):
         solvent.train(*call, steps=7)
     monkeypatch.setattr("builtins.input", lambda question: "n")
     with pytest.raises(TooDear, match="nothing was submitted"):
         solvent.train(*call, steps=7)
     monkeypatch.setenv("SOLVENT_URL", "http://127.0.0.1:1")
-    with pytest.raises(NodeUnreachable, match="`solvent dev` starts a chain for"):
+    with pytest.raises(NodeUnreachable, match="`solvent dev`"):
         solvent.train(*call, steps=7)
     assert len(me.tasks()) == before
 

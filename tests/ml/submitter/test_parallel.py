@@ -125,6 +125,6 @@ def test_choices_are_combined() -> None:
     assert list(Sweep.parse(["lr=1,2", "BATCH_SIZE=8,16"]).variants.values()) == [
         ("lr=1", "BATCH_SIZE=8"), ("lr=1", "BATCH_SIZE=16"), ("lr=2", "BATCH_SIZE=8"), ("lr=2", "BATCH_SIZE=16"),
     ]  # fmt: skip
-    for wrong, said in ((["lr"], "'lr' is no NAME=VALUE,VALUE"), (["lr=1"], "1 variants: 2 to 64")):
+    for wrong, said in ((["lr"], "'lr' is not of the form NAME=VALUE,VALUE"), (["lr=1"], "1 variants: 2 to 64")):
         with pytest.raises(WrongRequest, match=said):
             Sweep.parse(wrong)

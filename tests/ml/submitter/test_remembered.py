@@ -178,9 +178,9 @@ def test_other_weights_are_never_passed_over_in_silence(
     first = submit(with_bias(1))
     change_compiler(monkeypatch)
     assert submit(with_bias(1)) == first
-    assert "It began with the weights that the model had then" not in capsys.readouterr().out
+    assert "other initial weights" not in capsys.readouterr().out
     submit(with_bias(2))
-    assert "It began with the weights that the model had then" in capsys.readouterr().out
+    assert "other initial weights" in capsys.readouterr().out
     assert submit(with_bias(2), name="other bias") != first
 
 
@@ -191,7 +191,7 @@ def test_without_a_fingerprint_the_programs_decide(submit: Submit, monkeypatch: 
     change_compiler(monkeypatch)
     others = [submit(Notebook(between=lambda x: 9 * x)), submit(Notebook(gamma=0.91)), submit(request=Request(seed=3))]
     assert first not in others
-    with pytest.raises(WrongRequest, match="whether it is this training cannot be told"):
+    with pytest.raises(WrongRequest, match="may or may not be"):
         submit(Notebook(optimizer=lambda weights: optim.Adam(weights, eps=1e-7)))
     assert submit(request=LaterRequest()) == first
 
@@ -207,7 +207,7 @@ def test_what_cannot_be_told_is_not_paid_until_the_user_decides(
     if is_long:
         monkeypatch.setattr(equivalence, "MOST_OPERATIONS", 0)
     (change_compiler if is_long else round_otherwise)(monkeypatch)
-    with pytest.raises(WrongRequest, match=f"Nothing was paid: name='0x{first.hex()}' takes it for this training"):
+    with pytest.raises(WrongRequest, match=f"Nothing was paid: name='0x{first.hex()}' confirms"):
         submit()
     assert submit(name=f"0x{first.hex()}") == first == submit()
     assert len(payer.tasks()) == count

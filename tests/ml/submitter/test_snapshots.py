@@ -17,6 +17,6 @@ def stage(status: str, step: int, phase: str = "") -> str:
 
 def test_waiting_has_a_reason() -> None:
     assert stage("training", 19) == "training"
-    assert stage("training", 20) == "storing its states, which are the proof"
+    assert stage("training", 20) == "storing its checkpoints"
     assert stage("auditing", 20, "window") == "challenge window of 273 blocks (audit passed)"
     assert stage("auditing", 20, "hearing") == "challenge hearing (audit passed)"

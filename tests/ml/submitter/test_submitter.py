@@ -161,7 +161,7 @@ def test_without_a_solver_a_task_waits_and_is_taken_back(home: None, bundle: Bun
     with running_node(tmp_path) as (_, client), Submitter("//Alice", client) as me:
         task = me.submit(bundle)
         assert (str(task.look()), me.task(task.name.hex())) == ("waiting for a solver", task)
-        with pytest.raises(WaitTimedOut, match="not over after 0 seconds: waiting for a solver"):
+        with pytest.raises(WaitTimedOut, match="not ended after 0 seconds: waiting for a solver"):
             task.wait(timeout=0)
         with pytest.raises(DoesNotFit, match="is pooled; it can be continued once it is settled"):
             me.price(bundle, Request(start=Start(continues=task.name)))
@@ -177,7 +177,7 @@ def test_without_a_solver_a_task_waits_and_is_taken_back(home: None, bundle: Bun
         assert me.tasks("settled") == []
         later = [me.submit(bundle) for _ in range(2)]
         assert me.tasks() == [later[1], later[0], task], "the latest first"
-        with pytest.raises(WrongRequest, match="`status` is 'setled'; it is one of profiling, pooled, "):
+        with pytest.raises(WrongRequest, match="`status` is 'setled'; it must be one of profiling, pooled, "):
             me.tasks("setled")
         with pytest.raises(AlreadyCompiled):
             me.compile(bundle, steps=5)
@@ -206,10 +206,10 @@ def test_a_compiled_folder_behind_a_url_is_submitted_and_nothing_uploaded(
 @pytest.mark.parametrize(
     ("kind", "said", "words"),
     [
-        (Request, {"mode": "tolerent"}, "`mode` is 'tolerent'; it is exact or tolerant"),
+        (Request, {"mode": "tolerent"}, "`mode` is 'tolerent'; it must be exact or tolerant"),
         (Request, {"precision": "bf16"}, "need `mode=tolerant`"),
         (Request, {"mode": "tolerant", "precision": "fp8"}, "one of fp32, tf32, bf16"),
-        (Request, {"audits": 0}, "`audits` is 0; it is 1 or more"),
+        (Request, {"audits": 0}, "`audits` is 0; it must be 1 or more"),
         (Start, {"continues": bytes(32), "fine_tunes": bytes(32)}, "give one"),
         (Start, {"first_step": 3}, "`first_step` needs `continues`"),
     ],

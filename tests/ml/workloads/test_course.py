@@ -141,7 +141,7 @@ def test_a_training_goes_on_as_it_was_begun(whole: Bundle, tmp_path: Path) -> No
 
     begun = plan_course(compile_for, tmp_path, 2, 2, "mean")
     assert begun.scheme == Scheme(2, 2)
-    with pytest.raises(WrongRequest, match="`merging` is 'median'; it is mean or momentum"):
+    with pytest.raises(WrongRequest, match="`merging` is 'median'; it must be mean or momentum"):
         plan_course(compile_for, tmp_path / "other", 2, 2, cast(Any, "median"))
 
 
@@ -160,7 +160,7 @@ def test_momentum_is_for_few_passes_with_optimizers_that_divide_by_the_size_of_g
         (tmp_path / "sgd.py").write_text(SOURCE.replace("optim.Adam(model.parameters(), lr=0.05)", sgd))
         plain = capture(tmp_path / "sgd.py", tmp_path / str(momentum), 20, shards=2)
         assert suited_merging(plain, 2) == "mean"
-    with pytest.raises(WrongRequest, match="remember something of each weight"):
+    with pytest.raises(WrongRequest, match="per-weight state"):
         Course(plain, Scheme(2, 2, 2, momentum=0.5), tmp_path)
 
 

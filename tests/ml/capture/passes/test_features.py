@@ -81,7 +81,7 @@ def test_the_network_trains_on_features_and_one_whole_model_comes_back(tmp_path:
     assert not bundle.is_whole
     with pytest.raises(ArtifactError, match=r"ran locally, .* in home\.safetensors"):
         Trained(bytes(32), state, bundle).model()
-    with pytest.raises(WrongRequest, match="the folder in which the task was compiled, and not its URL"):
+    with pytest.raises(WrongRequest, match="the compiled folder, not its URL"):
         make_builder(Parts(), cast(Client, None), bundle.folder, USUAL, lambda *_: bundle)
     assert accuracy is not None
     assert accuracy > 0.7, "the first layers are random here, and do not learn"
