@@ -65,7 +65,7 @@ def test_of_a_settled_task_remains_what_it_takes_to_fetch_its_model_and_to_go_on
     market.submit(SUBMITTER, tasks.Name(market.task, "digits"))
     before, manifest = market.record, market.registration().manifest
     market.skip(30)
-    assert stored(market) == {"tasks", "names", "results"}
+    assert stored(market) == {"tasks", "names", "results", "settlement_hashes"}
     left = market.record
     assert (left.spec, left.final_root, left.solver) == (before.spec, before.final_root, before.solver)
     assert before.payments

@@ -13,6 +13,7 @@ from solvent.runtime.pallets.proofs.events import HearingBegan, RevealingBegan, 
 from solvent.runtime.pallets.proofs.lineage import note_footing
 from solvent.runtime.pallets.proofs.losses import LOSSES, LossKey
 from solvent.runtime.pallets.proofs.rewards import pot_due
+from solvent.runtime.pallets.proofs.settlements import note_settlement
 from solvent.runtime.pallets.proofs.storage import (
     APPOINTMENTS,
     AUDITS,
@@ -311,6 +312,7 @@ def move_window(ctx: Context, name: bytes, board: Board, end: int) -> Board:
 
 def settle(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) -> None:
     """Nothing stands against the proof and its audits: pay everyone."""
+    note_settlement(ctx, proof, board)
     close(ctx, name, board, DONE, completed=True)
     passed = [audit for audit in board.audits if audit.status == PASSED]
     witnessed = sum(witnessed_gas(task.spec, task.estimate, audit.segments) for audit in passed)

@@ -1,0 +1,66 @@
+"""Settlement records: who trained a task, who replayed which segments, and what each had at stake.
+
+The record is pruned with the task's proof. Its hash stays for ever, so a copy of the record can always be checked
+against the chain (`solvent.certificates`). Archive nodes serve a pruned record from the state of its block.
+"""
+
+from __future__ import annotations
+
+from solvent.runtime.codec import U32, U63, AccountId, Hash, Record, encode
+from solvent.runtime.pallet import Context
+from solvent.runtime.pallets import tasks, workers
+from solvent.runtime.pallets.proofs.storage import PALLET, PASSED, Board, Proof
+from solvent.runtime.state import Map, State
+from solvent.runtime.trees import hash_tagged
+
+
+class Replay(Record):
+    """The ``segments`` that one verifier replayed and passed, with ``stake`` units locked."""
+
+    verifier: AccountId
+    segments: tuple[U32, ...]
+    stake: U63
+
+
+class Settlement(Record):
+    """A settled task's record. ``proof`` is the `hash_record` of its proof, which names solver and checkpoints, and
+    ``stake`` the units that the solver had locked."""
+
+    task: Hash
+    proof: Hash
+    stake: U63
+    replays: tuple[Replay, ...]
+
+
+class SettlementHash(Record):
+    """The `hash_record` of a settlement record, and the block that stored it."""
+
+    record: Hash
+    block: U63
+
+
+SETTLEMENTS: Map[bytes, Settlement] = PALLET.map("settlements", Hash, Settlement)
+SETTLEMENT_HASHES: Map[bytes, SettlementHash] = PALLET.map("settlement_hashes", Hash, SettlementHash)
+"""Never pruned. Tasks that settled before runtime version 4 have none."""
+
+
+def hash_record(record: Proof | Settlement) -> bytes:
+    """Return the hash by which a settlement commits to a record."""
+    return hash_tagged(b"solvent:settled", encode(record))
+
+
+def note_settlement(ctx: Context, proof: Proof, board: Board) -> None:
+    """Store the record of a task that settles, and its hash. Call it before the stakes are unlocked."""
+    state, name = ctx.state, proof.task
+    passed = (audit for audit in board.audits if audit.status == PASSED)
+    replays = tuple(Replay(one.verifier, one.segments, workers.locked(state, one.verifier, name)) for one in passed)
+    record = Settlement(name, hash_record(proof), workers.locked(state, proof.solver, name), replays)
+    SETTLEMENTS.put(state, name, record)
+    SETTLEMENT_HASHES.put(state, name, SettlementHash(hash_record(record), ctx.number))
+
+
+def _forget(state: State, name: bytes, task: tasks.Task) -> None:
+    SETTLEMENTS.delete(state, name)
+
+
+tasks.FORGETTERS.append(_forget)
