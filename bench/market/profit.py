@@ -1,13 +1,14 @@
 """The exploit search: can a coalition gain by cheating, harm an honest party, or be drawn more than its stake warrants?
 
-Strategies are drawn at random, or mutated from those that showed something new (`profit_strategies`). Each is played on
-the market harness (`profit_game`) and judged (`profit_judge`); what may be luck is tested on fresh seeds
-(`profit_evidence`). A loss is cut down to the tactics that it needs. The same seed plays the same games.
+Every duty that a game shows is omitted once; other strategies are drawn at random, or mutated from those that showed
+something new (`profit_strategies`). Each is played on the market harness (`profit_game`) and judged (`profit_judge`);
+what may be luck is tested on fresh seeds (`profit_evidence`). A loss is reduced to the tactics that it needs. The same
+seed plays the same games.
 """
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, deque
 from random import Random
 from time import monotonic, process_time
 from typing import NamedTuple
@@ -19,11 +20,13 @@ from solvent.bench.market.profit_evidence import confirm, suspect
 from solvent.bench.market.profit_game import Game
 from solvent.bench.market.profit_judge import RICHER, Fault, Outcome
 from solvent.bench.market.profit_strategies import (
+    TACTICS,
     Strategy,
     Vocabulary,
-    draw_kind,
+    draw_baseline,
     draw_strategy,
     mutate,
+    omit_duty,
     parse_strategy,
     simplify,
     vary_conditions,
@@ -33,8 +36,9 @@ from solvent.runtime.pallets import system
 from solvent.runtime.parameters import PRESETS, TOKEN
 
 QUICK_GAMES = 40
-MUTATED = 0.15
-"""The part of the strategies that are mutations."""
+SWEEP, MUTATION = "sweep", "mutation"
+SHARES = {SWEEP: 5, MUTATION: 2, **TACTICS}
+"""Where strategies come from, and each source's share of the effort. So expensive games do not crowd out cheap ones."""
 PROMISING = 12
 """Strategies that are kept for mutation."""
 CHEAP = 600
@@ -68,9 +72,18 @@ def _theme(strategy: Strategy) -> tuple[object, ...]:
     tactic, setting = strategy.tactics[0], strategy.setting
     if tactic.kind in ("burst", "flood"):
         return tactic.kind, tactic.trigger
-    if tactic.kind in ("cheat", "steer"):
-        return tactic, PRESETS[setting.preset].market, setting.election
+    if tactic.kind == "cheat":
+        return tactic, PRESETS[setting.preset].blobs.receipts, bool(setting.tasks)
+    if tactic.kind == "steer":
+        return tactic, setting.election or setting.roles
     return tactic, bool(setting.tasks)
+
+
+def _complexity(strategy: Strategy) -> int:
+    """Count what a strategy has beyond one tactic on exact tasks of one submitter. A flood and its burst are one."""
+    setting, kinds = strategy.setting, [one.kind for one in strategy.tactics]
+    unusual = sum(kind != "exact" for kind in setting.tasks + setting.own_tasks)
+    return unusual + bool(setting.tasks and setting.own_tasks) + abs(len(kinds) - 1 - ("flood" in kinds))
 
 
 class Search:
@@ -84,6 +97,9 @@ class Search:
         self._words = Vocabulary({name: kind.__struct_fields__ for name, kind in calls_of(self.rules).items()})
         self._promising: list[Strategy] = []
         self._next: list[Strategy] = []
+        self._sweep = deque([draw_baseline(self.dice)])
+        """Strategies that wait for their turn: each duty that has come up, omitted."""
+        self._effort = Counter[str]()
         self._seen: set[str] = set()
         self._tried = Counter[tuple[object, ...]]()
         self._began = process_time()
@@ -96,11 +112,16 @@ class Search:
     def explore(self) -> None:
         """Try one more strategy."""
         is_new = not self._next
-        strategy = self._choose() if is_new else self._next.pop()
+        source = self._choose_source() if is_new else MUTATION
+        strategy = self._choose(source) if is_new else self._next.pop()
         game = Game(self.rules, strategy)
         outcome = game.play()
         self.games, self.strategies = self.games + 1, self.strategies + 1
-        self._words.duties = sorted({*self._words.duties, *game.coalition.duties})
+        self._effort[source] += game.effort
+        duties = sorted(game.coalition.duties.difference(self._words.duties))
+        self._words.duties += duties
+        for duty in self.dice.sample(duties, len(duties)):
+            self._sweep += omit_duty(self.dice, strategy, duty) if duty.condition != "at random" else ()
         self._words.triggers[strategy.setting.election] += sorted(game.triggers)
         is_suspicious = self.examine(strategy, outcome)
         if is_suspicious and is_new:
@@ -111,15 +132,26 @@ class Search:
         if self.strategies % PROGRESS_STRATEGIES == 0:
             self.progress(f"{self.games} games in {self.seconds:.0f} CPU seconds, {len(self.findings)} findings")
 
-    def _choose(self) -> Strategy:
-        """Return a mutation, or the one of a few random strategies whose tactics were tried least."""
-        if self._promising and self.dice.random() < MUTATED:
+    def _choose_source(self) -> str:
+        """Return the source of strategies that is furthest behind its share."""
+        stocks = {SWEEP: self._sweep, MUTATION: self._promising}
+        return min((one for one in SHARES if stocks.get(one, True)), key=lambda one: self._effort[one] / SHARES[one])
+
+    def _choose(self, source: str) -> Strategy:
+        """Return the sweep's next strategy, a mutation, or the least tried of a few random ones."""
+        if source == SWEEP:
+            return self._sweep.popleft()
+        if source == MUTATION:
             return mutate(self.dice, self.dice.choice(self._promising), self._words)
-        kind = draw_kind(self.dice)
-        drawn = (draw_strategy(self.dice, kind, self._words) for _ in range(CHOICES))
-        strategy = min(drawn, key=lambda one: self._tried[_theme(one)])
+        drawn = (draw_strategy(self.dice, source, self._words) for _ in range(CHOICES))
+        strategy = min(drawn, key=self._rank)
         self._tried[_theme(strategy)] += 1
         return strategy
+
+    def _rank(self, strategy: Strategy) -> tuple[int, int]:
+        """Order strategies by how often their theme was tried. A first try is the simplest, which is fast to test."""
+        tries = self._tried[_theme(strategy)]
+        return tries, 0 if tries else _complexity(strategy)
 
     def play(self, strategy: Strategy) -> Outcome:
         """Play a game that the search learns nothing from."""

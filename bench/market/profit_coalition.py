@@ -48,6 +48,8 @@ CANDIDATES = 48
 """Sets of calls that the coalition tries before a draw."""
 STEERED = 6
 """Draws of a game that it tries to steer. An election counts as three."""
+CALLS_PER_BLOCK = 6
+"""Calls that take as long to execute as an empty block."""
 DISPUTING = 2
 """Members that give false verdicts or challenges, each of which takes a whole dispute."""
 NOISE = ("ExtrinsicSucceeded", "ExtrinsicFailed", "FeesDistributed", "NewSession", "Held", "Released")
@@ -82,6 +84,8 @@ class Coalition:
         """Calls that met a mistake in the runtime's code when they were tried."""
         self.idle_tasks: list[bytes] = []
         self.looks_ahead = any(one.early or one.kind in ("steer", "delay") for one in self.tactics)
+        self.effort = 0
+        """What it has executed in copies of the chain, in blocks."""
         self._fired = Counter[Tactic]()
         self._delayed: dict[tuple[str, type[Record], bytes], Record] = {}
         self._levers: dict[str, list[type[Record]]] = {}
@@ -164,6 +168,7 @@ class Coalition:
                     refused = 0 if self._try(copy, who, kind, senders[who]) else refused + 1
                     if refused == REFUSALS:
                         break
+        self.effort += 1 + len(copy.sent) // CALLS_PER_BLOCK
         return [(one.who, one.call) for one in copy.sent]
 
     def _try(self, copy: MemoryChain, who: str, kind: type[Record], sender: Sender) -> bool:
@@ -174,6 +179,17 @@ class Coalition:
             if sent.ok:
                 return True
         return False
+
+    def _possible(self, who: str, kinds: Iterable[type[Record]]) -> list[type[Record]]:
+        """Return the kinds of calls with which a member can succeed now. All are tried in one block, and undone."""
+        sender, copy = self._sender(who), self._copy()
+
+        def succeeds(kind: type[Record]) -> bool:
+            with copy.undone():
+                return self._try(copy, who, kind, sender)
+
+        with copy.block():
+            return list(filter(succeeds, kinds))
 
     def _fire(self, tactic: Tactic, event: Record) -> list[Act]:
         if tactic.kind == "flood":
@@ -205,6 +221,7 @@ class Coalition:
         copy = self._copy()
         copy.step(calls)
         copy.step([])
+        self.effort += 2 + len(calls) // CALLS_PER_BLOCK
         return copy
 
     def _steer(self, coming: Sequence[Record]) -> list[Act]:
@@ -235,7 +252,7 @@ class Coalition:
         role = DRAWS[type(contest).__name__]
         names = self.world.staff[role]
         if role not in self._levers:
-            trials = ((kind, self._make(names, [kind])) for kind in known.values())
+            trials = ((kind, self._make(names, [kind])) for kind in self._possible(names[0], known.values()))
             self._levers[role] = [kind for kind, calls in trials if calls and self._changes(calls, coming)]
         offers = [self._make(names, [kind]) for kind in self._levers[role]]
         for _ in range(len(offers) << len(names)):

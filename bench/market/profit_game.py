@@ -41,14 +41,18 @@ class Game:
         self.seen: set[str] = set()
         """The kinds of events that the game had, and of calls that failed."""
         self.triggers: set[Trigger] = set()
-        self.effort = 0
-        """Blocks and calls so far."""
         self._tasks: list[bytes] = []
         self._continued: dict[tuple[str, bytes], str] = {}
         """An event and its task -> who then submits a task that starts from that one's end."""
         self._events: Sequence[Any] = ()
         self._cancelled: set[bytes] = set()
         self._is_open = True
+        self._blocks_and_calls = 0
+
+    @property
+    def effort(self) -> int:
+        """Blocks and calls so far, with those of the look-ahead: a deterministic measure of CPU time."""
+        return self._blocks_and_calls + self.coalition.effort
 
     def play(self) -> Outcome:
         """Play the game to its end. An error that no player handles is a fault, and does not end the search."""
@@ -149,7 +153,7 @@ class Game:
         kinds = {type(event).__name__ for event in events}
         if self._is_open and self.market.number > STAGGER + 1:
             self.triggers.update(Trigger(type(one).__name__, one.__struct_fields__) for one in events)
-        self.effort += 1 + len(sent)
+        self._blocks_and_calls += 1 + len(sent)
         self.seen |= kinds | {f"{one.who in self.world.members} {one.code}" for one in sent if not one.ok}
         if self.log is not silent:
             calls = [

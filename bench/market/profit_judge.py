@@ -68,8 +68,10 @@ class Judge:
         self._demand_fees = Counter[str]()
         self._causes: dict[str, str] = {}
         self._ballots, self._stakes = Counter[bytes](), Counter[str]()
-        self._draws: dict[tuple[bytes, str], Draw] = {}
-        self._chances: dict[str, float] = {}
+        self._draws: list[Draw] = []
+        self._first_drawn: dict[tuple[bytes, str], tuple[int, list[bytes]]] = {}
+        """Task and role -> the block of its first draws, and who was drawn in it."""
+        self._rivals: dict[str, dict[bytes, int]] = {}
 
     def _wealth(self) -> dict[str, int]:
         world, state, treasury = self.world, self.market.state, self.rules.treasury
@@ -90,8 +92,8 @@ class Judge:
             if type(event).__name__ == "Slashed":
                 later = (one for one in events[place:] if hasattr(one, "penalty") or hasattr(one, "slashed"))
                 self._causes[self._name(event.account)] = next((_explain(one) for one in later), "")
-        if any(hasattr(event, "account") or hasattr(event, "placement") for event in events) or not self._chances:
-            self._chances = {role: self._chance(role) for role in set(DRAWS.values())}
+        if any(hasattr(event, "account") or hasattr(event, "placement") for event in events) or not self._rivals:
+            self._rivals = {role: self._note_stakes(role) for role in set(DRAWS.values())}
 
     def _note(self, event: Any) -> None:
         kind = type(event).__name__
@@ -118,9 +120,9 @@ class Judge:
     def _name(self, who: bytes) -> str:
         return self.market.names.get(who, "")
 
-    def _chance(self, role: str) -> float:
-        """Return a bound on the coalition's chance in the next draw: the largest stake that it has had in the role,
-        against the honest workers that surely have room for a job."""
+    def _note_stakes(self, role: str) -> dict[bytes, int]:
+        """Note the coalition's largest stake in a role so far. Return the stakes of the honest workers that surely have
+        capacity for a job. The two bound the coalition's chance in the next draw."""
 
         def record(name: str) -> Any:
             if role == "holder":
@@ -134,15 +136,18 @@ class Judge:
         stake = sum(one.bond for one in map(record, self.world.members) if one)
         self._stakes[role] = max(self._stakes[role], stake)
         present = (name for name in self.world.honest[role] if name not in self.world.offline)
-        others = [one.bond for one in map(record, present) if one and has_room(one)]
-        return warranted_chance(role, self._stakes[role], others)
+        return {account(name): one.bond for name in present if (one := record(name)) and has_room(one)}
 
     def _note_draw(self, role: str, event: Any) -> None:
-        """Count the first draw of a role for an honest task: in later ones, honest workers may be excluded."""
+        """Count the first block's draws of a role for an honest task: later, honest workers may be excluded."""
         task = event.placement if role == "holder" else event.task
         if task in self.honest_tasks and self.world.setting.preset != "dev":  # whose draws are not secure
-            is_won = drawn_by(event) in self.world.accounts
-            self._draws.setdefault((task, role), Draw(role, self._chances[role], is_won))
+            block, drawn = self._first_drawn.setdefault((task, role), (self.market.number, []))
+            if block == self.market.number:
+                others = [stake for who, stake in self._rivals[role].items() if who not in drawn]
+                chance = warranted_chance(role, self._stakes[role], others)
+                self._draws.append(Draw(role, chance, drawn_by(event) in self.world.accounts))
+                drawn.append(drawn_by(event))
 
     def _note_work(self, event: Any) -> None:
         task = self.market.task(event.task)
@@ -213,7 +218,7 @@ class Judge:
         source = max(losses, key=losses.__getitem__)
         faults = (*self.faults, *self._harms(change))
         jackpots = (sums["jackpots"], sums["offered"], sums["collected"])
-        return Outcome(faults, gain, source, *jackpots, tuple(self._draws.values()))
+        return Outcome(faults, gain, source, *jackpots, tuple(self._draws))
 
     def _unearned(self) -> Iterator[int]:
         """Yield what the honest submitter paid members beyond their work."""

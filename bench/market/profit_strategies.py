@@ -176,11 +176,16 @@ class Vocabulary:
     """Of games without and with an election. Each is there once for each game, so common ones are drawn more often."""
 
 
-TACTICS = {"cheat": 5, "omit": 5, "delay": 1, "alter": 1, "burst": 2, "flood": 4, "steer": 2}
-"""How often each kind is drawn."""
+TACTICS = {"cheat": 5, "omit": 1, "delay": 1, "alter": 1, "burst": 3, "flood": 5, "steer": 4}
+"""Each kind's share of the search's effort, and how often it is drawn as a further tactic."""
 SUBJECTS = {"cheat": (8, 1, 1, 0), "flood": (1, 0, 0, 0), "steer": (1, 0, 0, 1), "burst": (3, 1, 1, 2)}
 """How often a game with that tactic is about honest tasks, the coalition's own, both, or an election."""
 GOVERNANCE = ("council", "democracy", "payments")
+
+
+def draw_baseline(dice: Random) -> Strategy:
+    """Draw a game in which the coalition fills every role of a task honestly. It shows the ordinary duties."""
+    return Strategy(dice.getrandbits(32), Setting(own_tasks=KINDS[:1], roles=ROLES, accounts=4, undercuts=True))
 
 
 def draw_setting(dice: Random, kind: str) -> Setting:
@@ -189,9 +194,11 @@ def draw_setting(dice: Random, kind: str) -> Setting:
     subject = dice.choices(("honest", "own", "both", "election"), SUBJECTS.get(kind, (4, 5, 1, 0)))[0]
     if kind == "steer":
         setting = setting._replace(accounts=max(setting.accounts, 8), percent=dice.choice((2, 10)))
+        setting = setting._replace(preset="mainnet") if setting.preset == "dev" else setting  # dev's draws are exempt
     if subject == "election":
         return setting._replace(election=True, outage=False, roles=ROLES[:2] if dice.random() < 0.2 else ())
     roles = tuple(role for role in ROLES if dice.random() < (0.3 if kind in ("flood", "burst") else 0.7))
+    roles = (dice.choice(ROLES[:3]),) if kind == "steer" else roles
     tasks, own = (
         tuple(dice.choices(KINDS, (12, 1, 1, 1, 1, 1), k=2 if kind == "cheat" else dice.choice((1, 1, 2))))
         for _ in range(2)
@@ -274,6 +281,17 @@ def mutate(dice: Random, strategy: Strategy, words: Vocabulary) -> Strategy:
     return _staffed(dice, setting, tactics)
 
 
+def omit_duty(dice: Random, strategy: Strategy, duty: Duty) -> Iterator[Strategy]:
+    """Yield two games that omit a duty, with the task and cheats of the strategy in which it came up: on a task of the
+    coalition, which fills every role there, and on an honest task, where it is a minority."""
+    kinds = (strategy.setting.tasks + strategy.setting.own_tasks)[:1] or KINDS[:1]
+    cheats = (one for one in strategy.tactics if one.kind == "cheat")
+    tactics = (*cheats, Tactic("omit", (duty.call,), duty.condition))
+    staffed = strategy.setting._replace(roles=ROLES, undercuts=True, percent=max(SETTINGS["percent"]))
+    yield Strategy(dice.getrandbits(32), staffed._replace(tasks=(), own_tasks=kinds), tactics)
+    yield Strategy(dice.getrandbits(32), staffed._replace(tasks=kinds, own_tasks=(), verifiers=3), tactics)
+
+
 def vary_conditions(strategy: Strategy, words: Vocabulary) -> Iterator[Strategy]:
     """Yield each of a strategy's deviations from a duty alone, under every other condition that members can tell."""
     for tactic in strategy.tactics:
@@ -283,11 +301,11 @@ def vary_conditions(strategy: Strategy, words: Vocabulary) -> Iterator[Strategy]
 
 
 def simplify(strategy: Strategy) -> Iterator[Strategy]:
-    """Yield the strategy without one of its tactics, then with half of a tactic's calls."""
+    """Yield the strategy with half of a tactic's calls, then without one of its tactics."""
     tactics = strategy.tactics
-    for at in range(len(tactics)):
-        yield strategy._replace(tactics=tactics[:at] + tactics[at + 1 :])
     for at, tactic in enumerate(tactics):
         half = len(tactic.calls) // 2
         for calls in (tactic.calls[:half], tactic.calls[half:]) if half else ():
             yield strategy._replace(tactics=(*tactics[:at], tactic._replace(calls=calls), *tactics[at + 1 :]))
+    for at in range(len(tactics)):
+        yield strategy._replace(tactics=tactics[:at] + tactics[at + 1 :])

@@ -130,6 +130,11 @@ class Crowd(CountedChain):
         task = tasks.require_task(self.state, name)
         return NAMES[task.solver] not in HONEST and self.fate("lost", name, task.attempt).random() < 0.1
 
+    def withholds(self, name: bytes) -> bool:
+        """Whether the solver of a task answers no demand for a state."""
+        task = tasks.require_task(self.state, name)
+        return NAMES[task.solver] not in HONEST and self.fate("withholds", name, task.attempt).random() < 0.5
+
     def is_lazy(self, name: bytes, verifier: bytes) -> bool:
         """Whether a verifier has made up its witness."""
         attempt = tasks.require_task(self.state, name).attempt

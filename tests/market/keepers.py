@@ -45,7 +45,7 @@ def demands(crowd: Crowd, name: bytes, task: Task) -> Iterator[Act]:
     for key, demand in disputes.DEMANDS.items(crowd.state):
         is_due = key.task == name and demand.open and not demand.answered and demand.attempt == task.attempt
         who = NAMES[task.solver] if is_due else ""
-        if who in HONEST or (who and crowd.dice.random() < 0.1):
+        if who and not crowd.withholds(name) and crowd.will(who):
             yield who, answer(crowd, key, who)
         if key.task == name and demand.attempt == task.attempt and is_forged(crowd, demand):
             proof = vrf.prove(SECRET, part_input(demand.placement, 0, 0))

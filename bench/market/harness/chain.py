@@ -7,8 +7,7 @@ and the height alone. So a beacon can be read before the chain uses it, and is t
 from __future__ import annotations
 
 import copy
-import dataclasses
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, suppress
 from functools import lru_cache
 from hashlib import sha512
@@ -145,16 +144,24 @@ class MemoryChain(Books):
         if not unless_failing:
             self.sent.append(self._apply(ctx, who, args))
             return self.sent[-1]
-        before = {field.name: _shallow(getattr(ctx, field.name)) for field in dataclasses.fields(ctx)}
-        with suppress(_Undo), ctx.state.transaction():
+        with self.undone(lambda: not sent.ok):
             sent = self._apply(ctx, who, args)
-            if not sent.ok:
-                raise _Undo
             self.sent.append(sent)
-            return sent
-        for name in before.keys() - {"defects"}:
-            setattr(ctx, name, before[name])
-        return sent._replace(fee=0)
+        return sent if sent.ok else sent._replace(fee=0)
+
+    @contextmanager
+    def undone(self, condition: Callable[[], bool] = lambda: True) -> Iterator[None]:
+        """Take the calls sent meanwhile out of the open block again, if ``condition`` holds at the end."""
+        ctx, count = self._ctx, len(self.sent)
+        before = {name: _shallow(getattr(ctx, name)) for name in ctx.__dataclass_fields__ if name != "defects"}
+        with suppress(_Undo), ctx.state.transaction():
+            yield
+            if not condition():
+                return
+            raise _Undo
+        del self.sent[count:]
+        for name, value in before.items():
+            setattr(ctx, name, value)
 
     def _apply(self, ctx: Any, who: str, args: Record) -> Sent:
         signer = account(who)
@@ -229,7 +236,7 @@ class MemoryChain(Books):
 
 
 def _shallow(value: Any) -> Any:
-    return value.copy() if isinstance(value, list | set | dict) else value
+    return value.copy() if type(value) in (list, set, dict) else value
 
 
 def _header(seed: int, number: int) -> Header:

@@ -39,6 +39,8 @@ MEMORY_DISK = Path("/dev/shm")
 """Where workers' folders go if it exists: they sync every file that they write."""
 LOOKS = 8
 """How often at least a player that waits for the clock looks at it during the shortest time to answer."""
+LONGEST_SKIP = 128
+"""Blocks that such a player may miss while no deadline is near: it skips half of the way to the next one."""
 CLOCKS = {value.key for value in (system.NUMBER, system.FINALIZED, system.CLOCK, system.CLOCK_LIMIT)}
 
 
@@ -240,7 +242,8 @@ class PalletMarket(Market):
             most = limit - self.number - 1
             if any(player.retries for player in self._present()):
                 market = self.rules.workers.parameters(self.state)
-                most = min(most, min(market.acceptance_blocks, market.reveal_blocks) // LOOKS)
+                halfway = min((self.chain.next_deadline() - self.clock) // 2, LONGEST_SKIP)
+                most = min(most, max(min(market.acceptance_blocks, market.reveal_blocks) // LOOKS, halfway))
             if any(player.retries and isinstance(player.worker, Validator) for player in self._present()):
                 most = min(most, REPORT_BLOCKS // 2)
             self.chain.jump(most)

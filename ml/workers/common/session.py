@@ -105,7 +105,7 @@ class Session:
         """What the tasks of this worker may take of the machine."""
         return Room(self.folder, self.limits)
 
-    @property
+    @cached_property
     def account(self) -> bytes:
         return public_key(self.seed)
 
