@@ -1,1 +1,1 @@
-"""Does honesty pay? Markets of honest and dishonest workers, played and calculated."""
+"""Market benchmarks: honest and dishonest workers, simulated or modelled, to test that honesty pays."""

@@ -1,5 +1,4 @@
-"""Every adversary of `solvent.ml.adversaries.strategies` against the market (`solvent.bench.market.stories`), as a
-table and as a page of docs."""
+"""``solvent bench adversaries``: run every adversary (`solvent.bench.market.stories`) and tabulate the outcomes."""
 
 from __future__ import annotations
 
@@ -23,12 +22,12 @@ QUICK = (
     Case(WHISTLEBLOWER, "sham", friends=((SOLVER, "corrupt"),)),
     Case(SOLVER, "infinitesimal", setting=COARSE),
 )
-COLUMNS = ("adversary", "found out by", ">blocks", ">seconds", "by", "slashed", "paid for it", ">lost", ">honest play")
+COLUMNS = ("adversary", "detected by", ">blocks", ">seconds", "reason", "slashed", "rewarded", ">lost", ">honest play")
 BEGIN, END = "<!-- outcomes: solvent bench adversaries --write -->\n", "<!-- end of outcomes -->\n"
 
 
 def run(quick: bool = False, progress: Progress = silent, only: str = "", target: Path | None = None) -> Report:
-    """Play all cases whose titles hold ``only``; with a ``target``, put their rows into that page's table."""
+    """Play all cases whose titles contain ``only``. With a ``target`` page, also update their rows in its table."""
     outcomes, rows, stages = list[dict[str, Any]](), list[tuple[str, ...]](), dict[Setting, Stage]()
     with tempfile.TemporaryDirectory(prefix="solvent-adversaries-") as folder:
         for case in QUICK if quick else CASES:
@@ -44,25 +43,25 @@ def run(quick: bool = False, progress: Progress = silent, only: str = "", target
         write_page(target, rows)
     figures = {"adversaries": outcomes}
     remarks = (
-        "Blocks and seconds: from what it did until the verdict that cost it its money. Lost: by it and its friends.",
-        "Slashed: out of stakes; paid for it: out of what was slashed, for challenges and repaid audits.",
-        "Honest play: what honest workers in their places earned with the same task. Amounts in SOLV.",
+        "Blocks and seconds: from the attack to the verdict. Lost: by the adversary and its accomplices.",
+        "Slashed: stake lost. Rewarded: paid out of slashed stake, for challenges and repaid audits.",
+        "Honest play: what honest workers in the same roles earned from the same task. Amounts in SOLV.",
     )
     return Report("adversaries", figures, (Table("Adversaries", COLUMNS, tuple(rows)),), remarks)
 
 
 def honest_gains(stage: Stage) -> dict[str, int]:
-    """What each role earns with a task, in units."""
+    """Return what an honest worker of each role earns from one task, in units."""
     return {role: max(stage.honest[name] for name in names) for role, names in HONEST_PEOPLE.items()}
 
 
 def expected(outcome: Outcome, honest: dict[str, int]) -> int:
-    """What the adversary and its friends would have earned honestly."""
+    """Return what the adversary and its accomplices would have earned honestly."""
     return sum(honest[role] for role in (outcome.case.role, *(role for role, _ in outcome.case.friends)))
 
 
 def build_row(outcome: Outcome, honest: dict[str, int]) -> tuple[str, ...]:
-    """One line of the table."""
+    """Return an outcome's table row."""
     return (
         outcome.case.title,
         outcome.caught_by,
@@ -77,12 +76,12 @@ def build_row(outcome: Outcome, honest: dict[str, int]) -> tuple[str, ...]:
 
 
 def list_sums(sums: Mapping[str, int]) -> str:
-    """Who, and how much in SOLV."""
+    """Format names and amounts in SOLV."""
     return ", ".join(f"{name} {amount / TOKEN:.1f}" for name, amount in sums.items() if amount) or "nobody"
 
 
 def describe(outcome: Outcome, honest: dict[str, int]) -> dict[str, Any]:
-    """One adversary for programs."""
+    """Return an outcome as ``--json`` prints it."""
     return {
         "role": outcome.case.role,
         "precision": outcome.case.setting.precision,
@@ -102,7 +101,7 @@ def describe(outcome: Outcome, honest: dict[str, int]) -> dict[str, Any]:
 
 
 def write_page(target: Path, played: Sequence[Sequence[str]]) -> None:
-    """Replace the rows of these in the table of a page of docs."""
+    """Replace the ``played`` rows in the outcomes table of a documentation page."""
     before, _, rest = target.read_text(encoding="utf-8").partition(BEGIN)
     table, _, after = rest.partition(END)
     known = {row[0]: row for row in (line.strip("| ").split(" | ") for line in table.splitlines() if " | " in line)}

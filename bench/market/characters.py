@@ -1,5 +1,4 @@
-"""Who plays in the stories of adversaries (`solvent.bench.market.stories`): honest people, and every adversary that we
-know."""
+"""The accounts and cases of the adversary scenarios (`solvent.bench.market.stories`)."""
 
 from __future__ import annotations
 
@@ -20,15 +19,17 @@ from solvent.ml.adversaries.strategies import (
 SUBMITTER = "Submitter"
 HONEST_PEOPLE = {SOLVER: ("Solver",), VERIFIER: ("Verifier", "Veronica"), WHISTLEBLOWER: ("Whistleblower",)}
 FAMILY = {SOLVER: "Mallory", VERIFIER: "Malvin", WHISTLEBLOWER: "Mallow"}
-"""The adversaries: what one of them wins, another may have lost."""
+"""The adversaries. They are judged together, because one may win what another loses."""
 HOLDERS = ("Holder1", "Holder2", "Holder3")
 PEOPLE = (SUBMITTER, *(name for names in HONEST_PEOPLE.values() for name in names), *FAMILY.values(), *HOLDERS)
 
 
 class Setting(NamedTuple):
-    """What kind of network and task a story needs. Some want ``holders`` that keep states for others. With a
-    ``precision`` the task is tolerant. Every segment is drawn, unless there are as many as steps (``is_long``): then a
-    verifier draws one."""
+    """The network and task of a scenario.
+
+    ``holders`` adds storage providers, and a ``precision`` makes the task tolerant. Every segment is audited, unless
+    the task ``is_long``: then each step is a segment, and a verifier draws one.
+    """
 
     holders: bool = False
     precision: str = ""
@@ -42,8 +43,8 @@ LONG = COARSE._replace(is_long=True)
 
 @dataclass(frozen=True)
 class Case:
-    """One adversary. ``friends`` are other adversaries beside it: (role, strategy). One that ``escapes`` does so little
-    that a tolerant task lets it pass."""
+    """One adversary, with its accomplices as (role, strategy) pairs in ``friends``. If it ``escapes``, its error is
+    within the tolerance and passes."""
 
     role: str
     strategy: str
@@ -54,12 +55,12 @@ class Case:
 
     @property
     def hides(self) -> bool:
-        """Whether its story is how it is found out though no verifier has drawn what it did."""
+        """Whether the scenario requires that no verifier draws the false segment."""
         return self.strategy == "understate" and self.setting.is_long
 
     @property
     def title(self) -> str:
-        """What it is called in tables."""
+        """The case's name in tables."""
         at = f" at {self.silent_at}" if self.silent_at else ""
         with_whom = "".join(f" + {strategy} {role}" for role, strategy in self.friends)
         mode = f", {self.setting.precision}" if self.setting.precision else ""
@@ -67,15 +68,15 @@ class Case:
 
 
 UNTRAINED = ("lazy", "stolen", "infinitesimal", "blindfold", "stale", "skip")
-"""Solvers whose states no training has led to."""
+"""Solvers whose checkpoints do not come from training."""
 LEAPING = ("leap", "understate")
-"""Solvers one of whose segments pays for all, so that it must be found among many."""
+"""Solvers with one false segment that saves all the work, and must be found among many."""
 ABANDONED = {"open-value": "lazy", "open-operand": "wrong-rate"}
-"""Stages that only these solvers reach; the others fall silent with one wrong multiplication."""
+"""Dispute stages that only these solvers reach. At the other stages, a solver with one wrong multiplication stops."""
 ELSEWHERE = ("place-state", "contest")
-"""Stages of solvers that need another setting."""
+"""Solver stages that need another setting."""
 ANSWERS = ("segment-root", "reveal", "step-root", "post-chunk", "trace-root", "post-group")
-"""Stages of solvers at which one wrong multiplication has to be answered for: every level of the descent."""
+"""The solver's stages in a dispute about one wrong multiplication: every level of the bisection."""
 PROFILERS = ("false-fit", "false-unfit")
 """Verifiers that lie about a task before anybody trains it."""
 TOLERANT = (
@@ -93,7 +94,7 @@ TOLERANT = (
     Case(VERIFIER, "accomplice", friends=((SOLVER, "skip"),), setting=COARSE),
     *(Case(VERIFIER, name, setting=COARSE) for name in PROFILERS),
 )
-"""On a task that may be trained with ordinary kernels (docs/tolerance.md)."""
+"""Cases on tolerant tasks (docs/tolerance.md)."""
 CASES = (
     *(Case(SOLVER, name) for name in SENTENCES[SOLVER] if name not in (HONEST, SILENT, GARBLING, "withhold")),
     *(Case(SOLVER, GARBLING, stage) for stage in ANSWERS),
@@ -116,4 +117,4 @@ CASES = (
     *(Case(WHISTLEBLOWER, SILENT, stage) for stage in STAGES[WHISTLEBLOWER]),
     *TOLERANT,
 )
-"""All of `SENTENCES`, and silence at every stage."""
+"""Every strategy in `SENTENCES`, and a missed deadline at every stage."""

@@ -1,9 +1,8 @@
-"""Does honesty pay? Strategic agents against the chain's own rules, and how far its parameters are from breaking.
+"""``solvent bench economics``: strategic agents under the runtime's rules, and the safety margins of its parameters.
 
-`solvent.bench.market.incentives` says what each behaviour brings, `solvent.bench.market.incentives_play` lets people
-choose until it settles. Here the outcome is judged: cheating must lose at any fraction, posing as several must gain
-nothing, whistleblowers must earn more than they spend, and the pot that pays them must keep its level. A sweep then
-changes one parameter at a time.
+`solvent.bench.market.incentives` computes payoffs, and `solvent.bench.market.incentives_play` finds the equilibrium.
+This module checks it: cheating must lose at any fraction, Sybil accounts must gain nothing, whistleblowers must earn
+more than they spend, and the pot that pays them must keep its balance. A sweep then changes one parameter at a time.
 """
 
 from __future__ import annotations
@@ -24,10 +23,10 @@ from solvent.runtime.pallets.proofs.rewards import offered_jackpot
 SEED = 7
 ROUNDS, QUICK_ROUNDS = 12_000, 3_000
 SWEPT = {
-    "solver_lock": "solver's stake, of all fees",
-    "verifier_lock": "verifier's stake, of its fee",
-    "forced_rarity": "one forced error in so many audits",
-    "jackpot": "jackpot, of the audit's fee",
+    "solver_lock": "solver's stake / all fees",
+    "verifier_lock": "verifier's stake / its fee",
+    "forced_rarity": "audits per forced error",
+    "jackpot": "jackpot / audit fee",
     "jackpot_share": "share of verifiers' pay for the pot",
 }
 FACTORS = (0.1, 0.25, 0.5, 1.0, 2.0, 4.0)
@@ -36,7 +35,7 @@ MOST_STAMPED = 0.2
 
 
 def settle(job: Job, seed: int, rounds: int) -> Outcome:
-    """Let a market play from an empty pot until its behaviour has settled."""
+    """Simulate ``rounds`` tasks from an empty pot, and return the averages of the second half."""
     market = Market.open(job, seed)
     played = [market.play(number) for number in range(rounds // 2)]
     for one in (*market.solvers, *market.verifiers, *market.checkers):
@@ -61,13 +60,13 @@ def settle(job: Job, seed: int, rounds: int) -> Outcome:
 
 
 def best_cheat(job: Job, beliefs: Beliefs, gain: float) -> tuple[int, float]:
-    """The number of bad segments that loses least, and what it brings, as a share of the fee."""
+    """Return the number of false segments that loses least, and its expected gain as a share of the fee."""
     bad = max(range(1, job.segments + 1), key=lambda count: cheating_gain(job, count, beliefs, gain))
     return bad, cheating_gain(job, bad, beliefs, gain) / job.fee
 
 
 def judge(outcome: Outcome) -> dict[str, tuple[bool, float]]:
-    """Whether each promise holds, and the figure behind it."""
+    """Return whether each incentive property holds, with the value that decides it."""
     job, market = outcome.job, outcome.job.market
     outside = parts_of(job.fee, market.outside_gain)
     alone = Beliefs(MOST_STAMPED, [1.0], [1.0])
@@ -86,7 +85,7 @@ def judge(outcome: Outcome) -> dict[str, tuple[bool, float]]:
 
 
 def sweep(rounds: int, progress: Progress, names: Sequence[str] = tuple(SWEPT)) -> list[dict[str, Any]]:
-    """One parameter at a time, by factors: which promises break."""
+    """Scale one parameter at a time by each of `FACTORS`, and return which properties fail."""
     rows = []
     for name in names:
         for factor in FACTORS:
@@ -106,7 +105,7 @@ def sweep(rounds: int, progress: Progress, names: Sequence[str] = tuple(SWEPT)) 
 
 
 def split_rows() -> list[dict[str, float]]:
-    """How often a twelfth of all stake is drawn, by the number of identities that share it."""
+    """Return how often a twelfth of all stake is drawn, by the number of accounts that share it."""
     rows = []
     for identities in (1, 2, 5, 10):
         solver, verifier = drawn_share(identities)
@@ -115,7 +114,7 @@ def split_rows() -> list[dict[str, float]]:
 
 
 def run(quick: bool = False, progress: Progress = silent, pictures: Path | None = None, rounds: int = 0) -> Report:
-    """Play the default parameters, judge them, and look for where others break."""
+    """Simulate and check the default parameters, then sweep them."""
     rounds = rounds or (QUICK_ROUNDS if quick else ROUNDS)
     job = Job(LIVE_MARKET)
     progress(f"{rounds} tasks of {job.segments} segments, {job.audits} of them audited")
@@ -151,7 +150,7 @@ def run(quick: bool = False, progress: Progress = silent, pictures: Path | None 
 
 
 def _remarks(bad: int, loss: float) -> tuple[str, ...]:
-    return (f"The cheat that loses least: {bad} bad segments, {loss:+.0%} of the task's fee.",)
+    return (f"The best cheating strategy: {bad} false segments, {loss:+.0%} of the task's fee.",)
 
 
 def _tables(
@@ -159,13 +158,13 @@ def _tables(
     swept: list[dict[str, Any]], collusion: float,
 ) -> tuple[Table, ...]:  # fmt: skip
     settled = (
-        ("tasks with a cheat", f"{outcome.cheated:.1%}"),
+        ("tasks with a cheating solver", f"{outcome.cheated:.1%}"),
         ("audits passed without a replay", f"{outcome.stamped:.1%}"),
         ("whistleblowers that replay an audit", f"{outcome.checkers:.2f}"),
-        ("what they earn for each unit spent", f"{outcome.income_to_cost:.2f}"),
-        ("what an audit brings a verifier, in fees, after its costs", f"{outcome.verifier_income:.2f}"),
-        ("pot, of what full jackpots take", f"{outcome.pot:.0%}"),
-        ("share of verifiers' stakes that a cheat would have to own", f"{collusion:.0%}"),
+        ("whistleblowers' income / cost", f"{outcome.income_to_cost:.2f}"),
+        ("verifier's net income / audit fee", f"{outcome.verifier_income:.2f}"),
+        ("pot / balance needed for full jackpots", f"{outcome.pot:.0%}"),
+        ("share of verifier stake that a cheater needs", f"{collusion:.0%}"),
     )
     holds = tuple((name, "yes" if good else "NO", f"{figure:.3f}") for name, (good, figure) in judged.items())
     shares = tuple((f"{one['identities']:.0f}", f"{one['solver']:.1%}", f"{one['verifier']:.1%}") for one in split)
@@ -173,11 +172,11 @@ def _tables(
     for one in swept:
         broken.setdefault(one["parameter"], []).append(", ".join(one["broken"]) or "holds")
     return (
-        Table("Where the market settles", ("", ">"), settled),
-        Table("What the defaults promise", ("", "holds", ">figure"), holds),
+        Table("Equilibrium", ("", ">"), settled),
+        Table("Incentive properties of the defaults", ("", "holds", ">value"), holds),
         Table("Drawn with a twelfth of all stake", (">identities", ">as solver", ">as verifier"), shares),
         Table(
-            "What breaks when a parameter is changed by a factor",
+            "Properties that fail when a parameter is scaled by a factor",
             ("parameter", *(f"{factor:g}" for factor in FACTORS)),
             tuple((SWEPT[name], *cells) for name, cells in broken.items()),
         ),

@@ -1,4 +1,4 @@
-"""What the economics of tolerant tasks are beside those of exact ones, and which jackpots a pot can go on paying."""
+"""Economics of tolerant tasks compared with exact ones, and the jackpots that a pot can sustain."""
 
 from __future__ import annotations
 
@@ -15,13 +15,13 @@ if TYPE_CHECKING:
     from solvent.bench.market.incentives_play import Outcome
 
 LABELS = {
-    "audit_fee": "what an audit is paid, of the training's fee",
-    "stake": "what a verifier stakes, in fees of the audit",
+    "audit_fee": "audit fee / training fee",
+    "stake": "verifier's stake / audit fee",
     "stamped": "audits passed without a replay",
     "checkers": "whistleblowers that replay an audit",
-    "income_to_cost": "what they earn for each unit spent",
-    "refuting": "what refuting an audit pays that was passed unseen, in its fees",
-    "accusing": "share of silent solvers from which false accusations pay",
+    "income_to_cost": "whistleblowers' income / cost",
+    "refuting": "reward for refuting an unreplayed audit / audit fee",
+    "accusing": "share of unresponsive solvers from which false accusations pay",
     "copying": "chance of a replay from which copying another's noise loses",
 }
 SHARES = (1_900_000_000, 2_500_000_000)
@@ -30,7 +30,7 @@ IDENTITIES = (1, 2, 3, 4)
 
 
 def compare(outcome: Outcome) -> dict[str, float]:
-    """The figures of one mode."""
+    """Return the metrics of one verification mode."""
     job = outcome.job
     return {
         "audit_fee": job.audit_fee / job.fee,
@@ -45,21 +45,25 @@ def compare(outcome: Outcome) -> dict[str, float]:
 
 
 def silence_needed(job: Job) -> float:
-    """The share of honest solvers that must not answer, from which a verifier gains by accusing them. It has half of
-    the solver's stake where the accusation stands, and loses its own where it is refuted."""
+    """Return the share of honest solvers that must fail to answer before false accusations pay.
+
+    A verifier gets half of the solver's stake if its accusation stands, and loses its own if it is refuted.
+    """
     return job.verifier_stake / (job.verifier_stake + spoils_share(job.stake, 1))
 
 
 def checks_needed(job: Job) -> float:
-    """The chance that somebody replays an audit, from which a verifier loses by replaying once and copying the noisy
-    replays of another's report; 0 where there is no noise."""
+    """Return the probability of a second replay from which a verifier loses by copying another report's noisy replays.
+    It is 0 in exact mode."""
     saved = job.audit_fee * job.market.noise_replays / (1 + job.market.noise_replays) if job.tolerant else 0.0
     return saved / (job.audit_fee + job.verifier_stake)
 
 
 def lasting_jackpots(job: Job) -> list[dict[str, float]]:
-    """For shares of the pot and numbers of whistleblowers that look: what a replay of an audit earns each of them in
-    the long run, in its fees. A pot that pays more than it receives shrinks until jackpots are what it can pay."""
+    """Return a whistleblower's long-run income per replay, in audit fees, by pot share and number of whistleblowers.
+
+    A pot that pays more than it receives shrinks until it can sustain its jackpots.
+    """
     rows = []
     for share in SHARES:
         market = replace(job.market, jackpot_share=share)
@@ -73,14 +77,14 @@ def lasting_jackpots(job: Job) -> list[dict[str, float]]:
 
 
 def extra_tables(modes: Mapping[str, Mapping[str, float]], jackpots: list[dict[str, float]]) -> tuple[Table, ...]:
-    """Both for people."""
+    """Return the tables of the two modes and of the sustainable jackpots."""
     rows = tuple((label, *(f"{found[name]:.3g}" for found in modes.values())) for name, label in LABELS.items())
     earned = {(one["jackpot_share"], one["identities"]): f"{one['earned']:.2f}" for one in jackpots}
     shares = sorted({share for share, _ in earned})
     return (
         Table("Exact and tolerant tasks", ("", *(f">{mode}" for mode in modes)), rows),
         Table(
-            "What a replay earns in the long run, in fees, by how many look",
+            "Long-run income per replay, in audit fees, by number of whistleblowers",
             ("share of verifiers' pay for the pot", *(f">{count}" for count in IDENTITIES)),
             tuple((f"{share:g}", *(earned[share, count] for count in IDENTITIES)) for share in shares),
         ),

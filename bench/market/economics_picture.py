@@ -1,4 +1,4 @@
-"""The economics benchmark in one picture: how a market settles, what cheating loses, and where parameters break."""
+"""Plots of the economics benchmark: the equilibrium, the pot, the loss from cheating, and the parameter sweep."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ if TYPE_CHECKING:
     from solvent.bench.market.incentives_play import Outcome
 
 WINDOW = 100
-"""Rounds in one point of a line."""
+"""Rounds averaged into one point of a curve."""
 
 
 def draw(outcome: Outcome, swept: list[dict[str, Any]], path: Path) -> None:
-    """Four panels."""
+    """Save the four plots to ``path``."""
     with style():
         figure, panels = open_picture(2, 2, 10.5, 7.2)
         _draw_behaviour(panels[0][0], outcome)
@@ -32,13 +32,13 @@ def _draw_behaviour(panel: Any, outcome: Outcome) -> None:
     spans = [outcome.rounds[first : first + WINDOW] for first in range(0, len(outcome.rounds), WINDOW)]
     places = [WINDOW * number for number in range(len(spans))]
     lines = (
-        ("tasks with a cheat", RED, lambda one: one.cheated),
-        ("audits passed unseen", ORANGE, lambda one: one.stamped / outcome.job.verifiers),
-        ("audits that somebody replays again", BLUE, lambda one: one.checkers > 0),
+        ("cheated tasks", RED, lambda one: one.cheated),
+        ("audits without a replay", ORANGE, lambda one: one.stamped / outcome.job.verifiers),
+        ("audits replayed by a whistleblower", BLUE, lambda one: one.checkers > 0),
     )
     for label, colour, figure in lines:
         panel.plot(places, [100 * fmean(map(figure, span)) for span in spans], color=colour, label=label)
-    panel.set(title="What people do, in %", xlabel="tasks since the chain began", ylim=(-3, 105))
+    panel.set(title="Behaviour, in %", xlabel="tasks since the chain began", ylim=(-3, 105))
     panel.legend(loc="center right")
     panel.grid(axis="y")
 
@@ -47,7 +47,7 @@ def _draw_pot(panel: Any, outcome: Outcome) -> None:
     full = pot_needed(outcome.job)
     panel.plot([100 * one.pot / full for one in outcome.rounds], color=GREEN)
     panel.axhline(100, color=GREY, linestyle="--", linewidth=1)
-    panel.set(title="The pot, in % of what full jackpots take", xlabel="tasks since the chain began", ylim=(0, None))
+    panel.set(title="Pot, in % of the need for full jackpots", xlabel="tasks since the chain began", ylim=(0, None))
     panel.grid(axis="y")
 
 
@@ -61,7 +61,7 @@ def _draw_cheating(panel: Any, outcome: Outcome) -> None:
         label = f"{segments} segments, {job.audits} audited"
         panel.plot([100 * bad / segments for bad in counts], found, color=colour, label=label)
     panel.axhline(0, color=RED, linewidth=1)
-    panel.set(title="What cheating brings, in % of the fee", xlabel="segments left out, in %")
+    panel.set(title="Gain from cheating, in % of the fee", xlabel="segments left out, in %")
     panel.legend(loc="upper right")
     panel.grid(axis="y")
 
@@ -77,5 +77,5 @@ def _draw_sweep(panel: Any, swept: list[dict[str, Any]]) -> None:
             panel.annotate(str(broken), place, ha="center", va="center", color="white", fontsize=10)
     panel.set_xticks(range(len(factors)), [f"x {factor:g}" for factor in factors])
     panel.set_yticks(range(len(names)), [name.replace("_", " ") for name in reversed(names)])
-    panel.set(title="Promises that break when a default is changed", xlim=(-0.6, len(factors) - 0.4))
+    panel.set(title="Properties that fail when a default is scaled", xlim=(-0.6, len(factors) - 0.4))
     panel.set_ylim(-0.6, len(names) - 0.4)

@@ -1,9 +1,8 @@
-"""How large does the chain's state become? Steady work for years, and what every pallet keeps of it.
+"""``solvent bench growth``: the size of the chain's state under steady work, by pallet.
 
-One task after the other is submitted, each with a program of its own and a hundred checkpoints. Most settle, some are
-cancelled, and now and then a solver lies and is found out in a dispute. The chain forgets what has ended after a
-hundredth of the usual week. If the state follows the work in progress, it then stops growing, but for the little that
-remains of each settled task.
+Tasks are submitted one after another, each with its own program and a hundred checkpoints. Most settle, some are
+cancelled, and some solvers cheat and lose a dispute. The chain prunes ended tasks after a hundredth of the default
+week. The state should then stop growing, except for a small record of each settled task.
 """
 
 from __future__ import annotations
@@ -33,18 +32,18 @@ from solvent.runtime.state import PREFIX_BYTES
 MARKS = (1_000, 10_000, 50_000)
 QUICK_MARKS = (1_000, 4_000, 7_000)
 RETENTION = 3_000
-"""Blocks from the end of a task until it is forgotten: a hundredth of a week."""
+"""Blocks from the end of a task until it is pruned: a hundredth of a week."""
 PERIOD = 100
 """Blocks between two submissions: each task is over before the next."""
 SEGMENTS = 100
 ROUND = 8
-"""Of so many tasks one is cancelled, and the solver of another one lies."""
+"""In each round of this many tasks, one is cancelled and another has a cheating solver."""
 CANCELLED, FALSE = 3, 5
 SUBMITTER, LIAR, SOLVER, VERIFIERS = "//Submitter", "//Mallory", "//Solver", ("//Verifier0", "//Verifier1")
 FORTUNE, PRICE = 1_000_000 * TOKEN, 10**5
-"""What everybody has, and what a unit of gas costs: nobody runs out of money or of bond."""
+"""Every account's balance, and the price of a unit of gas. Nobody runs out of balance or bond."""
 LEAST_SHOWN = 1_000
-"""Bytes of a pallet that has a line in the table."""
+"""Bytes from which a pallet gets a row in the table."""
 
 
 class Size(NamedTuple):
@@ -61,7 +60,7 @@ def lie_now_and_then(session: Session, materials: Materials) -> Iterator[Tensors
 
 
 class Work(PalletMarket):
-    """A development chain on which somebody always has something trained. Mutable."""
+    """A development chain that always has a task in progress. Mutable."""
 
     price = PRICE
 
@@ -76,7 +75,7 @@ class Work(PalletMarket):
             self.verifier(name)
 
     def work(self) -> None:
-        """Have a model trained that nobody has had trained before, in `PERIOD` blocks."""
+        """Run one task with a new program, in `PERIOD` blocks."""
         number = self.ended.total() + 1
         inputs = tuple(replace(one, name=f"lr{number}") if one.kind == "scalar" else one for one in TRAINING.inputs)
         plan = TaskPlan(segments=self.segments, interval=1, audits=1, price_limit=PRICE, salt=number)
@@ -91,7 +90,7 @@ class Work(PalletMarket):
             shutil.rmtree(folder)
 
     def sizes(self) -> dict[tuple[str, str], Size]:
-        """What the chain keeps now, by pallet and storage item."""
+        """Return the state's size by pallet and storage item."""
         names = {
             getattr(item, "prefix", getattr(item, "key", b"")): (pallet.name, name)
             for pallet in self.rules.module("registry").PALLETS
@@ -106,7 +105,7 @@ class Work(PalletMarket):
 
 @contextmanager
 def forgetting_after(version: int, blocks: int) -> Iterator[None]:
-    """Let the rules forget what has ended after so many blocks; those of version 1 keep all."""
+    """Make the runtime prune ended tasks after ``blocks``. Version 1 never prunes."""
     rules = Rules.of(version)
     names = (("pallets.tasks.storage", "RETENTION"), ("pallets.nonces", "REMEMBERED")) if version > 1 else ()
     usual = [(rules.module(module), name, getattr(rules.module(module), name)) for module, name in names]
@@ -120,7 +119,7 @@ def forgetting_after(version: int, blocks: int) -> Iterator[None]:
 
 
 def by_pallet(sizes: dict[tuple[str, str], Size]) -> dict[str, Size]:
-    """What each pallet keeps, the largest first, and all of them together."""
+    """Return each pallet's size and the total, largest first."""
     found: dict[str, Size] = defaultdict(lambda: Size(0, 0))
     for (pallet, _), size in sizes.items():
         for name in (pallet, "all"):
@@ -129,7 +128,7 @@ def by_pallet(sizes: dict[tuple[str, str], Size]) -> dict[str, Size]:
 
 
 def measure(version: int, marks: tuple[int, ...], seed: int, progress: Progress) -> dict[int, dict[str, Size]]:
-    """The state's size after so many blocks."""
+    """Return the state's size at each of the heights ``marks``."""
     found = {}
     with forgetting_after(version, RETENTION), Work(version, seed) as work:
         for number in range(PERIOD, marks[-1] + 1, PERIOD):
@@ -142,7 +141,7 @@ def measure(version: int, marks: tuple[int, ...], seed: int, progress: Progress)
 
 
 def run(quick: bool, progress: Progress, seed: int = 1) -> Report:
-    """Work for so many blocks under each runtime version."""
+    """Measure the state's growth under each runtime version."""
     marks = QUICK_MARKS if quick else MARKS
     figures, tables = {}, []
     for version in VERSIONS:
@@ -156,8 +155,8 @@ def run(quick: bool, progress: Progress, seed: int = 1) -> Report:
             if size.bytes >= LEAST_SHOWN
         )
         columns = ("pallet", *(f">block {mark:,}" for mark in marks))
-        tables.append(Table(f"Entries / kB of the state, version {version} of the rules", columns, rows))
+        tables.append(Table(f"Entries / kB of the state, runtime version {version}", columns, rows))
     remarks = (
-        f"A task every {PERIOD} blocks; what has ended is forgotten after {RETENTION:,} blocks, a hundredth of a week.",
+        f"A task every {PERIOD} blocks; ended tasks are pruned after {RETENTION:,} blocks, a hundredth of a week.",
     )
     return Report("growth", figures, tuple(tables), remarks)

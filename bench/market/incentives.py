@@ -1,9 +1,9 @@
-"""What each way of behaving is expected to bring in one task, by the chain's own rules and the behaviour of the others.
+"""Expected payoff of each behaviour in one task, given the runtime's rules and what the other participants do.
 
-Rewards, stakes and shares are the runtime's functions and parameters; only chances are computed here. Where a rule
-leaves something to the cheat, it is given: a friend of the caught worker has its share of the stake, as one of two
-challengers, and verifiers have puppets that know both witnesses and take a share of every jackpot. Whistleblowers and
-honest verifiers are credited with no solver's stake at all, although they have the other share.
+Rewards, stakes and shares come from the runtime; only probabilities are computed here. Assumptions favour the cheater:
+an accomplice of a caught worker is one of two challengers and gets that share of the stake, and verifiers have Sybil
+accounts (puppets) that know both witnesses and share every jackpot. Whistleblowers and honest verifiers are credited
+with none of a solver's stake, although they get the other share.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from solvent.runtime.parameters import TOKEN
 
 @dataclass(frozen=True)
 class Job:
-    """One kind of task. ``fee`` is what its solver is paid, in units; nobody's cost is above what it is paid."""
+    """A kind of task. ``fee`` is the solver's pay, in units. No worker's cost exceeds its pay."""
 
     market: MarketParameters
     segments: int = 100
     verifiers: int = 1
     fee: int = 100 * TOKEN
     most_audits: int = 0
-    """Audited segments for each verifier; 0: three, or as many as the usual stake takes."""
+    """Audited segments per verifier. 0 means three, or as many as the default stake requires."""
     tolerant: bool = False
     """Whether verifiers report distances instead of comparing bits (docs/tolerance.md)."""
 
@@ -38,12 +38,12 @@ class Job:
 
     @cached_property
     def audit_fee(self) -> int:
-        """What one verifier is paid; the initialisation and comparisons of states, which are cheap, are left out."""
+        """One verifier's pay, without the cheap initialisation and state comparisons."""
         return self.fee * self.replays // self.segments
 
     @property
     def replays(self) -> int:
-        """How often a verifier replays a segment. In a tolerant task some are required of all, and there is noise."""
+        """Segment replays per verifier. Tolerant tasks add mandatory segments and noisy replays."""
         if not self.tolerant:
             return self.audits
         required = self.market.largest_audits + 1
@@ -51,7 +51,7 @@ class Job:
 
     @cached_property
     def stake(self) -> int:
-        """What the solver's bond locks."""
+        """The part of the solver's bond that the task locks."""
         fees = self.fee + self.verifiers * self.audit_fee
         return solver_stake(self.fee, fees, self.segments, self.audits, self.verifiers, self.market)
 
@@ -60,14 +60,17 @@ class Job:
         return parts_of(self.audit_fee, self.market.verifier_lock)
 
     def refuting_reward(self, count: int) -> int:
-        """What each of ``count`` whistleblowers earns that replay an audit which was passed unseen."""
+        """Return the reward of each of ``count`` whistleblowers that refute an audit passed without a replay."""
         return spoils_share(self.verifier_stake, count)
 
 
 @dataclass(frozen=True)
 class Beliefs:
-    """What everybody sees the others do. ``rivals[k]`` is the chance that k whistleblowers replay an audit,
-    ``puppets[k]`` that k puppets of its verifier share a jackpot; ``stamped`` is the share of audits passed unseen."""
+    """The observed behaviour of the other participants.
+
+    ``rivals[k]`` is the probability that k whistleblowers replay an audit, and ``puppets[k]`` that k Sybil accounts of
+    its verifier share a jackpot. ``stamped`` is the share of audits passed without a replay.
+    """
 
     stamped: float
     rivals: Sequence[float]
@@ -80,12 +83,12 @@ class Beliefs:
 
 
 def meeting_chance(job: Job, bad: int) -> float:
-    """The chance that one verifier's draw of segments holds one of ``bad`` ones."""
+    """Return the probability that one verifier draws at least one of ``bad`` false segments."""
     return 1 - comb(job.segments - bad, job.audits) / comb(job.segments, job.audits)
 
 
 def detection_chance(job: Job, bad: int, beliefs: Beliefs, colluding: float = 0.0) -> float:
-    """The chance that bad segments are noticed, by verifiers that replay, or by whistleblowers that replay audits."""
+    """Return the probability that a verifier or a whistleblower detects one of ``bad`` false segments."""
     meets, looks = meeting_chance(job, bad), (1 - beliefs.stamped) * (1 - colluding)
     by_verifiers = 1 - (1 - looks * meets) ** job.verifiers
     by_anybody = 1 - (1 - meets) ** job.verifiers
@@ -93,15 +96,18 @@ def detection_chance(job: Job, bad: int, beliefs: Beliefs, colluding: float = 0.
 
 
 def cheating_gain(job: Job, bad: int, beliefs: Beliefs, gain: float = 0.0, colluding: float = 0.0) -> float:
-    """What leaving out ``bad`` segments is expected to bring on top of honest work, in units. ``gain`` comes from
-    outside; ``colluding`` is the share of the verifiers' stakes that passes everything for this solver."""
+    """Return the expected gain over honest work from skipping ``bad`` segments, in units.
+
+    ``gain`` is an off-chain benefit. ``colluding`` is the share of verifier stake that passes everything for this
+    solver.
+    """
     caught = detection_chance(job, bad, beliefs, colluding)
     lost = job.fee + job.stake - spoils_share(job.stake, 2)
     return job.fee * bad / job.segments + gain - caught * lost
 
 
 def verifying_income(job: Job, cost: float, replays: bool, puppets: int, jackpot: int, beliefs: Beliefs) -> float:
-    """What an audit brings a verifier whose replay costs ``cost``, or that passes it unseen."""
+    """Return a verifier's expected income from an audit, with a replay that costs ``cost`` or without one."""
     forced = 1 / job.market.forced_rarity
     bets = forced * puppets * job.market.witness_fee
     rivals = range(len(beliefs.rivals))
@@ -114,7 +120,7 @@ def verifying_income(job: Job, cost: float, replays: bool, puppets: int, jackpot
 
 
 def checking_income(job: Job, cost: float, identities: int, jackpot: int, beliefs: Beliefs) -> float:
-    """What replaying one audit brings a whistleblower that commits under so many ``identities``."""
+    """Return a whistleblower's expected income from replaying one audit, if it commits with ``identities`` accounts."""
     if identities == 0:
         return 0.0
     forced = (1 - beliefs.stamped) / job.market.forced_rarity
@@ -127,7 +133,7 @@ def checking_income(job: Job, cost: float, identities: int, jackpot: int, belief
 
 
 def collusion_needed(job: Job, beliefs: Beliefs) -> float:
-    """The share of the verifiers' stakes from which a solver that holds it gains by cheating somewhere; 1 if none."""
+    """Return the share of verifier stake from which a solver that owns it gains by cheating, or 1 if there is none."""
     for parts in range(1001):
         if any(cheating_gain(job, bad, beliefs, colluding=parts / 1000) > 0 for bad in (1, job.segments)):
             return parts / 1000
@@ -135,7 +141,7 @@ def collusion_needed(job: Job, beliefs: Beliefs) -> float:
 
 
 def count_chances(chances: Sequence[float]) -> list[float]:
-    """How likely it is that so many of independent events happen."""
+    """Return, for each k, the probability that exactly k of the independent events happen."""
     found = [1.0]
     for chance in chances:
         found = [
@@ -146,5 +152,5 @@ def count_chances(chances: Sequence[float]) -> list[float]:
 
 
 def pot_needed(job: Job) -> int:
-    """The level of the pot from which jackpots are paid in full."""
+    """Return the pot balance from which jackpots are paid in full."""
     return 10 * parts_of(job.audit_fee, job.market.jackpot)

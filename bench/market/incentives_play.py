@@ -1,10 +1,10 @@
-"""A market of people who look at what the others do and then do what pays best: many tasks, one after the other.
+"""An agent-based market in which participants play best responses to observed behaviour, over many tasks.
 
-Solvers may cheat in any part of a task, verifiers may pass audits unseen and send puppets after their own jackpots,
-whistleblowers may stay out, join, or pose as several. In every round the chain's functions draw who works, which
-segments are audited and whether an error is forced; the pot is filled and emptied by the chain's shares. After each
-round one of every kind thinks again, with what it has seen so far (fictitious play, after Brown 1951): where no
-behaviour is best for ever, the frequencies settle at the mixed equilibrium.
+Solvers may skip any part of a task. Verifiers may pass audits without a replay, and claim their own jackpots through
+Sybil accounts (puppets). Whistleblowers may stay out, join, or use several accounts. In each round the runtime's
+functions draw the workers, the audited segments and the forced errors, and fill and empty the pot. Then one participant
+of each role updates its strategy (fictitious play, Brown 1951). If no pure strategy is best, the frequencies converge
+to the mixed equilibrium.
 """
 
 from __future__ import annotations
@@ -28,18 +28,18 @@ from solvent.runtime.pallets.workers.draws import Ask, choose_solver, choose_ver
 from solvent.runtime.trees import hash_tagged
 
 MEMORY = 1 / 150
-"""How much the latest round weighs in what people remember."""
+"""The latest round's weight in the moving averages of observed behaviour."""
 PUPPETS, IDENTITIES = (0, 1, 2), (0, 1, 2)
 PRICE = 1_000_000
-"""The limit for a unit of gas; asks lie below it."""
+"""The price limit per unit of gas; asks are below it."""
 
 
 @dataclass
 class Person:
-    """Somebody who works, or may. ``cost`` is a share of what the work pays at most. Mutable: ``plan`` changes.
+    """A participant. ``cost`` is a share of the most that its work pays. Mutable: ``plan`` changes.
 
-    ``plan`` is the number of bad segments of a solver, (replays, puppets) of a verifier, and the identities of a
-    whistleblower; ``shown`` is how often others have lately seen it at work.
+    ``plan`` is a solver's number of false segments, a verifier's puppets, or a whistleblower's accounts. ``shown`` is
+    how often others have recently seen it work.
     """
 
     account: bytes
@@ -53,7 +53,7 @@ class Person:
 
 @dataclass
 class Round:
-    """What came of one task."""
+    """The result of one task."""
 
     cheated: bool
     caught: bool
@@ -65,7 +65,7 @@ class Round:
 
 @dataclass
 class Market:
-    """The people, the pot and the dice. Mutable."""
+    """The participants, the pot and the random seed. Mutable."""
 
     job: Job
     seed: int
@@ -92,12 +92,12 @@ class Market:
         return market
 
     def beliefs(self, without: Person | None = None) -> Beliefs:
-        """What somebody expects of all others."""
+        """Return what a participant expects of all others."""
         others = [one.shown for one in self.checkers if one is not without and one.shown > 0.001]
         return Beliefs(self.stamped, count_chances(others), self.puppets)
 
     def play(self, number: int) -> Round:
-        """One task, from the draw of its solver to the last payment, and second thoughts."""
+        """Simulate one task, from the solver's draw to the last payment, then update strategies."""
         job, market = self.job, self.job.market
         dice = hash_tagged(b"solvent:bench", f"{self.seed} {number}".encode())
         asks = [Ask(int(one.cost * PRICE), one.account, job.stake) for one in self.solvers]
@@ -146,7 +146,7 @@ class Market:
             one.jobs += 1
 
     def _remember(self, dice: bytes) -> None:
-        """Take note of what everybody did, and let one of each kind choose anew."""
+        """Update the observed behaviour, and let one participant of each role choose its strategy again."""
         stamping = sum(not one.replays for one in self.verifiers) / len(self.verifiers)
         self.stamped += MEMORY * (stamping - self.stamped)
         for count in PUPPETS:
@@ -179,8 +179,8 @@ class Market:
 
 
 def drawn_share(identities: int, draws: int = 2000, others: int = 11) -> tuple[float, float]:
-    """How often somebody with a twelfth of all stake, and the lowest ask, is drawn as solver and as verifier when it
-    poses as several."""
+    """Return how often a twelfth of all stake with the lowest ask is drawn as solver and as verifier, if it is split
+    among ``identities`` accounts."""
     parts = 2520  # divisible by every number of identities up to ten
     mine = [Ask(1, bytes([number]) * 32, parts // identities) for number in range(identities)]
     asks = [*mine, *(Ask(10 + number, bytes([100 + number]) * 32, parts) for number in range(others))]
@@ -196,7 +196,7 @@ def drawn_share(identities: int, draws: int = 2000, others: int = 11) -> tuple[f
 
 @dataclass(frozen=True)
 class Outcome:
-    """How a market settled: averages over its second half. Shares are of 1, money is in audit fees."""
+    """A simulation's averages over its second half. Shares are fractions of 1, and amounts are in audit fees."""
 
     job: Job
     beliefs: Beliefs
@@ -205,9 +205,9 @@ class Outcome:
     stamped: float
     checkers: float
     income_to_cost: float
-    """What whistleblowers earned for each unit that their replays cost; 0 where none replayed."""
+    """Whistleblowers' income per unit of replay cost; 0 if none replayed."""
     verifier_income: float
     pot: float
-    """Its mean level, as a share of what full jackpots take."""
+    """The pot's mean balance, as a share of the balance that full jackpots need."""
     pot_change: float
-    """Its level at the end over that in the middle."""
+    """The pot's balance at the end, divided by that in the middle."""

@@ -1,8 +1,7 @@
-"""How long a dispute takes by the time between blocks: real workers play it on a simulated network of validators.
+"""Dispute duration by block time, measured with the shipped workers on a simulated network of validators.
 
-What a move waits for is its block, which some validator has to draw, make and send around; then the other side has to
-see it. All of that happens in virtual time (`solvent.bench.market.harness.network`). What the players think comes
-on top.
+Each move waits until a validator has authored and gossiped its block and the opponent has seen it. This runs in virtual
+time (`solvent.bench.market.harness.network`), so the players' computation is not included.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ from solvent.runtime.pallets.disputes.storage import DisputeDecided, DisputeOpen
 
 @dataclass(frozen=True)
 class Latency:
-    """A dispute from its opening to the verdict, with a slot every ``slot_seconds``: moves, blocks, and seconds."""
+    """Moves, blocks and seconds from a dispute's opening to its verdict, with a slot every ``slot_seconds``."""
 
     slot_seconds: int
     moves: int
@@ -30,7 +29,7 @@ class Latency:
 
 
 def begin_dispute(market: NetworkMarket, bundle: Bundle) -> bytes:
-    """Let a solver get one multiplication wrong, until a verifier disputes that; returns the task's name."""
+    """Run until a verifier disputes a solver's single wrong multiplication. Return the task id."""
     market.join(FAMILY[SOLVER], SOLVER, "corrupt")
     market.join(HONEST_PEOPLE[VERIFIER][0], VERIFIER)
     name = submit(market, bundle, "a dispute", EXACT)
@@ -39,12 +38,12 @@ def begin_dispute(market: NetworkMarket, bundle: Bundle) -> bytes:
 
 
 def is_disputed(market: NetworkMarket) -> bool:
-    """Whether a dispute is open."""
+    """Return whether a dispute is open."""
     return any(True for _ in disputes.GAMES.items(market.state))
 
 
 def measure_latency(folder: Path, slot_seconds: int) -> Latency:
-    """Play a dispute on a network with a slot every so many seconds."""
+    """Play a dispute on a network with a slot every ``slot_seconds``."""
     parameters = {"block": {"slot_milliseconds": 1000 * slot_seconds}}
     market = NetworkMarket(folder / "market", first_morning(PEOPLE, parameters))
     begin_dispute(market, small_bundle(folder / "bundle"))

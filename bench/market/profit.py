@@ -239,7 +239,7 @@ def run(  # noqa: PLR0913
         )
         for number, (fault, how, _, _) in enumerate(findings, 1)
     )
-    table = Table("Findings", (">", "what is wrong", "who", ">tokens", "detail", "strategy"), rows)
+    table = Table("Findings", (">", "finding", "who", ">SOLV", "detail", "strategy"), rows)
     summary = (
         f"{found.games:,} games on runtime version {version} in {found.seconds:.0f} CPU seconds: {len(rows)} findings"
     )

@@ -1,6 +1,6 @@
-"""What an honest task costs its people under each version of the rules, side by side.
+"""The cost of an honest task under each runtime version.
 
-The shipped workers do one task of each kind, with mainnet's amounts and waits.
+The shipped workers run one task of each kind, with mainnet's amounts and deadlines.
 """
 
 from __future__ import annotations
@@ -52,10 +52,10 @@ def costs_of(version: int, mode: str, has_holders: bool) -> dict[str, int]:
 
 
 def compare(progress: Progress) -> Report:
-    """The figures of all versions of the rules for each kind of task."""
+    """Report the costs of each kind of task under all runtime versions."""
     figures, rows = {}, []
     for kind, (mode, has_holders) in KINDS.items():
-        progress(f"{kind}: a task under each version of the rules")
+        progress(f"{kind}: a task under each runtime version")
         costs = figures[kind] = [costs_of(version, mode, has_holders) for version in VERSIONS]
         for name, before in costs[-2].items():
             cells = [say(name, one[name]) for one in costs]
@@ -63,10 +63,10 @@ def compare(progress: Progress) -> Report:
             rows.append((kind, name.replace("_", " "), *cells, change))
             kind = ""
     columns = ("task", "", *(f">version {version}" for version in VERSIONS), ">last change")
-    table = Table("What an honest task takes: tokens, units of gas, blocks until it has settled", columns, tuple(rows))
+    table = Table("Cost of an honest task: SOLV, gas, and blocks until settlement", columns, tuple(rows))
     return Report("profit", {"lines": [], "costs": figures}, (table,))
 
 
 def say(name: str, amount: int) -> str:
-    """A figure as people read it: tokens, or a plain number."""
+    """Format a result: gas and blocks as integers, amounts in SOLV."""
     return f"{amount:,}" if name in ("gas", "blocks") else f"{amount / TOKEN:,.2f}"

@@ -1,8 +1,7 @@
-"""What becomes of a training in shards when a solver vanishes, cheats in a shard, or cheats in a merge.
+"""Fault scenarios of data-parallel training: a solver disappears, cheats in a shard, or cheats in a merge.
 
-Real solvers and verifiers play it, with the submitter's program beside them. Mallory is alone on
-the market until she has a task; then honest solvers come. Every segment is audited here. That the last model rests on
-proofs that have settled is read from the chain.
+The shipped solvers, verifiers and submitter play them. Mallory is the only solver until she has a task; then honest
+solvers join. Every segment is audited. The chain's state shows whether the final model rests on settled proofs.
 """
 
 from __future__ import annotations
@@ -51,20 +50,20 @@ class Stage(Protocol):
 
     @property
     def state(self) -> State:
-        """The chain's, after the best block."""
+        """The chain's state after the best block."""
 
     def enter(self, name: str, strategy: SolverStrategy, capacity: int) -> None:
-        """Let a solver come, or come back."""
+        """Start or restart a solver."""
 
     def leave(self, name: str, is_dead: bool = False) -> None:
-        """Let one go: with a word, or without."""
+        """Stop a solver. Unless it ``is_dead``, it pauses its ask first."""
 
     def turn(self) -> None:
-        """Let everybody do something, or time pass."""
+        """Give every worker a turn, or let time pass."""
 
 
 class Tale(NamedTuple):
-    """What Mallory does: she ``begins`` to in so many rounds, with a ``strategy``, or ``dies`` over her task."""
+    """A fault scenario: Mallory joins in round ``begins`` and follows a ``strategy``, or ``dies`` during her task."""
 
     strategy: SolverStrategy
     begins: int = 0
@@ -90,10 +89,10 @@ class Play:
     is_out: bool = False
     """Whether she is gone."""
     rounds: list[Round] = field(default_factory=list)
-    """Every one that was merged, some again."""
+    """Every merged round. A round that was merged again appears again."""
 
     def run(self) -> bytes:
-        """Play to the end; returns the last merge."""
+        """Play to the end, and return the id of the last merge."""
         cast(InTurns, self.workload.client).turn = self.turn
         self._invite(0)
         for event in self.workload.rounds():
@@ -103,7 +102,7 @@ class Play:
         return self.workload.result().name
 
     def _invite(self, number: int) -> None:
-        """Have Mallory alone on the market before her round, and the honest ones before any other."""
+        """Make Mallory the only solver before her round. Before any other, start the honest ones."""
         if self.hers or number != self.tale.begins:
             if number == 0:
                 self._open()
@@ -118,7 +117,7 @@ class Play:
             self.stage.enter(name, SolverStrategy(), 4)
 
     def turn(self) -> None:
-        """Let everybody do something; once Mallory has a task, honest solvers come, and once she has lost, she goes."""
+        """Give everybody a turn. Honest solvers join once Mallory has a task, and she leaves once she has lost."""
         self.stage.turn()
         if not self.is_out and self.verdict() is not None:
             self.stage.leave(MALLORY, is_dead=True)
@@ -133,18 +132,18 @@ class Play:
                 self._open()
 
     def verdict(self) -> Verdict | None:
-        """How the chain decided about her proof."""
+        """Return the chain's verdict on Mallory's proof, if there is one."""
         state = self.stage.state
         numbers = (number for number, one in disputes.DISPUTES.items(state) if one.defender == account(MALLORY))
         return next((found for number in numbers if (found := disputes.VERDICTS.get(state, number))), None)
 
     def lost(self) -> int:
-        """Units of her stake that are gone."""
+        """Return Mallory's slashed stake, in units."""
         task = tasks.require_task(self.stage.state, self.hers)
         return sum(slash.amount for slash in task.slashes if slash.account == account(MALLORY))
 
     def is_proven(self, name: bytes) -> bool:
-        """Whether a task, and all that it was made of, have settled in the states that were taken."""
+        """Return whether a task and all its bases have settled in the states that it used."""
         state = self.stage.state
         bases = proofs.ORIGINS.get(state, name) or ()
         is_settled = tasks.require_task(state, name).status == tasks.TaskStatus.SETTLED

@@ -1,8 +1,8 @@
-"""Stories of adversaries on the market: who finds each of them out, how soon, and what that costs it.
+"""Adversary scenarios: who detects each adversary, how soon, and what it loses.
 
-Each plays its part with the real worker program on a simulated network (`solvent.bench.market.harness.network`), beside
-honest workers. The task is settled in the end, whatever was tried; what everybody then has more or less than in the
-morning is the result.
+Each adversary runs the shipped worker with its strategy, among honest workers on a simulated network
+(`solvent.bench.market.harness.network`). The task always settles in the end. The result is each account's change in
+wealth since the common snapshot (`Morning`).
 """
 
 from __future__ import annotations
@@ -50,22 +50,22 @@ from solvent.runtime.trees import hash_tagged
 SAMPLES, PIXELS, HIDDEN, CLASSES, BATCH, STEPS, INTERVAL = 160, 12, 6, 3, 80, 12, 4
 """More samples in a batch than a group has operations, so that disputes descend into registers."""
 PRICE = 10**7
-"""Units for a unit of gas: so much that a tiny task is worth many fees."""
+"""Units per unit of gas: high, so that a tiny task is worth many transaction fees."""
 POT = 1_000 * TOKEN
 CLOCK, NOBODY = "the clock", "nobody"
-"""Who notices that somebody is silent, and that somebody stays within a tolerance."""
+"""Who detects a missed deadline, and who detects an error within the tolerance."""
 TOLERANCES = {"fp32": 10_000_000, "tf32": 100_000_000, "bf16": 300_000_000}
-"""The usual ones, in parts per 10^9 (docs/tolerance.md)."""
+"""The defaults, in parts per 10^9 (docs/tolerance.md)."""
 TELLINGS = 5
-"""How often a story is told at most that a lot can spoil: a verifier draws what an adversary hides, as one in
-`STEPS` does, or is forced to the error that it meant to feign."""
+"""Most attempts at a scenario that a draw can spoil: a verifier may draw the hidden segment (one in `STEPS`), or be
+forced to the error that it meant to fake."""
 
 
 @dataclass(frozen=True)
 class Outcome:
-    """What became of an adversary. Amounts are units; ``gains`` are by name, and against the morning.
+    """The result of an adversary's scenario. Amounts are units; ``gains`` are by account name, since the snapshot.
 
-    ``blocks`` lie between what it did and the verdict that cost it its money, ``accused`` until somebody objected.
+    ``blocks`` counts from the attack to the verdict, and ``accused`` from the attack to the first objection.
     """
 
     case: Case
@@ -81,7 +81,7 @@ class Outcome:
 
     @property
     def loss(self) -> int:
-        """What the adversary and its friends lost together."""
+        """The joint loss of the adversary and its accomplices."""
         return -sum(self.gains[name] for name in FAMILY.values())
 
 
@@ -89,7 +89,7 @@ class Outcome:
 
 
 def small_bundle(folder: Path) -> Bundle:
-    """A perceptron on made-up samples, captured from PyTorch like any other model."""
+    """Return a small MLP on synthetic data, captured from PyTorch like any other model."""
     pixels = np.random.Generator(np.random.PCG64(7)).integers(0, 256, (SAMPLES, PIXELS), dtype=np.uint8)
     data = Dataset({"pixels": pixels, "label": (pixels[:, 0] // 86).astype(np.int32)})
     model = nn.Sequential(nn.Linear(PIXELS, HIDDEN), nn.ReLU(), nn.Linear(HIDDEN, CLASSES))
@@ -101,7 +101,7 @@ def small_bundle(folder: Path) -> Bundle:
 
 
 def submit(market: NetworkMarket, bundle: Bundle, title: str, setting: Setting) -> bytes:
-    """Put a task on the market; returns its name."""
+    """Submit a task, and return its id."""
     salt = hash_tagged(b"solvent:bench", title.encode())
     terms = Terms(
         salt=salt,
@@ -123,12 +123,12 @@ def submit(market: NetworkMarket, bundle: Bundle, title: str, setting: Setting) 
     return submit_bundle(cast(Client, line), seed(SUBMITTER), bundle, bundle.spec(terms))
 
 
-# --- stories
+# --- scenarios
 
 
 @dataclass(frozen=True)
 class Stage:
-    """What all stories share: the morning, the task, and what an honest day brings to whom."""
+    """What all scenarios share: the snapshot, the task, and each account's earnings from an honest task."""
 
     folder: Path
     bundle: Bundle
@@ -137,7 +137,7 @@ class Stage:
 
 
 def prepare(folder: Path, setting: Setting = EXACT) -> Stage:
-    """Settle a first task among honest people, so that there is a model to steal and a pot to win."""
+    """Settle a first task among honest workers, so that there is a model to steal and a pot to win."""
     bundle = small_bundle(folder / "bundle")
     parameters = {"blobs": {"receipts": 2}} if setting.holders else {}
     market = NetworkMarket(folder / "morning", first_morning(PEOPLE, parameters))
@@ -157,17 +157,19 @@ def prepare(folder: Path, setting: Setting = EXACT) -> Stage:
 
 
 def play(stage: Stage, case: Case) -> Outcome:
-    """Let one adversary try; again, from the same morning, where a lot has made another story of it."""
+    """Play one adversary's scenario. If a draw spoils it, repeat it from the same snapshot."""
     for number in range(TELLINGS):
         outcome = tell(stage, case, case.title + " again" * number)
         if outcome is not None and not (case.hides and outcome.caught_by in HONEST_PEOPLE[VERIFIER]):
             return outcome
-    raise AssertionError(f"{case.title}: a rare lot fell {TELLINGS} times in a row")
+    raise AssertionError(f"{case.title}: an unlikely draw spoiled the scenario {TELLINGS} times in a row")
 
 
 def tell(stage: Stage, case: Case, title: str) -> Outcome | None:
-    """One story; None where a false alarm happened to be forced, and so was none. The honest come at once where the
-    adversary does not want their place, else when it has it."""
+    """Play a scenario once. Return None if a false alarm happened to be a real forced error.
+
+    Honest workers of the adversary's role join only after it has been drawn; the others join at once.
+    """
     market = NetworkMarket(stage.folder / title.replace(" ", "-"), stage.morning)
     before = {one: market.wealth(one) for one in PEOPLE}
     for one in HOLDERS if case.setting.holders else ():
@@ -197,13 +199,13 @@ def tell(stage: Stage, case: Case, title: str) -> Outcome | None:
 
 
 def has_place(market: NetworkMarket, name: bytes, role: str, profiles_it: bool) -> bool:
-    """Whether the adversary was drawn, be it to profile the task or for what comes after that."""
+    """Return whether the adversary was drawn: as a profiler if ``profiles_it``, otherwise for a later stage."""
     is_profiled = tasks.require_task(market.state, name).status == tasks.PROFILING
     return is_profiled == profiles_it and workers.LOCKS.contains(market.state, (account(FAMILY[role]), name))
 
 
 def is_over(market: NetworkMarket, name: bytes) -> bool:
-    """Whether a task has ended, and nothing about it is open any more."""
+    """Return whether a task has ended, with no dispute, commitment or lock left."""
     state = market.state
     task = tasks.TASKS.get(state, name)
     open_things = (disputes.GAMES, disputes.COMMITMENTS, jackpot.ROUNDS, workers.LOCKS)
@@ -220,13 +222,13 @@ CLAIMS: dict[type[Record], str] = {
     reports.SegmentReported: "verifier",
     disputes.CommitmentMade: "challenger",
 }
-"""Events in which somebody takes on something, or says something, and the field that names who."""
+"""Events in which a worker takes a job or makes a claim, and the field that names the worker."""
 REWARDS = ("challenger", "whistleblower", "audit_repaid")
 """Roles of payments that come out of somebody's slash."""
 
 
 def judge(market: NetworkMarket, case: Case, name: bytes, gains: dict[str, int]) -> Outcome:
-    """Read from the chain's events what became of an adversary."""
+    """Read an adversary's outcome from the chain's events."""
     names, task = {account(one): one for one in PEOPLE}, tasks.require_task(market.state, name)
     finding = Finding(NOBODY, "within the tolerance") if case.escapes else find_verdict(market, case, names)
     return Outcome(
@@ -240,7 +242,7 @@ def judge(market: NetworkMarket, case: Case, name: bytes, gains: dict[str, int])
 
 
 class Finding(NamedTuple):
-    """How an adversary was found out, see `Outcome`."""
+    """How an adversary was detected; see `Outcome`."""
 
     caught_by: str
     reason: str
@@ -250,7 +252,7 @@ class Finding(NamedTuple):
 
 
 def find_verdict(market: NetworkMarket, case: Case, names: Mapping[bytes, str]) -> Finding:
-    """The first event in which the adversary or a friend of it loses anything, and what led there."""
+    """Find the first event in which the adversary or an accomplice loses anything, and what led to it."""
     me, family = account(FAMILY[case.role]), [account(one) for one in FAMILY.values()]
     history = list(market.history())
     convicted = next((block for who in (me, *family) for block, event in history if costs(event, who)), None)
@@ -271,7 +273,7 @@ def find_verdict(market: NetworkMarket, case: Case, names: Mapping[bytes, str]) 
 
 
 def costs(event: Record, me: bytes) -> bool:
-    """Whether ``me`` loses a stake or a bond in an event."""
+    """Return whether ``me`` loses a stake or a bond in an event."""
     match event:
         case workers.Slashed():
             return event.account == me
@@ -283,7 +285,7 @@ def costs(event: Record, me: bytes) -> bool:
 
 
 def accuser_of(event: Record, family: Sequence[bytes]) -> bytes:
-    """Who stands up against one of the ``family`` in an event: the other side of a dispute, or who demands a state."""
+    """Return who opposes one of the ``family`` in an event: by a dispute, a demand for a state or a failing report."""
     match event:
         case disputes.DisputeOpened():
             parties = (event.challenger, event.defender)
@@ -296,8 +298,8 @@ def accuser_of(event: Record, family: Sequence[bytes]) -> bytes:
 
 
 def explain_all(events: Sequence[Record], family: Sequence[bytes]) -> str:
-    """Why the first of these who lost anything did. A verifier that is slashed without a reason of its own has passed
-    what was then proved false."""
+    """Return the reason for the first loss in the ``family``. A verifier that is slashed with no stated reason has
+    passed a segment that was later proved false."""
     for who in family:
         reasons = [reason for event in events if (reason := explain(event, who))]
         if reasons or any(costs(event, who) for event in events):
@@ -306,7 +308,7 @@ def explain_all(events: Sequence[Record], family: Sequence[bytes]) -> str:
 
 
 def explain(event: Record, me: bytes) -> str:
-    """Why ``me`` lost, where an event says so."""
+    """Return why ``me`` lost in an event, or an empty string."""
     match event:
         case disputes.DisputeDecided() if me == (event.defender if event.winner == "challenger" else event.challenger):
             return event.reason.replace("_", " ")
@@ -326,7 +328,7 @@ def explain(event: Record, me: bytes) -> str:
 
 
 def sum_up(pairs: Iterable[tuple[str, int]]) -> dict[str, int]:
-    """Sums by name."""
+    """Return the sums by name."""
     sums: dict[str, int] = {}
     for name, amount in pairs:
         sums[name] = sums.get(name, 0) + amount

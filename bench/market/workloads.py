@@ -1,5 +1,8 @@
-"""``solvent bench workloads``: what many trainers are worth (`solvent.bench.training.workloads`), and what becomes of
-their training on a simulated network where one of them vanishes or cheats (`solvent.bench.market.shards`)."""
+"""``solvent bench workloads``: the speed-up of data-parallel training, and its recovery from faulty solvers.
+
+`solvent.bench.training.workloads` measures the first. `solvent.bench.market.shards` plays the faults on a simulated
+network.
+"""
 
 from __future__ import annotations
 
@@ -26,7 +29,7 @@ from solvent.runtime.state import State
 
 WINDOWS = ("acceptance_blocks", "audit_acceptance_blocks", "verdict_blocks", "dispute_opening_blocks")
 PARAMETERS = {"market": dict.fromkeys(WINDOWS, 100), "disputes": {"clock_blocks": 200}}
-"""People act in turn here, so that each waits for the calls of all others."""
+"""Longer deadlines, because workers act in turn here and each waits for the calls of all others."""
 
 
 class SimulatedStage:
@@ -56,8 +59,8 @@ class SimulatedStage:
 
 
 class Ending(NamedTuple):
-    """Of a tale: how many ``merges`` of rounds it took, whether the model rests on settled proofs alone, the scalar
-    ``operation`` at which Mallory was refuted, if any, and the units that she has ``lost`` by then."""
+    """A scenario's result: the number of ``merges``, whether the model rests only on settled proofs, the scalar
+    ``operation`` at which Mallory was refuted, if any, and the units that she has ``lost``."""
 
     merges: int
     is_proven: bool
@@ -66,7 +69,7 @@ class Ending(NamedTuple):
 
 
 def play_tales(folder: Path, progress: Progress = silent) -> dict[str, Ending]:
-    """Every tale, on a network of its own. What a submitter keeps of its tasks stays in the folder, too."""
+    """Play each fault scenario on its own network. The submitter's files also stay in ``folder``."""
     (folder / "model.py").write_text(SOURCE)
     whole, found = capture(folder / "model.py", folder / "whole", shards=4), {}
     for title, tale in TALES.items():
@@ -82,7 +85,7 @@ def play_tales(folder: Path, progress: Progress = silent) -> dict[str, Ending]:
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
-    """Losses and times and, unless it is to be ``quick``, the tales."""
+    """Measure losses and times and, unless ``quick``, play the fault scenarios."""
     report = workloads.run(quick, progress)
     if quick:
         return report

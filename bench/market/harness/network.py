@@ -1,12 +1,11 @@
 """The back end with a simulated network: real nodes and real workers in virtual time.
 
-The nodes are the `ChainNode` objects that run everywhere, as validators that draw lots, gossip and vote. Each worker
-speaks to one of them through a `NodeLine`, which offers what ``solvent.Client`` does, without sockets. While a worker
-waits for its call to be in a block, time passes for everybody. After every block of the best chain every pallet's
-invariants are checked, and that no money was made or lost.
+The nodes are the shipped `ChainNode` objects, as validators that author, gossip and vote. Each worker connects to one
+through a `NodeLine`, which replaces ``solvent.Client`` without sockets. While a worker waits for its call's inclusion,
+time passes for everybody. After each block of the best chain, all pallet invariants and the total issuance are checked.
 
-A *morning* is where stories begin: a network on which one honest task has been settled, kept as the nodes' disks. So
-any number of stories start from the same state, each on nodes of its own that come back as after a power cut.
+A `Morning` is a snapshot of the nodes' disks. Any number of scenarios can start from it, each on its own nodes, which
+restart as after a power cut.
 """
 
 from __future__ import annotations
@@ -60,12 +59,12 @@ PARAMETERS: dict[str, dict[str, Any]] = {
     "disputes": {"clock_blocks": 40, "reveal_blocks": 40},
     "blobs": {"lock": 10 * TOKEN, "placement_blocks": 30, "answer_blocks": 20, "challenge_blocks": 20},
 }
-"""Short windows, so that stories end soon: a network among strangers has an hour where this one has a minute."""
+"""Short deadlines, so that scenarios end soon: a minute here is an hour on a public network."""
 
 
 @dataclass(frozen=True)
 class Morning:
-    """Where stories begin: the disks of all nodes, what time it is, and the blobs that lie around."""
+    """A snapshot from which scenarios start: the disks of all nodes, the time, and the available blobs."""
 
     genesis: dict[str, Any]
     disks: tuple[MemoryDatabase, ...]
@@ -76,7 +75,7 @@ class Morning:
 def build_genesis(
     people: tuple[str, ...], parameters: dict[str, dict[str, Any]], validators: int = VALIDATORS
 ) -> dict[str, Any]:
-    """A network on which these people are rich."""
+    """Return a genesis that funds these accounts."""
     genesis = validator_genesis(Plan(1, (100_000,) * validators, 0))
     rich = {to_ss58(account(name)): str(BALANCE) for name in people}
     figures = {group: PARAMETERS.get(group, {}) | parameters.get(group, {}) for group in PARAMETERS | parameters}
@@ -84,7 +83,7 @@ def build_genesis(
 
 
 def first_morning(people: tuple[str, ...], parameters: dict[str, dict[str, Any]] | None = None) -> Morning:
-    """A network on which nothing has happened yet."""
+    """Return the snapshot of a new network."""
     genesis, disk = build_genesis(people, parameters or {}), MemoryDatabase("genesis")
     open_ledger(disk, genesis, is_primary=slots.is_primary)
     return Morning(genesis, (disk,) * VALIDATORS, START, {})
@@ -104,7 +103,7 @@ class NetworkMarket(SimulatedWorld, Market):
 
     price = 1
     signatures = VerifiedSignatures()
-    """Shared by all: what one node of any story has verified, nobody else need."""
+    """Shared by all: what one node of any scenario has verified, no other checks."""
 
     def __init__(self, folder: Path, morning: Morning) -> None:
         SimulatedWorld.__init__(self, 1, Link(), morning.now)
@@ -131,7 +130,7 @@ class NetworkMarket(SimulatedWorld, Market):
 
     @property
     def state(self) -> State:
-        """After the best block that the first node knows."""
+        """The state after the first node's best block."""
         return self.machines[0].ledger.state()
 
     def pass_block(self, machine: Machine | None = None) -> None:
@@ -150,7 +149,7 @@ class NetworkMarket(SimulatedWorld, Market):
             return False
 
     def dawn(self) -> Morning:
-        """Keep this network as the beginning of stories."""
+        """Return a snapshot of this network."""
         return Morning(self.genesis, tuple(machine.disk for machine in self.machines), self.now, dict(self.blobs))
 
     # --- what must hold after every block
@@ -171,10 +170,10 @@ class NetworkMarket(SimulatedWorld, Market):
     def _check(self, state: State) -> None:
         check_invariants(import_runtime(system.RUNTIME_VERSION.get(state), "registry"), state)
         issuance = balances.ISSUANCE.get(state)
-        assert issuance == self._issuance, f"{issuance - self._issuance} units came from nowhere"
+        assert issuance == self._issuance, f"the issuance changed by {issuance - self._issuance} units"
 
     def history(self) -> Iterator[tuple[Seen, Record]]:
-        """The events since the morning on the best chain, oldest first, each with its block."""
+        """Yield the best chain's events since the snapshot, oldest first, each with its block."""
         ledger = self.machines[0].ledger
         hash_, blocks = ledger.head, list[Seen]()
         while hash_ != self._first:
@@ -189,7 +188,7 @@ class NetworkMarket(SimulatedWorld, Market):
 
 @dataclass
 class Turns(AtOnce):
-    """Runs a worker's jobs in its turns, so that a story is told in the same order every time. Mutable.
+    """Runs a worker's jobs in its turns, so that a scenario is the same every time. Mutable.
 
     A job that fails is tried again after a pause that doubles, as `solvent.ml.workers.common.jobs.ThreadedJobs` has it.
     """

@@ -1,4 +1,4 @@
-"""What workers use of ``solvent.Client``, spoken to a simulated node without sockets."""
+"""A worker's connection to a simulated node: the part of ``solvent.Client`` that workers use, without sockets."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ class Sent:
 
 
 class NodeLine(Connection):
-    """What workers use of ``solvent.Client``, spoken to a simulated node. Mutable: time passes while it waits."""
+    """A connection to a simulated node. Mutable: time passes while it waits."""
 
     def __init__(self, market: Passing, machine: Machine) -> None:
         super().__init__(market.blobs)
