@@ -18,6 +18,7 @@ import pytest
 
 from solvent.bench.market.harness.accounts import account as account
 from solvent.bench.market.harness.accounts import seed as seed
+from solvent.bench.market.harness.rules import check_invariants
 from solvent.bench.market.harness.storage import SortedBackend
 from solvent.runtime import crypto, merkle, registry
 from solvent.runtime.block import (
@@ -237,9 +238,8 @@ class TestChain:
     def check(self) -> None:
         """Every pallet's invariants; that storage decodes as declared; and that nobody wrote outside a declaration."""
         state, known = self.state, dict[bytes, Any]()
+        check_invariants(registry, state)
         for pallet in registry.PALLETS:
-            for checker in pallet.checks:
-                checker(state)
             for descriptor in pallet.storage.values():
                 known[descriptor.prefix if isinstance(descriptor, Map) else descriptor.key] = descriptor
         for key, data in self.backend.entries.items():
