@@ -44,8 +44,8 @@ REFUSALS = 3
 """Members in a row that find none, after which the others do not try."""
 FIRINGS = 8
 """Of one burst in a game."""
-CANDIDATES = 48
-"""Sets of calls that the coalition tries before a draw."""
+CANDIDATES = 144
+"""Sets of calls that the coalition tries before a draw. Before an election it tries a third as many."""
 STEERED = 6
 """Draws of a game that it tries to steer. An election counts as three."""
 CALLS_PER_BLOCK = 6
@@ -231,8 +231,9 @@ class Coalition:
         most, places = self._wins(coming), len(_winners(contests))
         if most >= places or self._steered >= STEERED:
             return best
-        self._steered += 1 + STEERED // 3 * any(map(_seated, contests))
-        for calls in islice(self._candidates(contests[0], coming), CANDIDATES):
+        cost = 3 if any(map(_seated, contests)) else 1
+        self._steered += cost
+        for calls in islice(self._candidates(contests[0], coming), CANDIDATES // cost):
             if calls and (wins := self._wins(self._look_ahead(calls).events())) > most:
                 best, most = calls, wins
             if most >= places:
@@ -256,7 +257,7 @@ class Coalition:
             self._levers[role] = [kind for kind, calls in trials if calls and self._changes(calls, coming)]
         offers = [self._make(names, [kind]) for kind in self._levers[role]]
         for _ in range(len(offers) << len(names)):
-            yield [call for call in self.dice.choice(offers) if self.dice.random() < 0.5]
+            yield [call for call in self.dice.choice(offers) if self.dice.random() < 1 / 3]
 
     def _changes(self, calls: Sequence[Act], coming: Sequence[Record]) -> bool:
         """Return whether the calls change anything about the draws that are coming."""

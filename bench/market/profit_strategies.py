@@ -13,6 +13,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from solvent.runtime.errors import SolventError
+from solvent.runtime.parameters import PRESETS
 
 ROLES = ("solver", "verifier", "holder", "whistleblower")
 KINDS = ("exact", "tolerant", "private", "private tolerant", "continued", "shard")
@@ -180,6 +181,8 @@ TACTICS = {"cheat": 5, "omit": 1, "delay": 1, "alter": 1, "burst": 3, "flood": 5
 """Each kind's share of the search's effort, and how often it is drawn as a further tactic."""
 SUBJECTS = {"cheat": (8, 1, 1, 0), "flood": (1, 0, 0, 0), "steer": (1, 0, 0, 1), "burst": (3, 1, 1, 2)}
 """How often a game with that tactic is about honest tasks, the coalition's own, both, or an election."""
+CHANCES = {"cheat": 2, "steer": 3}
+"""Tasks in a game whose tactic depends on draws."""
 GOVERNANCE = ("council", "democracy", "payments")
 
 
@@ -198,11 +201,10 @@ def draw_setting(dice: Random, kind: str) -> Setting:
     if subject == "election":
         return setting._replace(election=True, outage=False, roles=ROLES[:2] if dice.random() < 0.2 else ())
     roles = tuple(role for role in ROLES if dice.random() < (0.3 if kind in ("flood", "burst") else 0.7))
-    roles = (dice.choice(ROLES[:3]),) if kind == "steer" else roles
-    tasks, own = (
-        tuple(dice.choices(KINDS, (12, 1, 1, 1, 1, 1), k=2 if kind == "cheat" else dice.choice((1, 1, 2))))
-        for _ in range(2)
-    )
+    if kind == "steer":
+        roles = (dice.choice(ROLES[: 3 if PRESETS[setting.preset].blobs.receipts else 2]),)
+    count = CHANCES.get(kind) or dice.choice((1, 1, 2))
+    tasks, own = (tuple(dice.choices(KINDS, (12, 1, 1, 1, 1, 1), k=count)) for _ in range(2))
     if subject == "own":
         return setting._replace(own_tasks=own, roles=ROLES if dice.random() < 0.8 else roles, undercuts=True)
     return setting._replace(tasks=tasks, own_tasks=own if subject == "both" else (), roles=roles)
