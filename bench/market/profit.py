@@ -25,6 +25,7 @@ from solvent.bench.market.profit_strategies import (
     Vocabulary,
     draw_baseline,
     draw_strategy,
+    draw_value,
     mutate,
     omit_duty,
     parse_strategy,
@@ -113,7 +114,7 @@ class Search:
         """Try one more strategy."""
         is_new = not self._next
         source = self._choose_source() if is_new else MUTATION
-        strategy = self._choose(source) if is_new else self._next.pop()
+        strategy = draw_value(self.dice, self._choose(source), self._words) if is_new else self._next.pop()
         game = Game(self.rules, strategy)
         outcome = game.play()
         self.games, self.strategies = self.games + 1, self.strategies + 1

@@ -184,10 +184,11 @@ class Judge:
         return int(payment.amount * (1 - 1 / segments) + caught * (payment.amount + task.estimate.solver_lock // 2))
 
     def _note_demand(self, event: Any) -> None:
-        """Count the stated price of each state that the honest whistleblower has demanded and got."""
+        """Tell version 2's price of the honest whistleblower's demands from its other losses. In later versions, any
+        loss of it is an ordinary one."""
         if type(event).__name__ == "StateDemanded":
             self._demanders[event.task, event.segment] = self._name(event.demander)
-        elif self._demanders.pop((event.task, event.segment), "") == WHISTLEBLOWER and self.rules.version > 1:
+        elif self._demanders.pop((event.task, event.segment), "") == WHISTLEBLOWER and self.rules.version == 2:
             bond = self.rules.system.parameters(self.market.state).disputes.bond
             self._demand_fees[WHISTLEBLOWER] += parts_of(bond, self.rules.module("pallets.disputes.demands").TROUBLE)
 

@@ -25,6 +25,8 @@ CHEATS: dict[str, tuple[str, ...]] = {
     "whistleblower": ("false challenges",),
 }
 """What members can do off the chain, by role."""
+VALUES = (0, 0, 500, 10_000)
+"""Of the coalition's tasks, in tokens, on a runtime that lets a submitter state one."""
 FLOODS = (16, 16, 16, 16, 40, 130)
 """Tasks in a flood."""
 
@@ -55,6 +57,8 @@ class Setting(NamedTuple):
     """Whether one honest solver is offline throughout."""
     election: bool = False
     """Whether the game lasts until elections, referenda and treasury payments have had their time."""
+    value: int = 0
+    """Tokens that the coalition states as the value of each of its tasks."""
 
 
 SETTINGS: dict[str, tuple[Any, ...]] = {
@@ -238,6 +242,13 @@ def _draw_calls(dice: Random, trigger: Trigger, setting: Setting, words: Vocabul
         pallets = dice.sample(GOVERNANCE, 2) if setting.election else [dice.choice(list(words.calls)).split(".")[0]]
         related = [call for call in words.calls if call.split(".")[0] in pallets]
     return tuple(dice.sample(related, -(-len(related) * dice.choice((2, 3, 3)) // 4)))
+
+
+def draw_value(dice: Random, strategy: Strategy, words: Vocabulary) -> Strategy:
+    """Return the strategy with a random value for the coalition's tasks, if it has any and the runtime takes values."""
+    if not strategy.setting.own_tasks or "tasks.submit_with_value" not in words.calls:
+        return strategy
+    return strategy._replace(setting=strategy.setting._replace(value=dice.choice(VALUES)))
 
 
 def draw_kind(dice: Random) -> str:

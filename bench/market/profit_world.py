@@ -14,9 +14,10 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Act
 from solvent.bench.market.harness.pallets import PalletMarket
 from solvent.bench.market.harness.rules import Rules
-from solvent.bench.market.harness.tasks import PRICE, TaskPlan
+from solvent.bench.market.harness.tasks import PRICE, TaskPlan, price_successor
 from solvent.bench.market.profit_strategies import Setting
 from solvent.runtime.governance_parameters import first_figures
+from solvent.runtime.pallets.tasks.value import VALUES_SINCE
 from solvent.runtime.parameters import PRESETS, TOKEN
 
 SUBMITTER, WHISTLEBLOWER, BANK, LEADER = "//Submitter", "//Whistleblower", "//Bank", "//Leader"
@@ -116,19 +117,24 @@ class World:
         """The calls that made the network."""
 
     def plan(self, kind: str, salt: int, is_own: bool, base: bytes = b"") -> TaskPlan:
-        """Return a task of that kind. The coalition lets only one honest solver read its private tasks."""
+        """Return a task of that kind. The coalition lets only one honest solver read its private tasks. An honest
+        shard's value is the price of the task that will start from it, as the shipped submitter states it."""
         workers = [
             name for name, role in self.roles.items() if role != "holder" and (name in self.members or not is_own)
         ]
         readers = (*workers, *self.honest["solver"][:is_own]) if "private" in kind and self.rules.version > 1 else ()
-        return TaskPlan(
+        plan = TaskPlan(
             mode="tolerant" if "tolerant" in kind else "exact",
             verifiers=self.setting.verifiers,
             price_limit=self.ask if is_own else PRICE,
             salt=salt,
             base=base,
             readers=readers,
+            value=self.setting.value * TOKEN if is_own else 0,
         )
+        if kind == "shard" and not plan.value and self.rules.version >= VALUES_SINCE:
+            return plan._replace(value=price_successor(self.rules, self.market.state, plan))
+        return plan
 
     def find(self, task: bytes) -> Any:
         """Return a task's record, or None."""

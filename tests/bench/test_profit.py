@@ -90,6 +90,25 @@ def test_honest_work_on_every_kind_of_task_is_no_gain_and_no_loss(version: int) 
 
 
 @pytest.mark.extended
+def test_a_coalition_does_not_gain_from_the_value_of_its_own_refuted_proof() -> None:
+    setting = Setting(own_tasks=("exact",), roles=ROLES, undercuts=True, value=10_000)
+    game = Game(Rules.of(RULES_VERSION), Strategy(1, setting, (Tactic("cheat", how="no training"),)))
+    outcome = game.play()
+    ((_, task),) = game.rules.tasks.TASKS.items(game.market.state)
+    assert task.slashes[0].amount > 25_000 * TOKEN
+    assert not list(suspect(outcome))
+
+
+@pytest.mark.extended
+def test_an_honest_shard_on_a_refuted_proof_is_refunded() -> None:
+    setting = Setting(tasks=("shard",), roles=("solver",), percent=99, undercuts=True)
+    game = Game(Rules.of(RULES_VERSION), Strategy(1, setting, (Tactic("cheat", how="one false segment"),)))
+    outcome = game.play()
+    assert any(game.market.task(base).slashes for base, _ in game.judge.starts.values())
+    assert not outcome.faults
+
+
+@pytest.mark.extended
 def test_a_short_search_finds_a_fault_of_version_2() -> None:
     found = search(2, seed=1, games=4, seconds=inf)
     assert POORER in {one.fault.kind for one in found.findings.values()}

@@ -27,6 +27,8 @@ from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs import lineage
 from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks.pricing import estimate
+from solvent.runtime.pallets.tasks.value import VALUES_SINCE
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
@@ -112,6 +114,8 @@ class TaskPlan(NamedTuple):
     readers: tuple[str, ...] = ()
     training_blocks: int = 60
     program: Program = TRAINING
+    value: int = 0
+    """What a slashed solver pays the submitter. Runtime versions before 4 ignore it."""
 
     @property
     def limit(self) -> int:
@@ -183,10 +187,16 @@ def key_of(submitter: str) -> bytes:
     return hash_tagged(b"solvent:bench", seed(submitter))
 
 
+def price_successor(rules: Rules, state: State, plan: TaskPlan) -> int:
+    """Return the escrow of an exact task with this plan that brings its weights, as a later round's shard does."""
+    tiny = build_task(plan._replace(mode=tasks.EXACT, base=b""), {"w": np.zeros(SHAPE, "<f4")})
+    return estimate(tiny.spec, tiny.program, tiny.init_program, rules.workers.parameters(state)).escrow
+
+
 def build_order(
-    rules: Rules, state: State, submitter: str, tiny: Tiny, start: Tensors, readers: Sequence[str] = ()
+    rules: Rules, state: State, submitter: str, tiny: Tiny, start: Tensors, readers: Sequence[str] = (), value: int = 0
 ) -> Order:
-    """Return the order for a task that begins in the state ``start``. With ``readers`` it is private."""
+    """Return the order for a task that begins in the state ``start``. ``readers`` and ``value`` are `TaskPlan`'s."""
     if readers and start:
         raise ValueError("the harness submits no private task that starts from a state: leave out one of the two")
     key = key_of(submitter)
@@ -196,10 +206,14 @@ def build_order(
     init = encode(tiny.init_program.program) if spec.init_program else b""
     plain = tasks.Submit(encode(spec), encode(tiny.program.program), init, tuple(map(tensor_root, tensors)))
     calls: list[Record] = [plain]
-    if readers:
-        counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, rules.workers.parameters(state)))
-        boxes = seal_keys((key,), dict.fromkeys(map(account, (submitter, *readers))))
-        calls = [tasks.SubmitFor(counted, "", boxes, (), public_keys((key,))[0])]
+    value = value if rules.version >= VALUES_SINCE else 0
+    if readers or value:
+        given: tasks.SubmitCounted | tasks.SubmitFor
+        given = counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, rules.workers.parameters(state)))
+        if readers:
+            boxes = seal_keys((key,), dict.fromkeys(map(account, (submitter, *readers))))
+            given = tasks.SubmitFor(counted, "", boxes, (), public_keys((key,))[0])
+        calls = [tasks.SubmitWithValue(given, value) if value else given]
     if rules.blobs.is_on(state):
         calls.append(tasks.PlaceData(tasks.task_id(spec), len(data)))
     return Order(submitter, spec, tuple(calls), (data, tiny.scalars_blob, *tensors))
