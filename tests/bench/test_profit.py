@@ -101,8 +101,9 @@ def test_a_coalition_does_not_gain_from_the_value_of_its_own_refuted_proof() -> 
 
 @pytest.mark.extended
 def test_an_honest_shard_on_a_refuted_proof_is_refunded() -> None:
-    setting = Setting(tasks=("shard",), roles=("solver",), percent=99, undercuts=True)
-    game = Game(Rules.of(RULES_VERSION), Strategy(1, setting, (Tactic("cheat", how="one false segment"),)))
+    setting = Setting(tasks=("shard",), roles=("solver", "verifier"), percent=99, undercuts=True)
+    cheats = (Tactic("cheat", how="no training"), Tactic("cheat", how="no replay"))
+    game = Game(Rules.of(RULES_VERSION), Strategy(1, setting, cheats))
     outcome = game.play()
     assert any(game.market.task(base).slashes for base, _ in game.judge.starts.values())
     assert not outcome.faults
@@ -111,7 +112,7 @@ def test_an_honest_shard_on_a_refuted_proof_is_refunded() -> None:
 @pytest.mark.extended
 def test_a_short_search_finds_a_fault_of_version_2() -> None:
     found = search(2, seed=1, games=4, seconds=inf)
-    assert POORER in {one.fault.kind for one in found.findings.values()}
+    assert RICHER in {one.fault.kind for one in found.findings.values()}
 
 
 @pytest.mark.extended
