@@ -14,6 +14,7 @@ from solvent.runtime.pallets import balances, blobs, disputes, proofs, tasks, wo
 from solvent.runtime.pallets.blobs.placements import process_releases
 from solvent.runtime.pallets.disputes.demands import BEACON_BLOCKS
 from solvent.runtime.pallets.disputes.storage import StateDelivered, StateWithheld
+from solvent.runtime.pallets.tasks.reserves import RESERVES, reserves_of
 from solvent.runtime.parameters import MAINNET
 from solvent.runtime.renewal import renew
 from solvent.runtime.weights import CALLS
@@ -200,6 +201,22 @@ def test_a_verifier_outlasts_a_committee_whose_beacon_is_late(market: Withholdin
     assert market.number > late
     assert market.audit(verifier).status == "opened"
     assert market.audit(verifier).deadline >= market.number + market.record.estimate.verdict_blocks
+
+
+def test_a_solver_pays_holders_for_no_more_states_than_its_price_covers(market: Withholding) -> None:
+    """Else a submitter's verifiers could demand their states and leave, one after the other."""
+    verifier = market.to_drawn()
+    state, reserves = market.state, reserves_of(market.state, market.record)
+    RESERVES.put(state, market.task, replace(reserves, demands=10**7))
+    market._commit(state.changes())
+    pots = []
+    for segment in [one for one in market.segments(verifier) if one][:2]:
+        market.submit(verifier, disputes.DemandState(market.task, segment, secret_of(verifier)))
+        market.submit(market.solver, market.answer_demand(segment))
+        name = market.record_of(segment).placement
+        pots.append(balances.held(market.state, account(market.solver), blobs.pot_reason(name)))
+    assert pots == [10**7, 0]
+    assert blobs.asked_validators(market.state, name)
 
 
 def test_nothing_but_the_registered_state_can_be_placed(market: Withholding) -> None:

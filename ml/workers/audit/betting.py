@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from solvent.ml.workers.audit.auditing import Auditor
+from solvent.ml.workers.audit.challenging import require_bond
 from solvent.ml.workers.audit.witnessing import secret_of
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.pallets import jackpot, proofs, system
@@ -49,6 +50,7 @@ class Bettor:
         is_shown = witness == (found.claim if found is not None and found.exposed else audit.witness)
         if is_shown or self.session.clock() >= board.window or not self._pays(task, audit, found):
             return False
+        require_bond(self.session, name)
         salt = self._salt(name, proof.attempt, audit)
         hidden = jackpot.commitment_of(name, audit.verifier, witness, salt, self.session.account)
         self.session.call("jackpot", jackpot.Commit(name, audit.verifier, hidden))

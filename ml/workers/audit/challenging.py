@@ -8,10 +8,12 @@ from __future__ import annotations
 
 from itertools import product
 
+from solvent.errors import TooPoor
+from solvent.means import require_means
 from solvent.ml.workers.audit.surveying import Misstated
 from solvent.ml.workers.common.notebook import Notebook
 from solvent.ml.workers.common.session import CallFailed, Session
-from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, system
+from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, system, tasks
 from solvent.runtime.pallets.disputes import Commitment
 from solvent.runtime.pallets.profiles import Profile, ProfileKey
 from solvent.runtime.pallets.proofs import Board
@@ -31,6 +33,18 @@ def salt_of(session: Session, name: bytes, attempt: int) -> bytes:
     return hash_tagged(b"solvent:secret", session.seed + name + attempt.to_bytes(4, "big") + b"challenge")
 
 
+def require_bond(session: Session, name: bytes) -> None:
+    """Check that the account can post a dispute bond on a task, and still pay for the moves: else a cheat could size
+    the bond to its balance, and win it. The smallest bond is kept free for fees.
+
+    :raises TooPoor: if it cannot.
+    """
+    task: Task = session.chain.read(tasks.TASKS, name)
+    network = session.chain.read(system.PARAMETERS)
+    bond = tasks.dispute_bond(network, task.spec.price_limit * tasks.longest_replay(task.spec, task.estimate))
+    require_means(session.chain, session.account, bond + network.disputes.bond, "a dispute")
+
+
 def commit_challenge(session: Session, name: bytes, attempt: int, segment: int) -> None:
     """Commit to the challenge of a segment, unless this account has done so."""
     commitment = disputes.commitment_of(name, segment, salt_of(session, name, attempt), session.account)
@@ -38,6 +52,7 @@ def commit_challenge(session: Session, name: bytes, attempt: int, segment: int) 
     is_open = session.chain.read(proofs.DISPUTES, key) is not None
     if is_open or any(found.commitment == commitment for _, found in _own_commitments(session, name)):
         return
+    require_bond(session, name)
     session.call("disputes", disputes.Commit(name, commitment))
     session.journal.event("challenge_committed", task=name.hex(), segment=segment)
 
@@ -49,6 +64,7 @@ def commit_report_challenge(
     hidden = reports.challenge_of(name, verifier, segment, part, salt_of(session, name, attempt), session.account)
     if any(found.commitment == hidden for _, found in _own_commitments(session, name)):
         return
+    require_bond(session, name)
     session.call("disputes", disputes.Commit(name, hidden))
     session.journal.event("challenge_committed", task=name.hex(), segment=segment, verifier=verifier.hex(), claim=part)
 
@@ -108,9 +124,10 @@ def contest_passes(session: Session, notebook: Notebook, name: bytes, spec: Task
             "verifier": audit.verifier.hex(),
         }
         try:
+            require_bond(session, name)
             session.call("jackpot", jackpot.ContestPass(name, audit.verifier, disputed.segment))
             session.journal.event("pass_contested", **fields)
-        except CallFailed as error:
+        except (CallFailed, TooPoor) as error:
             session.journal.event("pass_not_contested", **fields, reason=str(error))
         notebook.write(name, note, b"")
         return True
@@ -123,6 +140,7 @@ def commit_profile_challenge(session: Session, key: ProfileKey, part: int) -> No
     hidden = profiles.challenge_of(key.task, key.verifier, part, salt, session.account)
     if any(found.commitment == hidden for _, found in _own_commitments(session, key.task)):
         return
+    require_bond(session, key.task)
     session.call("profiles", profiles.Commit(key.task, hidden))
     session.journal.event("challenge_committed", task=key.task.hex(), verifier=key.verifier.hex(), claim=part)
 

@@ -59,10 +59,12 @@ from solvent.runtime.pallets.disputes.storage import (
     WrongState,
 )
 from solvent.runtime.pallets.proofs.board import is_doomed
+from solvent.runtime.pallets.proofs.storage import PLACED_STATES
 from solvent.runtime.pallets.tasks import Task, TaskSpec
 from solvent.runtime.pallets.tasks.duties import PLACE_STATE
 from solvent.runtime.pallets.tasks.money import hold_of_bond, is_short
 from solvent.runtime.pallets.tasks.pricing import carried_bytes
+from solvent.runtime.pallets.tasks.reserves import reserves_of
 from solvent.runtime.pallets.workers.consent import has_declared
 from solvent.runtime.sealed_tensors import sealed_tensor_bytes
 from solvent.runtime.state import State
@@ -257,13 +259,14 @@ def answer(
 
 def _fund(ctx: Context, task: Task, key: DemandKey, demand: Demand, pot: int) -> bytes | None:
     """Hold the committee's pay, and return its payer; None where validators hold the state unpaid. The solver pays only
-    what its job has reserved: once for each state, on a network with holders."""
+    what its price covers: once for each state, and for no more states than the requested verifiers draw."""
     if _is_bonded(ctx.state, demand):
         return demand.demander
     earlier = placement_name(key, demand.attempt, demand.number - 1) if demand.number else None
     if earlier is not None and blobs.status(ctx.state, earlier):
         return blobs.charge_defaulter(ctx, earlier, demand.placement)
-    if not blobs.is_on(ctx.state):
+    placed = len(PLACED_STATES.get(ctx.state, key.task) or ())
+    if not blobs.is_on(ctx.state) or (placed + 1) * pot > reserves_of(ctx.state, task).demands:
         return None
     if is_short(ctx.state, task.solver, pot):
         hold_of_bond(ctx, task, task.solver, blobs.pot_reason(demand.placement), pot)

@@ -22,6 +22,7 @@ from solvent.runtime.pallets.jackpot.storage import (
     UnknownLeaf,
     WitnessCommitted,
     WitnessExposed,
+    WitnessForfeited,
     WitnessRevealed,
     WrongOpening,
 )
@@ -214,17 +215,30 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
     mine = [one for one in found.sealed if one.account == origin]
     if not mine or commitment_of(args.task, args.verifier, args.witness, args.salt, origin) != mine[0].commitment:
         raise WrongOpening("witness and salt are not what this account committed to")
-    balances.release(ctx, origin, bond_reason(key), mine[0].bond)
-    found = replace(found, sealed=tuple(one for one in found.sealed if one != mine[0]))
     agrees = args.witness == found.claim
+    wins = agrees and found.forced and mine[0].block < found.exposed
+    if agrees and not wins:
+        forfeit_bet(ctx, key, mine[0], audit, task.spec.price_limit)
+    else:
+        balances.release(ctx, origin, bond_reason(key), mine[0].bond)
+    found = replace(found, sealed=tuple(one for one in found.sealed if one != mine[0]))
     ctx.deposit(WitnessRevealed(args.task, args.verifier, origin, agrees))
     if not agrees:
         _accuse(ctx, origin, args, task, proof, audit, found)
         found = replace(found, disputes=found.disputes + 1)
-    elif agrees and found.forced and mine[0].block < found.exposed:
+    elif wins:
         found = replace(found, winners=(*found.winners, origin))
     ROUNDS.put(ctx.state, key, found)
     tell_jackpot(ctx, args.task, board, ctx.clock)
+
+
+def forfeit_bet(ctx: Context, key: RoundKey, bet: Sealed, audit: Audit, price: int) -> None:
+    """Take what the audit pays from a bet that found nothing, or was not opened in time. Blind bets against verifiers
+    that may be offline cost as much each time, and win at most half of ten times that."""
+    lost = min(audit.gas * price, bet.bond)
+    balances.move_held(ctx, bet.account, bond_reason(key), groups.pot_of(ctx.state, key.task), lost)
+    balances.release(ctx, bet.account, bond_reason(key), bet.bond - lost)
+    ctx.deposit(WitnessForfeited(key.task, audit.verifier, bet.account, lost))
 
 
 def _accuse(ctx: Context, who: bytes, args: Reveal, task: Task, proof: Proof, audit: Audit, found: Round) -> None:

@@ -6,9 +6,9 @@ from solvent.runtime.codec import replace
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Reason, Verdict
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import balances, disputes, groups, proofs, system, tasks, treasury, workers
+from solvent.runtime.pallets import balances, disputes, proofs, system, tasks, treasury, workers
 from solvent.runtime.pallets.disputes import Dispute
-from solvent.runtime.pallets.jackpot.calls import bond_reason, unproven
+from solvent.runtime.pallets.jackpot.calls import bond_reason, forfeit_bet, unproven
 from solvent.runtime.pallets.jackpot.passes import END, on_pass_decided
 from solvent.runtime.pallets.jackpot.storage import (
     EMPTY,
@@ -16,7 +16,6 @@ from solvent.runtime.pallets.jackpot.storage import (
     ROUNDS,
     Round,
     RoundKey,
-    WitnessForfeited,
     WitnessRefuted,
     WitnessStood,
 )
@@ -26,7 +25,7 @@ from solvent.runtime.pallets.proofs.endings import slash_verifier
 from solvent.runtime.pallets.proofs.losses import convict
 from solvent.runtime.pallets.proofs.rewards import jackpot_share
 from solvent.runtime.pallets.proofs.storage import PASSED as PASSED
-from solvent.runtime.pallets.proofs.storage import PROOFS, REVEALING, WINDOW, Audit, Board
+from solvent.runtime.pallets.proofs.storage import PROOFS, REVEALING, WINDOW, Board
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -69,7 +68,9 @@ def _conclude(ctx: Context, name: bytes, board: Board) -> None:
         if not found.exposed or LOSSES.contains(ctx.state, case):
             task, board = _refute(ctx, key, case, found, task, board)
             continue
-        found = _forfeit(ctx, key, found, board.audits[place], task.spec.price_limit)
+        for bet in found.sealed:
+            forfeit_bet(ctx, key, bet, board.audits[place], task.spec.price_limit)
+        found = replace(found, sealed=())
         if found.forced:
             # The witness that it stands by has only now become known: it needs a window of its own.
             ROUNDS.put(ctx.state, key, replace(found, forced=False))
@@ -115,17 +116,6 @@ def _refute(
     ROUNDS.delete(ctx.state, key)
     ctx.deposit(WitnessRefuted(key.task, audit.verifier, reason, spoils.taken, challengers, spoils.share))
     return replace_verifier(ctx, key.task, task, board, key.place, 0, reason)
-
-
-def _forfeit(ctx: Context, key: RoundKey, found: Round, audit: Audit, price: int) -> Round:
-    """Take what the audit pays from those that did not open their bets in time. Blind bets against verifiers that may
-    be away cost as much each time, and win at most half of ten times that."""
-    for one in found.sealed:
-        lost = min(audit.gas * price, one.bond)
-        balances.move_held(ctx, one.account, bond_reason(key), groups.pot_of(ctx.state, key.task), lost)
-        balances.release(ctx, one.account, bond_reason(key), one.bond - lost)
-        ctx.deposit(WitnessForfeited(key.task, audit.verifier, one.account, lost))
-    return replace(found, sealed=())
 
 
 @PALLET.on_upgrade(2)

@@ -90,7 +90,7 @@ class WitnessRevealed(Record):
 
 @PALLET.event
 class WitnessForfeited(Record):
-    """A whistleblower did not open its commitment in time; the pot has its bond."""
+    """A bet found nothing, or was not opened in time. ``bond`` is what it lost to the pot."""
 
     task: Hash
     verifier: AccountId

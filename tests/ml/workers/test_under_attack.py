@@ -17,7 +17,7 @@ from solvent.bench.market.harness.tasks import TaskPlan, key_of
 from solvent.ml.privacy.keys import public_keys, seal_keys
 from solvent.ml.workers.audit import withheld
 from solvent.ml.workers.common.declining import SPARE_BLOCKS
-from solvent.runtime.pallets import disputes, groups, jackpot, proofs, system
+from solvent.runtime.pallets import balances, disputes, groups, jackpot, proofs, system, tasks
 from solvent.runtime.parameters import TOKEN
 from tests.blobs.test_markets import phase
 
@@ -73,6 +73,32 @@ def test_a_whistleblower_makes_no_bet_that_costs_more_than_it_can_win() -> None:
         market.run(lambda: phase(market, task) != "window")
         assert "finding" in market.log()
         assert gain(market, WATCHER) == 0
+
+
+def test_a_bet_that_finds_nothing_costs_the_audits_fee() -> None:
+    with playing() as market:
+        task, friend, who = market.submit(SUBMITTER, TaskPlan(fee=100 * TOKEN, audits=1)), FRIENDS[0], account(VERIFIER)
+        market.run(lambda: phase(market, task) == "window")
+        shown = proofs.AUDITS.get(market.state, task).audits[0].witness
+        market.step(
+            [(friend, jackpot.Commit(task, who, jackpot.commitment_of(task, who, shown, SALT, account(friend))))]
+        )
+        market.run(lambda: any(one.exposed for _, one in jackpot.ROUNDS.items(market.state)))
+        assert market.step([(friend, jackpot.Reveal(task, who, shown, SALT, 0))])[0].ok
+        assert decide(market, task) == "done"
+        assert -gain(market, friend) == pytest.approx(market.task(task).estimate.verifier_fee, abs=FEES)
+
+
+def test_a_whistleblower_posts_no_bond_that_leaves_it_nothing_for_its_moves() -> None:
+    with playing(verifier="rubber-stamp") as market:
+        market.set_conduct(SOLVER, trains=False)
+        task = market.submit(SUBMITTER, TaskPlan(segments=1, audits=1))
+        found = market.run_to_status(task, "training")
+        bond = disputes.compute_bond(market.state, found.price * tasks.longest_replay(found.spec, found.estimate))
+        market.step([(WATCHER, balances.Transfer(account(FRIENDS[0]), BALANCE - bond - TOKEN // 50))])
+        decide(market, task)
+        assert market.wealth(WATCHER) > bond
+        assert "TooPoor" in market.log()
 
 
 def test_a_sham_dispute_about_a_pass_does_not_take_a_bettors_reward() -> None:
