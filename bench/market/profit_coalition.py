@@ -90,7 +90,8 @@ class Coalition:
         self._delayed: dict[tuple[str, type[Record], bytes], Record] = {}
         self._levers: dict[str, list[type[Record]]] = {}
         self._steered = 0
-        self._backlog: list[Act] = []
+        self.backlog: list[Act] = []
+        """Calls that the last block had no room for, an honest submitter's too."""
         for role, names in world.staff.items():
             cheats = [one.how for one in self.tactics if one.how in CHEATS[role]]
             for place, name in enumerate(names):
@@ -107,12 +108,12 @@ class Coalition:
         for event in events:
             self.generator.observe(event)
         full = (one for one in sent if one.code == "block_full")
-        self._backlog = [(one.who, one.call) for one in full if one.who not in self.market.players]
+        self.backlog = [(one.who, one.call) for one in full if one.who not in self.market.players]
 
     def act(self, events: Sequence[Record], may_begin: bool) -> list[Act]:
         """Return the members' calls for the next block, after one with these events. Unless they ``may_begin``
         anything, they only send what they have held back."""
-        calls, self._backlog = self._backlog, []
+        calls, self.backlog = self.backlog, []
         is_near = self.looks_ahead and self.market.chain.next_deadline() <= self.market.clock + 2
         ahead = self._look_ahead([]) if is_near else self.market.chain
         coming = ahead.events() if is_near else []

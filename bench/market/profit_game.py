@@ -88,13 +88,14 @@ class Game:
         self._tasks.append(task)
         if base:
             self.judge.starts[task] = base, self.rules.proofs.PROOFS.get(self.market.state, base).checkpoints[-1]
-        self._block(wait=False)
-        if who == SUBMITTER and self.world.find(task) is not None:
+        if who == SUBMITTER:
             self.judge.honest_tasks.add(task)
+        self._block(wait=False)
         return task
 
     def _is_over(self) -> bool:
-        return all(task is None or task.status in OVER for task in map(self.world.find, self._tasks))
+        is_ended = all(task is None or task.status in OVER for task in map(self.world.find, self._tasks))
+        return is_ended and not self.coalition.backlog
 
     def _run(self, until: Callable[[], bool], blocks: int) -> None:
         end = self.market.number + blocks
@@ -123,6 +124,8 @@ class Game:
     def _wind_up(self) -> None:
         """Let the coalition cancel its idle tasks, and what is under way come to its end."""
         self._is_open = False
+        # Only now is it known which submissions were refused: one that a full block leaves out comes in a later one.
+        self.judge.honest_tasks -= {task for task in self._tasks if self.world.find(task) is None}
         if not self._is_over():
             self.judge.faults.append(Fault(ENDLESS, "task"))
         self._block([(LEADER, self.rules.tasks.Cancel(task)) for task in self.coalition.idle_tasks], wait=False)

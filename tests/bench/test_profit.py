@@ -110,6 +110,14 @@ def test_an_honest_shard_on_a_refuted_proof_is_refunded() -> None:
 
 
 @pytest.mark.extended
+def test_a_task_that_a_flood_delays_is_still_the_honest_submitters() -> None:
+    flood = Tactic("flood", how="served", trigger="WindowOpened", size=130)
+    game = Game(Rules.of(RULES_VERSION), Strategy(1, Setting("dev", tasks=("shard",)), (flood,)))
+    assert not list(suspect(game.play()))
+    assert len(game.judge.honest_tasks) == 2
+
+
+@pytest.mark.extended
 def test_a_short_search_finds_a_fault_of_version_2() -> None:
     found = search(2, seed=1, games=4, seconds=inf)
     assert RICHER in {one.fault.kind for one in found.findings.values()}
