@@ -102,11 +102,13 @@ def public_names() -> Iterator[str]:
 
 
 def offered_by(module: ModuleType) -> list[str]:
-    """What a module exports, or else defines: an import that it needs itself is no promise."""
+    """What a module exports, or else defines: an import that it needs itself is no promise. A pallet's package
+    imports only in order to export."""
     if hasattr(module, "__all__"):
         return list(module.__all__)
+    is_package = hasattr(module, "__path__") and module.__name__.startswith("solvent.runtime.pallets.")
     symbols = symtable(inspect.getsource(module), module.__name__, "exec").get_symbols()
-    defined = (one.get_name() for one in symbols if one.is_assigned())
+    defined = (one.get_name() for one in symbols if one.is_assigned() or (is_package and one.is_imported()))
     return [name for name in defined if not name.startswith("_") and hasattr(module, name)]
 
 

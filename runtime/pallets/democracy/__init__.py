@@ -5,101 +5,21 @@ referenda, and `votes` handles votes, delegations and their locks. `flow` has th
 `storage` defines the terms.
 """
 
-from solvent.runtime.pallets.democracy.calls import (
-    Back,
-    Delegate,
-    EndDelegation,
-    Propose,
-    TakeBack,
-    Unlock,
-    Vote,
-)
+# Every import is a re-export.
+# mypy: implicit-reexport
+# ruff: noqa: F401, I001
+# fmt: off
+from solvent.runtime.pallets.democracy.calls import Back, Delegate, EndDelegation, Propose, TakeBack, Unlock, Vote
 from solvent.runtime.pallets.democracy.decisions import CancelReferendum, Decision, ScheduleRules, SetParameters
 from solvent.runtime.pallets.democracy.effects import changed_group, group_of, require_possible
 from solvent.runtime.pallets.democracy.flow import money_behind, proposal_reason, ranked_proposals
 from solvent.runtime.pallets.democracy.forgetting import OLDEST, forget_referendum
 from solvent.runtime.pallets.democracy.running import begin_referendum
 from solvent.runtime.pallets.democracy.storage import (
-    CANCELLED,
-    CARRIED,
-    ENACTED,
-    FAILED,
-    NEXT_LAUNCH,
-    NOBODY,
-    PALLET,
-    PROPOSALS,
-    REFERENDA,
-    REFERENDUM_COUNT,
-    RUNNING,
-    VOTERS,
-    WAITING,
-    Cast,
-    Proposal,
-    Referendum,
-    ReferendumStatus,
-    Voter,
+    CANCELLED, CARRIED, ENACTED, FAILED, NEXT_LAUNCH, NOBODY, PALLET, PROPOSALS, REFERENDA, REFERENDUM_COUNT, RUNNING,
+    VOTERS, WAITING, Cast, Proposal, Referendum, ReferendumStatus, Voter,
 )
 from solvent.runtime.pallets.democracy.threshold import (
-    APPROVE,
-    CONVICTIONS,
-    MAJORITY,
-    OBJECT,
-    PERIODS,
-    TENTHS,
-    count,
-    is_carried,
-    needed_share,
+    APPROVE, CONVICTIONS, MAJORITY, OBJECT, PERIODS, TENTHS, count, is_carried, needed_share,
 )
 from solvent.runtime.pallets.democracy.votes import free_from, voter_of
-
-__all__ = [
-    "APPROVE",
-    "CANCELLED",
-    "CARRIED",
-    "CONVICTIONS",
-    "ENACTED",
-    "FAILED",
-    "MAJORITY",
-    "NEXT_LAUNCH",
-    "NOBODY",
-    "OBJECT",
-    "OLDEST",
-    "PALLET",
-    "PERIODS",
-    "PROPOSALS",
-    "REFERENDA",
-    "REFERENDUM_COUNT",
-    "RUNNING",
-    "TENTHS",
-    "VOTERS",
-    "WAITING",
-    "Back",
-    "CancelReferendum",
-    "Cast",
-    "Decision",
-    "Delegate",
-    "EndDelegation",
-    "Proposal",
-    "Propose",
-    "Referendum",
-    "ReferendumStatus",
-    "ScheduleRules",
-    "SetParameters",
-    "TakeBack",
-    "Unlock",
-    "Vote",
-    "Voter",
-    "begin_referendum",
-    "changed_group",
-    "count",
-    "forget_referendum",
-    "free_from",
-    "group_of",
-    "is_carried",
-    "money_behind",
-    "needed_share",
-    "proposal_reason",
-    "ranked_proposals",
-    "require_possible",
-    "voter_of",
-]

@@ -5,38 +5,12 @@ voters' and candidates' tokens. Referenda are in `democracy`, the council in `co
 `payments`.
 """
 
+# Every import is a re-export.
+# mypy: implicit-reexport
+# ruff: noqa: F401, I001
+# fmt: off
 from solvent.runtime.pallets.governance.bounds import Bound, Change, apply_changes, bounds_for
 from solvent.runtime.pallets.governance.locks import backing, largest, locks_of, refresh, serve, set_lock
 from solvent.runtime.pallets.governance.storage import (
-    FIGURES,
-    LOCKS,
-    PALLET,
-    REASON,
-    Lock,
-    NoChange,
-    OutOfBounds,
-    UnknownParameter,
-    figures,
+    FIGURES, LOCKS, PALLET, REASON, Lock, NoChange, OutOfBounds, UnknownParameter, figures,
 )
-
-__all__ = [
-    "FIGURES",
-    "LOCKS",
-    "PALLET",
-    "REASON",
-    "Bound",
-    "Change",
-    "Lock",
-    "NoChange",
-    "OutOfBounds",
-    "UnknownParameter",
-    "apply_changes",
-    "backing",
-    "bounds_for",
-    "figures",
-    "largest",
-    "locks_of",
-    "refresh",
-    "serve",
-    "set_lock",
-]

@@ -4,58 +4,15 @@
 read a private task, and so who may be drawn for it or challenge it.
 """
 
+# Every import is a re-export.
+# mypy: implicit-reexport
+# ruff: noqa: F401, I001
+# fmt: off
 from solvent.runtime.pallets.groups.members import Admit, Ask, Create, Disband, Remove
 from solvent.runtime.pallets.groups.readers import (
-    ChangeKeys,
-    allowlist,
-    among,
-    enter_readers,
-    is_closed,
-    pot_of,
-    require_form,
-    require_key,
-    require_reader,
+    ChangeKeys, allowlist, among, enter_readers, is_closed, pot_of, require_form, require_key, require_reader,
 )
 from solvent.runtime.pallets.groups.storage import (
-    GROUPS,
-    MAXIMUM_BOX,
-    MAXIMUM_MEMBERS,
-    PALLET,
-    READERS,
-    REQUESTS,
-    Group,
-    KeysOutdated,
-    Readers,
-    Request,
-    SealedKeys,
+    GROUPS, MAXIMUM_BOX, MAXIMUM_MEMBERS, PALLET, READERS, REQUESTS, Group, KeysOutdated, Readers, Request, SealedKeys,
     is_name,
 )
-
-__all__ = [
-    "GROUPS",
-    "MAXIMUM_BOX",
-    "MAXIMUM_MEMBERS",
-    "PALLET",
-    "READERS",
-    "REQUESTS",
-    "Admit",
-    "Ask",
-    "ChangeKeys",
-    "Create",
-    "Disband",
-    "Group",
-    "KeysOutdated",
-    "Readers",
-    "Remove",
-    "Request",
-    "SealedKeys",
-    "allowlist",
-    "among",
-    "enter_readers",
-    "is_closed",
-    "is_name",
-    "pot_of",
-    "require_form",
-    "require_key",
-    "require_reader",
-]

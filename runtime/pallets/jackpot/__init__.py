@@ -9,40 +9,14 @@ that settles everything here. A verifier that withholds is slashed as if it had 
 `storage` is what is kept, `calls` what people do, and `outcome` decides.
 """
 
+# Every import is a re-export.
+# mypy: implicit-reexport
+# ruff: noqa: F401, I001
+# fmt: off
 from solvent.runtime.pallets.jackpot.calls import Commit, Expose, Reveal, bond_reason, commitment_of
 from solvent.runtime.pallets.jackpot.outcome import process_rounds
 from solvent.runtime.pallets.jackpot.passes import ContestPass
 from solvent.runtime.pallets.jackpot.storage import (
-    PALLET,
-    ROUNDS,
-    Round,
-    RoundKey,
-    Sealed,
-    WitnessCommitted,
-    WitnessExposed,
-    WitnessForfeited,
-    WitnessRefuted,
-    WitnessRevealed,
-    WitnessStood,
+    PALLET, ROUNDS, Round, RoundKey, Sealed, WitnessCommitted, WitnessExposed, WitnessForfeited, WitnessRefuted,
+    WitnessRevealed, WitnessStood,
 )
-
-__all__ = [
-    "PALLET",
-    "ROUNDS",
-    "Commit",
-    "ContestPass",
-    "Expose",
-    "Reveal",
-    "Round",
-    "RoundKey",
-    "Sealed",
-    "WitnessCommitted",
-    "WitnessExposed",
-    "WitnessForfeited",
-    "WitnessRefuted",
-    "WitnessRevealed",
-    "WitnessStood",
-    "bond_reason",
-    "commitment_of",
-    "process_rounds",
-]

@@ -8,60 +8,15 @@ profile loses its stake.
 `storage` has the records, `claims` turns a profile into jobs, `calls` has the calls, and `flow` the hooks.
 """
 
+# Every import is a re-export.
+# mypy: implicit-reexport
+# ruff: noqa: F401, I001
+# fmt: off
 from solvent.runtime.pallets.profiles.calls import Accept, Commit, Decline, Reveal, Submit
 from solvent.runtime.pallets.profiles.claims import SEGMENT, challenge_of, claims_of, noises
 from solvent.runtime.pallets.profiles.flow import explain_unfit, process_profiles
 from solvent.runtime.pallets.profiles.storage import (
-    DRAWN,
-    FINDINGS,
-    LATEST,
-    OPENED,
-    PALLET,
-    PROFILES,
-    REPORTED,
-    Finding,
-    Profile,
-    ProfileAccepted,
-    ProfileContested,
-    ProfileKey,
-    ProfileOpened,
-    ProfilerDrawn,
-    ProfileRefuted,
-    ProfilerReplaced,
-    ProfileStatus,
-    ProfileStood,
+    DRAWN, FINDINGS, LATEST, OPENED, PALLET, PROFILES, REPORTED, Finding, Profile, ProfileAccepted, ProfileContested,
+    ProfileKey, ProfileOpened, ProfilerDrawn, ProfileRefuted, ProfilerReplaced, ProfileStatus, ProfileStood,
     TaskProfiled,
 )
-
-__all__ = [
-    "DRAWN",
-    "FINDINGS",
-    "LATEST",
-    "OPENED",
-    "PALLET",
-    "PROFILES",
-    "REPORTED",
-    "SEGMENT",
-    "Accept",
-    "Commit",
-    "Decline",
-    "Finding",
-    "Profile",
-    "ProfileAccepted",
-    "ProfileContested",
-    "ProfileKey",
-    "ProfileOpened",
-    "ProfileRefuted",
-    "ProfileStatus",
-    "ProfileStood",
-    "ProfilerDrawn",
-    "ProfilerReplaced",
-    "Reveal",
-    "Submit",
-    "TaskProfiled",
-    "challenge_of",
-    "claims_of",
-    "explain_unfit",
-    "noises",
-    "process_profiles",
-]

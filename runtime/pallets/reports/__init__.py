@@ -9,36 +9,14 @@ accusation: unless one of its claims is refuted in time, the solver loses its st
 prunes.
 """
 
+# Every import is a re-export.
+# mypy: implicit-reexport
+# ruff: noqa: F401, I001
+# fmt: off
 from solvent.runtime.pallets.reports.calls import Contest, Reveal, Submit
 from solvent.runtime.pallets.reports.claims import challenge_of, claims_of, noises
 from solvent.runtime.pallets.reports.forgetting import forget_reports
 from solvent.runtime.pallets.reports.outcome import process_accusations
 from solvent.runtime.pallets.reports.storage import (
-    ACCUSATIONS,
-    PALLET,
-    REPORTS,
-    AccusationStood,
-    Report,
-    ReportContested,
-    ReportKey,
-    SegmentReported,
+    ACCUSATIONS, PALLET, REPORTS, AccusationStood, Report, ReportContested, ReportKey, SegmentReported,
 )
-
-__all__ = [
-    "ACCUSATIONS",
-    "PALLET",
-    "REPORTS",
-    "AccusationStood",
-    "Contest",
-    "Report",
-    "ReportContested",
-    "ReportKey",
-    "Reveal",
-    "SegmentReported",
-    "Submit",
-    "challenge_of",
-    "claims_of",
-    "forget_reports",
-    "noises",
-    "process_accusations",
-]
