@@ -1,4 +1,4 @@
-"""The numbers of the market for training: bonds, shares, deadlines and bounds, one record for each preset.
+"""Market parameters for each preset: bonds, shares, deadlines and bounds.
 
 Ratios are parts per `PARTS` and round down. Blocks are those of `system.CLOCK`. Prices are units of balance for
 each unit of gas, gas is thousands of scalar operations. A lock is sized from what the job pays, so that the
@@ -62,7 +62,7 @@ class MarketParameters(Record):
     """Parts of its fee lost by a verifier that accepts no audit or profile, or gives no verdict."""
     false_verdict_penalty: U32
     """Parts of its fee lost by a verifier that opens no witness, or does not dispute what it failed: it has kept others
-    waiting for longer. Under version 1 of the rules, penalties are parts of the lock."""
+    waiting for longer. Under runtime version 1, penalties are parts of the lock."""
 
     noise_replays: U32
     """Perturbed replays of every audited segment of a tolerant task: what ordinary arithmetic does to it."""
@@ -84,7 +84,7 @@ class MarketParameters(Record):
     """What the submitter pays into the pot for each audit, in parts of the same. With `jackpot` / `forced_rarity`, the
     pot keeps its level."""
     witness_bond: U63
-    """What a whistleblower puts up for each bet under version 1 of the rules; later ones hold what a dispute takes."""
+    """What a whistleblower puts up for each bet under runtime version 1; later ones hold what a dispute takes."""
     witness_fee: U63
     """What the first such commitment about an audit costs in any case; each further one costs twice as much."""
 
@@ -185,5 +185,5 @@ A bond is free again after eleven days, long after the longest task and its wind
 
 
 def parts_of(amount: int, parts: int) -> int:
-    """``amount`` times parts per `PARTS`, rounded down; the party that keeps the amount keeps the remainder."""
+    """Return ``amount`` times ``parts`` per `PARTS`, rounded down."""
     return amount * parts // PARTS

@@ -154,7 +154,7 @@ def test_draws_for_other_tasks_are_what_they_were() -> None:
 def test_a_task_that_needs_newer_rules_than_the_chain_has_is_refused_in_words() -> None:
     market = Newer("sub_next")
     said = market.reject(SUBMITTER, market.submission(), "InvalidSpec").error.message
-    assert f"sub_next needs version {NOW + 1} of the rules, and this network runs version {NOW}" in said
+    assert f"sub_next needs runtime version {NOW + 1}, and this network runs version {NOW}" in said
 
 
 def test_operations_inputs_and_forms_of_a_spec_count_as_operators_do(monkeypatch: pytest.MonkeyPatch) -> None:

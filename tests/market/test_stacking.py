@@ -147,7 +147,7 @@ def test_only_workers_who_know_of_brought_tensors_are_drawn_and_only_new_network
     assert tasks.needed_rules(market.state, market.task) == 2
     given = market.submission()
     figures = (given.spec, given.program, given.init_program, workers.parameters(market.state))
-    with pytest.raises(tasks.InvalidSpec, match=r"weights of the submitter's own needs version 2 .* runs version 1"):
+    with pytest.raises(tasks.InvalidSpec, match=r"uploaded weights needs runtime version 2, .* runs version 1"):
         tasks.validate_submission(*figures, 1)
 
 

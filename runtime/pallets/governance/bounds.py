@@ -15,9 +15,9 @@ from solvent.runtime.pallets.governance.storage import NoChange, OutOfBounds, Un
 from solvent.runtime.parameters import PARTS, TOKEN
 
 FEES, MARKET, GOVERNANCE = "fees", "market", "governance"
-AT_ONCE = "for every extrinsic from the block of enactment"
-LATER_TASKS = "for tasks submitted after enactment"
-LATER_VOTES = "for whatever starts after enactment"
+AT_ONCE = "for every extrinsic from the block on in which it takes effect"
+LATER_TASKS = "for tasks that are submitted afterwards"
+LATER_VOTES = "for what begins afterwards"
 FACTOR = 4
 """A referendum may lengthen or shorten a governance period by this factor, relative to its initial value."""
 

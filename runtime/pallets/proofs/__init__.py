@@ -1,9 +1,9 @@
-"""Proofs: the solver's checkpoints, the verifiers that audit them, the challenge window, and settlement.
+"""Proofs pallet: the solver's checkpoints, their audits, the challenge window, and settlement.
 
-A proof is registered, then verifiers are drawn, then each commits a secret, then the segments follow from the next
-beacon and that secret. `storage` is what is kept, `events` what is told, `draw` and `witness` the pure rules, `calls`
-what people do, `appointments` what the hook does, `board` how audits move, `challenges` what disputes mean while they
-run, `losses` who lost to whom, `endings` what comes of it, and `lineage` which tasks another one was made of.
+A proof is registered, verifiers are drawn, each commits to a secret, and the secret and the next beacon select its
+segments. `draw` and `witness` are pure functions, `calls` has the extrinsics, `appointments` the hook, and `board` the
+audits' state machine. `challenges` and `demands` track open disputes, `losses` their losers, and `endings` slashes and
+pays. `lineage` records which tasks another one starts from.
 """
 
 # Every import is a re-export.

@@ -102,7 +102,7 @@ def _is_current(ctx: Context, item: Appointment, board: Board) -> bool:
 
 
 def _beacon_block(item: Appointment, board: Board) -> int | None:
-    """The block whose beacon an appointment needs, if it needs one."""
+    """Return the block whose beacon an appointment needs, if it needs one."""
     if item.status in (ACCEPTED, SEALED):
         audit = board.audits[item.place]
         return audit.accepted if item.status == ACCEPTED else audit.sealed
@@ -174,7 +174,7 @@ def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: M
 
 
 def compute_jackpot(state: State, fee: int) -> int:
-    """What a forced error of an audit pays whose replay is worth that ``fee``, as full as the pot is now."""
+    """Return what a forced error of an audit pays whose replay is worth that ``fee``, as full as the pot is now."""
     spare = balances.free(state, treasury.POT) - balances.existential_deposit(state)
     return offered_jackpot(fee, spare, workers.parameters(state))
 

@@ -1,4 +1,4 @@
-"""How the audits of a proof move: appointments, replacements, the challenge window, settlement."""
+"""The state machine of a proof's audits: appointments, replacements, the challenge window, and settlement."""
 
 from __future__ import annotations
 
@@ -75,7 +75,7 @@ AWAITED: Map[bytes, Awaited] = PALLET.map("awaited", Hash, Awaited)
 
 
 def require_board(state: State, name: bytes) -> tuple[Task, Proof, Board]:
-    """The task, its proof and its audits. Raises `UnknownTask`, or `NoProof` where no proof stands."""
+    """Return the task, its proof and its audits. Raises `UnknownTask`, or `NoProof` where no proof stands."""
     task = tasks.require_task(state, name)
     proof, board = PROOFS.get(state, name), AUDITS.get(state, name)
     if proof is None or board is None or task.status not in LIVE_STATUSES:
@@ -84,7 +84,7 @@ def require_board(state: State, name: bytes) -> tuple[Task, Proof, Board]:
 
 
 def find_audit(board: Board, account: bytes) -> int | None:
-    """The place of an account's audit, if it was ever drawn for this proof."""
+    """Return the place of an account's audit, if it was ever drawn for this proof."""
     for place, audit in enumerate(board.audits):
         if audit.verifier == account:
             return place
@@ -92,8 +92,8 @@ def find_audit(board: Board, account: bytes) -> int | None:
 
 
 def owes(status: str) -> Callable[[State, bytes, Any], bool]:
-    """Whether an account's audit has that status, so that the chain waits for its word: it may use the reserved share
-    of a block, because the account loses its lock with the time."""
+    """Return whether an account's audit has that status, so that the chain waits for its word: it may use the reserved
+    share of a block, because the account loses its lock with the time."""
 
     def is_asked(state: State, origin: bytes, args: Any) -> bool:
         board = AUDITS.get(state, args.task)
@@ -104,20 +104,20 @@ def owes(status: str) -> Callable[[State, bytes, Any], bool]:
 
 
 def with_audit(board: Board, place: int, audit: Audit) -> Board:
-    """The board with another audit at that place."""
+    """Return the board with another audit at that place."""
     return replace(board, audits=(*board.audits[:place], audit, *board.audits[place + 1 :]))
 
 
 def require_audit(state: State, name: bytes, account: bytes, status: str) -> tuple[Task, Proof, Board, int, Audit]:
-    """What an account needs that acts in its audit, whose place is the number. Raises `NotTheVerifier`, or
-    `WrongAuditStatus` where the audit is at another point."""
+    """Return the task, proof and board, and the index and record of an account's audit. Raises `NotTheVerifier`, or
+    `WrongAuditStatus` unless the audit has that ``status``."""
     task, proof, board = require_board(state, name)
     place = find_audit(board, account)
     if place is None:
         raise NotTheVerifier("this account was not drawn for the proof")
     audit = board.audits[place]
     if audit.status != status:
-        raise WrongAuditStatus(f"the audit is {audit.status}; this needs it {status}")
+        raise WrongAuditStatus(f"the audit is {audit.status}; this call requires it to be {status}")
     return task, proof, board, place, audit
 
 
@@ -137,7 +137,7 @@ def refresh_status(ctx: Context, task: Task, board: Board) -> Task:
 
 
 def forcing_beacon(state: State, name: bytes, board: Board, audit: Audit) -> bytes | None:
-    """What decides, with the verifier's secret, whether its error is forced; None while nobody can know."""
+    """Return what decides, with the verifier's secret, whether its error is forced; None while nobody can know."""
     return system.beacon(state, audit.sealed, b"forcing", encode((name, board.attempt, audit.verifier)))
 
 
@@ -184,7 +184,7 @@ def advance(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
 
 
 def is_unaudited(board: Board) -> bool:
-    """Whether no verifier has passed a proof, because none was there.
+    """Return whether no verifier has passed a proof, because none was there.
 
     Its solver is paid all the same, if nobody refutes it: it has done its work, and cannot help it. People have as long
     again as a search and an audit take, and the submitter, who keeps the fees of the audits, may challenge it, too. To
@@ -194,30 +194,30 @@ def is_unaudited(board: Board) -> bool:
 
 
 def search_blocks(market: MarketParameters, task: Task, board: Board) -> int:
-    """How long to look for verifiers. Nobody else can tell that a tolerant proof is false, so that the search for its
-    first one takes the time, too, in which everybody can challenge an unaudited exact proof: whoever becomes a verifier
-    meanwhile is drawn."""
+    """Return how long to look for verifiers. Nobody else can tell that a tolerant proof is false, so that the search
+    for its first one takes the time, too, in which everybody can challenge an unaudited exact proof: whoever becomes a
+    verifier meanwhile is drawn."""
     is_alone = task.spec.mode == tasks.TOLERANT and is_unaudited(board)
     return market.verifier_search_blocks + (unaudited_blocks(market, task) if is_alone else 0)
 
 
 def unaudited_blocks(market: MarketParameters, task: Task) -> int:
-    """How much longer people have to look into a proof that no verifier has passed."""
+    """Return how much longer people have to look into a proof that no verifier has passed."""
     return market.verifier_search_blocks + task.estimate.verdict_blocks
 
 
 def is_quiet(board: Board) -> bool:
-    """Whether nobody disputes the proof or a report about it, or has committed to doing so."""
+    """Return whether nobody disputes the proof or a report about it, or has committed to doing so."""
     return board.disputes + board.contested + board.commitments == 0
 
 
 def is_doomed(state: State, name: bytes, task: Task) -> bool:
-    """Whether the solver has lost a dispute about its proof, which is void when the others have ended."""
+    """Return whether the solver has lost a dispute about its proof, which is void when the others have ended."""
     return LOSSES.contains(state, LossKey(name, task.attempt, task.solver))
 
 
 def is_awaited(board: Board) -> bool:
-    """Whether a verifier may still object to a proof that is doomed already, and earn its share."""
+    """Return whether a verifier may still object to a proof that is doomed already, and earn its share."""
     return board.phase == AUDITS_RUN and any(audit.status in MAY_OBJECT for audit in board.audits)
 
 
@@ -281,7 +281,7 @@ def open_window(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
 
 
 def delivery_wait(ctx: Context, solver: bytes) -> int:
-    """Blocks until a solver can have delivered all the states that were demanded of it."""
+    """Return the blocks until a solver can have delivered all the states that were demanded of it."""
     return max((DELIVERIES.get(ctx.state, solver) or 0) - ctx.clock, 0)
 
 
@@ -295,7 +295,7 @@ def lengthen_window(ctx: Context, name: bytes, task: Task, board: Board) -> Boar
 
 
 def shortest_window(state: State, task: Task, board: Board) -> int:
-    """The clock height at which the challenge window ends if no state is demanded."""
+    """Return the clock height at which the challenge window ends if no state is demanded."""
     end = board.begun + task.estimate.challenge_blocks
     if is_unaudited(board) and task.spec.mode == tasks.EXACT:
         end += unaudited_blocks(workers.parameters(state), task)
@@ -322,5 +322,5 @@ def settle(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) ->
 
 
 def is_live(board: Board) -> bool:
-    """Whether the board's proof still stands or falls."""
+    """Return whether the board's proof still stands or falls."""
     return board.phase not in (VOID, DONE)

@@ -1,4 +1,4 @@
-"""What solvers and verifiers may do with a proof, and the pallet's invariants."""
+"""Extrinsics of the proofs pallet, for solvers and verifiers, and the pallet's invariants."""
 
 from __future__ import annotations
 
@@ -80,7 +80,7 @@ class AcceptAudit(Record):
 
 
 class Decline(Record):
-    """Turn an audit down."""
+    """Decline an audit."""
 
     task: Hash
 
@@ -110,13 +110,13 @@ def _registration_weight(args: RegisterProof) -> int:
 
 @PALLET.call(weight=_registration_weight, operational=tasks.awaits_solver(TRAINING))
 def register(ctx: Context, origin: AccountId, args: RegisterProof) -> None:
-    """Post the proof-of-learning; only now are verifiers drawn."""
+    """Register the proof-of-learning. Verifiers are drawn only after this."""
     task = tasks.require_task(ctx.state, args.task)
     tasks.require_status(task, TRAINING)
     tasks.require_solver(task, origin)
     wanted = tasks.segment_count(task.spec)
     if len(args.checkpoints) != wanted:
-        raise WrongCheckpoints(f"{len(args.checkpoints)} roots; this task has {wanted}, the initial state's included")
+        raise WrongCheckpoints(f"{len(args.checkpoints)} roots; this task needs {wanted}, with the initial state")
     if tasks.first_segment(task.spec) and args.checkpoints[0] != task.spec.start:
         raise WrongStart(f"state {args.checkpoints[0].hex()}; task {task.spec.base.hex()} ended in another one")
     moved = wanted - 1 if task.spec.mode == tasks.TOLERANT else 0
@@ -134,7 +134,7 @@ def register(ctx: Context, origin: AccountId, args: RegisterProof) -> None:
 
 @PALLET.call(weight=CALLS["proofs.accept_audit"], operational=owes(DRAWN))
 def accept_audit(ctx: Context, origin: AccountId, args: AcceptAudit) -> None:
-    """Take an audit. The beacon of this very block draws the segments, so nobody knows them yet."""
+    """Accept an audit. The beacon after this block selects the segments, so nobody knows them yet."""
     _, _, board, place, audit = require_audit(ctx.state, args.task, origin, DRAWN)
     changes = {"accepted": ctx.number, "deadline": ctx.number}
     posted = replace(audit, commitment=args.commitment, forcing=args.forcing)
@@ -144,7 +144,7 @@ def accept_audit(ctx: Context, origin: AccountId, args: AcceptAudit) -> None:
 
 @PALLET.call(weight=CALLS["proofs.decline"], operational=owes(DRAWN))
 def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
-    """Turn an audit down, for nothing: who cannot get the task's data cannot help it. Another verifier is drawn."""
+    """Decline an audit without a fine: a verifier may be unable to fetch the data. Another one is drawn."""
     task, _, board, place, _ = require_audit(ctx.state, args.task, origin, DRAWN)
     task, board = replace_verifier(ctx, args.task, task, board, place, 0, "declined")
     advance(ctx, args.task, task, board)
@@ -152,8 +152,8 @@ def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
 
 @PALLET.call(weight=CALLS["proofs.submit_verdict"], operational=owes(OPENED))
 def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None:
-    """Say how the replay ended. A pass must be followed by the opening of a witness; a fail by a dispute of one of the
-    failed segments."""
+    """Report the result of the replay. After a pass the verifier must open a witness; after a fail it must dispute a
+    failed segment."""
     task, _, board, place, audit = require_audit(ctx.state, args.task, origin, OPENED)
     if draw_commitment(args.secret, origin, args.task) != audit.commitment:
         raise WrongSecret("the secret does not open the commitment made on acceptance")
@@ -187,7 +187,7 @@ def _require_reports(audit: Audit, segments: tuple[int, ...], failed: tuple[int,
     """The verdict on a tolerant task speaks of the initialisation alone; reports say what became of the others."""
     missing = [segment for segment in segments if segment and segment not in audit.reported]
     if failed not in ((), (0,)):
-        raise BadVerdict(f"segments {failed} of a tolerant task: report on what is not the initialisation")
+        raise BadVerdict(f"segments {failed} of a tolerant task: use reports for training segments")
     if missing and not failed:
         raise BadVerdict(f"no report of this verifier has passed segments {missing}")
 

@@ -1,12 +1,11 @@
-"""What the dispute game means for a proof while it runs: challenges are counted, won and lost.
+"""Open disputes about a proof: how challenges are counted, won and lost.
 
-A challenger of a proof commits to that while its window is open, and says what it is about in the *hearing*, when
-nobody can commit any more. So nobody can join a challenge that he sees, and no friend of a cheat can shut others out by
-being first: all who were right share (`losses`). Verifiers need no commitment. They were drawn for their segments, and
-their verdicts come before the window opens.
+A challenger commits while the window is open, and reveals the segment in the *hearing*, when nobody can commit any
+more. So nobody can copy a challenge, and an accomplice cannot shut others out by being first: all winners share
+(`losses`). Verifiers need no commitment, since their verdicts precede the window.
 
-A proof about which its solver has lost a dispute is *doomed*: nothing new begins, and it is void when the other
-disputes, and the audits that were under way, have ended (`endings`).
+Once its solver has lost a dispute, a proof is *doomed*: nothing new can begin, and it is voided when the open disputes
+and audits have ended (`endings`).
 """
 
 from __future__ import annotations
@@ -61,7 +60,7 @@ def on_commitment(ctx: Context, name: bytes, challenger: bytes) -> tuple[Task, B
     nobody has the states at hand as they do. So may the submitter where nobody has audited the proof."""
     task, _, board = require_board(ctx.state, name)
     if board.phase != WINDOW or ctx.clock >= board.window:
-        raise WindowClosed(f"the proof is {board.phase}; its window ends at {board.window}, it is {ctx.clock}")
+        raise WindowClosed(f"the proof is {board.phase}; its window ends at block {board.window}, now is {ctx.clock}")
     is_verifier = task.spec.mode == tasks.EXACT and find_audit(board, challenger) is not None
     is_submitter = challenger == task.submitter and not is_unaudited(board)
     if is_verifier or is_submitter or challenger in (task.solver, *task.excluded):
@@ -79,7 +78,8 @@ def require_hearing(ctx: Context, name: bytes) -> None:
 
 
 def hearing_opens(ctx: Context, name: bytes) -> int:
-    """The clock height from which on commitments can be opened, as far as it is known; 0 where they can be now."""
+    """Return the clock height from which on commitments can be opened, as far as it is known; 0 where they can be
+    now."""
     _, _, board = require_board(ctx.state, name)
     return 0 if _is_heard(ctx, board) else max(board.window, ctx.clock + 1)
 
@@ -89,7 +89,7 @@ def _is_heard(ctx: Context, board: Board) -> bool:
 
 
 def on_commitment_ended(ctx: Context, name: bytes) -> None:
-    """A commitment was revealed, or will never be."""
+    """Count off a commitment that was revealed or has expired."""
     _, _, board = require_board(ctx.state, name)
     board = replace(board, commitments=board.commitments - 1)
     AUDITS.put(ctx.state, name, board)
@@ -138,12 +138,12 @@ def _follow_up(ctx: Context, name: bytes, board: Board, segment: int, verifier: 
 def on_challenger_won(
     ctx: Context, name: bytes, segment: int, challenger: bytes, by_silence: bool, is_magnitude: bool = False
 ) -> None:
-    """The solver lost a dispute about a segment."""
+    """Convict the solver, which lost a dispute about a segment."""
     _win(ctx, DisputeKey(name, segment, challenger, is_demand=False), by_silence, is_magnitude)
 
 
 def on_state_withheld(ctx: Context, name: bytes, segment: int, demander: bytes) -> None:
-    """The solver did not place the state that a segment starts from: it has lost, as by silence in a dispute."""
+    """Convict the solver, which did not place the state that a segment starts from."""
     _win(ctx, DisputeKey(name, segment, demander, is_demand=True), by_silence=True, is_magnitude=False)
 
 
@@ -152,7 +152,7 @@ def on_state_rejected(ctx: Context, name: bytes, segment: int, reader: bytes) ->
     `WindowClosed`, or `RoleConflict` for submitter and solvers."""
     task, _, board = require_board(ctx.state, name)
     if board.phase not in (SEARCHING, AUDITS_RUN, WINDOW) or is_doomed(ctx.state, name, task):
-        raise WindowClosed(f"the proof is {board.phase}, or void before long")
+        raise WindowClosed(f"the proof is {board.phase} or refuted")
     if reader in (task.submitter, task.solver, *task.excluded):
         raise RoleConflict("submitter and solvers of a task cannot reject its states")
     doom(ctx, name, task, board, segment, reader, by_silence=True)
@@ -207,7 +207,7 @@ def on_challenger_lost(ctx: Context, name: bytes, segment: int, challenger: byte
 
 
 def on_state_delivered(ctx: Context, name: bytes, segment: int, demander: bytes) -> None:
-    """The state that a segment starts from was demanded, and is there."""
+    """Close a demand whose state was placed."""
     _go_on(ctx, name, *_close_dispute(ctx, DisputeKey(name, segment, demander, is_demand=True)))
 
 
@@ -227,5 +227,5 @@ def _go_on(ctx: Context, name: bytes, task: Task, board: Board) -> None:
 
 
 def segment_claim(spec: tasks.TaskSpec, proof: Proof, segment: int) -> Claim:
-    """What a proof says about a segment: k = 0 is the initialisation, k >= 1 training up to checkpoint k."""
+    """Return what a proof says about a segment: k = 0 is the initialisation, k >= 1 training up to checkpoint k."""
     return tasks.claim_of(spec, proof.checkpoints, segment)

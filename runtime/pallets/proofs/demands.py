@@ -1,10 +1,10 @@
-"""States that a solver withholds: what the proofs pallet knows of a demand for one.
+"""Demands for a withheld state, as the proofs pallet tracks them.
 
-A state is named by the segment that starts from it. Audits of tolerant tasks need the state that a segment ends in,
-too, so that the last one can be demanded as the start of a segment that there is not.
+A state is named by the segment that starts from it. Tolerant audits also need a segment's end, so their final state is
+named by one more than the last segment.
 
-While a demand is open it counts as a dispute about the segment, so the task cannot settle, and the challenge window is
-paused. A demand that fails voids the proof. The states that were placed stay with their holders until the proof ends.
+An open demand counts as a dispute about the segment: the task cannot settle, and the challenge window is paused. A
+failed demand voids the proof. Placed states stay with their holders until the proof ends.
 """
 
 from __future__ import annotations
@@ -83,7 +83,7 @@ def on_state_demanded(
         raise UnknownSegment(f"segment {segment} starts from no state that a solver could withhold")
     is_open = board.phase in (SEARCHING, AUDITS_RUN) or (board.phase == WINDOW and ctx.clock < board.window)
     if not is_open or is_doomed(ctx.state, name, task):
-        raise WindowClosed(f"the proof is {board.phase} since or until {board.window}, or void before long")
+        raise WindowClosed(f"the proof is {board.phase} or refuted, and takes no more demands")
     if demander in (task.submitter, task.solver, *task.excluded):
         raise RoleConflict("submitter and solvers of a task cannot demand its states")
     key = DisputeKey(name, segment, demander, is_demand=True)

@@ -1,4 +1,4 @@
-"""Which segments a verifier replays: drawn from the chain's randomness and a secret it committed to before.
+"""Segment selection: a verifier's segments follow from a beacon and a secret that it committed to before.
 
 Neither the solver (who registered its proof first) nor the verifier (whose secret was committed before the beacon
 existed) chooses. The initialisation, where there is one, is always among them: it is cheap, and everything rests on it.
@@ -25,17 +25,19 @@ from solvent.runtime.trees import hash_tagged
 
 
 def draw_commitment(secret: bytes, verifier: bytes, task: bytes) -> bytes:
-    """What a verifier posts when it accepts an audit. Bound to account and task: copying another's is useless."""
+    """Return what a verifier posts when it accepts an audit. Bound to account and task: copying another's is
+    useless."""
     return hash_tagged(b"solvent:commit", verifier + task + secret)
 
 
 def draw_randomness(beacon: bytes, secret: bytes, verifier: bytes, task: bytes) -> bytes:
-    """The random string behind one verifier's segments."""
+    """Return the random string behind one verifier's segments."""
     return hash_tagged(b"solvent:draw", beacon + verifier + task + secret)
 
 
 def draw_segments(randomness: bytes, count: int, audits: int) -> tuple[int, ...]:
-    """Segment 0 and ``audits`` different ones of 1 .. count - 1, ascending. All of them where there are no more."""
+    """Return segment 0 and ``audits`` different ones of 1 .. count - 1, ascending. All of them where there are no
+    more."""
     left = list(range(1, count))
     drawn: list[int] = []
     while left and len(drawn) < audits:
@@ -47,27 +49,28 @@ def draw_segments(randomness: bytes, count: int, audits: int) -> tuple[int, ...]
 
 
 def audit_segments(spec: TaskSpec, audit: Audit, secret: bytes) -> tuple[int, ...]:
-    """The segments that a verifier must replay, once its audit is opened. Chain and verifier both compute this."""
+    """Return the segments that a verifier must replay, once its audit is opened. Chain and verifier both compute
+    this."""
     randomness = draw_randomness(audit.beacon, secret, audit.verifier, task_id(spec))
     drawn = draw_segments(randomness, segment_count(spec), spec.audits)[first_segment(spec) :]
     return tuple(sorted({*drawn, *audit.required}))
 
 
 def required_segments(proof: Proof, largest: int, refuted: int = 0) -> tuple[int, ...]:
-    """The segments that every verifier of a proof must audit besides those that it draws: at most ``largest`` and one.
-    ``refuted`` is one on which a report was refuted, 0 for none."""
+    """Return the segments that every verifier of a proof must audit besides those that it draws: at most ``largest``
+    and one. ``refuted`` is one on which a report was refuted, 0 for none."""
     special = find_standstill(proof.checkpoints) or refuted
     return tuple(sorted({*find_largest(proof.magnitudes, largest), special} - {0}))
 
 
 def find_largest(magnitudes: Sequence[int], count: int) -> list[int]:
-    """The segments that moved the state farthest, the first of equals. The bits of numbers from +0 on are in order, and
-    above them come infinity, NaN, and what no measurement gives."""
+    """Return the segments that moved the state farthest, the first of equals. The bits of numbers from +0 on are in
+    order, and above them come infinity, NaN, and what no measurement gives."""
     places = sorted(range(len(magnitudes)), key=lambda place: (-magnitudes[place], place))
     return [place + 1 for place in places[:count]]
 
 
 def find_standstill(checkpoints: Sequence[bytes]) -> int:
-    """The first segment that ends in a state which the next segment does not change; 0 for none."""
+    """Return the first segment that ends in a state which the next segment does not change; 0 for none."""
     pairs = enumerate(pairwise(checkpoints[1:]), 1)
     return next((segment for segment, (end, later) in pairs if end == later), 0)

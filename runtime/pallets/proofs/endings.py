@@ -1,4 +1,4 @@
-"""What becomes of a proof when every dispute about it has ended: losers are punished, and winners are paid.
+"""The end of a proof's disputes: losers are slashed, and winners are paid.
 
 A solver that lost any dispute loses its whole stake (`tasks.end_refuted`). At most half is for the challengers. The
 rest repays the voided audits, so that the escrow still covers the next attempt, then the pot, then the submitter. A
@@ -122,8 +122,8 @@ def _void_proof(ctx: Context, key: LossKey, loss: Loss, task: Task, board: Board
 
 
 def contradicts(audit: Audit, segments: Collection[int]) -> bool:
-    """Whether a verdict passed one of these segments: it was drawn, and nothing was failed. One failure decides an
-    audit, so a fail says nothing about the other segments."""
+    """Return whether a verdict passed one of these segments: it was drawn, and nothing was failed. One failure decides
+    an audit, so a fail says nothing about the other segments."""
     is_pass = audit.status != REPLACED and not audit.failed
     return is_pass and any(segment in segments for segment in audit.segments)
 

@@ -1,4 +1,4 @@
-"""What the chain tells of proofs and audits, in the order in which it happens."""
+"""Events of the proofs pallet, in the order in which they occur."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ class VerifierReplaced(Record):
 
 @PALLET.event
 class SearchEnded(Record):
-    """No more verifiers were found in time: ``passed`` of ``wanted`` audits have to do."""
+    """The search for verifiers timed out, with ``passed`` of ``wanted`` audits."""
 
     task: Hash
     passed: U32
@@ -167,9 +167,8 @@ class DisputeClosed(Record):
 
 @PALLET.event
 class ProofVoided(Record):
-    """The solver lost disputes about its proof. Of ``slashed`` units each of ``challengers``, who had won them,
-    received ``share``, verifiers ``audits_repaid`` for audits that the submitter will need again, and the treasury the
-    rest."""
+    """The proof was voided. Of ``slashed`` units, each of ``challengers`` received ``share``, verifiers
+    ``audits_repaid``, and the treasury ``to_treasury``. The rest went to the pot and the submitter."""
 
     task: Hash
     solver: AccountId

@@ -1,14 +1,12 @@
-"""Where the tensors come from that a task starts from: the ends of other tasks, several of them if need be.
+"""Lineage: which tasks' final states a task starts from.
 
-A task that merges what others have trained starts, for its workers, from tensors that its submitter names, as any task
-does that brings weights. Here the submitter shows that they lie in the states in which those *bases* ended, each by its
-path to the root. It may show that of any part of them; the rest is its own.
+For its workers, a task that merges others starts from uploaded tensors. Its submitter can prove by Merkle paths that
+some or all of them are in the final states of other tasks, its *bases*.
 
-The bases need not have settled: the end of a registered proof will do, else each round of a training in parts would
-wait for a whole challenge window. So what rests on them counts as proven once all have settled in the states that were
-taken, and falls with the first that does not (`find_footing`). A task inherits the footing of its bases, and of the
-task that it continues. Its workers are paid in any case. If a base's proof is refuted, its solver pays the
-submitter the value that was stated for it (`tasks.value`).
+A base needs only a registered proof, or each round of a training would wait for a challenge window. A task is *proven*
+once all its bases have settled in the states that it took, and *fallen* as soon as one does not (`find_footing`). It
+inherits the footing of its bases and of the task that it continues. Its workers are paid in any case. If a base's
+solver is slashed, it pays the submitter the base's stated value (`tasks.value`).
 """
 
 from __future__ import annotations
@@ -41,8 +39,8 @@ MOST_ORIGINS = 64
 
 
 class Origin(Record):
-    """So many tensors of a task's start are those in which ``base`` ended, in state ``end``. ``last`` is the place of
-    the last of them in the start."""
+    """The number of ``tensors`` of a task's start that come from state ``end`` of ``base``. ``last`` is the index of
+    the last of them."""
 
     base: Hash
     end: Hash
@@ -64,7 +62,7 @@ FOOTINGS: Map[bytes, bool] = PALLET.map("footings", Hash, bool)
 
 @PALLET.event
 class StartTraced(Record):
-    """So many tensors that the task starts from are those in which ``base`` ended, or says that it did."""
+    """The task's start has so many ``tensors`` from the claimed final state of ``base``."""
 
     task: Hash
     base: Hash
@@ -73,7 +71,7 @@ class StartTraced(Record):
 
 @PALLET.error
 class WrongOrigin(DispatchError):
-    """A tensor does not lie in both states at the places that are named, or the base has no end yet."""
+    """A tensor is not in both states at the given indices, or the base has no final state yet."""
 
 
 class Shared(Record):
@@ -112,9 +110,9 @@ def trace_start(ctx: Context, origin: bytes, args: TraceStart) -> None:
     """Enter a base into the lineage of a task that is not over."""
     task = tasks.require_task(ctx.state, args.task)
     if origin != task.submitter:
-        raise NotTheSubmitter(f"task {args.task.hex()} is another account's")
+        raise NotTheSubmitter(f"task {args.task.hex()} was submitted by another account")
     if task.status in OVER:
-        raise tasks.WrongStatus(f"the task is {task.status}: what it started from is shown while it is open")
+        raise tasks.WrongStatus(f"the task is {task.status}: its bases can be recorded only while it is open")
     groups.require_reader(ctx, args.base, origin)
     known, end = ORIGINS.get(ctx.state, args.task) or (), find_end(ctx.state, args.base)
     if len(known) == MOST_ORIGINS or not args.tensors or len(args.prefix) > MAXIMUM_NAME:
@@ -125,7 +123,7 @@ def trace_start(ctx: Context, origin: bytes, args: TraceStart) -> None:
     last = known[-1].last if known else -1
     for tensor in args.tensors:
         if tensor.place <= last:
-            raise WrongOrigin(f"tensor {tensor.name!r} has place {tensor.place}, and {last} was shown before")
+            raise WrongOrigin(f"tensor {tensor.name!r} has index {tensor.place}, which is not after {last}")
         last = tensor.place
         _require_shared(task.spec.start, end, args, tensor)
     ORIGINS.put(ctx.state, args.task, (*known, Origin(args.base, end, len(args.tensors), last)))
@@ -142,13 +140,14 @@ def _require_shared(start: bytes, end: bytes, args: TraceStart, tensor: Shared) 
 
 
 def find_end(state: State, name: bytes) -> bytes:
-    """The state in which a task has settled or, by the proof that stands now, will settle. Raises `WrongOrigin`."""
+    """Return the state in which a task has settled or, by the proof that stands now, will settle. Raises
+    `WrongOrigin`."""
     task, proof = TASKS.get(state, name), PROOFS.get(state, name)
     if task is not None and task.status == SETTLED:
         return task.final_root
     if task is not None and task.status in (PROVED, AUDITING, DISPUTED) and proof is not None:
         return proof.checkpoints[-1]
-    raise WrongOrigin(f"task {name.hex()} is {task.status if task else 'unknown'}: it has no end to start from")
+    raise WrongOrigin(f"task {name.hex()} is {task.status if task else 'unknown'}: it has no final state to start from")
 
 
 def find_footing(state: State, name: bytes) -> Footing:
@@ -209,7 +208,7 @@ def note_footing(ctx: Context, name: bytes) -> None:
 
 
 def _forget(state: State, name: bytes, task: tasks.Task) -> None:
-    """A settled task's model was made of others for ever."""
+    """Prune the lineage of a task, unless it has settled."""
     if task.status != SETTLED:
         ORIGINS.delete(state, name)
 

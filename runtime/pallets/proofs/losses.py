@@ -1,9 +1,8 @@
-"""Who has lost disputes about a proof, and what those earn who won them: one rule for all who answer for a claim.
+"""Losses: who has lost disputes about a proof, and to whom.
 
-A dispute that is won changes nothing at once. Its loser is *convicted*, and is punished when every dispute about the
-proof has ended, and every challenge that somebody committed to has been opened. Then all who won share, by the rule of
-halves. Were the first one to win rewarded alone, or the first one to commit, a cheat could always bring a friend who
-knows without a replay what is wrong, and everybody else would have replayed for nothing.
+The loser of a dispute is *convicted*, and is slashed only when all disputes and commitments about the proof have ended.
+All winners then share the reward. If only the first were paid, a cheat's accomplice, which needs no replay, would
+always be first.
 """
 
 from __future__ import annotations
@@ -17,7 +16,7 @@ MAXIMUM_WINNERS = 8
 
 
 class LossKey(Record):
-    """Somebody who answers for a claim about the proof of an attempt: its solver, or one of its verifiers."""
+    """An account that is liable for a claim about an attempt's proof: its solver, or one of its verifiers."""
 
     task: Hash
     attempt: U32
@@ -55,5 +54,5 @@ def convict(state: State, key: LossKey, winner: bytes, segment: int | None, by_s
 
 
 def share_of(loss: Loss | None, challenger: bytes) -> int:
-    """What a challenger earned of a loser's stake; 0 before that is known, and for who is no winner."""
+    """Return what a challenger earned of a loser's stake; 0 before that is known, and for who is no winner."""
     return loss.share if loss is not None and challenger in loss.winners else 0

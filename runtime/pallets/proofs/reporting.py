@@ -1,4 +1,4 @@
-"""What verifiers' reports on segments of a tolerant task mean for their audits (`solvent.runtime.pallets.reports`).
+"""How verifiers' reports on a tolerant task affect their audits (`solvent.runtime.pallets.reports`).
 
 A report that passes its segment is noted, and a verdict needs one for every segment drawn. A report that does not is an
 accusation, and the audit waits until it has stood or was refuted. A verifier whose report is refuted loses its whole
@@ -29,8 +29,8 @@ from solvent.runtime.state import State
 
 
 def noise_seed(beacon: bytes, verifier: bytes, segment: int, number: int) -> int:
-    """The noise of a verifier's ``number``-th perturbed replay of a segment, 64 bits. Nobody knew it before the audit
-    was opened: no solver could aim at it, and no verifier can use another one's replay."""
+    """Return the noise of a verifier's ``number``-th perturbed replay of a segment, 64 bits. Nobody knew it before the
+    audit was opened: no solver could aim at it, and no verifier can use another one's replay."""
     label = verifier + segment.to_bytes(4, "big") + number.to_bytes(4, "big")
     return derive_number(beacon, b"noise" + label, 1 << 64)
 
@@ -38,8 +38,8 @@ def noise_seed(beacon: bytes, verifier: bytes, segment: int, number: int) -> int
 def require_reporter(
     state: State, name: bytes, verifier: bytes, secret: bytes, segment: int
 ) -> tuple[Task, Proof, Audit]:
-    """The task, its proof and the audit of a verifier that owes a report on that segment. Raises `NotTheVerifier`,
-    `WrongAuditStatus`, `WrongSecret` or `UnknownSegment`."""
+    """Return the task, its proof and the audit of a verifier that owes a report on that segment. Raises
+    `NotTheVerifier`, `WrongAuditStatus`, `WrongSecret` or `UnknownSegment`."""
     task, proof, _, _, audit = require_audit(state, name, verifier, OPENED)
     if draw_commitment(secret, verifier, name) != audit.commitment:
         raise WrongSecret("the secret does not open the commitment made on acceptance")
@@ -75,13 +75,13 @@ def on_report_contested(ctx: Context, name: bytes) -> None:
 
 
 def on_verifier_lost(ctx: Context, name: bytes, verifier: bytes, segment: int, winner: bytes, by_silence: bool) -> None:
-    """A claim of a verifier's report on a segment is false, or the verifier did not defend it."""
+    """Convict a verifier whose report was refuted, or not defended."""
     task = tasks.require_task(ctx.state, name)
     convict(ctx.state, LossKey(name, task.attempt, verifier), winner, segment, by_silence)
 
 
 def on_contest_ended(ctx: Context, name: bytes) -> None:
-    """A dispute about a report of the proof that stands has ended."""
+    """Count off a dispute about a report or a pass."""
     task, _, board = require_board(ctx.state, name)
     board = replace(board, contested=board.contested - 1)
     AUDITS.put(ctx.state, name, board)

@@ -23,7 +23,8 @@ __all__ = ["funded_jackpot", "jackpot_share", "offered_jackpot", "pot_due", "ref
 
 
 def offered_jackpot(fee: int, spare: int, market: MarketParameters) -> int:
-    """What a forced error of an audit with that fee pays: so many times the fee, and at most a tenth of the pot."""
+    """Return what a forced error of an audit with that fee pays: so many times the fee, and at most a tenth of the
+    pot."""
     return min(parts_of(fee, market.jackpot), spare // 10)
 
 
@@ -48,11 +49,12 @@ def funded_jackpot(state: State, task: Task, audits: Sequence[Audit]) -> int:
 
 
 def jackpot_share(jackpot: int, count: int) -> int:
-    """What each of ``count`` whistleblowers earns: J / 2^(count - 1), so that one who poses as two earns no more."""
+    """Return what each of ``count`` whistleblowers earns: J / 2^(count - 1), so that one who poses as two earns no
+    more."""
     return jackpot >> (count - 1)
 
 
 def refuted_share(jackpot: int, stake: int, count: int) -> int:
-    """What each of ``count`` whistleblowers earns that proved a verifier's witness false, where that had locked the
-    jackpot besides its stake, as version 1 of the rules asked for."""
+    """Return what each of ``count`` whistleblowers earns that proved a verifier's witness false, where that had locked
+    the jackpot besides its stake, as runtime version 1 asked for."""
     return jackpot_share(min(jackpot + max(stake - jackpot, 0) // 2, stake), count)

@@ -1,4 +1,4 @@
-"""What the chain keeps about proofs and audits: records, storage and errors of the pallet."""
+"""Records, storage and errors of the proofs pallet."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ PALLET = Pallet("proofs")
 
 
 class AuditStatus(StrEnum):
-    """Where a verifier's audit is: `Audit` says what each means."""
+    """The stage of a verifier's audit; `Audit` explains each."""
 
     DRAWN = "drawn"
     ACCEPTED = "accepted"
@@ -33,7 +33,7 @@ class AuditStatus(StrEnum):
 DRAWN, ACCEPTED, OPENED, PASSED, FAILED, DISPUTING, ACCUSING, SEALED, CALLED, CONFIRMED, REPLACED, VOIDED = map(
     str, AuditStatus
 )
-"""The same as plain strings, which is what records hold."""
+"""The values as plain strings, as records store them."""
 
 UNDECIDED = (DRAWN, ACCEPTED, OPENED, SEALED, CALLED, FAILED, DISPUTING, ACCUSING)
 """An audit in one of these keeps the challenge window from starting."""
@@ -42,7 +42,7 @@ MAY_OBJECT = (OPENED, FAILED, DISPUTING, ACCUSING)
 
 
 class BoardPhase(StrEnum):
-    """Where a proof is between its registration and its end: `Board` says what each means."""
+    """The stage of a proof; `Board` explains each."""
 
     SEARCHING = "searching"
     AUDITS_RUN = "auditing"
@@ -54,7 +54,7 @@ class BoardPhase(StrEnum):
 
 
 SEARCHING, AUDITS_RUN, WINDOW, HEARING, REVEALING, VOID, DONE = map(str, BoardPhase)
-"""The same as plain strings, which is what records hold."""
+"""The values as plain strings, as records store them."""
 
 QUIET = "quiet"
 """Of an appointment: look at the board because every dispute about it has ended."""
@@ -138,8 +138,8 @@ class Board(Record):
 
 
 class Result(Record):
-    """What people need of a proof whose task has settled, when the rest is forgotten: the ``manifest`` says where the
-    model lies. Where nobody came to audit the training, it is not ``audited``."""
+    """What remains of a settled task's proof after pruning: the ``manifest`` that locates the model, and whether any
+    verifier ``audited`` it."""
 
     manifest: Hash
     audited: bool
@@ -171,7 +171,7 @@ PROOFS: Map[bytes, Proof] = PALLET.map("proofs", Hash, Proof)
 """The latest proof of each task."""
 AUDITS: Map[bytes, Board] = PALLET.map("audits", Hash, Board)
 RESULTS: Map[bytes, Result] = PALLET.map("results", Hash, Result)
-"""Of settled tasks whose proofs are forgotten."""
+"""Of settled tasks whose proofs are pruned."""
 DISPUTES: Map[DisputeKey, int] = PALLET.map("disputes", DisputeKey, U32)
 """Open disputes -> the attempt that they are about."""
 CONTESTED: Map[tuple[bytes, bytes, bytes], int] = PALLET.map("contested", tuple[Hash, AccountId, AccountId], U63)
@@ -204,7 +204,7 @@ class WrongMagnitudes(DispatchError):
 
 @PALLET.error
 class NoProof(DispatchError):
-    """The task has no proof that stands."""
+    """The task has no registered proof, or it was voided."""
 
 
 @PALLET.error
@@ -214,7 +214,7 @@ class NotTheVerifier(DispatchError):
 
 @PALLET.error
 class WrongAuditStatus(DispatchError):
-    """The audit is at another point of its life."""
+    """The audit's status does not allow this call."""
 
 
 @PALLET.error

@@ -1,4 +1,4 @@
-"""Witnesses: what a verifier knows only because it replayed, and the secret bit that says which of two it must show.
+"""Witnesses and forced errors: proof that a verifier has replayed, and the secret bit that makes it show a false one.
 
 A *witness* is the Merkle root over H(verifier, state root) at up to eight evenly spaced inner steps of every segment
 that the verifier drew. The solver published no state inside a segment, and every verifier's hashes are its own, so
@@ -24,7 +24,8 @@ INNER_STEPS = 8
 
 
 def inner_steps(steps: int) -> tuple[int, ...]:
-    """The steps of a segment whose states are witnessed: eight evenly spaced ones, neither the start nor the end."""
+    """Return the steps of a segment whose states are witnessed: eight evenly spaced ones, neither the start nor the
+    end."""
     count = min(INNER_STEPS, steps - 1)
     return tuple(number * steps // (count + 1) for number in range(1, count + 1))
 
@@ -35,37 +36,37 @@ def witnessed_steps(spec: TaskSpec, segments: Sequence[int]) -> list[tuple[int, 
 
 
 def witnessed_gas(spec: TaskSpec, estimate: Estimate, segments: Sequence[int]) -> int:
-    """The gas of auditing those segments that have inner steps, so that a witness proves a replay. Jackpots follow from
-    it, and so does what a task pays into their pot."""
+    """Return the gas of auditing those segments that have inner steps, so that a witness proves a replay. Jackpots
+    follow from it, and so does what a task pays into their pot."""
     inner = [segment for segment in segments if segment and inner_steps(segment_steps(spec, segment))]
     return replayed_gas(spec, estimate, inner)
 
 
 def witness_root(verifier: bytes, roots: Sequence[bytes]) -> bytes:
-    """The witness over these state roots."""
+    """Return the witness over these state roots."""
     return Tree([hash_tagged(b"solvent:witness", verifier + root) for root in roots]).root
 
 
 def witness_seal(witness: bytes, salt: bytes, verifier: bytes, task: bytes) -> bytes:
-    """What hides a witness until it is opened."""
+    """Return what hides a witness until it is opened."""
     return hash_tagged(b"solvent:seal", verifier + task + witness + salt)
 
 
 def forcing_commitment(secret: bytes, verifier: bytes, task: bytes) -> bytes:
-    """What a verifier posts of its forcing secret when it accepts an audit."""
+    """Return what a verifier posts of its forcing secret when it accepts an audit."""
     return hash_tagged(b"solvent:commit", verifier + task + b"forcing" + secret)
 
 
 def is_forced(secret: bytes, beacon: bytes, rarity: int) -> bool:
-    """Whether the false witness must be opened: once in ``rarity`` audits."""
+    """Return whether the false witness must be opened: once in ``rarity`` audits."""
     return derive_number(beacon + secret, b"forced", rarity) == 0
 
 
 def inner_claim(
     spec: TaskSpec, checkpoints: Sequence[bytes], segments: Sequence[int], leaf: int, root: bytes
 ) -> tuple[int, Claim]:
-    """What leaf ``leaf`` of a witness says: the segment's job, stopped at that step, ends in ``root``. Returns the
-    segment, too."""
+    """Return what leaf ``leaf`` of a witness says: the segment's job, stopped at that step, ends in ``root``. Returns
+    the segment, too."""
     segment, step = witnessed_steps(spec, segments)[leaf]
     job = replace(claim_of(spec, checkpoints, segment).job, steps=step)
     return segment, Claim(job=job, end=root)

@@ -1,13 +1,12 @@
-"""Tasks: what is to be trained, from its submission to its end, and the escrow that pays for it.
+"""Tasks pallet: training tasks from submission to settlement, and the escrow that pays for them.
 
 ``(profiling) -> pooled -> assigned -> training -> proved -> auditing -> (disputed) -> settled``, or ``failed``,
 ``cancelled``, ``expired``
 
-`spec` says what a task is, `pricing` what it costs, `stakes` what a solver must have to lose, `reserves` all that a job
-locks, `needs` what its workers must know, `duties` what everybody must do in time, `programs` checks its programs,
-`stacking` the state that it starts from if it continues another task, `tolerance` derives what tolerant audits run,
-`storage` is what is kept; `calls` is what people do, `assignment` what the hook does, `flow` holds every move of a
-task, and `money` every move of its money. From *proved* on, the proofs pallet keeps time.
+`spec` defines a task, `pricing` its price, `stakes`, `value` and `reserves` what its workers lock, `needs` and
+`footprints` its requirements, and `duties` its deadlines. `programs` checks its programs, `stacking` its start state,
+and `tolerance` derives the programs of tolerant audits. `calls` has the extrinsics, `assignment` the hook, `flow` all
+changes of status, and `money` all payments. From *proved* on, the proofs pallet keeps the deadlines.
 """
 
 # Every import is a re-export.

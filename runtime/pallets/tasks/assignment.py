@@ -1,4 +1,4 @@
-"""The hook that finds workers for the tasks that wait, and sends away solvers that let their time pass."""
+"""Assignment: the hooks that draw workers for waiting tasks, and replace solvers that miss a deadline."""
 
 from __future__ import annotations
 
@@ -54,20 +54,19 @@ MAXIMUM_LAG = 32
 
 
 def require_room(ctx: Context) -> None:
-    """Raises `MarketFull` while the chain is behind with the tasks that it has."""
+    """Raise `MarketFull` if a deadline queue is more than `MAXIMUM_LAG` blocks behind."""
     queues: list[DeadlineQueue[Any]] = [TURNS, blobs.storage.DUES, *LATER_STAGES]
     lag = max(queue.lag(ctx.state, ctx.clock) for queue in queues)
     if lag > MAXIMUM_LAG:
         raise MarketFull(
-            f"the network is {lag} blocks behind with the tasks that it has, and takes new ones at {MAXIMUM_LAG} or "
+            f"the network is {lag} blocks behind with its tasks, and accepts new ones at {MAXIMUM_LAG} or "
             "fewer: submit again in a few minutes"
         )
 
 
 @PALLET.on_initialize
 def process_looks(ctx: Context) -> None:
-    """Have a worker drawn for each task that waits, but for those that nobody does for what they pay. A crowd of these
-    takes next to no time from the others."""
+    """Queue waiting tasks for a draw. Those whose price limit is below every ask are only postponed, which is cheap."""
     market = workers.parameters(ctx.state)
     for item in LOOKS.drain(ctx, LOOKED_AT, market.deadline_weight):
         ctx.consume(CALLS["tasks.look"])
@@ -80,7 +79,7 @@ def process_looks(ctx: Context) -> None:
 
 @PALLET.on_initialize
 def process_turns(ctx: Context) -> None:
-    """Look at the tasks that are due: assign those in the pool, end what timed out."""
+    """Process the tasks that are due: draw workers for waiting ones, and enforce missed deadlines."""
     market, before = workers.parameters(ctx.state), ctx.weight
     for item in TURNS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
         ctx.consume(CALLS["system.stale"])
@@ -106,8 +105,7 @@ def process_turns(ctx: Context) -> None:
 
 
 def _retry(ctx: Context, market: MarketParameters, weight: int) -> None:
-    """Draw again where nobody was found, in the time that is left. Whatever keeps workers from a crowd of tasks, such
-    as too many verifiers or too large a stake, each of them is in the way of new tasks once."""
+    """Repeat draws that found nobody, with the weight that is left, so that they never delay new tasks."""
     for item in RETRIES.drain(ctx, market.deadlines_per_block, weight):
         ctx.consume(CALLS["system.stale"])
         task = TASKS.get(ctx.state, item.task)
@@ -116,12 +114,12 @@ def _retry(ctx: Context, market: MarketParameters, weight: int) -> None:
 
 
 def retry_after(market: MarketParameters, waited: int) -> int:
-    """Blocks until the next look: longer and longer, so that tasks nobody wants cost the chain little."""
+    """Return the blocks until the next attempt. The backoff grows, so that unwanted tasks cost the chain little."""
     return market.retry_blocks + waited // 16
 
 
 def next_draw(ctx: Context, market: MarketParameters, waited: int) -> int:
-    """The block whose beacon draws again after a draw has found nobody: one that is due when the next look is."""
+    """Return the block whose beacon repeats a draw that found nobody."""
     again = ctx.clock + retry_after(market, waited)
     return max(ctx.number, again - system.beacon_due(ctx.state, 0))
 
@@ -206,7 +204,7 @@ DRAWS[POOLED] = _draw_solver
 
 
 def weigh_lot(state: State, name: bytes) -> int:
-    """Nanoseconds that a call pays for `is_being_drawn`."""
+    """Return the nanoseconds that a call pays for `is_being_drawn`."""
     task = TASKS.get(state, name)
     if task is None or task.status != POOLED or system.has_one_author(state):
         return 0
@@ -225,8 +223,7 @@ def is_being_drawn(ctx: Context, name: bytes, task: Task) -> bool:
 
 
 def _least_price(state: State, task: Task) -> int:
-    """What a unit of gas has to pay, so that a task costs its solver no more in fees and for holders than it
-    brings."""
+    """Return the price per gas at which a task covers its solver's transaction fees and holders' fees."""
     prices, multiplier = system.parameters(state).fees, transaction_payment.MULTIPLIER.get(state)
     return least_solver_price(task.estimate, prices, multiplier, reserves_of(state, task).demands)
 

@@ -1,4 +1,4 @@
-"""What submitters and solvers may do with a task, and the pallet's invariants."""
+"""Extrinsics of the tasks pallet, for submitters and solvers, and the pallet's invariants."""
 
 from __future__ import annotations
 
@@ -79,9 +79,8 @@ MAXIMUM_SPEC_BYTES = 64 * 1024
 
 
 class Submit(Record):
-    """A task: canonical bytes of its `TaskSpec`, of its training program, and of its init program, if any. ``start``
-    has the roots of the tensors that it starts from, those of its base or its submitter's own, sorted by their
-    names."""
+    """Submit a task: the canonical bytes of its `TaskSpec`, its training program, and its init program, if any.
+    ``start`` has the roots of its start state's tensors, sorted by name."""
 
     spec: bytes
     program: bytes
@@ -90,27 +89,27 @@ class Submit(Record):
 
 
 class PlaceData(Record):
-    """Have holders keep the task's samples, a blob of ``data_size`` bytes, its step scalars, and the tensors that it
-    starts from, until it is over."""
+    """Have holders store the task's samples (a blob of ``data_size`` bytes), step scalars and start state until it is
+    over."""
 
     task: Hash
     data_size: U63
 
 
 class Accept(Record):
-    """Take the assignment: the training time starts."""
+    """Accept an assignment. The training deadline starts."""
 
     task: Hash
 
 
 class Decline(Record):
-    """Turn an assignment down."""
+    """Decline an assignment."""
 
     task: Hash
 
 
 class Heartbeat(Record):
-    """Steps done so far, and the latest loss as the bits of an f32."""
+    """Report the steps done so far, and the latest loss as the bits of an f32."""
 
     task: Hash
     step: U63
@@ -118,23 +117,22 @@ class Heartbeat(Record):
 
 
 class Cancel(Record):
-    """Withdraw a task that no solver has accepted."""
+    """Cancel a task that no solver has accepted."""
 
     task: Hash
 
 
 class SubmitCounted(Record):
-    """A task of which most nodes are alike, as in models of many equal layers. ``distinct_nodes`` is how many are not
-    in all its programs together (`count_distinct`). They are most of what a submission costs, so that this one weighs
-    less; it fails where there are more."""
+    """Submit a task and declare how many distinct nodes its programs have (`count_distinct`). These dominate the
+    weight, so a model with many equal layers pays less. The call fails if there are more than ``distinct_nodes``."""
 
     submission: Submit
     distinct_nodes: U32
 
 
 def weigh_submission(args: Submit, distinct: int | None = None) -> int:
-    """Checking every program that the chain will keep. What a tolerant task derives is bounded by the length of its
-    training program; a spec of another mode that happens to hold the word pays for it, too."""
+    """Return the weight of checking a submission's programs. The derived programs of a tolerant task are bounded by the
+    length of its training program; any spec that contains the word "tolerant" pays for them."""
     length = len(args.program) + len(args.init_program)
     if _may_derive(args):
         length += DERIVED_BYTES * len(args.program) + DERIVED_SLACK
@@ -143,7 +141,7 @@ def weigh_submission(args: Submit, distinct: int | None = None) -> int:
 
 
 def most_distinct(args: Submit) -> int:
-    """The distinct nodes that a submission pays for which does not count them: as if no two were alike."""
+    """Return the distinct nodes that an uncounted submission pays for: as if no two were alike."""
     training = bound_distinct(args.program)
     derived = DERIVED_NODES * (training + 1) if _may_derive(args) else 0
     return training + bound_distinct(args.init_program) + derived
@@ -159,24 +157,24 @@ def weigh_counted(args: SubmitCounted) -> int:
 
 @PALLET.call(weight=weigh_submission)
 def submit(ctx: Context, origin: AccountId, args: Submit) -> None:
-    """Check and price a task, hold its escrow, and put it into the pool; a tolerant one is profiled first."""
+    """Validate and price a task, hold its escrow, and put it into the pool. A tolerant task is profiled first."""
     enter(ctx, origin, args, most_distinct(args))
 
 
 @PALLET.call(weight=weigh_counted)
 def submit_counted(ctx: Context, origin: AccountId, args: SubmitCounted) -> None:
-    """The same, where most nodes are alike."""
+    """Submit a task, at the weight of its declared number of distinct nodes."""
     enter(ctx, origin, args.submission, args.distinct_nodes)
 
 
 def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int) -> bytes:
-    """Put a new task into its line; returns its id."""
+    """Store and queue a new task, and return its id."""
     network, rules = system.parameters(ctx.state), system.RUNTIME_VERSION.get(ctx.state)
     market, carried = network.market, carried_bytes(network.block)
     spec, priced = validate_submission(args.spec, args.program, args.init_program, market, rules, distinct, carried)
     name = task_id(spec)
     if TASKS.contains(ctx.state, name):
-        raise DuplicateTask(f"task {name.hex()}")
+        raise DuplicateTask(f"task {name.hex()} exists already: change its salt")
     require_room(ctx)
     if spec.base:
         groups.require_reader(ctx, spec.base, origin)
@@ -226,23 +224,23 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int) -> bytes
 
 
 def start_items(state: State, task: bytes) -> tuple[blobs.Item, ...]:
-    """The blobs of the state that a task starts from: its tensors, or one that only its readers can open."""
+    """Return the blobs of a task's start state: its tensors or, for a private task, their encrypted packs."""
     readers = groups.READERS.get(state, task)
     return (STARTS.get(state, task) or ()) if readers is None else readers.start
 
 
 def _weigh_placement(state: State, args: PlaceData) -> int:
-    """Going through the tensors that the task starts from."""
+    """Return the weight of listing the tensors of a task's start state."""
     return CALLS["tasks.submit.tensor"] * len(STARTS.get(state, args.task) or ())
 
 
 @PALLET.call(weight=CALLS["tasks.place_data"], load=_weigh_placement)
 def place_data(ctx: Context, origin: AccountId, args: PlaceData) -> None:
-    """Place what workers will need. Where the network asks for availability, no worker is drawn before; anew where too
-    many holders were found not to hold it."""
+    """Place the task's data with holders. On a network that requires availability, no worker is drawn before. It can be
+    repeated if too many holders have lost the data."""
     task = require_task(ctx.state, args.task)
     if origin != task.submitter:
-        raise NotTheSubmitter(f"task {args.task.hex()} is another account's")
+        raise NotTheSubmitter(f"task {args.task.hex()} was submitted by another account")
     require_status(task, PROFILING, POOLED)
     table = scalar_bytes(task.spec)
     given = (blobs.Item(task.spec.data_blob, args.data_size), blobs.Item(task.spec.scalars_blob, table))
@@ -251,8 +249,8 @@ def place_data(ctx: Context, origin: AccountId, args: PlaceData) -> None:
 
 
 def awaits_solver(status: str) -> Callable[[State, bytes, Any], bool]:
-    """Whether a task of that status waits for this account, its solver. It loses a part of its lock with the time, so
-    it may use the reserved share of a block: else an account that fills the rest could make all solvers late."""
+    """Return a test of whether a task with that status waits for the signer, its solver. Such calls are operational, or
+    an account that fills blocks could make every solver miss its deadline."""
 
     def is_awaited(state: State, origin: bytes, args: Any) -> bool:
         task = TASKS.get(state, args.task)
@@ -263,7 +261,7 @@ def awaits_solver(status: str) -> Callable[[State, bytes, Any], bool]:
 
 @PALLET.call(weight=CALLS["tasks.accept"], operational=awaits_solver(ASSIGNED))
 def accept(ctx: Context, origin: AccountId, args: Accept) -> None:
-    """Start to train."""
+    """Accept an assignment, and start the training deadline."""
     task = require_task(ctx.state, args.task)
     require_status(task, ASSIGNED)
     require_solver(task, origin)
@@ -274,10 +272,9 @@ def accept(ctx: Context, origin: AccountId, args: Accept) -> None:
 
 @PALLET.call(weight=CALLS["tasks.decline"], operational=awaits_solver(ASSIGNED))
 def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
-    """Turn an assignment down, for nothing: who cannot get the data, or has no room for them, cannot help it.
+    """Decline an assignment without a fine: a solver may be unable to fetch or store the data.
 
-    To ask for less than the work costs and then to choose among the jobs gains nothing, since the price of a job does
-    not depend on the own ask: it is drawn for those that it wants with its true ask, too.
+    Underbidding and then picking jobs gains nothing, because a job's price does not depend on the winner's ask.
     """
     task = require_task(ctx.state, args.task)
     require_status(task, ASSIGNED)
@@ -287,7 +284,7 @@ def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
 
 @PALLET.call(weight=CALLS["tasks.heartbeat"])
 def heartbeat(ctx: Context, origin: AccountId, args: Heartbeat) -> None:
-    """Tell how far training is. It proves nothing and decides nothing; people watch it."""
+    """Report the progress of training. It is informational, and proves nothing."""
     task = require_task(ctx.state, args.task)
     require_status(task, TRAINING)
     require_solver(task, origin)
@@ -300,17 +297,17 @@ def heartbeat(ctx: Context, origin: AccountId, args: Heartbeat) -> None:
 
 @PALLET.call(weight=CALLS["tasks.cancel"], load=lambda state, args: weigh_lot(state, args.task))
 def cancel(ctx: Context, origin: AccountId, args: Cancel) -> None:
-    """Take a task back, less the listing fee. While a verifier profiles it or once a solver trains it is too late:
-    their work would go unpaid. A solver that is turned away has the part of its fee that it would lose by backing out:
-    else a submitter could submit the same again and again until a friend is drawn."""
+    """Cancel a task, and refund its escrow less the listing fee. It fails while a verifier profiles the task or once a
+    solver trains it. An assigned solver is paid what a missed proof would cost it, or a submitter could resubmit until
+    an accomplice is drawn."""
     task = require_task(ctx.state, args.task)
     if origin != task.submitter:
-        raise NotTheSubmitter(f"task {args.task.hex()} is another account's")
+        raise NotTheSubmitter(f"task {args.task.hex()} was submitted by another account")
     require_status(task, PROFILING, POOLED, ASSIGNED)
     if task.status == PROFILING and not task.deadline:
-        raise WrongStatus("a verifier profiles the task now: withdraw it once that is over")
+        raise WrongStatus("a verifier is profiling the task: cancel it when that is done")
     if is_being_drawn(ctx, args.task, task):
-        raise WrongStatus("the lot for the task's solver has fallen: withdraw it once that one is named")
+        raise WrongStatus("the task's solver is being drawn: cancel it once the solver is assigned")
     if task.status == ASSIGNED:
         parts = min(TRAIN.parts(workers.parameters(ctx.state)), PARTS)
         task = pay(ctx, task, task.solver, workers.SOLVER, parts_of(fee_of(task, task.solver), parts))
@@ -319,7 +316,7 @@ def cancel(ctx: Context, origin: AccountId, args: Cancel) -> None:
 
 
 def require_solver(task: Task, origin: bytes) -> None:
-    """Raises `NotTheSolver` unless ``origin`` is the solver of the task."""
+    """Raise `NotTheSolver` unless ``origin`` is the task's solver."""
     if origin != task.solver:
         raise NotTheSolver("the task is assigned to another account")
 
@@ -333,11 +330,13 @@ def validate_submission(
     distinct: int = 5 * MAX_NODES,
     carried: int = FETCHED_BYTES,
 ) -> tuple[TaskSpec, Estimate]:
-    """The spec and the price behind a submission to a chain that runs this version of the rules. Raises `InvalidSpec`
-    or `InvalidProgram`, also where its programs have more than ``distinct`` distinct nodes together; reads no state.
-    ``carried`` is what workers move in a block there (`carried_bytes`), which times follow from, not money.
+    """Return the spec and the price of a submission. It reads no state, and the RPC's ``tasks_estimate`` uses it too.
 
-    Submission and the RPC's ``tasks_estimate`` both answer from here, so they can never differ.
+    :param rules: the chain's runtime version.
+    :param distinct: the most distinct nodes that the programs may have together.
+    :param carried: the bytes that workers transfer per block (`carried_bytes`). It affects deadlines, not prices.
+    :raises InvalidSpec: if the spec is malformed, out of bounds, or does not fit its programs.
+    :raises InvalidProgram: if a program is invalid, or there are too many distinct nodes.
     """
     try:
         spec: TaskSpec = decode(spec_bytes, TaskSpec, max_bytes=MAXIMUM_SPEC_BYTES)
@@ -346,7 +345,7 @@ def validate_submission(
         raise InvalidSpec(str(error)) from None
     try:
         if max(len(program_bytes), len(init_bytes)) > MAX_PROGRAM_BYTES:
-            raise ProgramError(f"a program of more than {MAX_PROGRAM_BYTES} bytes")
+            raise ProgramError(f"a program has more than {MAX_PROGRAM_BYTES} bytes")
         program = check_bytes(program_bytes, distinct)
         distinct -= program.distinct_nodes
         init = check_bytes(init_bytes, distinct) if spec.init_program else None
@@ -354,7 +353,7 @@ def validate_submission(
     except ProgramError as error:
         raise InvalidProgram(str(error)) from None
     if init_bytes and not spec.init_program:
-        raise InvalidProgram("an init program that the spec does not name")
+        raise InvalidProgram("the submission has an init program that the spec does not name")
     try:
         validate_programs(spec, program, init)
         derived = derive_programs(spec, program, market.noise_replays)
@@ -367,7 +366,7 @@ def validate_submission(
 
 
 def count_distinct(args: Submit, market: MarketParameters) -> int:
-    """What a `SubmitCounted` of a valid submission has to say. Raises `ProgramError`."""
+    """Return the ``distinct_nodes`` of a `SubmitCounted` for a valid submission. Raises `ProgramError`."""
     spec: TaskSpec = decode(args.spec, TaskSpec)
     named = (args.program, args.init_program) if spec.init_program else (args.program,)
     derived = derive_programs(spec, check_bytes(args.program), market.noise_replays)

@@ -1,4 +1,4 @@
-"""Who can be drawn for a task: the stakes that were committed before the draw, and who of them qualifies now."""
+"""Candidates of a task's draws: the stakes that were committed before the beacon, and which of them qualify now."""
 
 from __future__ import annotations
 
@@ -49,19 +49,19 @@ class Candidates:
         self._stakes = workers.STAKES[role].committed(state, since, allowed)
 
     def count(self) -> int:
-        """How many asked at most the task's limit, whether they qualify or not."""
+        """Return how many asked at most the task's limit, whether they qualify or not."""
         return self._stakes.total(self._limit)[1]
 
     def draw(self, randomness: bytes, count: int) -> tuple[bytes, ...]:
-        """Up to ``count`` verifiers."""
+        """Return up to ``count`` verifiers."""
         return self._stakes.draw(self._ctx, randomness, count, self.qualifies, self._limit)
 
     def auction(self, randomness: bytes) -> workers.Choice | None:
-        """The solver and its price."""
+        """Return the solver and its price."""
         return draw_solver(self._ctx, self._stakes, self._limit, randomness, self.qualifies, self._committed_stake)
 
     def qualifies(self, account: bytes) -> bool:
-        """Whether an account can take the job now."""
+        """Return whether an account can take the job now."""
         state, role, since = self._ctx.state, self._role, self._since
         worker = None if account in self._barred else workers.WORKERS.get(state, (account, role))
         if worker is None:

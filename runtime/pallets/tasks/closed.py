@@ -1,4 +1,4 @@
-"""Tasks that only chosen accounts can read (`solvent.runtime.pallets.groups`).
+"""Private tasks, which only an allowlist of accounts can read (`solvent.runtime.pallets.groups`).
 
 Such a spec names its samples twice, as any other does: by the root of the plain samples, which replays and disputes
 decide about, and by that of their blob, which is encrypted here. Workers of version 1 could not open that, so that none
@@ -18,13 +18,13 @@ from solvent.runtime.pallets.tasks.storage import NEEDS, PALLET, Task
 from solvent.runtime.state import State
 
 CLOSED_SINCE = 2
-"""The first version of the rules that has such tasks."""
+"""The first runtime version that has such tasks."""
 
 
 class SubmitFor(Record):
-    """A task for those accounts that have its ``keys``, the submitter among them. They belong to a ``group`` if that is
-    named. ``start`` has the encrypted blobs of the state that the task starts from, if any, and ``public`` is the key
-    by which states are sealed that holders keep."""
+    """Submit a private task. ``keys`` has a sealed key for each reader, the submitter included; they must belong to
+    ``group`` if one is named. ``start`` has the encrypted blobs of the start state, and ``public`` is the key that
+    encrypts states for holders."""
 
     counted: SubmitCounted
     group: str
@@ -39,7 +39,7 @@ def weigh_private(args: SubmitFor) -> int:
 
 @PALLET.call(weight=weigh_private)
 def submit_for(ctx: Context, origin: AccountId, args: SubmitFor) -> None:
-    """Submit a task, and let nobody else read it, work on it or challenge it."""
+    """Submit a task that only its readers can read, work on or challenge."""
     enter_private(ctx, origin, args)
 
 

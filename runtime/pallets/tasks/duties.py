@@ -1,10 +1,8 @@
-"""What everybody must do in time at each point of a job, and what silence costs.
+"""Deadlines of every role, and the penalty for missing each.
 
-One rule stands behind every figure: **nobody loses more than the fee of the job that it was silent on, while nobody has
-doubted it.** A machine that is down for a night has done no harm but to have others wait. Whoever is *doubted*, by
-somebody with a bond behind it, has its word to defend, and loses its whole stake if it says nothing.
-
-`money` takes what the table says.
+**An unchallenged worker loses at most the fee of the job whose deadline it missed**, since an outage only delays
+others. A worker that a bonded party has challenged must defend its claim, or loses its whole stake. `money` applies the
+penalties.
 """
 
 from __future__ import annotations
@@ -20,8 +18,8 @@ Parts = Callable[[MarketParameters], int]
 
 
 class Duty(NamedTuple):
-    """What a worker must do while nobody doubts it: ``who`` owes which ``deed`` within ``blocks`` of the clock, and the
-    time of what is ``besides``. Silence costs ``parts`` of the job's fee; events tell what was ``missed``."""
+    """A deadline of an unchallenged worker: ``who`` must do ``deed`` within ``blocks``, plus the time for ``besides``.
+    Missing it costs ``parts`` of the job's fee, and events give ``missed`` as the reason."""
 
     who: str
     deed: str
@@ -32,7 +30,7 @@ class Duty(NamedTuple):
 
 
 class Defence(NamedTuple):
-    """What somebody must do whose word is doubted, or who doubts another's. Silence costs all that is at ``stake``."""
+    """A deadline of a challenger, or of a challenged worker. Missing it costs ``stake``."""
 
     who: str
     deed: str

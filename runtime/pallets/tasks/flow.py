@@ -1,4 +1,4 @@
-"""How a task moves: into the pool, to a solver, back, and to its end. Every write to a task goes through here.
+"""Task state machine: into the pool, to a solver, back, and to the end.
 
 Each function takes the task as it is, stores the next one and returns it. Whatever
 ends a task refunds what is left of its escrow (`money`), so that the escrow of a task that is over is always empty.
@@ -91,7 +91,7 @@ MOST_DECLINED = 64
 
 
 def require_task(state: State, task: bytes) -> Task:
-    """The task of that id. Raises `UnknownTask`."""
+    """Return the task of that id. Raises `UnknownTask`."""
     found = TASKS.get(state, task)
     if found is None:
         raise UnknownTask(f"task {task.hex()}")
@@ -101,11 +101,11 @@ def require_task(state: State, task: bytes) -> Task:
 def require_status(task: Task, *statuses: str) -> None:
     """Raises `WrongStatus` unless the task is in one of them."""
     if task.status not in statuses:
-        raise WrongStatus(f"the task is {task.status}; this needs it {' or '.join(statuses)}")
+        raise WrongStatus(f"the task is {task.status}; this call requires it to be {' or '.join(statuses)}")
 
 
 def accept_by(ctx: Context, task: Task, duty: Duty) -> int:
-    """The clock height by which a worker must accept its part in a task: it fetches the data before."""
+    """Return the clock height by which a worker must accept its job, which includes the time to fetch the data."""
     start = sum(item.size for item in STARTS.get(ctx.state, task_id(task.spec)) or ())
     network = system.parameters(ctx.state)
     return ctx.clock + duty.blocks(network) + data_blocks(task.spec, start, carried_bytes(network.block))
@@ -114,8 +114,8 @@ def accept_by(ctx: Context, task: Task, duty: Duty) -> int:
 def put_task(
     state: State, task: Task, deadline: int | None = None, look: int | None = None, queue: DeadlineQueue[Look] = LOOKS
 ) -> Task:
-    """Store a task at its next turn. With a ``deadline``, have the hook look at it then; one that waits for a worker,
-    already at ``look``, in that ``queue``."""
+    """Store a task with its next turn, and schedule its ``deadline``. A task that waits for a worker is scheduled in
+    ``queue`` at ``look`` instead."""
     changed = replace(task, turn=task.turn + 1, deadline=deadline or 0)
     name = task_id(task.spec)
     TASKS.put(state, name, changed)
@@ -144,8 +144,8 @@ def enter_pool(ctx: Context, task: Task, reason: str) -> Task:
 
 
 def wait_again(ctx: Context, task: Task, line: Callable[[Context, Task, str], Task], reason: str) -> Task:
-    """Put a task that a worker has declined back in its line. After `MOST_DECLINED` workers it has expired: its
-    submitter loses the listing fee, and rivals who decline honest tasks need as many bonds."""
+    """Requeue a task that a worker has declined. It expires after `MOST_DECLINED` workers, at the cost of the listing
+    fee, so rivals need that many bonds to kill it."""
     if len(task.excluded) + len(task.reviewers) < MOST_DECLINED:
         return line(ctx, task, reason)
     over, refund = finish(ctx, task, EXPIRED)
@@ -163,7 +163,7 @@ def _wait_in_line(ctx: Context, task: Task) -> Task:
 
 
 def drop_solver(ctx: Context, task: Task, reason: str) -> Task:
-    """End this attempt: free the solver's bond, never ask it again, and look for another unless there were enough."""
+    """End this attempt: unlock and exclude its solver, and draw another unless the attempts are used up."""
     workers.unlock(ctx, task.solver, task_id(task.spec))
     left = replace(task, excluded=(*task.excluded, task.solver))
     if task.attempt >= workers.parameters(ctx.state).maximum_attempts:
@@ -172,19 +172,19 @@ def drop_solver(ctx: Context, task: Task, reason: str) -> Task:
 
 
 def pass_on(ctx: Context, task: Task, reason: str) -> Task:
-    """Take a task from a solver that has not begun, and look for another as if this one had never been asked."""
+    """Exclude a solver that has not accepted, and draw another. This does not count as an attempt."""
     workers.unlock(ctx, task.solver, task_id(task.spec))
     left = replace(task, attempt=task.attempt - 1, excluded=(*task.excluded, task.solver))
     return wait_again(ctx, left, enter_pool, reason)
 
 
 def penalise_solver(ctx: Context, task: Task, parts: int) -> tuple[Task, int]:
-    """Take parts of its fee from a solver that was silent; returns the task and what was taken."""
+    """Fine a solver ``parts`` of its fee for a missed deadline. Returns the task and the fine."""
     return end_silent(ctx, task, task.solver, parts)
 
 
 def set_status(ctx: Context, task: Task, status: str) -> Task:
-    """Move a task between the statuses in which the proofs pallet keeps the time."""
+    """Move a task between the statuses whose deadlines the proofs pallet keeps."""
     if task.status == status:
         return task
     ctx.deposit(StatusChanged(task_id(task.spec), task.status, status))
@@ -209,8 +209,7 @@ def finish(ctx: Context, task: Task, status: str) -> tuple[Task, int]:
 
 
 def fail(ctx: Context, task: Task, reason: str) -> Task:
-    """End a task without a model; the submitter has back what is left of its escrow. Where all solvers were silent,
-    nobody can tell whether the task could be done at all, and it has cost them a part of their fees."""
+    """End a task without a model, and refund the rest of its escrow."""
     over, refund = finish(ctx, task, FAILED)
     ctx.deposit(Failed(task_id(task.spec), reason, refund))
     return over

@@ -1,7 +1,7 @@
-"""What a task takes of a worker's machine at most, and which workers have that much (`workers.set_limits`).
+"""Footprints: the most memory and disk that a task needs, and which workers have that much (`workers.set_limits`).
 
-It follows from the spec and the programs alone, and is fixed with the submission: nothing that a submitter does later
-changes who stands for its draws. Workers reserve by the same figures, so that who is drawn has the room.
+A footprint follows from the spec and the programs, and is fixed at submission, so a submitter cannot change a draw's
+candidates later. Workers reserve by the same numbers.
 """
 
 from __future__ import annotations
@@ -31,18 +31,18 @@ class Footprint(Record):
     checkpoints: U63
 
     def of(self, role: str) -> workers.Limits:
-        """The least limits with which a worker can do the task in that role."""
+        """Return the least limits with which a worker can do the task in that role."""
         kept = self.checkpoints if role == workers.SOLVER else 0
         return workers.Limits(self.memory, min(self.disk + kept, MAXIMUM_AMOUNT))
 
 
 FOOTPRINTS: Map[bytes, Footprint] = PALLET.map("footprints", Hash, Footprint)
-"""Task -> what it takes; none for those that were submitted under version 1 of the rules."""
+"""Task -> what it takes; none for those that were submitted under runtime version 1."""
 
 
 def compute_footprint(spec: TaskSpec, programs: Sequence[CheckedProgram], start: Sequence[Item] = ()) -> Footprint:
-    """What a task takes that runs these ``programs``, the training first, and ``start``s from these tensors. Samples
-    stay on the disk; there is one checkpoint more than there are segments of training."""
+    """Return the footprint of a task with these ``programs``, the training program first, and these ``start`` tensors.
+    Samples stay on disk."""
     table = scalar_bytes(spec)
     step = max(sum(value.bytes for value in program.values) for program in programs)
     states = [state_bytes(program) + FILE_HEADER for program in programs]
@@ -52,12 +52,12 @@ def compute_footprint(spec: TaskSpec, programs: Sequence[CheckedProgram], start:
 
 
 def with_room(state: State, task: bytes, role: str, asks: list[workers.Ask]) -> list[workers.Ask]:
-    """Of these workers in a role, those whose limits a task fits into, and those who have stated none."""
+    """Return the asks of the workers whose limits fit the task, or who have stated none."""
     footprint = FOOTPRINTS.get(state, task)
     return [ask for ask in asks if has_room(state, footprint, ask.account, role)]
 
 
 def has_room(state: State, footprint: Footprint | None, account: bytes, role: str) -> bool:
-    """Whether a task fits into a worker's limits, or either is unknown."""
+    """Return whether a task fits into a worker's limits, or either is unknown."""
     limits = workers.LIMITS.get(state, (account, role))
     return footprint is None or limits is None or limits.covers(footprint.of(role))

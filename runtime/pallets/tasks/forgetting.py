@@ -1,8 +1,7 @@
-"""Tasks that are over: everybody may read all about them for a week, and then the chain forgets them.
+"""Pruning of finished tasks, a week after their end.
 
-Else the state would grow with all the work that was ever done, instead of following what is in progress. Of a settled
-task remain its spec, its final state's root and where its solver has left that, since people fetch the model, and
-others continue it; its name does, too. A program stays as long as a task names it that is not forgotten.
+It keeps the state proportional to the work in progress. A settled task keeps its spec, name, final state root and model
+location, so that its model can be fetched and continued. A program stays while an unpruned task names it.
 """
 
 from __future__ import annotations
@@ -43,11 +42,11 @@ from solvent.runtime.weights import CALLS
 FORGETTERS: list[Callable[[State, bytes, Task], None]] = []
 """What removes the traces of a task from other pallets, the last one first. Those after this one enter themselves."""
 OLD: Sweep[bytes, Task] = Sweep(PALLET, TASKS)
-"""Through the tasks of the first version of the rules, which counted no programs and forgot nothing."""
+"""Through the tasks of runtime version 1, which counted no programs and forgot nothing."""
 
 
 def programs_of(state: State, name: bytes, spec: TaskSpec) -> tuple[bytes, ...]:
-    """The roots of all programs that a task names, or that are derived for it."""
+    """Return the roots of all programs that a task names, or that are derived for it."""
     audits = AUDIT_PROGRAMS.get(state, name)
     derived = (DERIVED.get(state, name), *((audits.perturbed, audits.distance) if audits else ()))
     return tuple(root for root in (spec.program, spec.init_program, *derived) if root)
@@ -86,7 +85,7 @@ def leave_programs(state: State, name: bytes, spec: TaskSpec) -> None:
 
 @PALLET.on_initialize
 def forget_tasks(ctx: Context) -> None:
-    """Remove the tasks whose time is over, with all that only they needed."""
+    """Prune the tasks whose retention is over, with everything that only they needed."""
     market = workers.parameters(ctx.state)
     old = OLD.take(ctx.state, SWEPT)
     for name, task in old:
@@ -120,5 +119,5 @@ def _forget(state: State, name: bytes, task: Task) -> None:
 
 @PALLET.on_upgrade(2)
 def take_over(state: State) -> None:
-    """Begin to go through the tasks that version 1 has kept."""
+    """Start the sweep over the tasks of runtime version 1."""
     OLD.begin(state)

@@ -1,7 +1,7 @@
-"""What holders may have to keep of a task: its data, and any state of its training that a solver withholds.
+"""Size limits for what holders may have to store of a task: its data, and any demanded state.
 
-A network that asks for availability bounds a placement. A task beyond that could never be trained there, or could cost
-an honest solver its stake: anybody may demand a state of it, and nobody could place that.
+A network that requires availability bounds a placement. A larger task could not be trained there, or could cost an
+honest solver its stake, because it could not answer a demand.
 """
 
 from __future__ import annotations
@@ -17,8 +17,7 @@ from solvent.runtime.vm.check import CheckedProgram
 
 
 def require_keepable(spec: TaskSpec, program: CheckedProgram, figures: BlobParameters) -> None:
-    """Raises `InvalidSpec` where holders could not keep the samples of a task, or a state of its training, also in the
-    form in which only chosen workers can read it."""
+    """Raise `InvalidSpec` if holders could not store a task's samples or one of its states, encrypted or not."""
     if not figures.receipts:
         return
     _require_room("a state of the training, optimizer included, takes", sealed_sizes(program), figures)
@@ -26,7 +25,7 @@ def require_keepable(spec: TaskSpec, program: CheckedProgram, figures: BlobParam
 
 
 def sealed_sizes(program: CheckedProgram) -> list[int]:
-    """The most bytes that each tensor of a state takes with its holders."""
+    """Return the most bytes that each tensor of a state takes with its holders."""
     return [sealed_tensor_bytes(kind.bytes) for _, _, kind in program.state]
 
 

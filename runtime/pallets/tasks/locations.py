@@ -1,8 +1,7 @@
-"""Where a task's data may be had, and the state that it starts from. The chain neither fetches nor judges a URL: it
-passes on a hint.
+"""URLs of a task's data and start state. They are hints: the chain neither fetches nor checks them.
 
-The spec names them by their roots, so that a URL may change while the task runs, lie, or be dead. What a worker risks
-by following one is the worker's own affair (``solvent.reach``).
+The spec names the content by its root, so a URL may change, be wrong or be dead. Each worker decides which URLs it
+follows (``solvent.reach``).
 """
 
 from __future__ import annotations
@@ -28,8 +27,7 @@ MAXIMUM_URL = 1024
 
 
 class Locate(Record):
-    """The URLs of the task's samples, of its step scalars and of the state that it starts from, in place of all that
-    were named before."""
+    """Replace the URLs of the task's samples, step scalars and start state."""
 
     task: Hash
     locations: tuple[Location, ...]
@@ -37,10 +35,10 @@ class Locate(Record):
 
 @PALLET.call(weight=CALLS["tasks.locate"])
 def locate(ctx: Context, origin: AccountId, args: Locate) -> None:
-    """Say where a task's data may be had. They may move as long as the task lives."""
+    """Set the URLs of a task's data. They can be changed until the task is over."""
     task = require_task(ctx.state, args.task)
     if origin != task.submitter:
-        raise NotTheSubmitter(f"task {args.task.hex()} is another account's")
+        raise NotTheSubmitter(f"task {args.task.hex()} was submitted by another account")
     require_status(task, *LIVE)
     if len(args.locations) > MAXIMUM_LOCATIONS:
         raise BadLocation(f"{len(args.locations)} URLs: at most {MAXIMUM_LOCATIONS}")

@@ -54,13 +54,13 @@ def predates_upgrade(state: State, task: Task) -> bool:
 
 
 def escrow_reason(task: bytes) -> bytes:
-    """The reason under which a task's escrow is held."""
+    """Return the reason under which a task's escrow is held."""
     return b"task:" + task
 
 
 def list_open(state: State) -> Iterator[bytes]:
-    """The tasks that are not over, for readers of the chain: those whose escrow is held. Unlike all that ever settled,
-    they are no more than the work in progress."""
+    """Return the tasks that are not over, for readers of the chain: those whose escrow is held. Unlike all that ever
+    settled, they are no more than the work in progress."""
     start = escrow_reason(b"")
     for _, reason in balances.HOLDS.keys(state):
         if reason.startswith(start):
@@ -87,7 +87,7 @@ def note_slash(ctx: Context, task: Task, account: bytes, role: str, amount: int)
 
 
 def pay(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Task:
-    """Pay out of the escrow."""
+    """Pay ``amount`` out of the task's escrow, and return the updated task."""
     reason = escrow_reason(task_id(task.spec))
     if account == task.submitter:
         balances.release(ctx, account, reason, amount)
@@ -99,20 +99,20 @@ def pay(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Tas
 
 
 def fee_of(task: Task, who: bytes) -> int:
-    """The most that a worker's part in a task pays it."""
+    """Return the most that a worker's part in a task pays it."""
     if who == task.solver:
         return task.estimate.gas * task.price
     return task.estimate.profile_fee if task.status == PROFILING else task.estimate.verifier_fee
 
 
 def is_short(state: State, who: bytes, amount: int) -> bool:
-    """Whether a worker cannot put up so much, and keep as much again for the fees of what it has to say next."""
+    """Return whether a worker's free balance is below twice ``amount``: once to pay it, and once for later fees."""
     return balances.spendable(state, who) < 2 * amount
 
 
 def hold_of_bond(ctx: Context, task: Task, who: bytes, reason: bytes, amount: int) -> int:
-    """Hold what a duty costs a worker out of its bond; returns what is held. The job has reserved that (`reserves`);
-    for one that has not, what backs no job stands in as far as it goes."""
+    """Hold the cost of a duty out of a worker's bond, and return what is held. The job's reserve pays first, then the
+    spare bond."""
     workers.unlock_reserve(ctx, who, task_id(task.spec), amount)
     role = _role_of(task, who)
     found = workers.free_spare(ctx, who, role, min(amount, workers.spare_bond(ctx.state, who, role)))
@@ -189,8 +189,8 @@ def end_refuted(
 
 
 class Spoils(NamedTuple):
-    """What a refuted worker lost, and what of it each winner received, all to whom something was owed, and the
-    treasury."""
+    """The result of a slash: the amount ``taken``, each winner's ``share``, the audits ``repaid``, and the treasury's
+    part."""
 
     taken: int
     share: int
@@ -199,13 +199,13 @@ class Spoils(NamedTuple):
 
 
 def spoils_share(stake: int, count: int) -> int:
-    """What each of ``count`` winners earns: half of the loser's stake over 2^(count - 1), so that one who poses as two
-    earns no more."""
+    """Return what each of ``count`` winners earns: half of the stake over 2^(count - 1), so Sybil accounts gain
+    nothing."""
     return stake // 2 >> (count - 1)
 
 
 def spent_in_vain(task: Task) -> int:
-    """What a submitter has paid out of the escrow of a task that is not settled, and nobody has repaid: its profile."""
+    """Return what the submitter of an unsettled task has paid for its profile, less refunds."""
     spent = sum(one.amount for one in task.payments if one.role in (PaymentRole.VERIFIER, PaymentRole.TREASURY))
     return max(spent - sum(one.amount for one in task.payments if one.role == PaymentRole.REFUND), 0)
 

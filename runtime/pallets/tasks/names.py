@@ -1,4 +1,4 @@
-"""What submitters call their tasks, for everybody to see. Nothing depends on a name, and two tasks may share one."""
+"""Public labels of tasks. Nothing depends on a name, and two tasks may share one."""
 
 from __future__ import annotations
 
@@ -13,13 +13,13 @@ from solvent.runtime.weights import CALLS
 MAXIMUM_NAME = 48
 """Characters; fewer than an id has, so that no name can be taken for one."""
 NAMES_SINCE = 2
-"""The first version of the rules that has names."""
+"""The first runtime version that has names."""
 NAMES: Map[bytes, str] = PALLET.map("names", Hash, str)
 
 
 @PALLET.event
 class Named(Record):
-    """The task is called ``name``, whatever it was called before."""
+    """The task was given a ``name``, which replaces any earlier one."""
 
     task: Hash
     name: str
@@ -31,23 +31,23 @@ class BadName(DispatchError):
 
 
 class Name(Record):
-    """What a task is to be called."""
+    """Set a task's public name."""
 
     task: Hash
     name: str
 
 
 def is_name(text: str) -> bool:
-    """Whether the chain keeps a text as a name: it reads the same on every screen, and does nothing there."""
+    """Return whether a text is a valid name: printable ASCII, without spaces at its ends."""
     return 0 < len(text) <= MAXIMUM_NAME and text == text.strip(" ") and all(" " <= letter <= "~" for letter in text)
 
 
 @PALLET.call(weight=CALLS["tasks.name"])
 def name(ctx: Context, origin: AccountId, args: Name) -> None:
-    """Call a task something. Its submitter may do so at any time; the name stays as long as the task's record."""
+    """Name a task. Its submitter may do so at any time; the name stays as long as the task's record."""
     task = require_task(ctx.state, args.task)
     if origin != task.submitter:
-        raise NotTheSubmitter(f"task {args.task.hex()} is another account's")
+        raise NotTheSubmitter(f"task {args.task.hex()} was submitted by another account")
     if not is_name(args.name):
         raise BadName(f"a name has 1 to {MAXIMUM_NAME} printable characters of ASCII, and no space at its ends")
     NAMES.put(ctx.state, args.task, args.name)

@@ -1,10 +1,8 @@
-"""What a task needs its workers to know: the first version of the rules that has all that the task uses.
+"""The runtime version that a task requires of its workers: the first that has everything the task uses.
 
-A worker whose release is older could not compute it, and would pay for that. So each draw for the task is among those
-who have said that they know as much (`workers.declare`). A task that only uses what version 1 has is for everybody.
-
-Operators, their operations and the inputs of programs say themselves since when they are there. All else that a spec
-can ask for, such as another form of checkpoint, is entered in `FORMS` when it comes.
+An older worker could not compute the task, so draws take only workers that have declared that version
+(`workers.declare`). Operators, operations and program inputs carry their own version. Other features of a spec are
+listed in `FORMS`.
 """
 
 from __future__ import annotations
@@ -24,21 +22,21 @@ from solvent.runtime.vm.operator_base import Part
 
 
 class Form(NamedTuple):
-    """Something that a spec can ask for, and how to see whether it does."""
+    """A feature of a spec, and a test of whether a spec uses it."""
 
     part: Part
     is_used: Callable[[TaskSpec], bool]
 
 
-BROUGHT = Part(2, "a start from weights of the submitter's own")
+BROUGHT = Part(2, "a start from uploaded weights")
 FORMS: tuple[Form, ...] = (Form(BROUGHT, lambda spec: not spec.base and spec.start != EMPTY_STATE_ROOT),)
-"""What specs can ask for since a later version of the rules than the first."""
+"""What specs can ask for since a later runtime version than the first."""
 
 
 def newest_part(
     spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None = None
 ) -> Part:
-    """Of all that a task uses, what came with the latest version of the rules."""
+    """Return the task's feature that requires the latest runtime version."""
     parts: list[Part] = [one.newest for one in list_programs(program, init, derived)]
     return max(parts + [form.part for form in FORMS if form.is_used(spec)])
 
@@ -46,23 +44,23 @@ def newest_part(
 def list_programs(
     program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None
 ) -> list[CheckedProgram]:
-    """All programs that a task runs, the training first."""
+    """Return all programs that a task runs, the training first."""
     return [one for one in (program, init, *(derived.checked if derived else ())) if one is not None]
 
 
 def require_rules(part: Part, version: int) -> None:
-    """Raises `SpecError` where a task uses what a chain under that version of the rules does not have."""
+    """Raise `SpecError` if a chain with this runtime version lacks a feature."""
     if part.since > version:
         raise SpecError(
-            f"{part.name} needs version {part.since} of the rules, and this network runs version {version}: "
-            "leave it out, or submit the task once the network has changed"
+            f"{part.name} needs runtime version {part.since}, and this network runs version {version}: "
+            "leave it out, or submit the task after the runtime upgrade"
         )
 
 
 def note_needs(
     state: State, spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None
 ) -> None:
-    """Keep what the workers of a new task must know, and what they must have room for."""
+    """Store the runtime version and the footprint that a new task requires."""
     name, needed = task_id(spec), newest_part(spec, program, init, derived).since
     if needed > system.FIRST_RULES:
         NEEDS.put(state, name, needed)
@@ -71,5 +69,5 @@ def note_needs(
 
 
 def needed_rules(state: State, task: bytes) -> int:
-    """The version of the rules that a worker must know to be drawn for a task."""
+    """Return the runtime version that a worker must know to be drawn for a task."""
     return NEEDS.get(state, task) or system.FIRST_RULES

@@ -1,4 +1,4 @@
-"""What a task costs, known before anything is paid: gas, fees, locks and times, from the spec and its programs alone.
+"""Pricing: a task's gas, fees, stakes and deadlines, computed from its spec and programs before anything is paid.
 
 Gas is thousands of scalar operations, rounded up once for each job. The *solver fee* pays the initialisation and all
 training steps at the price limit; each verifier's fee pays the most that its draw of segments can cost. In tolerant
@@ -83,7 +83,7 @@ class Estimate(Record):
 
 
 class Times(NamedTuple):
-    """How long the parts of a task's life may take that follow from its work, in blocks (`Estimate`)."""
+    """The deadlines that follow from a task's work, in blocks (`Estimate`)."""
 
     training: int
     verdict: int
@@ -94,37 +94,36 @@ class Times(NamedTuple):
 def segment_gas(
     spec: TaskSpec, program_operations: int, init_operations: int, segment: int, work: AuditWork = EXACTLY
 ) -> int:
-    """Gas of auditing one segment; the operations are those of one step of each program."""
+    """Return the gas of auditing one segment; the operations are those of one step of each program."""
     if segment == 0:
         return gas_units(init_operations)
     return gas_units((program_operations + work.noise) * segment_steps(spec, segment) + work.distance)
 
 
 def replayed_gas(spec: TaskSpec, estimate: Estimate, segments: Sequence[int]) -> int:
-    """Gas of auditing several segments."""
+    """Return the gas of auditing several segments."""
     operations = estimate.program_gas.gas, estimate.init_gas.gas
     work = AuditWork(estimate.noise_operations, estimate.distance_operations)
     return sum(segment_gas(spec, *operations, segment, work) for segment in segments)
 
 
 def count_audited(spec: TaskSpec, parameters: MarketParameters) -> int:
-    """The most segments that one verifier replays, besides the initialisation."""
+    """Return the most segments that one verifier replays, besides the initialisation."""
     required = parameters.largest_audits + 1 if spec.mode == TOLERANT else 0
     return min(spec.audits + required, segment_count(spec) - 1)
 
 
 def carried_bytes(block: BlockParameters) -> int:
-    """What workers surely move in a block. All deadlines leave a block for each of these that must be moved: for the
-    data before a job is accepted, for the checkpoints that a solver publishes, for the states that an audit needs, and
-    for the one that a challenger needs, also where the solver shares it with nobody before two committees of holders
-    have tried to get it (`solvent.runtime.pallets.disputes.demands`)."""
+    """Return the bytes that a worker is assumed to transfer per block. Every deadline allows for its transfers at this
+    rate: the data, the published checkpoints, the states of an audit, and a challenger's state, even if it must be
+    demanded (`solvent.runtime.pallets.disputes.demands`)."""
     return max((MACHINE_SPEED if block.instant_finality else LINE_SPEED) * block.slot_milliseconds // 1000, 1)
 
 
 def minimum_training_blocks(
     spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, parameters: MarketParameters
 ) -> int:
-    """The shortest training deadline that a spec may set: it leaves a slow solver the time to compute."""
+    """Return the shortest training deadline that a spec may set: it leaves a slow solver the time to compute."""
     time = gas_units((step_time(init) if init else 0) + step_time(program) * spec.steps)
     return parameters.minimum_training_blocks + -(-time // parameters.training_gas_per_block)
 
@@ -133,8 +132,8 @@ def _compute_times(
     spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, parameters: MarketParameters,
     work: AuditWork, audited: int, carried: int,
 ) -> Times:  # fmt: skip
-    """What slow workers need who train the task, audit ``audited`` segments of it, or challenge one. Raises `SpecError`
-    where the spec leaves less, or where an audit would never end."""
+    """Return the blocks that slow workers need to train the task, audit ``audited`` segments, or challenge one. Raises
+    `SpecError` if the spec allows less, or an audit would take too long."""
     computing, state = minimum_training_blocks(spec, program, init, parameters), state_bytes(program)
     publishing = segment_count(spec) * state // carried
     replaying = (step_time(program) + work.noise_time) * segment_steps(spec, 1) + work.distance_time
@@ -157,23 +156,23 @@ def _compute_times(
 
 
 def state_bytes(program: CheckedProgram) -> int:
-    """Bytes of a state of the training."""
+    """Return the bytes of a state of the training."""
     return sum(kind.bytes for _, _, kind in program.state)
 
 
 def field_bytes(spec: TaskSpec) -> list[int]:
-    """Bytes of all samples, field by field."""
+    """Return the bytes of all samples, field by field."""
     return [spec.data.sample_count * tensor_bytes(field.dtype, field.shape) for field in spec.data.fields]
 
 
 def scalar_bytes(spec: TaskSpec) -> int:
-    """Bytes of the table of step scalars, which are f32."""
+    """Return the bytes of the table of step scalars, which are f32."""
     return 4 * spec.scalar_rows * len(spec.scalar_names)
 
 
 def data_blocks(spec: TaskSpec, start: int, carried: int = FETCHED_BYTES) -> int:
-    """Blocks that it takes to fetch a task's samples and scalars, and the ``start`` bytes of the state that it starts
-    from, where workers move ``carried`` bytes in one."""
+    """Return blocks that it takes to fetch a task's samples and scalars, and the ``start`` bytes of the state that it
+    starts from, where workers move ``carried`` bytes in one."""
     return (sum(field_bytes(spec)) + scalar_bytes(spec) + start) // carried
 
 
@@ -181,9 +180,12 @@ def estimate(
     spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, parameters: MarketParameters,
     work: AuditWork = EXACTLY, carried: int = FETCHED_BYTES,
 ) -> Estimate:  # fmt: skip
-    """Price a task whose spec and programs were validated. Raises `SpecError` where a figure leaves 63 bits, or where
-    the deadline leaves too little time to train. ``work`` is what the audits of a tolerant task take (`tolerance`), and
-    ``carried`` what workers move in a block of the network (`carried_bytes`)."""
+    """Price a task whose spec and programs are validated.
+
+    :param work: the extra work of a tolerant task's audits (`tolerance`).
+    :param carried: the bytes that workers transfer per block (`carried_bytes`).
+    :raises SpecError: if an amount exceeds 63 bits, or the training deadline is too short.
+    """
     program_gas = GasTree(gas_entries(program)).root
     init_gas = GasTree(gas_entries(init)).root if init else PADDING
     initialising, longest = gas_units(init_gas.gas), segment_gas(spec, program_gas.gas, init_gas.gas, 1, work)
@@ -231,8 +233,8 @@ def estimate(
 def _profile_gas(
     spec: TaskSpec, program_operations: int, init_operations: int, work: AuditWork, parameters: MarketParameters
 ) -> int:
-    """Gas of profiling a task: the initialisation and an audit of the first segment, with one noisy replay more, which
-    stands for the solver's end."""
+    """Return the gas of a profile: the initialisation and an audit of the first segment, with one noisy replay more,
+    which stands for the solver's end."""
     if spec.mode != TOLERANT:
         return 0
     more = work._replace(noise=work.noise + work.noise // parameters.noise_replays)

@@ -1,9 +1,8 @@
-"""Programs that tasks have named: checked once, kept for the next use, and counted against the block that uses them.
+"""Programs of tasks: validation, caching, storage and weight.
 
-Whether a node still has the checked program is chance (it may have just started), so the check always counts: a little
-for each byte, and much for each distinct node (`solvent.runtime.vm.check`). The caller of a call about a program
-pays for it (`weigh_program`, the call's ``load``): else a call that fails, for next to nothing, could fill the block of
-everybody. Hooks count it once for each program in a block.
+A node may not have a program cached, so its check always counts: a little per byte, and much per distinct node
+(`solvent.runtime.vm.check`). A call about a program pays for the check through its ``load`` (`weigh_program`), or cheap
+failing calls could fill a block. Hooks count it once per program and block.
 """
 
 from __future__ import annotations
@@ -27,13 +26,13 @@ SHORTEST_NODE = len(encode(Node("", (), ())))
 
 
 def state_root_of(program: CheckedProgram, roots: Sequence[bytes]) -> bytes:
-    """The root of a state of the training, given the roots of its tensors in the order of their names."""
+    """Return the root of a state of the training, given the roots of its tensors in the order of their names."""
     named = zip(program.state, roots, strict=True)
     return state_tree((name, kind.dtype, kind.shape, root) for (name, _, kind), root in named).root
 
 
 class ProgramCache:
-    """Checked programs by their canonical bytes, those used last; checking is a pure function, so they may be kept."""
+    """A least-recently-used cache of checked programs by their canonical bytes. Checking is a pure function."""
 
     def __init__(self, limit: int) -> None:
         self._limit = limit
@@ -41,7 +40,7 @@ class ProgramCache:
         self._bytes = 0
 
     def check(self, data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
-        """The checked program behind canonical bytes, as `check_encoded` gives it. Raises `ProgramError`."""
+        """Return the checked program behind canonical bytes, as `check_encoded` gives it. Raises `ProgramError`."""
         found = self._kept.pop(data, None)
         if found is None:
             found = check_encoded(data, most_distinct)
@@ -55,7 +54,7 @@ class ProgramCache:
         return found
 
     def clear(self) -> None:
-        """Forget everything, as a restart does."""
+        """Empty the cache, as a restart does."""
         self._kept.clear()
         self._bytes = 0
 
@@ -69,13 +68,13 @@ CACHE = ProgramCache(2 * CACHE_BYTES)
 
 
 def check_bytes(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram:
-    """The checked program behind its canonical bytes. Raises `ProgramError`, also where it has more than
+    """Return the checked program behind its canonical bytes. Raises `ProgramError`, also where it has more than
     ``most_distinct`` distinct nodes."""
     return CACHE.check(data, most_distinct)
 
 
 def check_weight(length: int, distinct: int | None = None) -> int:
-    """Nanoseconds of checking a program of so many bytes and distinct nodes; without their number, at most."""
+    """Return nanoseconds of checking a program of so many bytes and distinct nodes; without their number, at most."""
     if distinct is None:
         distinct = length // SHORTEST_NODE
     return CALLS["tasks.submit.byte"] * length + CALLS["tasks.submit.node"] * distinct
@@ -90,7 +89,7 @@ def put_program(state: State, data: bytes) -> CheckedProgram:
 
 
 def drop_program(state: State, root: bytes) -> None:
-    """Forget a program that nobody needs."""
+    """Delete a program that no task uses."""
     PROGRAMS.delete(state, root)
     DISTINCT.delete(state, root)
 
@@ -102,17 +101,14 @@ def keep_program(ctx: Context, program: Program) -> bytes:
 
 
 def weigh_program(state: State, program: bytes) -> int:
-    """Nanoseconds of checking a program that some task named; 0 where none did."""
+    """Return the nanoseconds of checking a program that some task named; 0 where none did."""
     data = PROGRAMS.get(state, program)
     return 0 if data is None else check_weight(len(data), DISTINCT.get(state, program) or bound_distinct(data))
 
 
 def checked_program(ctx: Context, program: bytes) -> CheckedProgram:
-    """A program that some task named, checked. Unless the call that runs has paid for that, the first use in a block
-    counts as if nobody had checked it before.
-
-    Raises `UnknownTask`.
-    """
+    """Return a stored program, checked. Its first use in a block is charged, unless the running call has paid for it.
+    Raises `UnknownTask`."""
     data = PROGRAMS.get(ctx.state, program)
     if data is None:
         raise UnknownTask(f"no task names program {program.hex()}")

@@ -1,9 +1,8 @@
-"""Everything that a job can cost a worker, locked at once when the job is given.
+"""Reserves: what a job locks of a bond besides its stake.
 
-The *stake* answers for the worker's word (`stakes`). The *reserve* is for what its duties can cost besides: the bond of
-a dispute that it has to begin, and the holders of states that verifiers demand of it. It pays these where the worker is
-short of free money (`money.hold_of_bond`), so that nobody loses for want of cash, and nobody that has won or kept a
-state goes unpaid. No silence and no lie takes it.
+The *stake* backs the worker's claims (`stakes`). The *reserve* covers the costs of its duties: the bond of a dispute
+that it must open, and the holders' pay for demanded states. It pays these if the worker lacks free tokens
+(`money.hold_of_bond`). It is never slashed.
 """
 
 from __future__ import annotations
@@ -45,22 +44,22 @@ class Reservation(NamedTuple):
 RESERVES: Map[bytes, Reserves] = PALLET.map("reserves", Hash, Reserves)
 """Task -> its reserves, fixed with the submission."""
 NO_RESERVES = Reserves(0, 0, 0)
-"""Of tasks that were submitted under version 1 of the rules."""
+"""Of tasks that were submitted under runtime version 1."""
 
 
 def dispute_bond(network: Parameters, replaying: int) -> int:
-    """What a dispute takes whose longest replay is worth that much."""
+    """Return the bond of a dispute whose longest replay costs ``replaying`` units."""
     return network.disputes.bond + parts_of(replaying, network.disputes.replay_share)
 
 
 def longest_replay(spec: TaskSpec, estimate: Estimate) -> int:
-    """Gas of auditing the segment that takes most."""
+    """Return the gas of auditing the segment that takes most."""
     return max(replayed_gas(spec, estimate, (segment,)) for segment in (0, 1))
 
 
 def compute_reserves(spec: TaskSpec, estimate: Estimate, program: CheckedProgram, network: Parameters) -> Reserves:
-    """A verifier disputes a segment that it fails, which in a tolerant task can be the initialisation only. The solver
-    of that disputes each verifier that accuses it; and any solver places each state once."""
+    """Return a task's reserves. A verifier disputes a segment that it fails; in a tolerant task that can only be the
+    initialisation. A tolerant solver disputes each verifier that accuses it. Any solver places each state once."""
     dispute = dispute_bond(network, spec.price_limit * longest_replay(spec, estimate))
     state = blobs.pot_for(network.blobs, sum(sealed_sizes(program))) if network.blobs.receipts else 0
     is_tolerant, states = spec.mode == TOLERANT, segment_count(spec)
@@ -71,18 +70,17 @@ def compute_reserves(spec: TaskSpec, estimate: Estimate, program: CheckedProgram
 
 
 def require_paying(estimate: Estimate, reserves: Reserves) -> None:
-    """Raises `InvalidSpec` where verifiers could make an honest solver pay more than the task can bring, and a listing
-    fee, which lets the tiniest tasks pass."""
+    """Raise `InvalidSpec` if verifiers' demands could cost an honest solver more than its fee plus a listing fee."""
     if (least := reserves.demands - estimate.listing_fee) > estimate.solver_fee:
         raise InvalidSpec(
-            f"the holders of the states that verifiers may demand would cost the solver {reserves.demands:,} units, "
-            f"and the task pays it {estimate.solver_fee:,} at most: train for more steps, or raise the price limit to "
-            f"{-(-least // estimate.gas):,}"
+            f"demanded states could cost the solver {reserves.demands:,} units in holders' fees, "
+            f"and the task pays it at most {estimate.solver_fee:,} units: train for more steps, or raise the price "
+            f"limit to {-(-least // estimate.gas):,}"
         )
 
 
 def note_reserves(state: State, spec: TaskSpec, estimate: Estimate, program: CheckedProgram) -> None:
-    """Keep the reserves of a new task. Raises what `require_paying` does."""
+    """Store the reserves of a new task. Raises `InvalidSpec` as `require_paying` does."""
     reserves = compute_reserves(spec, estimate, program, system.parameters(state))
     require_paying(estimate, reserves)
     RESERVES.put(state, task_id(spec), reserves)
@@ -93,12 +91,12 @@ def reserves_of(state: State, task: Task) -> Reserves:
 
 
 def compute_reservation(estimate: Estimate, reserves: Reserves, role: str) -> Reservation:
-    """What it locks to train a task, or to audit it."""
+    """Return what a job in ``role`` locks."""
     if role == workers.SOLVER:
         return Reservation(estimate.solver_lock, reserves.solver)
     return Reservation(estimate.verifier_lock, reserves.verifier)
 
 
 def reservation_of(state: State, task: Task, role: str) -> Reservation:
-    """The same of a task on the chain."""
+    """Return what a job in ``role`` locks for a task on chain."""
     return compute_reservation(task.estimate, reserves_of(state, task), role)

@@ -1,14 +1,13 @@
-"""What a submitter asks for: the canonical spec of a task, the rules it must meet, and how it is cut into segments.
+"""Task specs: the canonical description of a task, its validation, and its division into segments.
 
-Segment 0 is the *initialisation*: one step of the init program, from the task's start. That is the empty state, or
-tensors that the submitter *brings*, such as a pretrained model's. Segment k >= 1 is training steps
-(k - 1) * checkpoint_interval up to the next checkpoint; the last one may be shorter. Every hyperparameter is in the
-spec or in something the spec names by its root, so that no proof can bring its own.
+Segment 0 is the *initialisation*: one step of the init program from the task's start, which is the empty state or
+uploaded tensors. Segment k >= 1 runs from step (k - 1) * checkpoint_interval to the next checkpoint; the last one may
+be shorter. The spec fixes every hyperparameter, directly or by a root.
 
-A *stacked* task starts from the final state of a settled one, its *base*. That is proven already, so that without an
-initialisation its segments begin with 1. Its steps may be a later part of a schedule of which the base did the
-beginning: with the same programs, data, scalars and seeds, the parts end where the whole would. With one, segment 0
-makes its first state out of the base's: the weights that fit, say, and the others anew.
+A *continued* task starts from the final state of a settled one, its *base*. Without an init program its segments begin
+with 1, and it can run a later part of the base's schedule: with the same programs, data, scalars and seeds, the parts
+end in the same state as the whole. With an init program, segment 0 derives the first state from the base's, for example
+to replace a layer.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ class Mode(StrEnum):
 
 
 EXACT, TOLERANT = map(str, Mode)
-"""The same as plain strings, which is what records hold."""
+"""The values as plain strings, as records store them."""
 MAXIMUM_RANK = 8
 MAXIMUM_NAME = 256
 
@@ -87,22 +86,23 @@ class TaskSpec(Record):
 
 
 def task_id(spec: TaskSpec) -> bytes:
-    """The name of a task: the hash of its canonical spec."""
+    """Return a task's id: the hash of its canonical spec."""
     return hash_tagged(b"solvent:task", encode(spec))
 
 
 def first_segment(spec: TaskSpec) -> int:
-    """The first segment that a proof has to answer for: 0, the initialisation, or 1 where the start is proven."""
+    """Return the first segment that a proof has to answer for: 0, the initialisation, or 1 where the start is
+    proven."""
     return 0 if spec.init_program else 1
 
 
 def segment_count(spec: TaskSpec) -> int:
-    """One more than the number of the last segment: so many state roots has a proof, the start's included."""
+    """Return the number of state roots in a proof, the start included: one more than the last segment's number."""
     return 1 + -(-spec.steps // spec.checkpoint_interval)
 
 
 def segment_steps(spec: TaskSpec, segment: int) -> int:
-    """Steps of a segment. Raises `SpecError` for a segment that the task does not have."""
+    """Return the steps of a segment. Raises `SpecError` for a segment that the task does not have."""
     if not first_segment(spec) <= segment < segment_count(spec):
         raise SpecError(f"segment {segment} of a task with segments {first_segment(spec)} to {segment_count(spec) - 1}")
     if segment == 0:
@@ -112,7 +112,7 @@ def segment_steps(spec: TaskSpec, segment: int) -> int:
 
 
 def segment_job(spec: TaskSpec, checkpoints: Sequence[bytes], segment: int) -> Job:
-    """The job of a segment, started from the checkpoint before it (the task's start for the initialisation)."""
+    """Return the job of a segment, started from the checkpoint before it (the task's start for the initialisation)."""
     steps = segment_steps(spec, segment)
     return Job(
         program=spec.program if segment else spec.init_program,
@@ -129,7 +129,7 @@ def segment_job(spec: TaskSpec, checkpoints: Sequence[bytes], segment: int) -> J
 
 
 def claim_of(spec: TaskSpec, checkpoints: Sequence[bytes], segment: int) -> Claim:
-    """What a proof says about a segment: its job ends in checkpoint ``segment``."""
+    """Return what a proof says about a segment: its job ends in checkpoint ``segment``."""
     return Claim(job=segment_job(spec, checkpoints, segment), end=checkpoints[segment])
 
 
@@ -139,7 +139,7 @@ def _require(condition: bool, message: str) -> None:
 
 
 def validate_bounds(spec: TaskSpec, parameters: MarketParameters) -> None:
-    """Check every figure of the spec against the chain's bounds. Raises `SpecError`."""
+    """Check every field of the spec against the chain's bounds. Raises `SpecError`."""
     _validate_mode(spec, parameters)
     _validate_start(spec)
     _require(1 <= spec.steps <= parameters.maximum_steps, f"{spec.steps} steps: 1 to {parameters.maximum_steps}")
@@ -151,7 +151,7 @@ def validate_bounds(spec: TaskSpec, parameters: MarketParameters) -> None:
     _require(1 <= spec.audits <= audits, f"{spec.audits} audited segments: 1 to {audits} for this task")
     most = parameters.maximum_verifiers
     _require(1 <= spec.verifiers <= most, f"{spec.verifiers} verifiers: 1 to {most}")
-    _require(spec.price_limit >= 1, "a price limit of 0: nobody works for nothing")
+    _require(spec.price_limit >= 1, "a price limit of 0: set at least 1")
     low, high = parameters.minimum_training_blocks, parameters.maximum_training_blocks
     _require(low <= spec.training_blocks <= high, f"{spec.training_blocks} training blocks: {low} to {high}")
     last_step = spec.first_step + spec.steps
@@ -187,7 +187,7 @@ def _validate_names(what: str, names: Sequence[str], parameters: MarketParameter
 
 
 def _validate_data(data: DataSource, parameters: MarketParameters) -> None:
-    _require(data.sample_count >= 1 and data.batch_size >= 1, "no samples, or batches of none")
+    _require(data.sample_count >= 1 and data.batch_size >= 1, "the task has no samples, or a batch size of 0")
     _validate_names("field", [field.name for field in data.fields], parameters)
     for field in data.fields:
         _require(field.dtype in ITEM_BYTES, f"field {field.name!r} has dtype {field.dtype!r}")

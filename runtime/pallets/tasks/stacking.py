@@ -1,4 +1,4 @@
-"""What a task starts from: the final state of a settled one, its *base*, or tensors that its submitter brings.
+"""Start states: the final state of a settled task, the *base*, or uploaded tensors.
 
 The submitter names the roots of that state's tensors. Together with the names, dtypes and shapes that the first program
 reads they must hash to the root in the spec, which is the one that the chain has settled if there is a base. So a
@@ -22,7 +22,7 @@ from solvent.runtime.vm.check import CheckedProgram
 
 
 def require_base(state: State, spec: TaskSpec) -> Task:
-    """The settled task that a stacked one starts from. Raises `WrongBase`."""
+    """Return the settled task that a continued one starts from. Raises `WrongBase`."""
     base: Task | None = TASKS.get(state, spec.base)
     if base is None:
         raise WrongBase(f"there is no task {spec.base.hex()} to continue")
@@ -34,7 +34,7 @@ def require_base(state: State, spec: TaskSpec) -> Task:
 
 
 def check_start(state: State, spec: TaskSpec, first: CheckedProgram, roots: Sequence[bytes]) -> tuple[blobs.Item, ...]:
-    """The tensors of the state that a task starts from, sorted by name.
+    """Return the tensors of the state that a task starts from, sorted by name.
 
     ``first`` is the init program, or the training program where there is none; the submitter's ``roots`` are those of
     the tensors that it reads. Raises `WrongBase` unless they make the start in the spec, in which the base ended.

@@ -1,4 +1,4 @@
-"""How much a solver must have to lose: the stake that makes every cheat a bad bet, and the audits that keep it small.
+"""Solver stakes: the stake at which every cheat loses on average, and the audits that keep it small.
 
 P is what the task pays the solver, C what honest work costs it (at most P, and P is what is counted here), G what
 somebody outside might pay it for a tampered model, S its stake. Each of v verifiers replays q of n segments and notices
@@ -32,7 +32,7 @@ def covered_by(stake: int) -> int:
 
 
 def detection_of_one(segments: int, audits: int, verifiers: int, catch: int) -> int:
-    """The chance, in parts, that one bad segment of ``segments`` is noticed: 1 - (1 - h q / n)^v."""
+    """Return the chance, in parts, that one bad segment of ``segments`` is noticed: 1 - (1 - h q / n)^v."""
     missed, left = PARTS, PARTS - catch * min(audits, segments) // segments
     for _ in range(verifiers):
         missed = -(-missed * left // PARTS)
@@ -40,7 +40,7 @@ def detection_of_one(segments: int, audits: int, verifiers: int, catch: int) -> 
 
 
 def detection_of_all(segments: int, audits: int, verifiers: int, catch: int) -> int:
-    """The chance, in parts, that at least one of segments that are all bad is noticed: 1 - (1 - h)^(q v)."""
+    """Return the chance, in parts, that at least one of segments that are all bad is noticed: 1 - (1 - h)^(q v)."""
     missed = PARTS
     for _ in range(min(audits, segments) * verifiers):
         missed = -(-missed * (PARTS - catch) // PARTS)
@@ -48,7 +48,8 @@ def detection_of_all(segments: int, audits: int, verifiers: int, catch: int) -> 
 
 
 def required_stake(price: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:
-    """The least stake, in units, with which no cheat pays in a task of ``segments`` training segments at ``price``."""
+    """Return the least stake, in units, with which no cheat pays in a task of ``segments`` training segments at
+    ``price``."""
     gain = parts_of(price, market.outside_gain)
     figures = (segments, audits, verifiers, market.catch_chance)
     needed = 0
@@ -66,8 +67,7 @@ def solver_stake(price: int, fees: int, segments: int, audits: int, verifiers: i
 
 
 def enough_audits(segments: int, verifiers: int, market: MarketParameters) -> int:
-    """The fewest audited segments for each verifier with which the usual stake is enough: what a submitter should ask
-    for. All of them, or the market's bound, where no fewer are."""
+    """Return the fewest audits per verifier at which the minimum stake suffices, or else the most that are allowed."""
     most, price = min(segments, market.maximum_audits), PARTS
     for audits in range(1, most):
         if required_stake(price, segments, audits, verifiers, market) <= parts_of(price, market.solver_lock):

@@ -1,4 +1,4 @@
-"""What the chain keeps about tasks: records, storage, events and errors of the pallet."""
+"""Records, storage, events and errors of the tasks pallet."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ PALLET = Pallet("tasks")
 
 
 class TaskStatus(StrEnum):
-    """Where a task is on its way from the submission to its end."""
+    """The stage of a task between its submission and its end."""
 
     PROFILING = "profiling"
     POOLED = "pooled"
@@ -35,7 +35,7 @@ class TaskStatus(StrEnum):
 PROFILING, POOLED, ASSIGNED, TRAINING, PROVED, AUDITING, DISPUTED, SETTLED, FAILED, CANCELLED, EXPIRED = map(
     str, TaskStatus
 )
-"""The same as plain strings, which is what records hold."""
+"""The values as plain strings, as records store them."""
 
 WITH_SOLVER = (ASSIGNED, TRAINING, PROVED, AUDITING, DISPUTED)
 """A solver's bond is locked in these."""
@@ -46,7 +46,7 @@ OVER = (SETTLED, FAILED, CANCELLED, EXPIRED)
 
 
 class PaymentRole(StrEnum):
-    """For what a task moves money: `Payment` says which of it comes from where."""
+    """The purpose of a `Payment`."""
 
     SOLVER = "solver"
     VERIFIER = "verifier"
@@ -132,8 +132,8 @@ class Turn(Record):
 
 
 class Look(Record):
-    """When to look for a worker again, and all that it takes to see that nobody wants a task: its ``limit``, the
-    ``role`` that it waits for, since when, and until when."""
+    """A scheduled attempt to draw a worker. It has the task's price ``limit``, the ``role`` and the times, so that a
+    task which no ask meets can be postponed without reading it."""
 
     task: Hash
     turn: U32
@@ -149,13 +149,13 @@ TASKS: Map[bytes, Task] = PALLET.map("tasks", Hash, Task)
 PROGRAMS: Map[bytes, bytes] = PALLET.map("programs", Hash, bytes)
 """Program hash -> canonical bytes, of every program that a task has named."""
 DISTINCT: Map[bytes, int] = PALLET.map("distinct", Hash, U32)
-"""Program hash -> how many distinct nodes it has; none for those that were named under version 1 of the rules."""
+"""Program hash -> how many distinct nodes it has; none for those that were named under runtime version 1."""
 AUDIT_PROGRAMS: Map[bytes, AuditPrograms] = PALLET.map("audit_programs", Hash, AuditPrograms)
 """What the audits of each tolerant task run besides its training program."""
 DERIVED: Map[bytes, bytes] = PALLET.map("derived", Hash, Hash)
 """Task -> what a dispute about its solver's magnitudes runs, if there was one."""
 NEEDS: Map[bytes, int] = PALLET.map("needs", Hash, U32)
-"""Task -> the version of the rules that its workers must know, where that is not the first one."""
+"""Task -> the runtime version that its workers must know, where that is not the first one."""
 VALUES: Map[bytes, int] = PALLET.map("values", Hash, U63)
 """Task -> what a slashed solver pays its submitter, if that stated a `value`."""
 PROGRESS: Map[bytes, Progress] = PALLET.map("progress", Hash, Progress)
@@ -173,15 +173,15 @@ RETRIES: DeadlineQueue[Look] = DeadlineQueue(PALLET, "retries", Look)
 USES: Map[bytes, int] = PALLET.map("uses", Hash, U32)
 """Program hash -> tasks that name the program, or for which it was derived."""
 ENDED: DeadlineQueue[Turn] = DeadlineQueue(PALLET, "ended", Turn)
-"""Tasks that are over, to be forgotten (`forgetting`)."""
+"""Tasks that are over, to be pruned (`forgetting`)."""
 RETENTION = 300_000
 """Blocks of the clock from their end until then: a week on a live network."""
 SWEPT = 16
-"""Entries of the first version of the rules that a block takes over."""
+"""Entries of the first runtime version that a block takes over."""
 
 
 def kept_until(ended: int) -> int:
-    """The height until which everybody may read about what ``ended`` at that height."""
+    """Return the clock height at which a task that ``ended`` at that height is pruned."""
     return ended + RETENTION
 
 
@@ -221,7 +221,7 @@ class ProfileSought(Record):
 
 @PALLET.event
 class Pooled(Record):
-    """The task waits for a solver, for the ``attempt``-th time before, until ``deadline``; ``reason`` says why."""
+    """The task waits for a solver until ``deadline``, after ``attempt`` earlier ones; ``reason`` says why."""
 
     task: Hash
     attempt: U32
@@ -262,7 +262,7 @@ class Progressed(Record):
 
 @PALLET.event
 class AcceptanceMissed(Record):
-    """The solver let the assignment pass and lost ``penalty``."""
+    """The solver missed the deadline to accept, and was fined ``penalty``."""
 
     task: Hash
     solver: AccountId
@@ -280,7 +280,7 @@ class TrainingMissed(Record):
 
 @PALLET.event
 class Located(Record):
-    """So many URLs give the task's data or its start, in place of those named before."""
+    """The URLs of the task's data and start state were replaced by ``urls`` new ones."""
 
     task: Hash
     urls: U32
@@ -307,7 +307,7 @@ class Paid(Record):
 
 @PALLET.event
 class Settled(Record):
-    """The task is done, its final state stands; what each side received out of the escrow."""
+    """The task settled: its final state root, and what each party received from the escrow."""
 
     task: Hash
     solver: AccountId
@@ -330,7 +330,7 @@ class Failed(Record):
 
 @PALLET.event
 class Cancelled(Record):
-    """The submitter withdrew the task before training began."""
+    """The task was cancelled before training began."""
 
     task: Hash
     refund: U63
@@ -338,7 +338,7 @@ class Cancelled(Record):
 
 @PALLET.event
 class Expired(Record):
-    """No solver (or too few verifiers) asked for as little as the limit in time."""
+    """The task expired: no solver, or too few verifiers, took it at its price limit."""
 
     task: Hash
     refund: U63
@@ -364,12 +364,12 @@ class WrongBase(DispatchError):
 
 @PALLET.error
 class DuplicateTask(DispatchError):
-    """This very spec was submitted before: change its salt."""
+    """This spec was submitted before: change its salt."""
 
 
 @PALLET.error
 class MarketFull(DispatchError):
-    """The chain is behind with the tasks that it has: submit again later."""
+    """The chain is behind with its tasks: submit again later."""
 
 
 @PALLET.error
@@ -379,7 +379,7 @@ class UnknownTask(DispatchError):
 
 @PALLET.error
 class WrongStatus(DispatchError):
-    """The task is at another point of its life."""
+    """The task's status does not allow this call."""
 
 
 @PALLET.error
@@ -394,7 +394,7 @@ class NotTheSubmitter(DispatchError):
 
 @PALLET.error
 class BadLocation(DispatchError):
-    """A URL is too long, or names something else than the task's data and its start; or there are too many."""
+    """A URL is too long or is not for the task's data or start state, or there are too many."""
 
 
 @PALLET.error

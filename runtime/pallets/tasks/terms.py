@@ -1,4 +1,4 @@
-"""The market's figures that a task keeps from its submission to its end, whatever people vote for meanwhile."""
+"""Market parameters by edition: a task keeps those of its submission, whatever governance changes later."""
 
 from __future__ import annotations
 
@@ -9,27 +9,27 @@ from solvent.runtime.pallets.tasks.storage import PALLET
 from solvent.runtime.state import Map, State
 
 EDITION = PALLET.value("edition", U32, 0)
-"""How often a vote has changed the market's figures."""
+"""How often a vote has changed the market's parameters."""
 FORMER: Map[int, MarketParameters] = PALLET.map("former", U32, MarketParameters)
-"""The figures of every edition before the present one."""
+"""The parameters of every edition before the present one."""
 TERMS: Map[bytes, int] = PALLET.map("terms", Hash, U32)
 """Task -> the edition that it was submitted under, where that is not the first one."""
 
 
 def keep_terms(state: State, task: bytes) -> None:
-    """Let a new task go by the present figures to its end."""
+    """Pin a new task to the current market parameters."""
     edition = EDITION.get(state)
     if edition:
         TERMS.put(state, task, edition)
 
 
 def terms_of(state: State, task: bytes) -> MarketParameters:
-    """The figures that a task goes by."""
+    """Return the market parameters that apply to a task."""
     return FORMER.get(state, TERMS.get(state, task) or 0) or workers.parameters(state)
 
 
 def change_market(state: State, market: MarketParameters) -> None:
-    """Give other figures to the tasks that are submitted from now on."""
+    """Set the market parameters for tasks submitted from now on."""
     edition, parameters = EDITION.get(state), system.parameters(state)
     FORMER.put(state, edition, parameters.market)
     EDITION.put(state, edition + 1)

@@ -1,4 +1,4 @@
-"""What audits of a tolerant task run besides its training program, derived from the spec alone.
+"""The programs that audits of a tolerant task run besides its training program, derived from the spec.
 
 In tolerant mode the solver trains with ordinary kernels, at a precision that the spec names, and no replay ends in the
 same bits. A verifier replays exactly, and again with the training program *perturbed* as that precision would; a
@@ -45,7 +45,8 @@ class Derived(NamedTuple):
 
 
 def derive_programs(spec: TaskSpec, program: CheckedProgram, replays: int) -> Derived | None:
-    """The derived programs of a tolerant task; None in exact mode. Raises `ProgramError` where they get too large."""
+    """Return the derived programs of a tolerant task; None in exact mode. Raises `ProgramError` where they get too
+    large."""
     if spec.mode != TOLERANT:
         return None
     perturbed = encode(perturb_program(program, spec.precision))
@@ -60,7 +61,7 @@ def derive_programs(spec: TaskSpec, program: CheckedProgram, replays: int) -> De
 
 
 def audit_work(derived: Derived | None, replays: int) -> AuditWork:
-    """The work of the perturbed replays and of the comparison; nothing in exact mode."""
+    """Return the work of the perturbed replays and of the comparison; nothing in exact mode."""
     if derived is None:
         return EXACTLY
     perturbed, distance = derived.checked

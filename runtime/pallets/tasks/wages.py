@@ -1,8 +1,7 @@
-"""The least price of a task: a worker has to call the chain a few times for each job, however small, and pays for that.
+"""Minimum prices: a job must pay at least its worker's transaction fees, however small it is.
 
-What a unit of gas goes for says nothing of that, since it is by the work. So where a task is tiny a draw pays more for
-a unit, as far as the submitter's limit reaches (`solvent.runtime.pallets.tasks.assignment`), and submitters' programs
-set no limit below it (`solvent.ml.submitter.terms`).
+For a tiny task the draw raises the price per gas, up to the submitter's limit
+(`solvent.runtime.pallets.tasks.assignment`). Clients set no limit below that (`solvent.ml.submitter.terms`).
 """
 
 from __future__ import annotations
@@ -19,17 +18,17 @@ CALL_BYTES = 1000
 
 
 def least_solver_price(estimate: Estimate, prices: FeeParameters, multiplier: int, demands: int = 0) -> int:
-    """Units for a unit of gas that pay a solver for its calls, and for what verifiers' ``demands`` can cost it."""
+    """Return the price per gas that covers a solver's calls, and what verifiers' ``demands`` can cost it."""
     return _price(SOLVING, estimate.gas, prices, multiplier) + -(-demands // estimate.gas)
 
 
 def least_limit(estimate: Estimate, prices: FeeParameters, multiplier: int, demands: int = 0) -> int:
-    """The lowest price limit that pays the solver that much, and verifiers for their calls."""
+    """Return the lowest price limit that covers `least_solver_price` and the verifiers' calls."""
     verifying = _price(VERIFYING, estimate.audit_gas, prices, multiplier)
     return max(least_solver_price(estimate, prices, multiplier, demands), verifying)
 
 
 def _price(calls: tuple[str, ...], gas: int, prices: FeeParameters, multiplier: int) -> int:
-    """Fees are lower where blocks are empty. That is not counted on: they may have risen when the work is done."""
+    """Return the price per gas that covers these calls. A fee multiplier below 1 is ignored, since it may rise."""
     fees = sum(fee_at(prices, max(multiplier, PARTS), CALL_BYTES, CALLS[name]) for name in calls)
     return -(-fees // gas)

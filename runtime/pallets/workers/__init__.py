@@ -1,7 +1,7 @@
-"""Workers: who offers to train or to verify, at which price, and the bonds that back their jobs.
+"""Workers pallet: the asks of solvers and verifiers, and the bonds that back their jobs.
 
-`storage` declares records, storage, events and errors; `calls` is what a worker may do with its offer; `bonds` are the
-functions with which jobs lock, unlock and slash; `auction` is how a job finds its worker and its price.
+`storage` declares records, storage, events and errors, and `calls` the extrinsics. `bonds` locks, unlocks and slashes,
+`consent` has the workers' terms, and `auction` selects a solver and its price.
 """
 
 # Every import is a re-export.

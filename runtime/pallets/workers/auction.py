@@ -1,4 +1,4 @@
-"""Which workers a job gets, and at what price, by the stakes and asks that were committed before its beacon.
+"""Worker selection and pricing, by the stakes and asks that were committed before a job's beacon.
 
 Verifiers and profilers are the first in the sortition's order who ask at most the limit, and are paid the limit. A draw
 among the cheapest would be cheap to capture.

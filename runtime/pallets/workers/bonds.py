@@ -1,4 +1,4 @@
-"""Bonds at work: who can take a job, and how a job locks, unlocks and slashes part of a bond."""
+"""Workers' bonds: which workers are available, and how a job locks, unlocks and slashes part of a bond."""
 
 from __future__ import annotations
 
@@ -41,12 +41,12 @@ ROSTER_ENTRY_BYTES = 34
 
 
 def roster(state: State, role: str) -> tuple[bytes, ...]:
-    """Accounts with a bond in the role."""
+    """Return the accounts with a bond in the role."""
     return ROSTER.get(state, role) or ()
 
 
 def require_worker(state: State, account: bytes, role: str) -> Worker:
-    """The account's record in the role. Raises `NotRegistered`."""
+    """Return the account's record in the role. Raises `NotRegistered`."""
     worker = WORKERS.get(state, (account, role))
     if worker is None:
         raise NotRegistered(f"this account is not registered as {role!r}")
@@ -62,14 +62,15 @@ def standing_asks(
     excluded: Collection[bytes],
     rules: int = system.FIRST_RULES,
 ) -> list[Ask]:
-    """Asks of all who could take a job now, for clients: under the price limit, not excluded, and `is_available`."""
+    """Return the asks of all who could take a job now, for clients: under the price limit, not excluded, and
+    `is_available`."""
     found = (require_worker(state, account, role) for account in roster(state, role) if account not in excluded)
     able = (one for one in found if one.price <= limit and is_available(state, one, lock_amount, before, rules))
     return [Ask(worker.price, worker.account, worker.bond) for worker in able]
 
 
 def is_available(state: State, worker: Worker, lock_amount: int, before: int, rules: int) -> bool:
-    """Whether a worker has capacity and enough unlocked bond, had declared runtime version ``rules`` by block
+    """Return whether a worker has capacity and enough unlocked bond, had declared runtime version ``rules`` by block
     ``before``, and has not changed its offer since."""
     if worker.since > before or len(worker.jobs) >= worker.capacity:
         return False
@@ -83,7 +84,7 @@ def is_available(state: State, worker: Worker, lock_amount: int, before: int, ru
 
 
 def lowest_ask(ctx: Context, role: str) -> int:
-    """The least that anybody in a role asks for a unit of gas, for hooks; it is looked up once in a block."""
+    """Return the lowest price per gas in a role. For hooks: it is looked up once per block."""
     if role not in ctx.lowest_asks:
         ctx.consume(CALLS["sortition.draw"])
         ctx.lowest_asks[role] = STAKES[role].committed(ctx.state, ctx.number).price_reaching(1, 1, MAXIMUM_PRICE)
@@ -104,7 +105,7 @@ balances.AT_WORK.append(_count_locked)
 
 
 def free_spare(ctx: Context, who: bytes, role: str, most: int) -> int:
-    """Free up to so much of what backs no job at once, since it answers for nothing; returns how much that was."""
+    """Release up to ``most`` of the bond that backs no job, without unbonding, and return the amount."""
     worker = WORKERS.get(ctx.state, (who, role))
     if worker is None or not (amount := min(most, worker.bond - worker.locked)):
         return 0
@@ -117,28 +118,27 @@ def free_spare(ctx: Context, who: bytes, role: str, most: int) -> int:
 
 
 def draw_weight(state: State, role: str) -> int:
-    """Nanoseconds that the first round of a draw of one worker in a role takes at most."""
+    """Return the nanoseconds that the first round of a draw of one worker in a role takes at most."""
     return CALLS["sortition.draw"] + CALLS["sortition.candidate"] * min(roster_size(state, role), most_candidates(1))
 
 
 def roster_size(state: State, role: str) -> int:
-    """How many accounts have a bond in the role, without decoding them."""
+    """Return how many accounts have a bond in the role, without decoding them."""
     return len(state.get(ROSTER.key(role)) or b"") // ROSTER_ENTRY_BYTES
 
 
 def roster_weight(state: State, role: str) -> int:
-    """Nanoseconds of rewriting the roster, when a worker joins or leaves."""
+    """Return the nanoseconds of rewriting the roster, when a worker joins or leaves."""
     return CALLS["workers.roster"] * roster_size(state, role)
 
 
 def change_weight(state: State, role: str, joins_or_leaves: bool = False) -> int:
-    """Nanoseconds of committing a change of a worker's bond or ask that a hook makes."""
+    """Return the nanoseconds of committing a change of a worker's bond or ask that a hook makes."""
     return CALLS["sortition.update"] + (roster_weight(state, role) if joins_or_leaves else 0)
 
 
 def lock(ctx: Context, who: bytes, role: str, job: bytes, amount: int, reserve: int = 0) -> None:
-    """Let ``job`` take ``amount`` of the bond as security, and a ``reserve`` for its costs. Raises `BondInUse` where
-    too little is left."""
+    """Lock ``amount`` of the bond as a job's stake, and a ``reserve`` for its costs. Raises `BondInUse`."""
     worker, total = require_worker(ctx.state, who, role), amount + reserve
     if LOCKS.contains(ctx.state, (who, job)) or spare_bond(ctx.state, who, role) < total:
         raise BondInUse(f"{total} units for a job, where {worker.locked} of {worker.bond} are locked")
@@ -150,7 +150,7 @@ def lock(ctx: Context, who: bytes, role: str, job: bytes, amount: int, reserve: 
 
 
 def unlock_reserve(ctx: Context, who: bytes, job: bytes, most: int) -> None:
-    """Let up to so much of a job's reserve back no job any more."""
+    """Unlock up to ``most`` of a job's reserve."""
     found, reserve = LOCKS.get(ctx.state, (who, job)), RESERVED.get(ctx.state, (who, job))
     if found is None or reserve is None:
         return
@@ -160,13 +160,13 @@ def unlock_reserve(ctx: Context, who: bytes, job: bytes, most: int) -> None:
 
 
 def locked(state: State, who: bytes, job: bytes) -> int:
-    """What the account still has at stake in a job; 0 where there is no lock."""
+    """Return what the account still has at stake in a job; 0 where there is no lock."""
     found = LOCKS.get(state, (who, job))
     return found.amount if found else 0
 
 
 def unlock(ctx: Context, who: bytes, job: bytes, completed: bool = False) -> None:
-    """End a job for a worker: what its lock still holds backs other jobs again."""
+    """End a worker's job, and unlock what is left of its stake and reserve."""
     found = LOCKS.get(ctx.state, (who, job))
     if found is None:
         return

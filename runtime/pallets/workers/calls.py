@@ -1,4 +1,4 @@
-"""What a worker may do with its offer: register, ask, say what it knows and has room for, bond, unbond and withdraw."""
+"""Extrinsics of the workers pallet: register, set an ask, declare a version and limits, bond, unbond and withdraw."""
 
 from __future__ import annotations
 
@@ -69,7 +69,7 @@ class SetAsk(Record):
 
 
 class Declare(Record):
-    """Be drawn in ``role`` for tasks that need rules up to this version."""
+    """Declare the latest runtime version that this worker supports in ``role``."""
 
     role: str
     rules: U32
@@ -98,13 +98,13 @@ class Unbond(Record):
 
 
 class Withdraw(Record):
-    """Free everything that was unbonded long enough ago."""
+    """Withdraw all unbonded tokens whose waiting period is over."""
 
     role: str
 
 
 def weigh_place(state: State, args: Register | BondMore) -> int:
-    """Joining the roster; in a full role also finding who has to make room."""
+    """Return the weight of joining the roster and, in a full role, of finding a worker to evict."""
     is_full = roster_size(state, args.role) >= parameters(state).maximum_workers
     looking = CALLS["workers.ask"] * min(roster_size(state, args.role), EVICTION_WINDOW) if is_full else 0
     return roster_weight(state, args.role) + looking
@@ -142,7 +142,7 @@ def set_ask(ctx: Context, origin: AccountId, args: SetAsk) -> None:
 
 @PALLET.call(weight=CALLS["workers.declare"])
 def declare(ctx: Context, origin: AccountId, args: Declare) -> None:
-    """Say which rules this worker's release can work by. Who never says so knows the first version."""
+    """Declare the latest runtime version that this worker supports. The default is version 1."""
     require_worker(ctx.state, origin, args.role)
     if args.rules < consent.CONSENT_SINCE and consent.can_resume(ctx.state, origin, args.role):
         consent.DOWNGRADED.put(ctx.state, (origin, args.role), ctx.number)
@@ -151,8 +151,7 @@ def declare(ctx: Context, origin: AccountId, args: Declare) -> None:
 
 @PALLET.call(weight=CALLS["workers.set_limits"])
 def set_limits(ctx: Context, origin: AccountId, args: SetLimits) -> None:
-    """Say how large a task may be. Like another ask, that counts for draws that begin from now on: who has read a lot
-    cannot get into its draw."""
+    """Set the largest footprint that this worker takes. Like a new ask, it applies only to later draws."""
     worker = require_worker(ctx.state, origin, args.role)
     LIMITS.put(ctx.state, (origin, args.role), Limits(args.memory, args.disk))
     put_worker(ctx.state, replace(worker, since=ctx.number))
@@ -181,7 +180,7 @@ def unbond(ctx: Context, origin: AccountId, args: Unbond) -> None:
     if len(chunks) >= MAXIMUM_CHUNKS:
         raise TooManyChunks(f"{len(chunks)} withdrawals are waiting, the first until block {chunks[0].release}")
     if args.amount == 0 or worker.bond - args.amount < worker.locked:
-        raise BondInUse(f"{args.amount} of {worker.bond} units, of which jobs lock {worker.locked}")
+        raise BondInUse(f"cannot unbond {args.amount} units: {worker.bond - worker.locked} units back no job")
     left = worker.bond - args.amount
     if 0 < left < market.minimum_bond:
         raise BondTooSmall(f"{left} units would be left; at least {market.minimum_bond} are needed, or none")
@@ -193,12 +192,12 @@ def unbond(ctx: Context, origin: AccountId, args: Unbond) -> None:
 
 @PALLET.call(weight=CALLS["workers.withdraw"])
 def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
-    """Free unbonded money; a worker without bond and jobs is forgotten with the last of it."""
+    """Release unbonded tokens. A worker without bond and jobs is removed with the last of them."""
     key = (origin, args.role)
     chunks = UNBONDING.get(ctx.state, key) or ()
     ready = sum(chunk.amount for chunk in chunks if chunk.release <= ctx.clock)
     if ready == 0:
-        raise NothingToWithdraw(f"{len(chunks)} withdrawals are waiting, it is {ctx.clock}")
+        raise NothingToWithdraw(f"{len(chunks)} withdrawals are waiting, and none is due at block {ctx.clock}")
     balances.release(ctx, origin, bond_reason(args.role), ready)
     left = tuple(chunk for chunk in chunks if chunk.release > ctx.clock)
     if left:
@@ -210,9 +209,9 @@ def withdraw(ctx: Context, origin: AccountId, args: Withdraw) -> None:
 
 
 def _take_place(ctx: Context, role: str, bond: int) -> None:
-    """Make room in a role that is full: the smallest worker without a job, of `EVICTION_WINDOW` that differ from block
-    to block, leaves for one with a larger bond. It has its bond back at once, since that backs nothing. Otherwise
-    accounts with the minimum bond, which need never work, could keep everybody else out. Raises `RosterFull`."""
+    """Make room in a full role: of `EVICTION_WINDOW` workers that differ from block to block, evict the smallest idle
+    one for a larger bond, and release its bond at once. Otherwise minimum bonds could keep everybody else out. Raises
+    `RosterFull`."""
     most = parameters(ctx.state).maximum_workers
     if roster_size(ctx.state, role) < most:
         return
@@ -231,7 +230,7 @@ def _take_place(ctx: Context, role: str, bond: int) -> None:
 
 
 def _forget(state: State, who: bytes, role: str) -> None:
-    """Keep nothing of a worker that has neither bond nor jobs nor money to come."""
+    """Delete a worker that has no bond, no jobs and nothing unbonding."""
     worker = WORKERS.get(state, (who, role))
     if worker is not None and not worker.bond and not worker.jobs and not UNBONDING.contains(state, (who, role)):
         WORKERS.delete(state, (who, role))
@@ -242,7 +241,7 @@ def _forget(state: State, who: bytes, role: str) -> None:
 
 @PALLET.check
 def check_limits(state: State) -> None:
-    """Limits are forgotten with their worker."""
+    """Limits are pruned with their worker."""
     for key in LIMITS.keys(state):
         if not WORKERS.contains(state, key):
             raise InvariantBroken(f"{key} is no worker, and the chain keeps its limits")
@@ -250,9 +249,11 @@ def check_limits(state: State) -> None:
 
 def _require_role(role: str) -> None:
     if role not in ROLES:
-        raise UnknownRole(f"{role!r}; the roles are {' and '.join(ROLES)}")
+        raise UnknownRole(f"there is no role {role!r}; the roles are {' and '.join(ROLES)}")
 
 
 def _require_ask(market: MarketParameters, price: int, capacity: int) -> None:
     if price == 0 or capacity > market.maximum_capacity:
-        raise BadAsk(f"price {price}, capacity {capacity}: at least 1, and at most {market.maximum_capacity}")
+        raise BadAsk(
+            f"price {price}, capacity {capacity}: use a price from 1, a capacity up to {market.maximum_capacity}"
+        )

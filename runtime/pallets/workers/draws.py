@@ -30,7 +30,7 @@ class Choice(Record):
 
 
 def rank_asks(asks: Sequence[Ask], limit: int, randomness: bytes) -> list[Ask]:
-    """Asks at or under the limit, cheapest first. Ties fall by the random string, so no address is better."""
+    """Return asks at or under the limit, cheapest first. Ties fall by the random string, so no address is better."""
     able = [ask for ask in asks if ask.price <= limit and ask.stake > 0]
     return sorted(able, key=lambda ask: (ask.price, hash_tagged(b"solvent:tie", randomness + ask.account)))
 
@@ -50,7 +50,7 @@ def choose_solver(asks: Sequence[Ask], limit: int, randomness: bytes) -> Choice 
 
 
 def count_cheapest(ranked: Sequence[Ask], stake: int) -> int | None:
-    """How many of the first asks are at least `ELIGIBLE` and hold at least ``stake``; None where all do not."""
+    """Return how many of the first asks are at least `ELIGIBLE` and hold at least ``stake``; None where all do not."""
     held = 0
     for count, ask in enumerate(ranked, 1):
         held += ask.stake

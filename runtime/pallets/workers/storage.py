@@ -1,4 +1,4 @@
-"""Workers: who offers to train or to verify, at which price, and the bonds that back their jobs.
+"""Records, storage, events and errors of the workers pallet.
 
 A worker registers for a *role* with a *bond*, a held sum. Its *ask* is the price of a unit of gas and a *capacity*,
 the jobs it will hold at once. A job *locks* part of the bond until nobody can dispute it any more; a *slash* takes from
@@ -29,7 +29,7 @@ class Role(StrEnum):
 
 
 ROLES = SOLVER, VERIFIER = tuple(map(str, Role))
-"""The same as plain strings, which is what records hold."""
+"""The values as plain strings, as records store them."""
 MAXIMUM_CHUNKS = 16
 """Withdrawals that one worker may have waiting."""
 
@@ -66,7 +66,7 @@ class Chunk(Record):
 
 
 class Knowledge(Record):
-    """The newest version of the rules that a worker's release can work by, said in block ``since``."""
+    """The latest runtime version that a worker supports, declared in block ``since``."""
 
     rules: U32
     since: U63
@@ -95,7 +95,7 @@ RESERVED: Map[tuple[bytes, bytes], int] = PALLET.map("reserved", tuple[AccountId
 """(account, job) -> what the job locks besides its `Lock`, for what its duties can cost; it is never slashed."""
 UNBONDING: Map[tuple[bytes, str], tuple[Chunk, ...]] = PALLET.map("unbonding", tuple[AccountId, str], tuple[Chunk, ...])
 KNOWLEDGE: Map[tuple[bytes, str], Knowledge] = PALLET.map("knowledge", tuple[AccountId, str], Knowledge)
-"""What workers have said that they know. Those without an entry know the first version of the rules."""
+"""What workers have said that they know. Those without an entry know runtime version 1."""
 LIMITS: Map[tuple[bytes, str], Limits] = PALLET.map("limits", tuple[AccountId, str], Limits)
 """What workers have stated. Those without an entry stand for tasks of every size."""
 
@@ -104,7 +104,7 @@ LIMITS: Map[tuple[bytes, str], Limits] = PALLET.map("limits", tuple[AccountId, s
 
 @PALLET.event
 class Registered(Record):
-    """A worker offers itself."""
+    """A worker registered in a role."""
 
     account: AccountId
     role: str
@@ -236,10 +236,10 @@ class NothingToWithdraw(DispatchError):
 
 
 def parameters(state: State) -> MarketParameters:
-    """The market's figures on this network."""
+    """Return the network's market parameters."""
     return system.parameters(state).market
 
 
 def bond_reason(role: str) -> bytes:
-    """The reason under which a role's bond is held."""
+    """Return the reason under which a role's bond is held."""
     return b"bond:" + role.encode()

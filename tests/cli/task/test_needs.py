@@ -80,5 +80,5 @@ def test_a_submitter_hears_who_can_do_a_task_before_it_pays_and_while_it_waits(
         assert f"no solver with runtime version {NOW}" in ended.failure
         running = client.read(system.RUNTIME_VERSION)
         come_with(running + 1)
-        words = f"matmul needs version {running + 1} of the rules, and this network runs version {running}"
-        assert words in ask("estimate", str(bundle.folder), *url)
+        said = ask("estimate", str(bundle.folder), *url)
+        assert re.search(f"matmul needs (runtime )?version {running + 1}.* runs version {running}", said)

@@ -34,7 +34,7 @@ def test_a_task_has_the_quick_gelu_only_where_it_asks_for_it(tmp_path: Path) -> 
     assert (before.newest.since, after.newest.since) == (1, 2)
     assert before.gas - after.gas == 2 * 12 * 10 * 4  # GELU and its slope, of 10 samples of 4 numbers
     assert quick.compared_steps == usual.compared_steps > 0
-    with pytest.raises(SpecError, match=r"quick_gelu.* needs version 2 of the rules, and this network runs version 1"):
+    with pytest.raises(SpecError, match=r"quick_gelu.* needs runtime version 2, and this network runs version 1"):
         require_rules(after.newest, 1)
 
 
