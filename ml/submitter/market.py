@@ -27,7 +27,6 @@ from solvent.runtime.parameters import PARTS, PRESETS, BlockParameters
 from solvent.runtime.weights import compute_extrinsic_weight
 
 if TYPE_CHECKING:
-    from solvent.ml.submitter.terms import Offer
     from solvent.ml.training.bundle import Bundle
 
 USUAL_LIMIT = 100
@@ -98,7 +97,7 @@ def find_solvers(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estim
     ]
 
 
-def find_value(client: Client, offer: Offer, wanted: int) -> int:
+def find_value(client: Client, spec: TaskSpec, estimate: Estimate, wanted: int) -> int:
     """Return the value to state for a task: as much of ``wanted`` as half of its solvers would stake for, each with a
     quarter of its free bond. It is 0 on a runtime without values."""
     if not wanted or client.read(system.RUNTIME_VERSION) < VALUES_SINCE:
@@ -106,10 +105,10 @@ def find_value(client: Client, offer: Offer, wanted: int) -> int:
     knowing, terms = find_knowing(client, workers.SOLVER, VALUES_SINCE), dict(client.items(workers.TERMS))
     rooms = []
     for key, worker in client.items(workers.WORKERS):
-        if worker.role == workers.SOLVER and worker.bond and worker.capacity and worker.price <= offer.spec.price_limit:
+        if worker.role == workers.SOLVER and worker.bond and worker.capacity and worker.price <= spec.price_limit:
             most = min((worker.bond - worker.locked) // 4, terms[key].maximum_stake if key in terms else worker.bond)
-            rooms.append(max(most - offer.estimate.solver_lock, 0) if worker.account in knowing else 0)
-    return min(wanted, largest_value(offer.estimate), covered_by(median_low(rooms or [0])))
+            rooms.append(max(most - estimate.solver_lock, 0) if worker.account in knowing else 0)
+    return min(wanted, largest_value(estimate), covered_by(median_low(rooms or [0])))
 
 
 def reserves_for(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> Reserves:

@@ -333,7 +333,8 @@ class Run:
 
         record(spec)
         later = self.quote.rounds[len(done) + 1 :] if job.is_interim else []  # these may start before it settles
-        value = find_value(client, offer, sum(one.offer.estimate.escrow + one.fees for each in later for one in each))
+        at_risk = sum(one.offer.estimate.escrow + one.fees for each in later for one in each)
+        value = find_value(client, spec, offer.estimate, at_risk)
         submit_bundle(client, self._seed, offer.bundle, spec, locations, state, chosen, self._budget, record, value)
         calls = self.builder.complete(entry.task, job, done, bundle)
         for outcome in send_all(self._budget, self._seed, "proofs", calls):

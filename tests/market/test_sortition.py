@@ -275,3 +275,18 @@ def test_a_market_that_is_behind_refuses_tasks_and_holds_back_solvers_until_it_h
     assert chain.task(waiting).status == "pooled"
     assert until(chain, "Assigned").task == waiting
     send(chain, later)
+
+
+def test_a_proof_that_finds_no_verifier_is_retried_outside_the_queue_that_closes_the_market():
+    chain = network(preset="testnet")
+    task, calls = order(chain)
+    send(chain, calls)
+    until(chain, "ProofRegistered")
+    send(chain, [(name, workers.SetAsk("verifier", PRICE, 0)) for name in VERIFIERS])
+    for _ in range(3 * OUTPUTS):
+        chain.step()
+    chain.rules.check(chain.state)
+    assert proofs.APPOINTMENTS.pending(chain.state) == []
+    assert [item.task for _, item in proofs.storage.SEARCHES.pending(chain.state)] == [task]
+    send(chain, [(VERIFIERS[0], workers.SetAsk("verifier", PRICE, 8))])
+    assert until(chain, "VerifierDrawn").verifier == account(VERIFIERS[0])

@@ -362,7 +362,7 @@ export interface CallTypes {
   "workers.register": { role: string; bond: Integer; price: Integer; capacity: Integer };
   /** Ask for another price or capacity. A capacity of 0 pauses. */
   "workers.set_ask": { role: string; price: Integer; capacity: Integer };
-  /** Be drawn in `role` for tasks that need rules up to this version. */
+  /** Declare the latest runtime version that this worker supports in `role`. */
   "workers.declare": { role: string; rules: Integer };
   /** Be drawn in `role` only for tasks that take at most so many bytes of `memory` and of `disk`. */
   "workers.set_limits": { role: string; memory: Integer; disk: Integer };
@@ -370,7 +370,7 @@ export interface CallTypes {
   "workers.bond_more": { role: string; amount: Integer };
   /** Take `amount` out of the bond, down to the minimum or to nothing. */
   "workers.unbond": { role: string; amount: Integer };
-  /** Free everything that was unbonded long enough ago. */
+  /** Withdraw all unbonded tokens whose waiting period is over. */
   "workers.withdraw": { role: string };
   /** Create an empty group. */
   "groups.create": { group: string };
@@ -384,42 +384,38 @@ export interface CallTypes {
   "groups.disband": { group: string };
   /** Add a new key to a private task, and send all its keys to the remaining readers. `public` is the new public key. */
   "groups.change_keys": { task: Bytes; keys: Array<{ account: AccountId; box: Bytes }>; public: Bytes };
-  /** What a task is to be called. */
+  /** Set a task's public name. */
   "tasks.name": { task: Bytes; name: string };
   /**
-   * A task: canonical bytes of its `TaskSpec`, of its training program, and of its init program, if any. `start` has
-   * the roots of the tensors that it starts from, those of its base or its submitter's own, sorted by their names.
+   * Submit a task: the canonical bytes of its `TaskSpec`, its training program, and its init program, if any. `start`
+   * has the roots of its start state's tensors, sorted by name.
    */
   "tasks.submit": { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> };
   /**
-   * A task of which most nodes are alike, as in models of many equal layers. `distinct_nodes` is how many are not in
-   * all its programs together (`count_distinct`). They are most of what a submission costs, so that this one weighs
-   * less; it fails where there are more.
+   * Submit a task and declare how many distinct nodes its programs have (`count_distinct`). These dominate the weight,
+   * so a model with many equal layers pays less. The call fails if there are more than `distinct_nodes`.
    */
   "tasks.submit_counted": { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer };
   /**
-   * Have holders keep the task's samples, a blob of `data_size` bytes, its step scalars, and the tensors that it
-   * starts from, until it is over.
+   * Have holders store the task's samples (a blob of `data_size` bytes), step scalars and start state until it is
+   * over.
    */
   "tasks.place_data": { task: Bytes; data_size: Integer };
-  /** Take the assignment: the training time starts. */
+  /** Accept an assignment. The training deadline starts. */
   "tasks.accept": { task: Bytes };
-  /** Turn an assignment down. */
+  /** Decline an assignment. */
   "tasks.decline": { task: Bytes };
-  /** Steps done so far, and the latest loss as the bits of an f32. */
+  /** Report the steps done so far, and the latest loss as the bits of an f32. */
   "tasks.heartbeat": { task: Bytes; step: Integer; loss_bits: Integer };
-  /** Withdraw a task that no solver has accepted. */
+  /** Cancel a task that no solver has accepted. */
   "tasks.cancel": { task: Bytes };
   /**
-   * A task for those accounts that have its `keys`, the submitter among them. They belong to a `group` if that is
-   * named. `start` has the encrypted blobs of the state that the task starts from, if any, and `public` is the key by
-   * which states are sealed that holders keep.
+   * Submit a private task. `keys` has a sealed key for each reader, the submitter included; they must belong to
+   * `group` if one is named. `start` has the encrypted blobs of the start state, and `public` is the key that encrypts
+   * states for holders.
    */
   "tasks.submit_for": { counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes };
-  /**
-   * The URLs of the task's samples, of its step scalars and of the state that it starts from, in place of all that
-   * were named before.
-   */
+  /** Replace the URLs of the task's samples, step scalars and start state. */
   "tasks.locate": { task: Bytes; locations: Array<{ root: Bytes; url: string }> };
   /** A public or private task, whose solver pays the submitter `value` if it is slashed for its proof. */
   "tasks.submit_with_value": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; value: Integer };
@@ -440,7 +436,7 @@ export interface CallTypes {
    * will decide about a forced error, `forcing_commitment`.
    */
   "proofs.accept_audit": { task: Bytes; commitment: Bytes; forcing: Bytes };
-  /** Turn an audit down. */
+  /** Decline an audit. */
   "proofs.decline": { task: Bytes };
   /**
    * Open the secret, and name the drawn segments whose replay ended elsewhere (ascending). A pass, which names none,

@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+from itertools import chain
+
 from solvent.runtime.codec import encode, replace
+from solvent.runtime.deadlines import Cursor
 from solvent.runtime.market_parameters import MarketParameters
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import balances, system, tasks, treasury, workers
@@ -39,6 +42,7 @@ from solvent.runtime.pallets.proofs.storage import (
     QUIET,
     REPLACED,
     SEALED,
+    SEARCHES,
     SEARCHING,
     WINDOW,
     Appointment,
@@ -60,11 +64,18 @@ says to know why."""
 tasks.LATER_STAGES.append(APPOINTMENTS)
 
 
+@PALLET.on_upgrade(4)
+def start_searches(state: State) -> None:
+    """Start the new queue at the current height."""
+    SEARCHES.cursor.put(state, Cursor(system.CLOCK.get(state), 0))
+
+
 @PALLET.on_initialize
 def process_appointments(ctx: Context) -> None:
     """Do what is due, oldest first. What no longer fits the state, or waits for a beacon, takes little of the block."""
     market = workers.parameters(ctx.state)
-    for item in APPOINTMENTS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
+    due = APPOINTMENTS.drain(ctx, market.deadlines_per_block, market.deadline_weight)
+    for item in chain(due, SEARCHES.drain(ctx, market.deadlines_per_block, market.deadline_weight // 4)):
         ctx.consume(CALLS["system.stale"])
         board = AUDITS.get(ctx.state, item.task)
         if board is None or not _is_current(ctx, item, board):
@@ -160,7 +171,7 @@ def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: M
     if missing and waited < search_blocks(market, task, board) and len(board.audits) < MAXIMUM_BOARD:
         since = tasks.next_draw(ctx, market, waited)
         AUDITS.put(ctx.state, item.task, replace(board, since=since))
-        APPOINTMENTS.schedule(ctx.state, system.beacon_due(ctx.state, since), replace(item, place=since))
+        SEARCHES.schedule(ctx.state, system.beacon_due(ctx.state, since), replace(item, place=since))
         return
     if missing:
         passed = sum(audit.status == PASSED for audit in board.audits)

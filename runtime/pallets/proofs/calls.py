@@ -41,6 +41,7 @@ from solvent.runtime.pallets.proofs.storage import (
     QUIET,
     REPLACED,
     SEALED,
+    SEARCHES,
     SEARCHING,
     UNDECIDED,
     Audit,
@@ -210,7 +211,7 @@ def check(state: State) -> None:
     now = system.CLOCK.get(state)
     queue = APPOINTMENTS.pending(state)
     behind = any(block <= now for block, _ in queue)
-    waiting = {(item.task, item.attempt, item.place, item.status) for _, item in queue}
+    waiting = {(item.task, item.attempt, item.place, item.status) for _, item in (*queue, *SEARCHES.pending(state))}
     counts: dict[tuple[bytes, int], int] = {}
     for key, attempt in DISPUTES.items(state):
         counts[(key.task, attempt)] = counts.get((key.task, attempt), 0) + 1

@@ -181,6 +181,8 @@ DELIVERIES: Map[bytes, int] = PALLET.map("deliveries", AccountId, U63)
 PLACED_STATES: Map[bytes, tuple[bytes, ...]] = PALLET.map("placed_states", Hash, tuple[Hash, ...])
 """Placements of states of each task's proof, to be released with it."""
 APPOINTMENTS: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "appointments", Appointment)
+SEARCHES: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "searches", Appointment)
+"""Repeated draws of verifiers. They have their own queue, so that proofs which find none delay no others."""
 REVELATIONS: DeadlineQueue[Appointment] = DeadlineQueue(PALLET, "revelations", Appointment)
 """Boards that the jackpot pallet must look at: their windows have ended, or they are over."""
 
