@@ -1,1 +1,1 @@
-"""Storage, execution, the pool and authoring as passive objects: events and the time come in, effects come out."""
+"""Block storage, execution, the transaction pool and consensus, as state machines that turn events into effects."""

@@ -1,10 +1,10 @@
-"""Blocks in a file: exported by one node, imported by another that believes none of it.
+"""Block archives: export blocks to a file, and import them with full verification.
 
 An archive holds consecutive blocks of one chain, each with the justification that its node keeps for it, if any. In the
 *binary* form a magic line is followed by frames, a four-byte length and canonical MessagePack: first an `ArchiveHead`,
-then one `solvent.chain.messages.BlockData` a block. The *JSON* form holds the same bytes in hex, one object a line,
-with number and hash beside them for people. Importing executes every block and checks its seal, its slot, its root and
-every justification, so that what the file proves final becomes final here as well.
+then one `solvent.chain.messages.BlockData` per block. The *JSON* form holds the same bytes in hex, one object a line,
+with the block's number and hash for readability. Importing executes every block and checks its seal, its slot, its root
+and every justification, so that what the file proves final becomes final here as well.
 """
 
 from __future__ import annotations
@@ -36,11 +36,11 @@ MAX_UNPROVEN = 4096
 
 
 class ArchiveError(SolventError):
-    """The file is no archive, is damaged, or does not fit this chain; the message names the block."""
+    """The file is not an archive, is damaged, or does not match this chain; the message names the block."""
 
 
 class ArchiveHead(Record):
-    """What an archive starts with: whose chain it is, and which heights follow."""
+    """An archive's header: its chain's genesis hash, and the range of blocks that follow."""
 
     genesis: Hash
     first: U63
@@ -49,9 +49,9 @@ class ArchiveHead(Record):
 
 @dataclass(frozen=True, slots=True)
 class Contents:
-    """What a look through an archive found: its blocks, the last that comes with a justification, and where it breaks.
+    """The result of scanning an archive: its blocks, the last justified one, and where it is damaged.
 
-    ``broken`` says why it ends before its time, and is empty for a whole file.
+    ``broken`` is why the file ends early, and is empty for a complete file.
     """
 
     head: ArchiveHead
@@ -117,7 +117,7 @@ def _write_line(file: BinaryIO, document: dict[str, Any]) -> None:
 def read_archive(file: BinaryIO) -> tuple[ArchiveHead, Iterator[BlockData]]:
     """The head of an archive of either form, and its blocks. Both raise `ArchiveError`."""
     records = _records(file)
-    head = _decode(next(records, b""), ArchiveHead, "the head of the file")
+    head = _decode(next(records, b""), ArchiveHead, "the file header")
     return head, _blocks(head, records)
 
 
@@ -126,11 +126,11 @@ def _blocks(head: ArchiveHead, records: Iterator[bytes]) -> Iterator[BlockData]:
     for record in records:
         data = _decode(record, BlockData, f"block {number}")
         if data.block.header.number != number:
-            raise ArchiveError(f"block {data.block.header.number} stands where block {number} belongs")
+            raise ArchiveError(f"expected block {number} in the file, found block {data.block.header.number}")
         yield data
         number += 1
     if number <= head.last:
-        raise ArchiveError(f"the file ends before block {number}, and should go up to {head.last}")
+        raise ArchiveError(f"the file is truncated: it ends before block {number}, but should reach block {head.last}")
 
 
 def _records(file: BinaryIO) -> Iterator[bytes]:
@@ -139,14 +139,14 @@ def _records(file: BinaryIO) -> Iterator[bytes]:
         yield from _json_records(start + file.readline(MAX_FRAME), file)
         return
     if start + file.read(len(MAGIC) - 1) != MAGIC:
-        raise ArchiveError("this is no file of solvent export-blocks, or one of another release")
+        raise ArchiveError("this file was not written by solvent export-blocks, or its format is from another release")
     while length := file.read(4):
         size = int.from_bytes(length, "big")
         if size > MAX_FRAME:
-            raise ArchiveError(f"the file claims a block of {size} bytes; it is damaged")
+            raise ArchiveError(f"the file is damaged: it declares a block of {size} bytes")
         data = file.read(size)
         if len(length) < 4 or len(data) < size:
-            raise ArchiveError("the file is cut off within a block")
+            raise ArchiveError("the file is truncated in the middle of a block")
         yield data
 
 
@@ -156,7 +156,7 @@ def _json_records(line: bytes, file: BinaryIO) -> Iterator[bytes]:
         try:
             yield bytes.fromhex(json.loads(line)[field].removeprefix("0x"))
         except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
-            raise ArchiveError(f"a line of the file is damaged or cut off: {line[:40]!r}") from None
+            raise ArchiveError(f"a line of the file is damaged or truncated: {line[:40]!r}") from None
         field, line = "data", file.readline(2 * MAX_FRAME)
 
 
@@ -168,7 +168,7 @@ def _decode(data: bytes, kind: Any, what: str) -> Any:
 
 
 def survey(file: BinaryIO) -> Contents:
-    """Look through an archive without believing or executing anything. Raises `ArchiveError` when it holds nothing."""
+    """Scan an archive without verifying or executing it. Raises `ArchiveError` if it is empty."""
     head, blocks = read_archive(file)
     last, proven, broken = head.first - 1, 0, ""
     try:
@@ -190,11 +190,14 @@ class ArchiveImport:
         """Raises `ArchiveError` when the file is of another chain, or starts above what is known here."""
         if contents.head.genesis != ledger.genesis_hash:
             raise ArchiveError(
-                f"the file is of the chain with genesis 0x{contents.head.genesis.hex()[:16]}..., this one has "
-                f"0x{ledger.genesis_hash.hex()[:16]}...; name its genesis file with --chain"
+                f"the file is for the chain with genesis 0x{contents.head.genesis.hex()[:16]}..., but this chain has "
+                f"genesis 0x{ledger.genesis_hash.hex()[:16]}...; pass the matching genesis file with --chain"
             )
         if contents.head.first > ledger.head_number + 1:
-            raise ArchiveError(f"the file starts with block {contents.head.first}, here is {ledger.head_number}")
+            raise ArchiveError(
+                f"the file starts with block {contents.head.first}, but the database ends at block "
+                f"{ledger.head_number}; import the blocks in between first"
+            )
         self._ledger, self._proven = ledger, contents.proven
         state = ledger.state()
         self._has_one_author = system.has_one_author(state)
@@ -211,7 +214,9 @@ class ArchiveImport:
         effects: list[Effect] = []
         if header.number <= ledger.finalized_number:
             if ledger.store.hash_at(header.number) != hash_:
-                raise ArchiveError(f"block {header.number} of the file is not the one that is final here")
+                raise ArchiveError(
+                    f"block {header.number} of the file conflicts with the finalized block in the database"
+                )
             return []
         if ledger.header(hash_) is None:
             if not self._has_one_author and not self._may_follow(data, now):
@@ -226,7 +231,7 @@ class ArchiveImport:
     def _execute(self, data: BlockData) -> Layer:
         header = data.block.header
         if header.extrinsics_root != extrinsics_root(data.block.body):
-            raise InvalidBlock(f"the body of block {header.number} is not its header's")
+            raise InvalidBlock(f"the body of block {header.number} does not match its header")
         execution = Execution(self._ledger, data.block)
         while execution.step():
             pass
@@ -238,13 +243,15 @@ class ArchiveImport:
         header = data.block.header
         number = header.number
         if number - self._ledger.finalized_number > MAX_UNPROVEN:
-            raise ArchiveError(f"nothing in the file proves any of {MAX_UNPROVEN} blocks before {number} final")
+            raise ArchiveError(
+                f"the file has no justification for any of the {MAX_UNPROVEN} blocks before block {number}"
+            )
         parent = self._ledger.header(header.parent)
         if parent is None or not self._ledger.is_live(header.parent):
-            raise ArchiveError(f"block {number} of the file does not follow from the blocks that are known here")
+            raise ArchiveError(f"block {number} of the file does not extend any known block")
         slot = slot_of_header(header)
         if slot > self._clock.slot_at(now):
-            raise InvalidBlock(f"block {number} is of a slot that has not begun; check the clock of this machine")
+            raise InvalidBlock(f"block {number} is from a future slot; check this machine's clock")
         state = State(self._ledger.state_at(header.parent))
         verify_slot(header, parent, randomness.epoch_at(state, slot), system.parameters(state).consensus)
         is_fresh = slot > self._clock.slot_at(now) - HOLD_SLOTS
@@ -256,8 +263,8 @@ class ArchiveImport:
         try:
             justification = decode_justification(proof)
             if (justification.target_hash, justification.target_number) != (hash_, number):
-                raise InvalidJustification("it is of another block")
+                raise InvalidJustification("it is for another block")
             set_id = session.current(state).set_id
             verify_justification(justification, voters, set_id, self._ledger.genesis_hash, self._ledger.verify)
         except (InvalidJustification, CodecError) as error:
-            raise ArchiveError(f"the justification of block {number} proves nothing: {error}") from None
+            raise ArchiveError(f"the justification of block {number} is invalid: {error}") from None

@@ -1,4 +1,4 @@
-"""Making blocks: fill one from the pool, piece by piece, then compute its root and seal it.
+"""Block authoring: fill a block from the pool incrementally, then compute its state root and seal it.
 
 The author runs the same executive as an importer. It relies on the pool for signatures, which checked each one once.
 """
@@ -35,7 +35,7 @@ MAX_MISFITS = 16
 
 
 class Signer(Protocol):
-    """What may sign for one account without giving the seed away."""
+    """An interface that signs for one account without exposing its seed."""
 
     @property
     def public(self) -> bytes:
@@ -46,7 +46,7 @@ class Signer(Protocol):
 
 
 class BlockBuilder:
-    """One block in the making, as a job that can be paused between extrinsics. Mutable; `step` until it is False."""
+    """Builds one block, as a job that can be paused between extrinsics. Mutable; call `step` until it returns False."""
 
     def __init__(
         self,

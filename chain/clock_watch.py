@@ -1,8 +1,7 @@
-"""Whether this machine's clock is right, by what others announce.
+"""Clock drift detection, from the slots of the headers that peers announce.
 
-A block carries the slot that it was made in, and its header reaches everybody within a moment. So a node to which the
-headers of all its peers seem to come from the future is behind, and one to which all seem old is ahead. A single peer
-may be slow, or lie: the one in the middle counts.
+A header carries its slot and reaches all nodes quickly. If all peers' headers seem to come from the future, this node's
+clock is behind; if all seem old, it is ahead. A single peer may be slow or dishonest, so the median is used.
 """
 
 from __future__ import annotations
@@ -16,7 +15,7 @@ from solvent.runtime.errors import InvalidBlock
 
 
 class ClockWatch:
-    """Mutable: it remembers how old the latest header of each peer was when it came."""
+    """Estimates clock drift from the age of each peer's latest header on arrival. Mutable."""
 
     def __init__(self, clock: SlotClock) -> None:
         self._clock = clock
@@ -28,7 +27,7 @@ class ClockWatch:
             self._ages[peer] = now - self._clock.start_of(slot_of_header(header))
 
     def forget(self, peer: str) -> None:
-        """A peer is gone."""
+        """Drop a disconnected peer's measurement."""
         self._ages.pop(peer, None)
 
     def offset(self) -> float:
@@ -42,9 +41,9 @@ class ClockWatch:
         return -self.offset() * 1000 > self._clock.slot_milliseconds
 
     def describe(self) -> str:
-        """What to tell the owner of a machine whose clock is off by more than a slot; empty for a good one."""
+        """Return a warning if the clock is off by more than a slot, otherwise an empty string."""
         offset = self.offset()
         if abs(offset) * 1000 <= self._clock.slot_milliseconds:
             return ""
         where = "ahead of" if offset > 0 else "behind"
-        return f"this machine's clock is {abs(offset):.0f} seconds {where} those of its peers: have NTP set it"
+        return f"this machine's clock is {abs(offset):.0f} seconds {where} its peers' clocks; synchronize it with NTP"

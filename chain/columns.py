@@ -1,11 +1,12 @@
-"""State on disk: keys and tree nodes with their present values, and what the last blocks replaced.
+"""State storage on disk: the current values of keys and Merkle nodes, and the values that recent blocks replaced.
 
 A *column* maps keys to their present values, plus, for each block in the pruning *window*, the values that the block
 replaced; so the state (and the tree that proves it) can be read as it was after any block of the window, and pruning a
 block deletes a list that was written with it. The tree orders entries by *place*, so the key at each place is noted
 too, for peers that download the state.
 
-There is room for two states, the *generations*: the one in use, and one that is being downloaded or thrown away.
+The database has space for two states, the *generations*: the one in use, and one that is being downloaded or thrown
+away.
 """
 
 from __future__ import annotations
@@ -110,7 +111,7 @@ class Column:
         return self._pending(batch, key) is None
 
     def stage_pruning(self, batch: Batch, keys: tuple[bytes, ...], number: int) -> None:
-        """Forget what block ``number`` replaced."""
+        """Prune the values that block ``number`` replaced."""
         past, height = self._past, height_key(number)
         batch.update((past + key + height, None) for key in keys)
 
@@ -135,7 +136,7 @@ class StateColumns:
     def changed_by(self, number: int) -> tuple[bytes, ...] | None:
         """The storage keys that a block changed, as long as its past is kept."""
         data = self._database.get(self._replaced + height_key(number))
-        return None if data is None else decode_stored(data, Replaced, f"what block {number} replaced").state
+        return None if data is None else decode_stored(data, Replaced, f"the undo record of block {number}").state
 
     def oldest(self, finalized_number: int) -> int:
         """The lowest block whose state can still be read: the one below the oldest that noted what it replaced."""
@@ -151,7 +152,7 @@ class StateColumns:
         number: int,
         window: int | None,
     ) -> None:
-        """Add a finalized block's changes; with a ``window`` forget what blocks that leave it replaced."""
+        """Add a finalized block's changes, and prune the history of blocks that leave the ``window``."""
         new = self.state.stage(batch, state, number, window)
         self.nodes.stage(batch, nodes, number, window)
         self._note_places(batch, new)
@@ -181,7 +182,7 @@ class StateColumns:
             batch[self._places + hash_place(key)] = key
 
     def _stage_pruning(self, batch: Batch, last: int) -> None:
-        """Forget what the lowest few of the blocks up to ``last`` replaced."""
+        """Prune the history of the lowest few blocks up to ``last``."""
         pruned = 0
         for stored, data in self._database.range(self._replaced, self._replaced + height_key(self._unpruned)):
             number = int.from_bytes(stored[1:], "big")
@@ -190,7 +191,7 @@ class StateColumns:
             if batch.get(stored, data) is None:
                 continue  # an earlier block of the same batch has done it
             pruned += 1
-            record = decode_stored(data, Replaced, f"what block {number} replaced")
+            record = decode_stored(data, Replaced, f"the undo record of block {number}")
             self.state.stage_pruning(batch, record.state, number)
             self.nodes.stage_pruning(batch, record.nodes, number)
             for key in record.removed:
@@ -205,4 +206,6 @@ def decode_stored(data: bytes, kind: type[T], what: str) -> T:
     try:
         return decode(data, kind, MAX_STORED_BYTES)
     except CodecError as error:
-        raise DatabaseCorrupt(f"{what} is damaged on disk ({error}); restore a copy, or purge and sync again") from None
+        raise DatabaseCorrupt(
+            f"{what} is damaged on disk ({error}); restore a copy, or run solvent purge-chain and sync again"
+        ) from None

@@ -1,4 +1,4 @@
-"""A copy of a node's database as it is at one moment, also while the node runs on it."""
+"""Consistent snapshots of a node's database, which can be taken while the node is running."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ def copy_database(source: Path, target: Path) -> None:
         except OSError as error:
             raise DatabaseError(f"{source} cannot be copied to {target}: {error.strerror}") from None
         shutil.rmtree(target)
-    raise DatabaseError(f"{source} changes too fast to be copied: stop the node, or try again when it has less to do")
+    raise DatabaseError(f"{source} changes too fast to be copied; stop the node, or retry when it is less busy")
 
 
 def _names(folder: Path) -> list[str]:
@@ -55,4 +55,4 @@ def _generation(folder: Path) -> tuple[str, int, tuple[str, ...]]:
         logs = tuple(name for name in _names(folder) if name.endswith(".log"))
         return current, (folder / current).stat().st_size, logs
     except OSError:
-        raise DatabaseError(f"{folder} holds no database") from None
+        raise DatabaseError(f"{folder} contains no database") from None

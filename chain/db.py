@@ -1,13 +1,13 @@
-"""The one door to LevelDB: opening with errors a person can act on, reads, ranges and atomic batches.
+"""The LevelDB wrapper: opening with actionable errors, reads, ranges and atomic batches.
 
 A *batch* is a dict from key to new value, or to None for a deletion; `Database.write` commits it whole or not at all.
 With ``sync=True`` it is on the disk when the call returns. LevelDB lets one process open a directory at a time; the
-file ``OWNER`` beside its data says which one, so that the loser of that race can name the winner.
+file ``OWNER`` beside its data says which one, so that a second process can name it in its error.
 
-What was read or written lately is remembered, within `REMEMBERED_BYTES`: a block reads and replaces much the same keys
-as the one before it, and LevelDB takes ten times as long as a dict.
+Recent reads and writes are cached, up to `REMEMBERED_BYTES`: a block reads and replaces much the same keys as the one
+before it, and LevelDB takes ten times as long as a dict.
 
-What the disk gives back is checked: every block of LevelDB carries a checksum. A log or a manifest that lost its tail
+Reads are checked for corruption: every block of LevelDB carries a checksum. A log or a manifest that lost its tail
 still looks whole to LevelDB, so each batch also raises a counter, and the file ``WRITES`` holds a value that it had
 once reached on the disk: a database below that has lost something, and is refused.
 """
@@ -60,14 +60,14 @@ class DatabaseCorrupt(DatabaseError):
 
 
 class DatabaseFull(DatabaseError):
-    """The disk has no room left; nothing of the refused batch was applied."""
+    """The disk is full; nothing of the failed batch was applied."""
 
 
 class Memory:
-    """The present values of keys that were used lately. Mutable, bounded.
+    """A bounded cache of recently used keys and their current values. Mutable.
 
-    It has two generations: what is used moves to the younger one, and when that holds half of the bytes allowed, the
-    older one is forgotten. So a scan of the whole database does not push out what is used all the time.
+    It has two generations. Used keys move to the younger one, and when that holds half of the allowed bytes, the older
+    one is dropped. A scan of the whole database therefore does not evict frequently used keys.
     """
 
     def __init__(self, limit: int = REMEMBERED_BYTES) -> None:
@@ -252,21 +252,21 @@ def _explain(error: Exception, path: Path) -> DatabaseError:
     text = str(error)
     lowered = text.lower()
     if str(path / "LOCK") in text:
-        return DatabaseLocked(f"the database {path} is held by {_owner(path)}; stop it or choose another --base-path")
+        return DatabaseLocked(f"the database {path} is locked by {_owner(path)}; stop it or choose another --base-path")
     if any(words in lowered for words in _FULL_DISK_WORDS):
         return DatabaseFull(
-            f"no room left on the disk of {path}; free some space and start again, nothing final is lost"
+            f"no space left on the disk of {path}; free some space and restart. No finalized block is lost"
         )
     is_file_lost = any(words in lowered for words in _LOST_FILE_WORDS) and any(kind in text for kind in _FILE_KINDS)
     if isinstance(error, plyvel.CorruptionError) or "corrupt" in lowered or is_file_lost:
         return _corrupt(path, text)
     if isinstance(error, PermissionError) or "permission denied" in lowered:
-        return DatabaseError(f"the database {path} may not be read or written by this user; check its permissions")
+        return DatabaseError(f"this user cannot read or write the database {path}; check its permissions")
     return DatabaseError(f"the database {path} cannot be used: {text}")
 
 
 def _owner(path: Path) -> str:
-    """Who holds a database: its process, and its command line where the system tells."""
+    """Describe the process that holds a database, with its command line if the system provides it."""
     try:
         process = int((path / "OWNER").read_text())
     except (OSError, ValueError):

@@ -1,4 +1,4 @@
-"""What the passive objects of `chain` ask their node to do. The node carries effects out in the order given.
+"""Effects: the actions that the state machines of `chain` request from their node, which performs them in order.
 
 The first effect of an event is its `Commit`, if it has one: nothing is published before it is on the disk.
 """
@@ -52,7 +52,7 @@ class Publish:
 
 @dataclass(frozen=True, slots=True)
 class Judge:
-    """Tell the network whether to relay a message that it handed in under this id, and whether to blame its sender."""
+    """Report the verdict on a gossip message: whether to relay it, and whether to penalize its sender."""
 
     message: bytes
     verdict: Literal["accept", "ignore", "reject"]
@@ -72,7 +72,7 @@ class Ask:
 
 @dataclass(frozen=True, slots=True)
 class Punish:
-    """A peer broke a rule. ``points`` are taken from its score; at 100 it is banned for a while."""
+    """Subtract ``points`` from the score of a peer that violated the protocol; at 100 it is temporarily banned."""
 
     peer: str
     points: int
@@ -81,7 +81,7 @@ class Punish:
 
 @dataclass(frozen=True, slots=True)
 class Leave:
-    """A peer is of no use here: hang up, so that another one finds room."""
+    """Disconnect from a useless peer, to free its connection slot."""
 
     peer: str
     reason: str
@@ -89,7 +89,7 @@ class Leave:
 
 @dataclass(frozen=True, slots=True)
 class ReportDefect:
-    """Tell a person of a mistake in the runtime's own code that executing a block has met."""
+    """Log an internal error of the runtime that occurred while executing a block."""
 
     block: Block
     defect: Defect

@@ -1,11 +1,11 @@
-"""Evidence of equivocations, kept until the chain has punished them.
+"""Equivocation evidence, stored until the chain has slashed the offender.
 
 A node that sees two headers of one author for one slot, or two votes of one voter in one stage, keeps the pair on its
 disk. The next block that it makes carries a pair as an inherent (`solvent.runtime.pallets.offences.note_equivocation`),
 together with the proof of whose key it was. It drops a pair when the punishment is final, or when none is possible any
 more.
 
-The proof needs all members of the offender's session. States are pruned long before stake is free, so the members of
+The proof needs all members of the offender's session. States are pruned long before stake unbonds, so the members of
 each set are kept apart, for as long as anybody in it can be slashed.
 
 Keys: ``e`` kind, offender's key, epoch or set -> the two headers or votes (one pair of each is enough to be slashed);
@@ -30,7 +30,7 @@ MAX_KEPT = 1024
 
 
 class EvidenceBook:
-    """Mutable. What this node can prove, and nobody was punished for yet."""
+    """The equivocations that this node can prove and that have not been slashed yet. Mutable."""
 
     def __init__(self, ledger: Ledger) -> None:
         self._ledger = ledger
@@ -125,17 +125,17 @@ class EvidenceBook:
         try:
             ownership = session.build_ownership(accused.index, members, offences.offender_of(evidence))
         except ValueError:
-            raise session.UnknownSession(f"the offender was no member of session {accused.index}") from None
+            raise session.UnknownSession(f"the offender was not a validator in session {accused.index}") from None
         return ReportEquivocation(evidence, ownership)
 
     def _members_of(self, state: State, accused: session.Session) -> tuple[session.Member, ...]:
-        """The members of a session: of the present one if its set still rules, else those that were noted."""
+        """Return a session's validators: from the state if its set is still active, otherwise from the stored sets."""
         if accused.set_id == session.current(state).set_id:
             return session.MEMBERS.get(state)
         key = MEMBERS + accused.set_id.to_bytes(8, "big")
         data = self._sets.get(key) or self._ledger.store.database.get(key)
         if data is None:
-            raise session.UnknownSession(f"this node came too late to know the members of session {accused.index}")
+            raise session.UnknownSession(f"this node joined too late to know the validators of session {accused.index}")
         return decode(data, tuple[session.Member, ...])
 
 

@@ -1,4 +1,4 @@
-"""The import of one block: every extrinsic executed on its parent's state, and the new state's root compared."""
+"""Block execution: apply a block's extrinsics to its parent's state, and check the resulting state root."""
 
 from __future__ import annotations
 
@@ -51,7 +51,8 @@ class Execution:
         header = execution.block.header
         if update.root != header.state_root:
             raise InvalidBlock(
-                f"block {header.number} claims state root {header.state_root.hex()}, it is {update.root.hex()}"
+                f"block {header.number} claims state root {header.state_root.hex()}, but execution gives "
+                f"{update.root.hex()}"
             )
         outcome, defects = read_outcome(execution.receipts, execution.context, self._defects)
         return Layer(header_hash(header), execution.block, outcome, changes, update.nodes, defects)

@@ -1,4 +1,4 @@
-"""Finality in a node: one GRANDPA voter per authority set, its memory on the disk, and its messages as bytes.
+"""Finality in a node: one GRANDPA voter per authority set, with its stored votes and encoded messages.
 
 The voter itself (`solvent.chain.grandpa.voter`) knows neither disk nor peers nor the next authority set. Here its
 records become one `Commit` that precedes everything else, its messages become gossip, and when the block that ends a
@@ -59,7 +59,7 @@ class FinalizeBlock:
 
 @dataclass(frozen=True, slots=True)
 class Outdated:
-    """Somebody speaks of a later set, unchecked: the justification that ended this node's set may have got lost."""
+    """A peer sent an unverified message of a later set, so this node may have missed the end of its own set."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,7 +76,7 @@ FinalityEffect = (
 
 
 class Finality:
-    """Mutable. Call `on_finalized` after each finalized block is committed: it starts the voter of a new set."""
+    """Runs the GRANDPA voter of the current set. Mutable; call `on_finalized` after each finalized block's commit."""
 
     def __init__(
         self, ledger: Ledger, clock: SlotClock, keys: Keyring, gossip_seconds: float = 1.0, is_silent: bool = False
@@ -137,7 +137,7 @@ class Finality:
         return self.on_time(now)
 
     def restart(self, now: float) -> list[FinalityEffect]:
-        """A voter for the set that is in charge now; what was signed in earlier sets is forgotten."""
+        """Start a voter for the current set, and prune the votes signed in earlier sets."""
         self._start()
         stale = forget_before(self._ledger.store.database, self.set_id)
         cleanup: list[FinalityEffect] = [Commit(stale)] if stale else []
@@ -167,13 +167,14 @@ class Finality:
         return self._is_worth_relaying(message, is_new, self._is_past(content), now), translated
 
     def _is_past(self, content: Gossip) -> bool:
-        """Whether nobody needs it any more: else a stranger could have the whole network pass all old votes around."""
+        """Return whether a message is obsolete. Otherwise an untrusted peer could make the network relay all old
+        votes."""
         if isinstance(content, Justification):
             return content.target_number < self._ledger.finalized_number
         return place_of(content)[0] < self.voter.round - 1
 
     def _is_worth_relaying(self, message: Votes, is_new: bool, is_past: bool, now: float) -> bool:
-        """What is new and valid goes on; so does its repetition, once per slot, for those who missed it."""
+        """Return whether to relay a valid message: if it is new, or once per slot if it is a repetition."""
         hash_ = hash_tagged(b"solvent:relayed", message.data)
         before = self._relayed.get(hash_, -1)
         is_timely = abs(message.slot - self._clock.slot_at(now)) <= REPEAT_SLOTS
@@ -258,7 +259,7 @@ def _merge(effects: list[FinalityEffect]) -> list[FinalityEffect]:
 
 def _explain_fault(justification: Justification, finalized: bytes) -> str:
     return (
-        f"block {justification.target_number} 0x{justification.target_hash.hex()} has a valid justification, and "
+        f"block {justification.target_number} 0x{justification.target_hash.hex()} has a valid justification, but "
         f"conflicts with the finalized block 0x{finalized.hex()}: at least a third of the stake voted for both. Stop "
-        f"this node and agree with the other operators on which chain to keep"
+        "this node and agree with the other operators on which chain to keep"
     )

@@ -1,4 +1,4 @@
-"""Asking peers for proofs of finality that gossip did not bring: justifications, and the votes of a later round."""
+"""Finality requests to peers: justifications and catch-up votes that did not arrive by gossip."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ FINALITY_SECONDS = 4.0
 
 
 class FinalityRequests:
-    """Mutable. Every answer goes to `Finality`, which judges it."""
+    """Requests justifications and catch-ups from peers, and passes responses to `Finality`. Mutable."""
 
     def __init__(self, ledger: Ledger, finality: Finality, requests: Requests[Any]) -> None:
         self._ledger, self._finality, self._requests = ledger, finality, requests
@@ -64,7 +64,7 @@ class FinalityRequests:
             try:
                 found = decode_message(FinalityResponse, data).justification if data else b""
             except MalformedMessage as error:
-                return [Punish(peer, 50, f"a malformed answer: {error}")]
+                return [Punish(peer, 50, f"a malformed response: {error}")]
             return self._finality.on_justification(found, peer, later) if found else []
 
         request = FinalityRequest(self._ledger.finalized_number + 1)

@@ -1,4 +1,4 @@
-"""Judging gossip before it is relayed: announced headers, and extrinsics for the pool."""
+"""Gossip validation: checks on announced headers and extrinsics before they are relayed."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def judge_announcement(
 
 
 def take_extrinsics(ledger: Ledger, pool: Pool, items: Sequence[bytes], now: float) -> Verdict:
-    """Hand extrinsics of a peer to the pool. "accept" when one of them was new and valid, so that they go on."""
+    """Submit a peer's extrinsics to the pool. Return "accept", to relay them, if one was new and valid."""
     verdict: Verdict = "ignore"
     unsigned = 0
     for raw in items:

@@ -1,8 +1,8 @@
-"""Filling the gap that a warp leaves: the bodies of older blocks, downloaded from the newest down to the oldest.
+"""Block history download after a warp sync: older block bodies, from the newest to the oldest.
 
-Each block is named by its child's parent hash, and its body by its header, so nothing has to be executed and nobody has
-to be trusted. One request is out at a time, and none while this node has blocks to execute: the present comes first.
-Receipts and events of these blocks are not known here, because only executing a block gives them.
+Each block is authenticated by its child's parent hash, and its body by its header, so nothing has to be executed and
+nobody has to be trusted. One request is in flight at a time, and none while this node has new blocks to execute.
+Receipts and events of these blocks are unavailable, because only executing a block gives them.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ KNOWN_AT_ONCE = 512
 
 
 class History:
-    """Mutable. `advance` after each event."""
+    """Downloads the blocks that a warp sync skipped. Mutable; call `advance` after each event."""
 
     def __init__(self, ledger: Ledger, requests: Requests[Any], peers: dict[str, PeerState]) -> None:
         self._ledger, self._requests, self._peers = ledger, requests, peers
@@ -67,7 +67,7 @@ class History:
         return [self._requests.ask(peer, BLOCK_RANGE, request, MAX_RESPONSE_BYTES, now, take)]
 
     def _lowest(self, gap: Gap) -> int:
-        """The lowest block that is worth having: the rest would be forgotten at once."""
+        """Return the lowest block worth downloading; lower ones would be pruned immediately."""
         window = self._ledger.store.block_window
         return gap.low if window is None else max(gap.low, self._ledger.finalized_number - window)
 
@@ -87,10 +87,14 @@ class History:
             return [fault] if fault.points > USELESS_POINTS else []
         for item in blocks:
             if item.block.header.extrinsics_root != extrinsics_root(item.block.body):
-                return [Punish(peer, FALSE_POINTS, f"the body of block {item.block.header.number} is not its header's")]
+                return [
+                    Punish(
+                        peer, FALSE_POINTS, f"the body of block {item.block.header.number} does not match its header"
+                    )
+                ]
         first = blocks[0].block.header
         if first.number == gap.low and first.parent != self._ledger.store.hash_at(gap.low - 1):
-            return [FinalityBroken(f"block {gap.low} follows another block than the {gap.low - 1} that was final here")]
+            return [FinalityBroken(f"the parent of block {gap.low} is not this node's finalized block {gap.low - 1}")]
         return [*self._store(gap, blocks)]
 
     def _store(self, gap: Gap, blocks: tuple[BlockData, ...]) -> list[Effect]:

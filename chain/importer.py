@@ -1,11 +1,11 @@
-"""Importing blocks that peers send: cheap checks on arrival, then execution as a job that can be paused.
+"""The block import queue: cheap checks on arrival, then execution as a job that can be paused.
 
 A block goes through *stages*. On arrival its seal is checked. One from up to two slots ahead is *early* and waits for
 its slot; one without a known parent is an *orphan* and waits for it. With its parent executed the claim on its slot is
 checked; if it notes more as final than this node knows, it is *held* until it does, or until it is old enough that it
 cannot mislead anyone; ancestors of a block that is *promised*, because its justification came first, need not wait.
 Then it is *ready*, and blocks execute one at a time. A block that proves invalid is remembered by its hash, and so are
-its descendants; the peers that sent it are punished. Every set is bounded by `ImportLimits`.
+its descendants; the peers that sent it are penalized. Every set is bounded by `ImportLimits`.
 """
 
 from __future__ import annotations
@@ -94,7 +94,7 @@ class Arrival:
 
 
 class Importer:
-    """Mutable. `submit` takes blocks in, `work` executes them; `has_work` says whether there is anything to do now."""
+    """The block import queue. Mutable; `submit` adds blocks, and `work` executes them while `has_work` is true."""
 
     def __init__(
         self,
@@ -130,11 +130,11 @@ class Importer:
 
     @property
     def room(self) -> int:
-        """How many more blocks it takes in order; the block download waits while it is 0."""
+        """The number of further blocks that the queue accepts in order; block download pauses while it is 0."""
         return max(self.limits.ready - len(self._ready), 0)
 
     def is_swamped(self, now: float) -> bool:
-        """Whether there has been something to execute for a whole slot without a break: blocks come too fast."""
+        """Return whether the importer is overloaded: it has had blocks to execute for a whole slot without a break."""
         return now - self._busy_since > self._clock.slot_milliseconds / 1000
 
     def is_bad(self, hash_: bytes) -> bool:
@@ -163,7 +163,7 @@ class Importer:
             return []
         if header.extrinsics_root != extrinsics_root(block.body):
             # The header may well be valid: the hash must not be remembered as bad for what this peer did to the body.
-            return [Punish(peer, INVALID_POINTS, f"the body of block {header.number} is not its header's")]
+            return [Punish(peer, INVALID_POINTS, f"the body of block {header.number} does not match its header")]
         size = sum(len(raw) for raw in block.body) + 1024
         arrival = Arrival(hash_, block, peer, justification, size)
         try:
@@ -207,7 +207,7 @@ class Importer:
         return [*self._review(now), *self._miss_again(now)]
 
     def on_finalized(self, now: float) -> list[ImportEffect]:
-        """More is final: held blocks may go on, blocks on dead branches are dropped."""
+        """Handle new finality: release held blocks, and drop blocks on abandoned forks."""
         self._promised = {hash_: None for hash_ in self._promised if self._ledger.header(hash_) is None}
         stale = [
             arrival for arrival in self._waiting.values() if arrival.header.number <= self._ledger.finalized_number
@@ -246,7 +246,7 @@ class Importer:
         return [*done, *self.on_parent(arrival.hash, now)]
 
     def on_parent(self, hash_: bytes, now: float) -> list[ImportEffect]:
-        """A block was executed, here or by this node's own author: what waited for it goes on."""
+        """Release the blocks that waited for a block, which was just imported or authored here."""
         effects: list[ImportEffect] = []
         for child in list(self._children.get(hash_, ())):
             arrival = self._waiting[child]

@@ -1,8 +1,8 @@
-"""The session keys of one validator, and which of them signs.
+"""A validator's session keys, and the choice of which one signs.
 
-A validator changes its key while its node runs: the new one is added here, announced on chain, and comes into office
-with some later authority set. Until then the old one signs, and again should a fork return to the old set. In any one
-set one key signs, whatever else is here, and it is the same one after a restart.
+A validator changes its key while its node runs: the new one is added here, announced on chain, and becomes active with
+a later authority set. Until then the old one signs, and again should a fork return to the old set. In any one set one
+key signs, whatever else is here, and it is the same one after a restart.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class KeyInUse:
 
 
 class Keyring:
-    """Mutable: keys come while the node runs, and all go when another node is seen to use one of them."""
+    """A node's session keys. Mutable: keys can be added, and all are removed if another node is seen to use one."""
 
     def __init__(self, signers: Sequence[SlotSigner] = ()) -> None:
         self._signers = {signer.public: signer for signer in signers}
@@ -47,6 +47,6 @@ class Keyring:
         self._signers.clear()
 
     def in_office(self, authorities: Sequence[Authority]) -> SlotSigner | None:
-        """The key that signs in a set: the first of its authorities that is here; None when none is."""
+        """Return the key that signs in a set: the first of its authorities in this keyring, or None."""
         keys = (authority.key for authority in authorities)
         return next((self._signers[key] for key in keys if key in self._signers), None)

@@ -1,4 +1,4 @@
-"""The chain as one node knows it: the finalized past in the database, and layers of executed blocks above it.
+"""The ledger: a node's finalized chain in the database, and layers of executed but unfinalized blocks above it.
 
 The *best* block is the one that `solvent.chain.fork_choice` prefers of those that descend from the finalized head.
 An imported block (`solvent.chain.execution`) becomes a `Layer`, and finalizing a block folds its layers into the
@@ -79,11 +79,12 @@ class Ledger:
         validate_library()
         finalized = store.finalized()
         if finalized is None:
-            raise WrongGenesis("the database holds no chain; start the node with its genesis first")
+            raise WrongGenesis("the database contains no chain; start the node with its genesis file first")
         if finalized.schema not in (SCHEMA_VERSION, UPGRADED_SCHEMA):
             raise WrongGenesis(
-                f"the database has layout {finalized.schema}, this release reads up to {UPGRADED_SCHEMA}: run "
-                "solvent purge-chain and sync again, or export its blocks with the release that wrote it"
+                f"the database has schema version {finalized.schema}, but this release supports up to "
+                f"{UPGRADED_SCHEMA}; run solvent purge-chain and sync again, or export its blocks with the release "
+                "that wrote it"
             )
         self.store, self.verify = store, verify
         self.upgrades: dict[int, int] = {**upgrades, **store.upgrades()}
@@ -110,8 +111,8 @@ class Ledger:
                 self._strays.append(hash_)
 
     def _follows_plan(self, layer: Layer) -> bool:
-        """Whether a block of the journal changed the rules if it had to, and not if it had not to. An older release, or
-        one that was told another height, has built on otherwise."""
+        """Return whether a journaled block upgraded the runtime exactly if it had to. An older release, or one with
+        another upgrade height, may have built it differently."""
         state, number = State(self.state_at(layer.header.parent)), layer.header.number
         written, plan = layer.state.get(system.RUNTIME_VERSION.key), resolve_plan(state, self.upgrades)
         version = 0 if written is None else system.RUNTIME_VERSION.decode_value(written)
@@ -175,12 +176,12 @@ class Ledger:
             return BlockState(self.store, ())
         header = self.header(hash_)
         if header is None or self.store.hash_at(header.number) != hash_:
-            raise UnknownBlock(f"block 0x{hash_.hex()} is not known here")
+            raise UnknownBlock(f"block 0x{hash_.hex()} is unknown to this node")
         oldest = self.oldest_state()
         if header.number < oldest:
             raise StatePruned(
-                f"the state of block {header.number} is not kept: this node has states from block {oldest} on; ask one "
-                f"with a larger --state-pruning, or an archive"
+                f"the state of block {header.number} was pruned: this node's oldest state is at block {oldest}; use "
+                "an archive node, or one with a larger --state-pruning"
             )
         return BlockState(self.store, (), header.number)
 
@@ -273,7 +274,7 @@ class Ledger:
     def on_executed(self, layer: Layer, finalize: bool = False, journal: bool = True) -> list[Effect]:
         """Take in an executed block; with ``finalize`` it is final at once, as where one author makes every block.
 
-        Without ``journal`` nothing is written: a restart forgets the block, and fetches it again.
+        Without ``journal`` nothing is written: a restart loses the block, and fetches it again.
         """
         if layer.hash in self._layers or self.store.block(layer.hash) is not None:
             return []
@@ -306,7 +307,7 @@ class Ledger:
         first effect is one batch; the ledger already answers as if it were committed, so commit it at once.
         """
         if hash_ not in self._layers:
-            raise UnknownBlock(f"block 0x{hash_.hex()} is not waiting to be finalized here")
+            raise UnknownBlock(f"block 0x{hash_.hex()} is not among this node's unfinalized blocks")
         batch: Batch = {}
         branch = list(reversed(self._branch(hash_)))
         for layer in branch:
@@ -394,7 +395,7 @@ def open_ledger(
         database.write(batch, sync=True)
     elif stored.genesis != hash_:
         raise WrongGenesis(
-            f"{database.path} holds the chain with genesis 0x{stored.genesis.hex()[:16]}..., the genesis file makes "
-            f"0x{hash_.hex()[:16]}...; use another --base-path, or remove that directory to start over"
+            f"{database.path} contains the chain with genesis 0x{stored.genesis.hex()[:16]}..., but the genesis file "
+            f"gives 0x{hash_.hex()[:16]}...; use another --base-path, or remove that directory to start over"
         )
     return Ledger(store, is_primary, verify, planned_upgrades(config))

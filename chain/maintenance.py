@@ -1,4 +1,4 @@
-"""What an operator does to a database while no node runs on it: check blocks again, take back those not final."""
+"""Offline database maintenance: re-execute stored blocks, and revert unfinalized ones."""
 
 from __future__ import annotations
 
@@ -14,11 +14,11 @@ from solvent.runtime.state import State
 
 
 class CheckFailed(SolventError):
-    """Executing a stored block again gave something else than is stored."""
+    """Re-executing a stored block gave a result that differs from the stored one."""
 
 
 class IsFinal(SolventError):
-    """The block is final, and stays."""
+    """The block is final and cannot be reverted."""
 
 
 def check_block(ledger: Ledger, hash_: bytes) -> Layer:
@@ -28,7 +28,7 @@ def check_block(ledger: Ledger, hash_: bytes) -> Layer:
     """
     block = ledger.block(hash_)
     if block is None:
-        raise UnknownBlock(f"block 0x{hash_.hex()} is not known here")
+        raise UnknownBlock(f"block 0x{hash_.hex()} is unknown to this node")
     number = block.header.number
     try:
         execution = Execution(ledger, block)
@@ -45,7 +45,9 @@ def check_block(ledger: Ledger, hash_: bytes) -> Layer:
         ("events", stored.events, layer.outcome.events),
     ):
         if before != again:
-            raise CheckFailed(f"block {number} 0x{hash_.hex()} has other {what} than are stored")
+            raise CheckFailed(
+                f"re-executing block {number} 0x{hash_.hex()} gives {what} that differ from the stored ones"
+            )
     return layer
 
 
@@ -63,22 +65,24 @@ def check_state(ledger: Ledger, hash_: bytes) -> int:
             try:
                 checker(state)
             except broken as error:
-                raise CheckFailed(f"after block 0x{hash_.hex()} pallet {pallet.name} is broken: {error}") from None
+                raise CheckFailed(
+                    f"pallet {pallet.name} violates an invariant after block 0x{hash_.hex()}: {error}"
+                ) from None
     return balances.ISSUANCE.get(state)
 
 
 def revert(ledger: Ledger, count: int) -> tuple[int, Batch]:
-    """Forget the ``count`` highest blocks: the height that remains, and the batch that does it.
+    """Revert the ``count`` highest blocks. Return the remaining height and the batch to write.
 
-    Blocks of other forks above that height go, too. What this node signed is remembered all the same, so that a
-    validator does not contradict itself. Raises `IsFinal`.
+    Blocks of other forks above that height are removed too. The signing history is kept, so that a validator does not
+    equivocate. Raises `IsFinal`.
     """
     target = ledger.head_number - count
     if target < ledger.finalized_number:
         waiting = ledger.head_number - ledger.finalized_number
         raise IsFinal(
-            f"block {ledger.finalized_number} is final, and whoever built on it relies on that: of the "
-            f"{ledger.head_number} blocks here, {waiting} may be reverted. To start over, use solvent purge-chain"
+            f"block {ledger.finalized_number} is final and cannot be reverted: only {waiting} of the "
+            f"{ledger.head_number} blocks can. To start over, run solvent purge-chain"
         )
     above = [hash_ for hash_, entry in ledger.store.journal() if entry.block.header.number > target]
     return target, {JOURNAL + hash_: None for hash_ in above}

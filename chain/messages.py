@@ -1,11 +1,10 @@
-"""What nodes tell each other: every message of the network, its bounds, and its decoding.
+"""Network messages between nodes, with their size limits and decoding.
 
 *Topics* are gossiped to everybody: block announcements (`Announce`), extrinsics (`Extrinsics`), votes (`Votes`).
-*Protocols* are asked of one peer, a request against an answer: `Status`, blocks, justifications, catching up with the
-voters, warp proofs, state, pools, readiness for new rules, and blobs. All of it is canonical MessagePack, so there is
+*Protocols* are request-response exchanges with one peer: `Status`, blocks, justifications, catching up with the voters,
+warp proofs, state, pools, readiness for runtime upgrades, and blobs. All of it is canonical MessagePack, so there is
 one way to write each message, and a message that decodes is within its bounds: `decode_message` looks at the length
-before anything is allocated, and no sequence is longer than its type says. What a message *means* is for the receiver
-to judge.
+before anything is allocated, and no sequence is longer than its type says. The receiver validates the contents.
 """
 
 from __future__ import annotations
@@ -91,7 +90,7 @@ class Votes(Record):
 
 
 class Status(Record):
-    """Who the sender is on the network: asked of a new peer, and again from time to time. The answer is its own."""
+    """A node's chain status, requested from each new peer and periodically. The response is the peer's own status."""
 
     genesis: Hash
     best_hash: Hash
@@ -210,8 +209,9 @@ class PoolResponse(Record):
 
 
 class RulesStatement(Record):
-    """The holder of a session key says in ``slot``: the next rules hold from block ``height`` on, as its genesis file
-    has it, and its release knows those up to ``version``. `solvent.chain.readiness` says what is signed."""
+    """A validator's readiness statement, made in ``slot``: its genesis file schedules the next runtime upgrade at
+    ``height``, and its release supports runtime versions up to ``version``. `solvent.chain.readiness` defines what is
+    signed."""
 
     key: AccountId
     version: U32
@@ -221,7 +221,7 @@ class RulesStatement(Record):
 
 
 class ReadinessRequest(Record):
-    """Asks which validators have said that they are ready for the next rules."""
+    """Requests validators' readiness statements for the next runtime upgrade."""
 
 
 class ReadinessResponse(Record):
@@ -231,7 +231,7 @@ class ReadinessResponse(Record):
 
 
 class BlobSizeRequest(Record):
-    """Asks whether the sender holds a whole blob; who does not refuses."""
+    """Requests the size of a blob. A peer that does not have the whole blob refuses."""
 
     root: Hash
 

@@ -1,10 +1,10 @@
-"""A whole node of a network with several validators, as one passive object: events and the time in, effects out.
+"""The state machine of a networked node: it takes events and the time, and returns effects.
 
-`ChainNode` joins ledger, pool, importer, sync, author and finality. Its pump (trio in `node/service.py`, a heap
+`ChainNode` joins ledger, pool, importer, sync, author and finality. Its event loop (trio in `node/service.py`, a heap
 of timed events in `node/simulation/simulator.py`) calls the ``on_`` methods with Unix seconds, carries the effects out
-in order, calls `work` while `has_work`, and `on_time` at `wake_at`. At most one `Commit` comes with a call, in front:
-it must be written before anything else is done with the node, because the ledger reads the database directly. Whatever
-follows from a committed change therefore waits inside for the next `work`.
+in order, calls `work` while `has_work`, and `on_time` at `wake_at`. At most one `Commit` comes with a call, as the
+first effect: it must be written before anything else is done with the node, because the ledger reads the database
+directly. Whatever follows from a committed change therefore waits inside for the next `work`.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ _VERDICTS: dict[bool | None, Literal["accept", "ignore", "reject"]] = {True: "ac
 
 
 class ChainNode:
-    """Mutable. See the module's description for how to drive it."""
+    """The state machine of a networked node. Mutable; the module's docstring describes how to drive it."""
 
     def __init__(
         self,
@@ -221,7 +221,7 @@ class ChainNode:
         return effects
 
     def _warp(self, now: float) -> list[NodeEffect]:
-        """Go on with the warp; when it ends, everything starts again from its block."""
+        """Advance the warp sync. When it ends, all components restart from its block."""
         assert self.warp is not None
         effects = self.warp.work()
         self._statuses.ask_all(now)  # for the present state, who has it matters

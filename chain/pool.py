@@ -23,15 +23,15 @@ Rank = tuple[bool, int, int, int]
 
 
 class PoolError(SolventError):
-    """The pool does not take this extrinsic."""
+    """The pool rejected an extrinsic."""
 
 
 class Banned(PoolError):
-    """It proved invalid a moment ago and is not looked at again yet."""
+    """The extrinsic was recently found invalid, and is temporarily banned."""
 
 
 class AlreadyImported(PoolError):
-    """It is in the pool."""
+    """The extrinsic is already in the pool."""
 
 
 class TooLowPriority(PoolError):
@@ -127,7 +127,7 @@ class Pool:
         validity = self._validate(raw)
         extrinsic = decode_extrinsic(raw)
         if not isinstance(extrinsic, Extrinsic):
-            raise InvalidExtrinsic("inherent", "an inherent is made by a block's author and never waits in a pool")
+            raise InvalidExtrinsic("inherent", "an inherent cannot be submitted: only a block's author creates it")
         self._order += 1
         valid_until = number + validity.longevity
         entry = PoolEntry(raw, hash_, extrinsic.signer, extrinsic.nonce, validity, valid_until, self._order)
@@ -144,10 +144,10 @@ class Pool:
         until = self._banned.get(hash_)
         if until is not None:
             if now < until:
-                raise Banned("the extrinsic proved invalid a moment ago; it is looked at again in a minute")
+                raise Banned("the extrinsic was recently found invalid; retry in a minute")
             del self._banned[hash_]
         if hash_ in self._entries:
-            raise AlreadyImported("the extrinsic is in the pool already")
+            raise AlreadyImported("the extrinsic is already in the pool")
 
     def _find_replaced(self, entry: PoolEntry) -> list[PoolEntry]:
         replaced = {
@@ -159,8 +159,8 @@ class Pool:
                 other.validity.priority,
             ):
                 raise TooLowPriority(
-                    f"priority {entry.validity.priority} does not beat {other.validity.priority} of the waiting "
-                    f"extrinsic with the same nonce {other.nonce}; offer a higher tip"
+                    f"priority {entry.validity.priority} does not exceed priority {other.validity.priority} of the "
+                    f"pending extrinsic with the same nonce {other.nonce}; offer a higher tip"
                 )
         return list(replaced.values())
 
@@ -173,9 +173,13 @@ class Pool:
 
     def _check_limits(self, entry: PoolEntry, replaced: list[PoolEntry]) -> None:
         if not replaced and self._sender_counts.get(entry.sender, 0) >= self.limits.per_sender:
-            raise PoolFull(f"{self.limits.per_sender} extrinsics of this account wait already; let some be included")
+            raise PoolFull(
+                f"this account already has {self.limits.per_sender} pending extrinsics; wait until some are included"
+            )
         if entry.missing and sum(1 for other in self._entries.values() if other.missing) >= self.limits.future_count:
-            raise PoolFull(f"nonce {entry.nonce} is ahead of its account, and the queue for those is full")
+            raise PoolFull(
+                f"nonce {entry.nonce} is ahead of the account's next nonce, and the queue of future extrinsics is full"
+            )
         freed = sum(len(other.raw) for other in replaced)
         while (
             len(self._entries) - len(replaced) >= self.limits.count
@@ -183,7 +187,7 @@ class Pool:
         ):
             worst = max((other for other in self._entries.values() if other not in replaced), key=PoolEntry.rank)
             if worst.rank() <= entry.rank():
-                raise PoolFull(f"the pool is full; a priority above {worst.validity.priority} gets in")
+                raise PoolFull(f"the pool is full; offer a higher tip, for a priority above {worst.validity.priority}")
             self._remove(worst)
             self._demote(worst)
 

@@ -1,9 +1,10 @@
-"""How extrinsics get from node to node: gossip in batches, and what gossip missed, by asking.
+"""Extrinsic propagation: batched gossip, and pool requests for what gossip missed.
 
 Each gossiped frame costs every node a fixed amount of work, whatever its size; so an extrinsic of this node's own users
-that follows another within `BATCH_SECONDS` waits for company. Gossip reaches those who are connected at that moment.
-A node that joins later, or missed a frame, asks: every new peer once, then one peer every `ASK_SECONDS`, in turn, for
-what it has in its pool. So an extrinsic spreads for as long as it waits in any pool, and nobody need send it twice.
+that follows another within `BATCH_SECONDS` is held back and batched. Gossip reaches those who are connected at that
+moment. A node that joins later, or missed a frame, asks: every new peer once, then one peer every `ASK_SECONDS`, in
+turn, for what it has in its pool. So an extrinsic spreads for as long as it waits in any pool, and nobody need send it
+twice.
 """
 
 from __future__ import annotations
@@ -107,10 +108,10 @@ class Propagation:
         try:
             items = decode_message(PoolResponse, data).items
         except MalformedMessage as error:
-            return [Punish(peer, REFUSED_POINTS, f"a malformed answer: {error}")]
+            return [Punish(peer, REFUSED_POINTS, f"a malformed response: {error}")]
         verdict = take_extrinsics(self._ledger, self._pool, items, now)
         if verdict == "reject":
-            return [Punish(peer, REFUSED_POINTS, "an extrinsic that is valid on no chain")]
+            return [Punish(peer, REFUSED_POINTS, "an extrinsic that is invalid in any state")]
         return self.ask(peer, now) if verdict == "accept" and len(items) == MAX_BATCH else []
 
     def answer(self, peer: str, data: bytes, now: float) -> bytes | None:

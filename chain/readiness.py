@@ -1,12 +1,13 @@
-"""Who could follow the next rules, as validators tell each other while the chain itself has no words for it.
+"""Off-chain readiness statements for a runtime upgrade, for chains whose runtime does not record readiness.
 
-From version 2 on, authors note on the chain which rules their release has (`solvent.runtime.pallets.session`). Under
-version 1 nobody could see whether the first upgrade would leave a third of the stake behind. So while one is to come,
-each validator's node signs a *statement* with its session key: the newest rules that it has, and the height at which it
-will change them. Who plans another height is not ready for this one. A statement counts for a day, and is renewed.
+From runtime version 2, block authors record on chain which version their release supports
+(`solvent.runtime.pallets.session`). Under version 1, nobody could see whether the first upgrade would leave a third of
+the stake behind. So while an upgrade is scheduled, each validator's node signs a *statement* with its session key: its
+newest runtime version, and the height at which it will upgrade. A validator that plans another height does not count as
+ready. A statement is valid for a day, and is renewed.
 
-Every node keeps the last statement of each member of the session, and asks one peer at a time for those that it knows.
-A peer that refuses, as releases without this protocol do, is left alone for an hour.
+Every node stores each active validator's latest statement, and requests statements from one peer at a time. A peer that
+refuses, as releases without this protocol do, is not asked again for an hour.
 """
 
 from __future__ import annotations
@@ -49,13 +50,15 @@ FALSE_POINTS = 50
 
 
 def statement_message(genesis_hash: bytes, version: int, height: int, slot: int) -> bytes:
-    """What a session key signs to say that its holder's release has these rules, and changes to the next ones there."""
+    """Return the message that a session key signs to declare its newest runtime version and its upgrade height."""
     return hash_tagged(b"solvent:ready", encode((genesis_hash, version, height, slot)))
 
 
 class ReadinessExchange:
-    """Mutable, bounded: one statement for each member of the session. It does nothing unless an upgrade is to come that
-    the chain cannot speak of."""
+    """Exchanges readiness statements with peers, keeping one per active validator. Mutable.
+
+    It does nothing unless an upgrade is scheduled whose readiness the chain does not record.
+    """
 
     def __init__(self, ledger: Ledger, keys: Keyring, clock: SlotClock, requests: Requests[Any]) -> None:
         self._ledger, self._keys, self._clock, self._requests = ledger, keys, clock, requests
@@ -65,12 +68,14 @@ class ReadinessExchange:
         """Peer -> when it answered last; after a refusal, when it may be asked again."""
         stored = ledger.store.database.get(HEARD)
         if stored is not None:
-            said_before = decode_stored(stored, ReadinessResponse, "what validators said of their releases").statements
+            said_before = decode_stored(
+                stored, ReadinessResponse, "the record of validators' readiness statements"
+            ).statements
             self._statements = {said.key: said for said in said_before}
 
     def heard(self, now: float) -> dict[bytes, int]:
-        """Session key -> the newest rules of its holder's release, of those who plan to change them where this node
-        does."""
+        """Map session keys to their newest runtime version, for validators that plan the same upgrade height as this
+        node."""
         height = self._height()
         return {
             key: said.version
@@ -79,7 +84,7 @@ class ReadinessExchange:
         }
 
     def _height(self) -> int | None:
-        """Where the next rules begin; None where none are to come, or the chain itself tells who has them."""
+        """Return the next upgrade's height, or None if none is scheduled or the chain itself records readiness."""
         state, ledger = self._ledger.state(), self._ledger
         if system.RUNTIME_VERSION.get(state) >= SINCE:
             return None
@@ -146,7 +151,7 @@ class ReadinessExchange:
         try:
             statements = decode_message(ReadinessResponse, data).statements
         except MalformedMessage as error:
-            return [Punish(peer, FALSE_POINTS, f"a malformed answer: {error}")]
+            return [Punish(peer, FALSE_POINTS, f"a malformed response: {error}")]
         members = {member.key for member in session.MEMBERS.get(self._ledger.state())}
         known = {key: said for key, said in self._statements.items() if key in members}
         before = dict(known)
@@ -158,7 +163,7 @@ class ReadinessExchange:
                 continue
             message = statement_message(self._ledger.genesis_hash, said.version, said.height, said.slot)
             if not self._ledger.verify(said.key, said.signature, message):
-                faults = [Punish(peer, FALSE_POINTS, "a statement that its validator has not signed")]
+                faults = [Punish(peer, FALSE_POINTS, "a readiness statement with an invalid signature")]
                 break
             known[said.key] = said
         self._statements = known

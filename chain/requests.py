@@ -1,4 +1,4 @@
-"""Questions to peers that wait for an answer: tickets, time-outs, and how many each peer may owe at once."""
+"""Pending requests to peers: tickets, timeouts, and the limit on concurrent requests per peer."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class _Open(Generic[E]):
 
 
 class Requests(Generic[E]):
-    """Mutable. The caller gives the function that takes the answer, or None when there is none in time."""
+    """The pending requests to peers. Mutable; each has a callback that gets the response, or None on a timeout."""
 
     def __init__(self) -> None:
         self._open: dict[int, _Open[E]] = {}

@@ -1,4 +1,4 @@
-"""Which runtime executes a block: the one that its parent's state names, or a later one if an upgrade is due.
+"""Runtime selection for a block: the version in its parent's state, or a later one if an upgrade is due.
 
 `solvent.runtime.releases.versions` maps version numbers to code. Whatever only reads the chain (RPC, index, SDK,
 workers) uses the classes of `solvent.runtime` for all versions. That works because stored records keep their encoding:

@@ -1,4 +1,4 @@
-"""Answering peers: what this node gives of its chain, each answer bounded in count and bytes."""
+"""Handlers for peers' requests for chain data. Each response is bounded in item count and bytes."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ STATE_PROOF_BYTES = 64 * 1024
 
 
 def build_status(ledger: Ledger) -> Status:
-    """Who this node is on the network."""
+    """Build this node's status message."""
     oldest = ledger.store.oldest_block()
     if oldest > 1 and ledger.store.block_window is not None:
         oldest = min(oldest + MAX_RANGE, ledger.finalized_number + 1)  # those below may be gone when they are asked for
@@ -56,7 +56,7 @@ def build_status(ledger: Ledger) -> Status:
 
 
 class Catcher(Protocol):
-    """What can tell a peer the votes of a round."""
+    """An interface that answers a peer's request for the votes of a round."""
 
     def on_catch_up_request(self, request: CatchUpRequest) -> bytes:
         """The answer, empty when there is none."""

@@ -1,9 +1,8 @@
-"""What a validator has signed: all that a key must not be without, and how it moves to another machine.
+"""Slashing protection: export and import of a validator's signing history, to move a key to another machine.
 
-The last slot in which a block was made, the votes of the authority set that is not over yet, and what they rested on.
-With it a key contradicts nothing, though blocks and state are gone. The file holds no secret; like the interchange
-format of Ethereum's validators (EIP-3076) it is taken in only for the chain that it is of, and never loosens what is
-remembered already.
+The history is the last authored slot, the votes in the current authority set, and the votes that they rest on. With it,
+a key never equivocates, even without blocks and state. The file contains no secret. Like Ethereum's interchange format
+(EIP-3076), it is imported only for its own chain, and never weakens the history that is already stored.
 """
 
 from __future__ import annotations
@@ -25,18 +24,18 @@ FORMAT = "solvent signing memory 1"
 
 
 class MemoryRefused(SolventError):
-    """The file is none, of another chain, or contradicts what this validator has signed."""
+    """The file is not a signing history, is for another chain, or conflicts with what this validator has signed."""
 
 
 def signing_memory(database: Database) -> Batch:
-    """What a validator must not forget, as a batch for an empty database; empty when it has signed nothing."""
+    """Return a validator's signing history as a batch for an empty database; it is empty if nothing was signed."""
     batch: Batch = {key: value for kind in (VOTE, GROUNDS) for key, value in database.range(kind)}
     last_slot = database.get(AUTHORED)
     return batch if last_slot is None else {**batch, AUTHORED: last_slot}
 
 
 def export_memory(database: Database, genesis_hash: bytes) -> dict[str, Any]:
-    """The same as JSON."""
+    """Return a validator's signing history as JSON."""
     last_slot = database.get(AUTHORED)
     return {
         "format": FORMAT,
@@ -50,24 +49,28 @@ def export_memory(database: Database, genesis_hash: bytes) -> dict[str, Any]:
 def import_memory(
     database: Database, document: Any, genesis_hash: bytes, verify: crypto.Verify = crypto.verify
 ) -> tuple[Batch, set[bytes]]:
-    """What to write so that nothing in the document is ever contradicted, and whose keys it speaks of. Raises
+    """Return the batch that merges a signing history into the database, and the keys that it covers. Raises
     `MemoryRefused`."""
     try:
         if document.get("format") != FORMAT:
-            raise MemoryRefused("this is no file of solvent validator export-memory, or one of another release")
+            raise MemoryRefused(
+                "this file was not written by solvent validator export-memory, or its format is from another release"
+            )
         if document["genesis"] != "0x" + genesis_hash.hex():
-            raise MemoryRefused(f"it is of the chain with genesis {document['genesis']}, not 0x{genesis_hash.hex()}")
+            raise MemoryRefused(
+                f"the file is for the chain with genesis {document['genesis']}, not 0x{genesis_hash.hex()}"
+            )
         last_slot = -1 if document["lastSlot"] is None else int(document["lastSlot"])
         signed: list[Signed] = [decode(_bytes(text), SignedVote | SignedProposal) for text in document["signed"]]
         grounds: list[tuple[bytes, Grounds]] = [
             (from_ss58(item["key"]), decode(_bytes(item["votes"]), Grounds)) for item in document["grounds"]
         ]
     except (KeyError, TypeError, ValueError, AttributeError, CodecError, crypto.KeyFormatError) as error:
-        raise MemoryRefused(f"it is damaged: {error}") from None
+        raise MemoryRefused(f"the file is damaged: {error}") from None
     batch: Batch = {}
     for item in signed:
         if not verify(item.voter, item.signature, _message(item, genesis_hash)):
-            raise MemoryRefused(f"a signature by {to_ss58(item.voter)} is wrong: the file is damaged")
+            raise MemoryRefused(f"a signature by {to_ss58(item.voter)} is invalid: the file is damaged")
         batch |= _merge(database, item)
     for key, rested_on in grounds:
         memory = VoteMemory(database, rested_on.current.set_id, key)
@@ -87,8 +90,8 @@ def _merge(database: Database, signed: Signed) -> Batch:
         if place_of(known) == place_of(signed) and known != signed:
             where = "round {}, {}".format(*place_of(signed))
             raise MemoryRefused(
-                f"{to_ss58(signed.voter)} has signed something else in set {set_id}, {where} here: it contradicts "
-                "itself already, so use a new session key"
+                f"{to_ss58(signed.voter)} signed a conflicting message on this node in set {set_id}, {where}; the key "
+                "has already equivocated, so use a new session key"
             )
     return memory.record(signed)
 

@@ -1,4 +1,4 @@
-"""Authoring in slots: draw the lot of each slot as it begins, and make the block if it is this node's turn.
+"""Slot-based authoring: evaluate the VRF at the start of each slot, and author a block if this node is eligible.
 
 A block is made in pieces, like an import, and is full when its share of the slot is over. The slot is recorded with the
 block, so a restarted node never seals a second block for it, with whichever of its keys. While finality lags behind,
@@ -38,7 +38,8 @@ BUILDING_SHARE = 3
 
 
 class SlotAuthor:
-    """Mutable. `on_time` begins a block when there is one to make; `work` until `has_work` is False."""
+    """Authors blocks in this node's slots. Mutable; `on_time` starts a block, and `work` continues it while
+    `has_work`."""
 
     def __init__(self, ledger: Ledger, pool: Pool, clock: SlotClock, keys: Keyring, evidence: EvidenceBook) -> None:
         self._evidence = evidence

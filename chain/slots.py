@@ -1,4 +1,4 @@
-"""Slots: when a block may be made, who may make it, and how everybody else checks that.
+"""BABE slots: when a block may be authored, by whom, and how other nodes verify that.
 
 Time is cut into *slots* of equal length, numbered from the Unix epoch. Each authority evaluates its VRF on a slot's
 input. Outputs below a threshold, set by its share of the stake, make it a *primary* author of the slot; in a slot
@@ -40,7 +40,7 @@ class InvalidSlot(InvalidBlock):
 
 
 class SlotSigner(Protocol):
-    """What may draw lots and sign for one session key without giving its seed away."""
+    """An interface that evaluates the VRF and signs for one session key, without exposing its seed."""
 
     @property
     def public(self) -> bytes:
@@ -89,7 +89,7 @@ class Claim:
 
 
 def claim_slot(epoch: Epoch, consensus: ConsensusParameters, slot: int, signer: SlotSigner) -> Claim | None:
-    """Draw the signer's lot for a slot, which lies above the parent's; None when the signer is not its author."""
+    """Evaluate the signer's VRF for a slot above the parent's. Return its claim, or None if it may not author."""
     weight = _weight_of(epoch, signer.public)
     if weight is None:
         return None
@@ -112,11 +112,11 @@ def verify_slot(header: Header, parent: Header, epoch: Epoch, consensus: Consens
         raise InvalidSlot("slot not above parent's", f"block {header.number} claims slot {claim.slot} after {before}")
     weight = _weight_of(epoch, claim.author)
     if weight is None:
-        raise InvalidSlot("wrong author", f"{to_ss58(claim.author)} is no authority in epoch {epoch.index}")
+        raise InvalidSlot("wrong author", f"{to_ss58(claim.author)} is not an authority in epoch {epoch.index}")
     stated = _beacon_output(header)
     output = _verify_lot(claim.author, lottery.slot_input(epoch.randomness, epoch.index, claim.slot), stated.proof)
     if output is None or output != stated.output:
-        raise InvalidSlot("vrf", f"block {header.number} does not prove its VRF output for slot {claim.slot}")
+        raise InvalidSlot("vrf", f"block {header.number} has no valid VRF proof for slot {claim.slot}")
     if lottery.is_primary(output, _threshold(epoch, consensus, weight)):
         return True
     expected = lottery.secondary_author(epoch.randomness, claim.slot, epoch.authorities).key
@@ -151,7 +151,10 @@ def slot_of_header(header: Header) -> int:
 def _beacon_output(header: Header) -> BeaconOutput:
     outputs = [item for item in header.digest if isinstance(item, BeaconOutput)]
     if len(outputs) != 1 or header.digest[1] is not outputs[0]:
-        raise InvalidSlot("digest", f"block {header.number} does not state one VRF output right after its slot")
+        raise InvalidSlot(
+            "digest",
+            f"block {header.number} does not have exactly one VRF output directly after its slot in the digest",
+        )
     return outputs[0]
 
 

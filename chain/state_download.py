@@ -1,10 +1,9 @@
-"""Downloading the state of one final block in pieces, from several peers at once, each piece proved by itself.
+"""State sync: download a finalized block's state in pieces from several peers, each piece with its own proof.
 
-The places of the state's tree are cut into equal *parts*; of each part one piece after the other is asked for, of
-any peer that has time. A piece comes with a proof that it is all there is between two places
-(`solvent.runtime.merkle_range`), so a peer that changes, adds or leaves out an entry is known at once, and nothing that
-it sent is kept. A proved piece goes into the store's spare generation together with the *record* of how far the parts
-are: a node that stops goes on there.
+The places of the state's tree are cut into equal *parts*; each part's pieces are requested in order, from any idle
+peer. A piece comes with a proof that it is all there is between two places (`solvent.runtime.merkle_range`), so a peer
+that changes, adds or leaves out an entry is known at once, and nothing that it sent is kept. A proved piece goes into
+the store's spare generation together with the *record* of how far the parts are: a restarted node resumes there.
 """
 
 from __future__ import annotations
@@ -70,7 +69,7 @@ def cut_places(count: int = PARTS) -> list[Part]:
 
 
 class StateDownload:
-    """Mutable. `advance` asks; the answers come as effects of the requests. It ends with `is_complete`."""
+    """The download of one block's state. Mutable; call `advance` to send requests until `is_complete`."""
 
     def __init__(
         self, ledger: Ledger, requests: Requests[Effect], target: Header, justification: bytes, is_new: bool = True
@@ -137,13 +136,13 @@ class StateDownload:
         return effects
 
     def finish(self) -> Batch:
-        """The part of the last batch that forgets the record. Raises `DatabaseCorrupt` for another root."""
+        """The part of the last batch that deletes the download record. Raises `DatabaseCorrupt` for another root."""
         root_node = self._spare.nodes.get(merkle.node_path(0, 0))
         root = merkle.EMPTY_ROOT if root_node is None else merkle.root_of_node(root_node)
         if root != self.target.state_root:
             raise DatabaseCorrupt(
                 f"the downloaded state of block {self.target.number} has the root {root.hex()}, not "
-                f"{self.target.state_root.hex()}: the disk does not keep what is written to it"
+                f"{self.target.state_root.hex()}: the data was corrupted on disk; check the disk and sync again"
             )
         return {DOWNLOAD: None}
 
@@ -180,7 +179,7 @@ class StateDownload:
         try:
             piece = decode_message(StateResponse, data)
         except MalformedMessage as error:
-            return [Punish(peer, MALFORMED_POINTS, f"a malformed piece of a state: {error}")]
+            return [Punish(peer, MALFORMED_POINTS, f"a malformed state response: {error}")]
         entries = {entry.key: entry.value for entry in piece.entries}
         leaves = [
             (int.from_bytes(merkle.hash_place(entry.key), "big"), merkle.hash_value(entry.value))
@@ -189,7 +188,13 @@ class StateDownload:
         last = part.last if piece.complete or not leaves else leaves[-1][0]
         is_true = verify_range(self.target.state_root, part.next, last, leaves, RangeProof(piece.proof))
         if not is_true or not (piece.complete or leaves):
-            return [Punish(peer, FALSE_POINTS, f"a false piece of the state of block {self.target.number}")]
+            return [
+                Punish(
+                    peer,
+                    FALSE_POINTS,
+                    f"a state response that does not match the state root of block {self.target.number}",
+                )
+            ]
         batch: Batch = {}
         update = merkle.update(self._spare.nodes.get, dict(entries))
         self._spare.stage_entries(batch, entries, update.nodes)

@@ -1,4 +1,4 @@
-"""Who is connected, and what each peer says it has: every one is asked for its status again and again."""
+"""Connected peers and their reported chain status, which is polled periodically."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ MOST_SILENCES = 3
 
 
 class Statuses:
-    """Mutable, bounded by the connected peers."""
+    """Polls the connected peers for their chain status. Mutable."""
 
     def __init__(self, ledger: Ledger, requests: Requests[Any], sync: Sync) -> None:
         self._ledger, self._requests, self._sync = ledger, requests, sync
@@ -72,7 +72,7 @@ class Statuses:
             self._silences[peer] += 1
         if self._silences.get(peer, 0) < MOST_SILENCES:
             return []
-        return [Leave(peer, "it does not tell its status, so it may be on another chain")]
+        return [Leave(peer, "it did not send its status, so it may be on another chain")]
 
     def on_status(self, peer: str, data: bytes, now: float) -> list[Effect]:
         """What a peer says it has, as an answer or with a question of its own."""

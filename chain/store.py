@@ -1,10 +1,10 @@
-"""What a node keeps on disk, and how it is laid out: finalized blocks and state, the recent past, and the journal.
+"""The node's database layout: finalized blocks and state, recent history, and the journal.
 
 The database holds *finalized* state only (`solvent.chain.columns`). Finalizing a block is one batch: its state, its
 tree nodes, what they replaced, the block, its outcome, the new finalized head. The *journal* holds blocks that are not
-final yet, whole, so that a restart finds them again. Blocks that leave the window of blocks are forgotten, except for
-the headers that change the authorities, and their justifications, which newcomers need (`solvent.chain.warp`). After a
-warp the older blocks are a *gap*, which `solvent.chain.history` fills from above.
+final yet, whole, so that a restart finds them again. Blocks that leave the window of blocks are pruned, except for the
+headers that change the authorities, and their justifications, which new nodes need (`solvent.chain.warp`). After a warp
+the older blocks are a *gap*, which `solvent.chain.history` fills from above.
 
 Keys: ``m`` meta, ``h`` height -> hash, ``b`` hash -> block, ``k`` hash -> header of a block that is not kept, ``o``
 hash -> outcome, ``j`` hash -> journal, ``f`` height -> justification; those of states are in `solvent.chain.columns`.
@@ -49,8 +49,8 @@ class Outcome(Record):
 def read_outcome(
     receipts: tuple[Receipt, ...], context: Context, before: Sequence[Defect]
 ) -> tuple[Outcome, tuple[Defect, ...]]:
-    """What an execution gave, in today's classes whichever rules made it. Those of version 1 tell of no defects.
-    ``before`` has those of an upgrade ahead of the block."""
+    """Convert an execution's result to the current classes, whichever runtime version produced it. Version 1 reports no
+    defects. ``before`` has the defects of an upgrade ahead of the block."""
     outcome = Outcome(receipts, tuple(context.events))
     if not all(type(item) in (Receipt, EventRecord) for item in (*receipts[:1], *context.events[:1])):
         outcome = decode(encode(outcome), Outcome)
@@ -67,7 +67,7 @@ class Finalized(Record):
 
 
 def schema_for(rules: bytes | None) -> int:
-    """The layout's version where a state holds that version of the rules."""
+    """Return the database schema version for a state with that runtime version."""
     return SCHEMA_VERSION if rules in (None, encode(system.FIRST_RULES)) else UPGRADED_SCHEMA
 
 
@@ -172,7 +172,7 @@ class Store:
         return None if data is None else decode_stored(data, Finalized, "the finalized head")
 
     def upgrades(self) -> dict[int, int]:
-        """Version of the rules -> the first finalized block under it, of those that began here."""
+        """Map each runtime version that was activated on this node to its first finalized block."""
         return {
             decode(key[len(RULES) :], U32): int.from_bytes(height, "big") for key, height in self.database.range(RULES)
         }
@@ -269,7 +269,7 @@ class Store:
     def gap(self) -> Gap | None:
         """The blocks that a warp has left out and that are not downloaded yet."""
         data = self.database.get(META + b"gap")
-        return None if data is None else decode_stored(data, Gap, "the gap below the kept blocks")
+        return None if data is None else decode_stored(data, Gap, "the record of missing blocks")
 
     def stage_gap(self, batch: Batch, gap: Gap | None) -> None:
         batch[META + b"gap"] = None if gap is None else encode(gap)
@@ -280,12 +280,12 @@ class Store:
         return self._kept_from({}) if gap is None else gap.high + 1
 
     def _kept_from(self, batch: Batch) -> int:
-        """All blocks below are forgotten."""
+        """Return the height below which all blocks are pruned."""
         data = batch.get(META + b"oldest") or self.database.get(META + b"oldest")
         return 1 if data is None else int.from_bytes(data, "big")
 
     def _stage_forgetting(self, batch: Batch, last: int) -> None:
-        """Forget the lowest few of the blocks up to ``last``; of those that change the authorities the header stays."""
+        """Prune the lowest few blocks up to ``last``, keeping the headers of those that change the authorities."""
         kept = first = self._kept_from(batch)
         gap = self.gap()
         if gap is not None and gap.low <= first <= gap.high:

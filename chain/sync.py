@@ -1,4 +1,4 @@
-"""Getting the blocks that this node lacks from its peers: all of them at once, each trusted no further than it proves.
+"""Block sync: download missing blocks from several untrusted peers in parallel.
 
 Far behind, it downloads *ranges* of heights above its own head, from several peers at once, and hands them to the
 importer in order and only as fast as that has room (back-pressure). Near the head it fetches *wanted* blocks by hash:
@@ -54,7 +54,7 @@ PAUSE_SECONDS = 30.0
 
 @dataclass(frozen=True, slots=True)
 class SyncState:
-    """How far a node is: the block it started from, its best one, and the best one that peers tell of.
+    """A node's sync progress: its starting block, its best block, and the best block that peers report.
 
     ``downloaded`` is the share of a state that a warp has got so far, None when the node does not warp. ``missing`` are
     older blocks that are still to come.
@@ -70,7 +70,7 @@ class SyncState:
 
 @dataclass(slots=True)
 class PeerState:
-    """What a peer says it has."""
+    """The chain status that a peer reported."""
 
     best_number: int
     best_hash: bytes
@@ -106,7 +106,8 @@ class Wanted:
 
 
 class Sync:
-    """Mutable. After every event call `advance`, which delivers what has arrived and asks for what is missing."""
+    """Block sync. Mutable; after every event call `advance`, which delivers arrived blocks and requests missing
+    ones."""
 
     def __init__(self, ledger: Ledger, importer: Importer, requests: Requests[Any], clock: SlotClock) -> None:
         self._ledger, self._importer, self._requests, self._clock = ledger, importer, requests, clock
@@ -141,7 +142,8 @@ class Sync:
 
     @property
     def oldest_wanted(self) -> int | None:
-        """The lowest block that any peer ahead has, when it is not low enough to go on from: only a warp helps then."""
+        """Return the lowest block that peers ahead have, if it is too high to continue from. Only a warp sync helps
+        then."""
         oldest = [peer.oldest_block for peer in self.peers.values() if peer.best_number > self._ledger.head_number]
         return min(oldest) if oldest and min(oldest) > self._ledger.head_number + 1 else None
 
@@ -158,7 +160,7 @@ class Sync:
     # --- events
 
     def on_status(self, peer: str, status: Status, now: float) -> None:
-        """A peer told what it has."""
+        """Record a peer's chain status."""
         known = self.peers.get(peer)
         if known is None:
             numbers = (status.finalized_number, status.oldest_block)
@@ -178,8 +180,8 @@ class Sync:
         self.want(hash_, number, peer)
 
     def on_gone(self, peer: str) -> None:
-        """A peer left, or was caught lying: what it owes, and what it sent and is not imported, is asked of others. All
-        else stays, or strangers that come and go could keep a node from ever catching up."""
+        """Handle a peer that disconnected or misbehaved: request its pending and unimported blocks from others.
+        Everything else is kept, or peers that come and go could keep a node from ever catching up."""
         self.peers.pop(peer, None)
         for range_ in self._ranges:
             if range_.peer == peer:
@@ -208,7 +210,7 @@ class Sync:
             wanted.count = min(max(number - self._ledger.finalized_number, 1), MAX_RANGE)
 
     def advance(self, now: float) -> list[ImportEffect]:
-        """Deliver and ask."""
+        """Deliver the blocks that have arrived to the importer, and request the missing ones."""
         final = self._ledger.header(self._ledger.finalized)
         assert final is not None
         self._ceiling = final.number + self._clock.slot_at(now) + EARLY_SLOTS - slot_of_header(final)
@@ -322,7 +324,7 @@ class Sync:
             return []
         blocks, fault = read_blocks(peer, data, lambda blocks: blocks[0].block.header.number == range_.start)
         if fault is None and len(blocks) > range_.count:
-            fault = Punish(peer, UNLINKED_POINTS, "more blocks than were asked for")
+            fault = Punish(peer, UNLINKED_POINTS, "more blocks than were requested")
         if fault is not None:
             if peer in self.peers:
                 self.peers[peer].best_number = range_.start - 1
@@ -382,18 +384,18 @@ def read_blocks(
 ) -> tuple[tuple[BlockData, ...], Punish | None]:
     """The blocks of an answer, each the parent of the next; or what is wrong with it."""
     if data is None:
-        return (), Punish(peer, USELESS_POINTS, "no blocks in time")
+        return (), Punish(peer, USELESS_POINTS, "a block request timed out")
     try:
         blocks = decode_message(BlockResponse, data).blocks
     except MalformedMessage as error:
-        return (), Punish(peer, MALFORMED_POINTS, f"a malformed answer: {error}")
+        return (), Punish(peer, MALFORMED_POINTS, f"a malformed response: {error}")
     if not blocks:
-        return (), Punish(peer, USELESS_POINTS, "blocks that it said it has are missing")
+        return (), Punish(peer, USELESS_POINTS, "it did not serve blocks that it announced")
     headers = [item.block.header for item in blocks]
     linked = all(
         later.number == earlier.number + 1 and later.parent == header_hash(earlier)
         for earlier, later in pairwise(headers)
     )
     if not linked or not is_what_was_asked(blocks):
-        return (), Punish(peer, UNLINKED_POINTS, "blocks that were not asked for, or do not follow each other")
+        return (), Punish(peer, UNLINKED_POINTS, "blocks that were not requested, or are not consecutive")
     return blocks, None

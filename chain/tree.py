@@ -1,4 +1,4 @@
-"""The ledger's blocks as GRANDPA's voter asks about them (`solvent.chain.grandpa.tree.BlockTree`)."""
+"""The ledger as a block tree for the GRANDPA voter (`solvent.chain.grandpa.tree.BlockTree`)."""
 
 from __future__ import annotations
 

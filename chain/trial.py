@@ -1,4 +1,4 @@
-"""The next rules, tried on blocks that were made under the present ones: what each block would have given instead.
+"""Dry run of a runtime upgrade: re-execute existing blocks under the next version, and compare the results.
 
 Nothing is written: every block is executed again on its parent's state, once as it was, and once after an upgrade.
 """
@@ -23,7 +23,7 @@ from solvent.runtime.state import State, Value
 
 
 class NoNewerRules(SolventError):
-    """This release has none to try."""
+    """This release has no newer runtime version to dry-run."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -39,8 +39,8 @@ class Difference:
 
 @dataclass(frozen=True, slots=True)
 class BlockTrial:
-    """A block under the next rules. Fees are sums in units; ``entries`` counts those of the state that would differ, by
-    storage item, beside what the migration itself changes."""
+    """The result of a block under the next runtime version. Fees are sums in units. ``entries`` counts the state
+    entries that would differ, by storage item, apart from those that the migration changes."""
 
     extrinsics: int
     differences: tuple[Difference, ...]
@@ -50,14 +50,15 @@ class BlockTrial:
 
 
 def next_version(ledger: Ledger) -> int:
-    """The rules that the chain could change to next. Raises `NoNewerRules`."""
+    """Return the runtime version that the chain could upgrade to next. Raises `NoNewerRules`."""
     version = system.RUNTIME_VERSION.get(ledger.state())
     later = [one for one in (*DIGESTS, newest_version()) if one > version]
     if not later or system.is_draft(version):
         has_draft = is_draft_requested() or system.is_draft(version)
         hint = "" if has_draft else "; solvent --draft-runtime upgrade --try tries this build's draft"
         raise NoNewerRules(
-            f"the chain runs runtime {describe_version(version)}, and this release has no newer ones to try{hint}"
+            f"the chain runs runtime {describe_version(version)}, and this release has no newer runtime version to "
+            f"try{hint}"
         )
     return later[0]
 
@@ -75,7 +76,7 @@ def try_migration(ledger: Ledger) -> Counter[str]:
 
 
 def recent_blocks(ledger: Ledger, count: int) -> Sequence[bytes]:
-    """Hashes of the last blocks that were made under the rules in force and whose parents' states are kept."""
+    """Return the hashes of the latest blocks of the active runtime version whose parents' states are not pruned."""
     version = system.RUNTIME_VERSION.get(ledger.state())
     hashes: list[bytes] = []
     for number in range(ledger.head_number, max(ledger.head_number - count, ledger.oldest_state()), -1):
@@ -87,7 +88,7 @@ def recent_blocks(ledger: Ledger, count: int) -> Sequence[bytes]:
 
 
 def try_block(ledger: Ledger, hash_: bytes, version: int) -> BlockTrial:
-    """Execute a stored block as it was, and under the rules of ``version``. Raises what `check_block` does."""
+    """Execute a stored block as it was, and under runtime ``version``. Raises the same errors as `check_block`."""
     layer = check_block(ledger, hash_)
     block, before = layer.block, layer.outcome.receipts
     parent = ledger.header(block.header.parent)

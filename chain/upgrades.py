@@ -1,4 +1,4 @@
-"""Which changes of the rules are to come, and how much of the stake could follow them."""
+"""Scheduled runtime upgrades, and the share of the stake that is ready for them."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from solvent.runtime.state import State
 
 
 class Upgrade(NamedTuple):
-    """Rules that are to come, not before block ``height``, and whether this release has them."""
+    """A scheduled runtime upgrade, not before block ``height``, and whether this release supports it."""
 
     version: int
     height: int
@@ -20,14 +20,14 @@ class Upgrade(NamedTuple):
 
 
 class Readiness(NamedTuple):
-    """Stake of the validators in office whose releases have some rules, and of all of them, in units."""
+    """The stake of the active validators that support a runtime version, and their total stake, in units."""
 
     ready: int
     total: int
 
 
 def upgrades_to_come(state: State, number: int, upgrades: Upgrades) -> list[Upgrade]:
-    """What is planned for blocks above ``number``, after which this is the state."""
+    """Return the upgrades scheduled above block ``number``, given that block's state."""
     version, decided = system.RUNTIME_VERSION.get(state), system.UPGRADE.get(state)
     planned = {later: height for later, height in resolve_plan(state, upgrades).items() if height > number}
     if decided.version > version or decided.version == system.REHEARSAL < version:
@@ -36,8 +36,8 @@ def upgrades_to_come(state: State, number: int, upgrades: Upgrades) -> list[Upgr
 
 
 def readiness(state: State, version: int, heard: Mapping[bytes, int]) -> Readiness:
-    """How much stake could follow these rules, by the validators' notes on the chain, and by what they said outside of
-    it: ``heard`` has the newest rules for session keys, which is all there is under version 1."""
+    """Return how much stake supports a runtime version, from validators' on-chain notes and off-chain statements.
+    ``heard`` maps session keys to their newest version, and is the only source under version 1."""
     ready = total = 0
     for member in session.MEMBERS.get(state):
         total += member.weight
@@ -47,5 +47,5 @@ def readiness(state: State, version: int, heard: Mapping[bytes, int]) -> Readine
 
 
 def newest_rules(state: State, member: session.Member, heard: Mapping[bytes, int]) -> int:
-    """The newest rules that a validator is known to have; everybody has those in force."""
+    """Return the newest runtime version that a validator is known to support, at least the active one."""
     return max(session.newest_rules(state, member), heard.get(member.key, 0))

@@ -1,8 +1,8 @@
-"""Which extrinsics' signatures were found good, and on what: so that each is verified once in a node's life.
+"""A cache of verified extrinsic signatures, so that a node verifies each one only once.
 
 A signature covers the call, its signer, nonce, era and tip, which are all in the extrinsic's bytes; the genesis and the
-rules' version, which are this node's; and the hash of the era's birth block, which may differ between forks. So what is
-remembered under the hash of the bytes is that hash: on a fork where the era was born elsewhere, nothing is known.
+runtime version, which are this node's; and the hash of the era's birth block, which may differ between forks. So what
+is remembered under the hash of the bytes is that hash: on a fork where the era was born elsewhere, nothing is known.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ MAX_REMEMBERED = 16_384
 
 
 class VerifiedSignatures:
-    """Mutable. The oldest memory goes when there are too many."""
+    """A bounded cache of verified signatures that evicts the oldest first. Mutable."""
 
     def __init__(self, limit: int = MAX_REMEMBERED) -> None:
         self._limit = limit

@@ -1,4 +1,4 @@
-"""State as it was after one block, for reading: the database's present, its past, or layers of blocks not yet final."""
+"""Read-only views of the state after a block: the finalized state, an earlier one, or an unfinalized one."""
 
 from __future__ import annotations
 

@@ -1,8 +1,9 @@
-"""What a session key has signed in the votes on finality, on the disk: one memory for each set and key.
+"""Stored GRANDPA votes of a session key, kept separately for each authority set and key.
 
 A validator changes its key while its node runs, and two keys may meet in one database: neither may take the votes of
-the other for its own, nor overwrite or delete them. Sets follow each other, so who has signed in a later set signs
-nothing more in an earlier one: that is what keeps a node whose blocks were purged from voting again on its way back.
+the other for its own, nor overwrite or delete them. Sets follow each other, so a key that has signed in a later set
+signs nothing more in an earlier one: that is what keeps a node whose blocks were purged from voting again on its way
+back.
 
 Keys: ``v`` set, voter, round, stage -> what was signed; ``g`` set, voter -> what the last vote rested on.
 """
@@ -40,12 +41,12 @@ class VoteMemory:
     def is_over(self) -> bool:
         """Whether this validator has signed in a later set, with any key: here, or before its memory was carried over.
 
-        What it signed in this set may then be forgotten.
+        What it signed in this set may then be pruned.
         """
         return any(True for _ in signed_in(self._database, first=self._set_id + 1))
 
     def record(self, signed: Signed) -> Batch:
-        """What was signed."""
+        """Return the batch that records a signed message."""
         round_, stage = place_of(signed)
         return {self._round_key(round_) + stage.encode(): encode(signed)}
 

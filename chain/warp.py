@@ -1,4 +1,4 @@
-"""Warp sync: joining a long chain by the proofs of who its voters were, and the state of a block that they made final.
+"""Warp sync: join a long chain from proofs of its authority set changes and the state of one finalized block.
 
 Each change of the authority set was made final by the set before it, so a chain of *steps*, one a change, leads from a
 set that this node trusts to the present one. The last step is a final block; its state is downloaded
@@ -73,7 +73,7 @@ class WarpOptions:
 
 @dataclass(frozen=True, slots=True)
 class WarpRefused:
-    """There is no warp from here; the node cannot go on as it was told to."""
+    """The requested warp sync is impossible, so the node cannot continue."""
 
     reason: str
 
@@ -113,18 +113,18 @@ def plan_warp(ledger: Ledger, began: float | None, checkpoint: bytes | None, now
 
 
 def _require_recent(since: float | None, limit: float, now: float) -> None:
-    advice = "give --checkpoint the hash of a recent block that you trust, or use --sync full"
+    advice = "pass the hash of a recent, trusted block with --checkpoint, or use --sync full"
     if since is None:
-        raise CheckpointNeeded(f"the genesis file does not say when the network began: {advice}")
+        raise CheckpointNeeded(f"the genesis file has no start time for the network; {advice}")
     if now - since >= limit:
         raise CheckpointNeeded(
-            f"the authorities known here are from {(now - since) / 3600:.1f} hours ago; after {limit / 3600:.1f} hours "
-            f"their stake is free, and they could sign any history: {advice}"
+            f"this node's validator set is {(now - since) / 3600:.1f} hours old. After {limit / 3600:.1f} hours, "
+            f"validators can have unbonded and could sign a false history; {advice}"
         )
 
 
 class Warp:
-    """Mutable. `advance` after each event while `is_active`; the blocks of the chain are left alone until it ends."""
+    """A warp sync. Mutable; call `advance` after each event while `is_active`. No blocks are imported until it ends."""
 
     def __init__(
         self,
@@ -242,14 +242,14 @@ class Warp:
             try:
                 found = () if data is None else decode_message(BlockResponse, data).blocks
             except MalformedMessage as error:
-                return [Punish(peer, MALFORMED_POINTS, f"a malformed answer: {error}")]
+                return [Punish(peer, MALFORMED_POINTS, f"a malformed response: {error}")]
             if not found:
                 return []  # it may not have that block
             del self._paused[peer]
             headers = [item.block.header for item in found]
             linked = all(later.parent == header_hash(earlier) for earlier, later in pairwise(headers))
             if not linked or header_hash(headers[-1]) != wanted:
-                return [Punish(peer, FALSE_POINTS, "blocks that were not asked for, or do not follow each other")]
+                return [Punish(peer, FALSE_POINTS, "blocks that were not requested, or are not consecutive")]
             return self._climb_down(headers, later)
 
         request = BlockRequest(FromHash(wanted), MAX_RANGE)
@@ -262,11 +262,11 @@ class Warp:
             try:
                 age = now - self._clock.start_of(slot_of_header(top))
             except InvalidBlock as error:
-                return [self._refuse(f"the checkpoint is no block of this network: {error}")]
+                return [self._refuse(f"the checkpoint is not a block of this network: {error}")]
             limit = slashable_seconds(State(self._ledger.state_at(self._ledger.finalized)))
             if age >= limit:
-                hours = f"{age / 3600:.1f} hours old; give one of the last {limit / 3600:.1f}"
-                return [self._refuse(f"the checkpoint is {hours}, while its authorities' stake can be slashed")]
+                hours = f"{age / 3600:.1f} hours old; use a block from the last {limit / 3600:.1f} hours"
+                return [self._refuse(f"the checkpoint is {hours}, whose validators can still be slashed")]
         anchor = next((header for header in reversed(headers) if changes_authorities(header)), None)
         if anchor is not None:
             self._anchor = (anchor.number, header_hash(anchor))
@@ -279,7 +279,11 @@ class Warp:
         if number > self._ledger.finalized_number:
             return []
         if self._ledger.store.hash_at(number) != hash_:
-            return [self._refuse("the checkpoint contradicts what is final here: one of the two is of another chain")]
+            return [
+                self._refuse(
+                    "the checkpoint conflicts with this node's finalized blocks; check --checkpoint and --chain"
+                )
+            ]
         self._proved = replace(self._proved, anchored=True)
         return []
 
@@ -290,7 +294,7 @@ class Warp:
     # --- steps
 
     def _ask_steps(self, now: float) -> list[Ask]:
-        """Ask the peer that claims the most; without one that has more, go on to the state."""
+        """Request proofs from the peer that reports the highest block; if none has more, continue with the state."""
         position = self._position()
         distance = FRESH if self._last or self.download else 0
         ahead = [
@@ -332,7 +336,7 @@ class Warp:
                 self._take_step(step, batch)
         except (CodecError, InvalidJustification, InvalidAuthorities, InvalidBlock) as error:
             self._proved, self._last = before, last
-            return [Punish(peer, FALSE_POINTS, f"a false warp proof: {error}")]
+            return [Punish(peer, FALSE_POINTS, f"an invalid warp proof: {error}")]
         if peer in self._peers:
             self._peers[peer].finalized_number = max(self._peers[peer].finalized_number, self._position())
         if answer.complete or not answer.steps:

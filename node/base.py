@@ -1,7 +1,7 @@
-"""What every node is made of, alone or among others: database, ledger, pool, blobs, RPC, and how it starts and stops.
+"""The base class of all nodes: database, ledger, transaction pool, blobs, RPC, startup and shutdown.
 
-`solvent.node.service.Node` (a development chain) and `solvent.node.network_service.NetworkNode` (one of several) say
-where blocks come from. Whatever changes the chain runs from its first line to its last effect without giving way to
+`solvent.node.service.Node` (a development chain) and `solvent.node.network_service.NetworkNode` (one of several) define
+where blocks come from. Whatever changes the chain runs from its first line to its last effect without yielding to
 another task, except for the execution of a block, which is done in slices, so that readers always see the last
 committed block.
 """
@@ -47,8 +47,7 @@ SWAMPED_SLICE_SECONDS = 0.02
 
 
 class BaseNode:
-    """A node without a source of blocks. Mutable; implements `solvent.rpc.node_view.NodeView`. `run` serves until told
-    to stop."""
+    """The base class of nodes, without a source of blocks. Mutable; implements `solvent.rpc.node_view.NodeView`."""
 
     is_development = False
 
@@ -102,7 +101,7 @@ class BaseNode:
     # --- what solvent.rpc.node_view.NodeView asks for
 
     def submit(self, raw: bytes) -> bytes:
-        """Hand an extrinsic to the pool."""
+        """Submit an extrinsic to the pool."""
         raise NotImplementedError
 
     def may_upload(self, account: bytes) -> bool:
@@ -118,31 +117,31 @@ class BaseNode:
         return await self.find_blob(root)
 
     def peer_count(self) -> int:
-        """A node is alone unless it knows better."""
+        """Return the number of connected peers: 0 without a network."""
         return 0
 
     def peers(self) -> Sequence[PeerView]:
-        """The same."""
+        """Return the connected peers: none without a network."""
         return ()
 
     def peer_id(self) -> str:
-        """The same."""
+        """Return this node's peer id: empty without a network."""
         return ""
 
     def addresses(self) -> Sequence[str]:
-        """The same."""
+        """Return this node's listen addresses: none without a network."""
         return ()
 
     def session_keys(self) -> Collection[bytes]:
-        """A node without a key of its own only follows."""
+        """Return this node's session keys: none unless it is a validator."""
         return ()
 
     def rotate_keys(self, owner: bytes | None) -> tuple[bytes, bytes]:
-        """Only validators have a use for session keys."""
-        raise RotationRefused("this node is no validator: start it with --validator")
+        """Refuse to generate a session key, since this node is not a validator."""
+        raise RotationRefused("this node is not a validator; start it with --validator")
 
     def rules_heard(self) -> Mapping[bytes, int]:
-        """A node alone hears of nobody."""
+        """Return validators' off-chain readiness statements: none without a network."""
         return {}
 
     def now(self) -> float:
@@ -150,30 +149,30 @@ class BaseNode:
         return trio.current_time()
 
     def wall_time(self) -> float:
-        """Unix seconds."""
+        """Return the time in Unix seconds."""
         return time.time()
 
     def is_syncing(self) -> bool:
-        """A node is not behind anybody unless it knows better."""
+        """Return whether this node is syncing: never without a network."""
         return False
 
     def clock_offset(self) -> float:
-        """Alone there is no other clock."""
+        """Return the clock's offset from the peers' clocks, in seconds: 0 without a network."""
         return 0.0
 
     def sync_state(self) -> SyncState:
-        """How far this node is, and how far the others are."""
+        """Return this node's sync progress."""
         head = self.ledger.head_number
         return SyncState(0, head, head, False, None, 0)
 
     def round_state(self) -> Any:
-        """Nobody votes where a node does not know of voters."""
+        """Return the state of the GRANDPA rounds: None without a voter."""
         return None
 
     # --- running
 
     def stop(self) -> None:
-        """End `run` in good order."""
+        """Shut down `run` gracefully."""
         self._stop.set()
         self._wake.set()
 
@@ -215,7 +214,7 @@ class BaseNode:
         try:
             listener = bind_socket(self.config.metrics_host, port, "--prometheus-port")
         except PortUnavailable as error:
-            logger.warning("no metrics are served: %s", error)
+            logger.warning("metrics are disabled: %s", error)
             return
         self.metrics_port = int(listener.getsockname()[1])
         nursery.start_soon(serve_metrics, self, self.server.gate, listener, self._stop.wait)
@@ -235,7 +234,7 @@ class BaseNode:
                 self.stop()
 
     def _commit(self, batch: Batch) -> None:
-        """Write to the disk, or stop: a node that cannot remember what it did must not go on."""
+        """Write a batch to disk, or stop the node: it must not continue if it cannot record what it did."""
         try:
             self._database.write(batch, sync=True)
         except DatabaseError as error:
@@ -249,11 +248,11 @@ class BaseNode:
 
 
 def log_defect(block: Block, defect: Defect) -> None:
-    """Tell of a mistake in the runtime's own code, with its traceback. The chain has gone on without what that call or
-    hook did."""
+    """Log an internal error of the runtime with its traceback. The chain continued without that call's or hook's
+    changes."""
     where = "a hook" if defect.extrinsic < 0 else f"extrinsic 0x{extrinsic_hash(block.body[defect.extrinsic]).hex()}"
     logger.error(
-        "%s.%s met a mistake in its own code, in %s of block %d: please report it",
+        "internal error in %s.%s, in %s of block %d; please report this bug",
         defect.pallet,
         defect.name,
         where,

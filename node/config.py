@@ -1,4 +1,4 @@
-"""What a node is started with, and the development chain's genesis."""
+"""Node configuration, and the development chain's genesis."""
 
 from __future__ import annotations
 
@@ -51,14 +51,14 @@ def require_development_genesis(genesis: dict[str, Any]) -> None:
     """Raises `GenesisError` unless it is a chain whose one author is Alice, whose key this node has."""
     state = build_genesis(genesis)
     if not system.has_one_author(state):
-        raise GenesisError(f"{genesis['id']} is a network of several validators: run it with solvent node")
+        raise GenesisError(f"{genesis['id']} is a network of several validators; run it with solvent node")
     if system.AUTHORITIES.get(state) != (development_signer("Alice").public,):
         raise GenesisError("authorities: a development chain has exactly one author, //Alice")
 
 
 @dataclass(frozen=True, slots=True)
 class NodeConfig:
-    """Everything that may differ between two nodes. Sizes are bytes, times are seconds."""
+    """A node's configuration. Sizes are in bytes, and times in seconds."""
 
     base_path: Path
     genesis: dict[str, Any] = field(default_factory=development_genesis)

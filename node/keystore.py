@@ -1,4 +1,4 @@
-"""Keys at rest: one file a key, encrypted under a password, written so that a crash leaves the old file or the new.
+"""The keystore: one password-encrypted file per key, written atomically.
 
 A key file is JSON: the public key, the Argon2id cost and salt, and the seed in a secretbox. It is created with mode
 0600 inside a folder of mode 0700. Keys are entered with ``solvent key insert`` and never travel over RPC.
@@ -96,7 +96,7 @@ class Keystore:
     def require(self, address: str) -> None:
         """Raises `KeystoreError` where there is no file for a key."""
         if not self._path(address).exists():
-            raise KeystoreError(f"no key for {address} in {self.folder}: `solvent key insert` adds it")
+            raise KeystoreError(f"no key for {address} in {self.folder}; add it with `solvent key insert`")
 
     def open(self, address: str, password: str) -> SeedSigner:
         """The signer of ``address``. Raises `KeystoreError`, or `WrongPassword`."""
@@ -117,7 +117,7 @@ class Keystore:
         return signer
 
     def generate(self, password: str) -> SeedSigner:
-        """Make a key that nobody has seen, on the disk before it is used."""
+        """Generate a new key, and write it to disk before returning it."""
         signer = SeedSigner(os.urandom(32))
         self.insert(signer.seed, password)
         return signer
@@ -136,8 +136,8 @@ def open_key(folder: Path, address: str | None, password_file: Path | None, ask:
     known = keystore.addresses()
     if address is None and len(known) != 1:
         what = f"{len(known)} keys" if known else "no key"
-        advice = "say which with --session-key" if known else f"solvent key insert --keystore {folder}"
-        raise KeystoreError(f"there is {what} in {folder}: {advice}")
+        advice = "select one with --session-key" if known else f"add one with solvent key insert --keystore {folder}"
+        raise KeystoreError(f"found {what} in {folder}; {advice}")
     return keystore.open(address or known[0], ask() if password_file is None else read_password(password_file))
 
 
@@ -148,7 +148,9 @@ def read_password(path: Path) -> str:
     except (OSError, UnicodeDecodeError) as error:
         raise KeystoreError(f"the password file {path} cannot be read: {error}") from None
     if len(lines) != 1 or not lines[0]:
-        raise KeystoreError(f"{path} has {len(lines)} lines; a password file holds one line, the password")
+        raise KeystoreError(
+            f"{path} has {len(lines)} lines; a password file must contain only the password, on one line"
+        )
     return lines[0]
 
 

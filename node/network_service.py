@@ -1,4 +1,4 @@
-"""The pump of a node among others: carries events from sockets and the clock to `ChainNode`, and its effects back.
+"""The event loop of a networked node: it passes network and timer events to `ChainNode`, and performs its effects.
 
 Every call into the chain is followed at once by its effects, without a checkpoint in between, so no task sees the chain
 half changed; `_drive` alone executes blocks, a slice at a time. Time is Unix seconds that never go back.
@@ -132,7 +132,7 @@ class NetworkNode(BaseNode):
     # --- what solvent.rpc.node_view.NodeView asks for
 
     def submit(self, raw: bytes) -> bytes:
-        """Hand an extrinsic to the pool and tell the network."""
+        """Submit an extrinsic to the pool, and gossip it."""
         hash_, effects = self.chain.submit(raw, self._now())
         self._dispatch(effects)
         self.bell.ring()
@@ -173,7 +173,9 @@ class NetworkNode(BaseNode):
         self.chain.keys.add(signer)
         if self._nursery is not None:
             self._nursery.start_soon(ValidatorHolder(self, signer).run)
-        logger.warning("made the session key %s; it signs nothing before it is in office", to_ss58(signer.public))
+        logger.warning(
+            "generated session key %s; it signs once it is in the active validator set", to_ss58(signer.public)
+        )
         consent = b"" if owner is None else signer.sign(possession_message(self.ledger.genesis_hash, owner))
         return signer.public, consent
 
@@ -231,14 +233,14 @@ class NetworkNode(BaseNode):
             await trio.lowlevel.checkpoint()
 
     async def _drive(self) -> None:
-        """Go on until the chain needs rules that this release lacks: neither it nor its peers have done wrong then."""
+        """Run the chain until it needs a runtime version that this release lacks, which is no fault of any peer."""
         try:
             await self._go_on()
         except UnknownRules as error:
             self.fail(error)
 
     async def _go_on(self) -> None:
-        """Execute what waits, in slices, and tell the chain the time when it wants to know it."""
+        """Execute pending work in time slices, and call the chain's `on_time` when it is due."""
         while True:
             now = self._now()
             if now >= self._due:
@@ -259,21 +261,21 @@ class NetworkNode(BaseNode):
         lowest = self.chain.sync.oldest_wanted
         if lowest is not None and not self.chain.is_warping and not self._is_warned:
             self._is_warned = True
-            logger.warning("no peer has blocks below %d any more: start again with --sync warp", lowest)
+            logger.warning("peers have pruned the blocks below %d; restart with --sync warp", lowest)
 
     def _warn_of_clock(self, now: float) -> None:
-        """Say it while it lasts: others take no block, and no vote, of a validator whose clock is off."""
+        """Warn periodically while the clock is off, since peers then reject this validator's blocks and votes."""
         wrong = self.chain.clock_watch.describe()
         if wrong and now >= self._next_warning:
             self._next_warning = now + WARNING_SECONDS
-            lost = "; nobody takes the blocks that this validator makes" if self.chain.keys.public_keys else ""
+            lost = "; peers will reject this validator's blocks" if self.chain.keys.public_keys else ""
             logger.warning("%s%s", wrong, lost)
 
     async def _answer(self, protocol: str, peer: str, data: bytes) -> bytes:
         answer, effects = self.chain.on_request(peer, protocol, data, self._now())
         self._dispatch(effects)
         if answer is None:
-            raise RequestRefused("not to be had here")
+            raise RequestRefused("not available on this node")
         return answer
 
     async def _ask(self, ask: Ask) -> None:
@@ -283,7 +285,7 @@ class NetworkNode(BaseNode):
                 ask.peer, f"/{ask.protocol}", ask.data, limit=ask.limit, timeout=ask.timeout
             )
         except NetworkError as error:
-            logger.debug("%s of %s: %s", ask.protocol, ask.peer, error)
+            logger.debug("%s request to %s failed: %s", ask.protocol, ask.peer, error)
         self._dispatch(self.chain.on_response(ask.ticket, answer, self._now()))
 
     # --- effects
@@ -313,10 +315,10 @@ class NetworkNode(BaseNode):
                 if self._nursery is not None:
                     self._nursery.start_soon(self._ask, effect)
             case Punish(peer, points, reason):
-                logger.info("%s loses %d points: %s", peer, points, reason)
+                logger.info("peer %s penalized by %d points: %s", peer, points, reason)
                 self.host.report(peer, -points, reason)
             case Leave(peer, reason):
-                logger.info("%s is left: %s", peer, reason)
+                logger.info("disconnecting from %s: %s", peer, reason)
                 self.host.disconnect(peer)
             case NewBest(hash_, number):
                 self.bell.ring()
@@ -329,9 +331,9 @@ class NetworkNode(BaseNode):
             case ReportDefect(block, defect):
                 log_defect(block, defect)
             case Equivocation(first, _):
-                logger.warning("an authority sealed two blocks for one slot, at height %d", first.number)
+                logger.warning("equivocation: a validator sealed two blocks for one slot, at height %d", first.number)
             case ReportEquivocation(evidence):
-                logger.warning("a voter voted twice in one stage of a round: %s", evidence.first.vote)
+                logger.warning("equivocation: a validator voted twice in one stage of a round: %s", evidence.first.vote)
             case KeyInUse(key, what):
                 self._fall_silent(key, what)
             case FinalityBroken(reason):
@@ -339,16 +341,18 @@ class NetworkNode(BaseNode):
             case WarpRefused(reason):
                 self.fail(CheckpointNeeded(reason))
             case _:
-                logger.debug("nothing to do for %s", effect)
+                logger.debug("no handler for %s", effect)
 
     def _fall_silent(self, key: bytes, what: str) -> None:
-        """Ending instead would have some supervisor start this node again, which would contradict the other one."""
+        """Stop signing, but keep running: a supervisor would restart a node that exits, and it would then
+        equivocate."""
         if key not in self.chain.keys:
             return
         logger.error(
-            "%s was signed with this node's session key %s, but not here: another machine uses it, or what this one "
-            "signed is lost. To be slashed takes one more mistake, so this node signs nothing more and only follows. "
-            "Stop the other one and start this one again, or announce a new key: solvent validator rotate-key",
+            "%s was signed with this node's session key %s, but not by this node: another machine uses the key, or "
+            "this node lost its signing history. To avoid being slashed, this node has stopped signing and only "
+            "follows the chain. Stop the other machine and restart this node, or register a new key with solvent "
+            "validator rotate-key",
             what,
             to_ss58(key),
         )

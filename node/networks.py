@@ -1,4 +1,4 @@
-"""Networks of several validators: their genesis, and what a node needs to know to be one of them.
+"""Multi-validator networks: their genesis, and a node's network configuration.
 
 ``local`` and ``testnet`` are networks whose keys everybody knows (``--alice`` to ``--ferdie``), for trying things out.
 ``canary`` and ``mainnet`` are templates: the founder of such a network writes its authorities into the genesis file.
@@ -154,7 +154,7 @@ def load_node_key(folder: Path) -> bytes:
     except ValueError:
         seed = b""
     if len(seed) != 32:
-        raise KeystoreError(f"{path} is not a node key (64 hex digits); remove it and the node makes a new one")
+        raise KeystoreError(f"{path} is not a node key (64 hex digits); remove it to generate a new one")
     return seed
 
 

@@ -1,4 +1,4 @@
-"""How far the vote on finality is, in the shape of Substrate's ``grandpa_roundState``."""
+"""The state of the GRANDPA rounds, in the format of Substrate's ``grandpa_roundState``."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from solvent.runtime.voters import VoterSet
 
 
 def round_state(voter: GrandpaVoter, set_id: int) -> dict[str, Any]:
-    """The round that the voter is in, and those beside it that it holds."""
+    """Return the voter's current round, and the background rounds that it still tracks."""
     rounds = sorted(voter.rounds.held(), key=lambda held: held.number)
     best = [held for held in rounds if held.number == voter.round]
     others = [_round(held, voter.voters) for held in rounds if held.number != voter.round]

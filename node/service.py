@@ -1,9 +1,9 @@
-"""The pump of a development node: one trio nursery that carries effects of the passive objects to disk and sockets.
+"""The event loop of a development node: one trio nursery that performs the chain's effects on disk and sockets.
 
 One task, `_seal`, owns the chain: it alone executes blocks, a few milliseconds at a time, so that requests are answered
 in between and always see the last committed block. A block is made as soon as an extrinsic is ready, and every
-``seal_seconds`` regardless, because deadlines count blocks; it is final at once. Windows for challenges have many
-blocks, the last of which come sooner.
+``seal_seconds`` regardless, because deadlines count blocks; it is final at once. Challenge windows span many blocks, so
+their last blocks are produced faster.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ WINDOW_SECONDS = 0.25
 
 @dataclass(frozen=True, slots=True)
 class BlockReport:
-    """What a person wants to know of a block that was just made."""
+    """A summary of a newly authored block, for display."""
 
     number: int
     hash: bytes
@@ -119,7 +119,7 @@ class Node(BaseNode):
     def _plan_upgrade(self) -> None:
         version = self.ledger.plan_upgrade()
         if version is not None:
-            logger.info("runtime %s holds from block %d on", describe_version(version), self.ledger.head_number + 1)
+            logger.info("runtime %s is active from block %d", describe_version(version), self.ledger.head_number + 1)
 
     async def _build(self) -> Layer:
         self._plan_upgrade()

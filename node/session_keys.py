@@ -1,7 +1,7 @@
-"""The session keys of one validator: those in its keystore, and how it makes another while it runs.
+"""A validator's session keys: loading them from the keystore, and rotating them while the node runs.
 
-All keys of the keystore that the password opens are used, each while it is in office, so that a node that stops between
-the making of a key and the session in which it counts comes back with both.
+The node loads every key that the password decrypts, and uses each while it is in the active validator set. A node that
+restarts between generating a key and its activation therefore has both keys.
 """
 
 from __future__ import annotations
@@ -18,11 +18,11 @@ MAX_KEYS = 16
 
 
 class RotationRefused(SolventError):
-    """This node makes no session key; the message says why, and what to do."""
+    """This node cannot generate a session key; the message gives the reason and the remedy."""
 
 
 class SessionKeys:
-    """Mutable: `generate` adds a key."""
+    """A validator's session keys. Mutable: `generate` adds one."""
 
     def __init__(self, signers: Sequence[SeedSigner], keystore: Keystore | None = None, password: str = "") -> None:
         """Without a keystore these are all keys there will ever be."""
@@ -32,11 +32,14 @@ class SessionKeys:
     def generate(self) -> SeedSigner:
         """Make a key and keep it. Raises `RotationRefused`."""
         if self._keystore is None:
-            raise RotationRefused("its key was named when it was started; leave --session-key, --alice and so on out")
+            raise RotationRefused(
+                "the node was started with a fixed session key; restart it without --session-key, --alice or similar "
+                "options"
+            )
         if len(self._keystore.addresses()) >= MAX_KEYS:
             raise RotationRefused(
-                f"there are {MAX_KEYS} keys in {self._keystore.folder}; remove the files of those that are not in "
-                "office and not announced (solvent validator status)"
+                f"{self._keystore.folder} already has {MAX_KEYS} keys; remove the files of keys that are neither "
+                "active nor registered (see solvent validator status)"
             )
         signer = self._keystore.generate(self._password)
         self.signers.append(signer)
@@ -56,12 +59,12 @@ def open_session_keys(
         return SessionKeys([keystore.open(address, password)])
     known, signers = keystore.addresses(), []
     if len(known) > MAX_KEYS:
-        raise KeystoreError(f"there are {len(known)} keys in {folder}: say which one signs with --session-key")
+        raise KeystoreError(f"found {len(known)} keys in {folder}; select one with --session-key")
     for candidate in known:
         try:
             signers.append(keystore.open(candidate, password))
         except WrongPassword:
             continue
     if known and not signers:
-        raise WrongPassword(f"the password opens none of the {len(known)} keys in {folder}")
+        raise WrongPassword(f"the password decrypts none of the {len(known)} keys in {folder}")
     return SessionKeys(signers, keystore, password)

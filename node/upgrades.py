@@ -1,4 +1,4 @@
-"""What a node tells its operator of the rules: those in force, those to come, who is ready, and when it lacks them."""
+"""Operator messages about runtime upgrades: the active version, scheduled upgrades, and validators' readiness."""
 
 from __future__ import annotations
 
@@ -35,56 +35,56 @@ class UpgradeReminder:
 
 
 def describe_rules(ledger: Ledger, heard: Heard = None) -> str:
-    """The rules in force and to come, in a line for whoever starts a node."""
+    """Describe the active runtime version and the scheduled upgrades, in one line for the node's startup output."""
     state = ledger.state()
     version = system.RUNTIME_VERSION.get(state)
     upgrades = upgrades_to_come(state, ledger.head_number, ledger.upgrades)
     parts = [describe_version(version), *(describe_upgrade(ledger, upgrade, heard) for upgrade in upgrades)]
     if is_draft_requested() and not any(map(system.is_draft, (version, *(one.version for one in upgrades)))):
-        parts.append("the draft runs only on new chains, and on copies by solvent upgrade --try --keep")
+        parts.append("the draft runs only on new chains, and on copies made by solvent upgrade --try --keep")
     return "; ".join(parts)
 
 
 def describe_upgrade(ledger: Ledger, upgrade: Upgrade, heard: Heard = None) -> str:
-    """When it happens, how much of the stake is ready as far as that is known, and what there is to do."""
+    """Describe an upgrade: when it activates, how much stake is known to be ready, and what the operator must do."""
     hours = _hours_until(ledger, upgrade)
     when = f"in {hours:.1f} hours" if hours >= 0.1 else "soon"
-    text = f"{describe_version(upgrade.version)} from block {upgrade.height} on, {when}"
+    text = f"{describe_version(upgrade.version)} activates at block {upgrade.height}, {when}"
     ready, total = readiness(ledger.state(), upgrade.version, heard or {})
     if ready or (total and heard is not None):
         text += f"; {100 * ready // total}% of the stake is ready"
     if not upgrade.is_known:
-        text += f"; {advise(upgrade.version)} before, or this node stops there"
+        text += f"; {advise(upgrade.version)} before then, or this node stops at that block"
     elif _is_in_danger(ledger, upgrade, heard):
         text += (
-            ", and with less than two thirds no block is final from there on: have the others install the release, or "
-            "move the date in the genesis file on all nodes"
+            ", and finality stops at that block unless two thirds are: ask the other validators to install the "
+            "release, or raise the upgrade height in the genesis file on all nodes"
         )
     return text
 
 
 def warn_of_upgrades(ledger: Ledger, heard: Heard = None) -> None:
-    """Say in the log which rules are to come, loudly where this release lacks them, or too few others have them."""
+    """Log the scheduled upgrades, as a warning if this release lacks one or too little stake is ready."""
     for upgrade in upgrades_to_come(ledger.state(), ledger.head_number, ledger.upgrades):
         is_urgent = not upgrade.is_known or _is_in_danger(ledger, upgrade, heard)
         level = logging.WARNING if is_urgent else logging.INFO
-        logger.log(level, "the chain changes its rules: %s", describe_upgrade(ledger, upgrade, heard))
+        logger.log(level, "runtime upgrade scheduled: %s", describe_upgrade(ledger, upgrade, heard))
 
 
 def warn_of_late_dates(ledger: Ledger, planned: Upgrades) -> None:
-    """Say where the genesis file has rules begin at a block that the chain has already made otherwise."""
+    """Warn if the genesis file schedules an upgrade at a height that the chain has already passed without it."""
     begun, version = ledger.store.upgrades(), system.RUNTIME_VERSION.get(ledger.state())
     for later, height in sorted(planned.items()):
         if begun.get(later, height) != height:
             logger.warning(
-                "it is too late to have version %d of the rules begin at block %d: it has begun at block %d, which is "
-                "final. Write %d into the genesis file again, or nobody can join this chain with it",
+                "it is too late to activate runtime version %d at block %d: it was activated at block %d, which is "
+                "final. Restore %d in the genesis file, or new nodes cannot join this chain with it",
                 *(later, height, begun[later], begun[later]),
             )
         elif later > version and height <= ledger.head_number:
             logger.warning(
-                "version %d of the rules does not begin: the genesis file has it begin at block %d, but this chain is "
-                "at block %d already. Name a height above that, the same on all nodes, and start them again",
+                "runtime version %d will not activate: the genesis file schedules it for block %d, but the chain is "
+                "already at block %d. Set a greater height, the same on all nodes, and restart them",
                 *(later, height, ledger.head_number),
             )
 

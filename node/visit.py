@@ -1,4 +1,4 @@
-"""A short visit to a network: who answers, whether this machine can be reached, and whether its clock is right."""
+"""A short network probe: which peers respond, whether this machine is reachable, and whether its clock is right."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ PATIENCE_SLOTS = 6
 
 @dataclass
 class Heard:
-    """What a short visit to the network told. Mutable while it lasts."""
+    """The results of a network probe. Mutable while the probe runs."""
 
     peers: int = 0
     blocks: int = 0

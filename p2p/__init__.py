@@ -1,1 +1,1 @@
-"""Moving bytes between strangers. This package sees topics, protocol names and bytes, never what they mean."""
+"""Peer-to-peer transport between untrusted peers. It handles topics, protocol names and bytes, not their meaning."""

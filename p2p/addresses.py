@@ -1,15 +1,15 @@
-"""Where peers can be found. A passive object; times are milliseconds and come from outside.
+"""Peer addresses and the address book. It does no I/O; the caller passes times, in milliseconds.
 
-An *address* is text such as ``/ip4/192.0.2.1/tcp/30333/p2p/12D3KooW...`` (multiformats/multiaddr): ``ip4``, ``ip6``
-or ``dns``, one TCP port, and the id of who should answer. The *address book* remembers which of them answered, so
-that a restarted node finds its network again. What strangers say about addresses is kept apart from what was tried:
-it cannot push out a peer that answered. One *group* of addresses (the first 16 bits of an IPv4 address, 32 of an IPv6
-one) holds only `PER_GROUP` places, and one *subnet* (24 bits, or 48) of the public internet only `PER_SUBNET`, so that
-filling the book takes addresses from all over the world.
+An *address* is text such as ``/ip4/192.0.2.1/tcp/30333/p2p/12D3KooW...`` (multiformats/multiaddr): ``ip4``, ``ip6`` or
+``dns``, one TCP port, and the id of who should answer. The *address book* remembers which of them answered, so that a
+restarted node finds its network again. Addresses reported by untrusted peers are kept apart from tried ones, and cannot
+evict a peer that answered. One *group* of addresses (the first 16 bits of an IPv4 address, 32 of an IPv6 one) holds
+only `PER_GROUP` entries, and one *subnet* (24 bits, or 48) of the public internet only `PER_SUBNET`, so that filling
+the book takes addresses from all over the world.
 
-The *reach* of an address says from where it means the same: this machine, a private network, or everywhere. Nobody is
-told, and nobody is believed about, an address of a smaller reach than his own: else a stranger could have this node
-dial the services of its own machine.
+The *reach* of an address is its scope: this machine, a private network, or the internet. Addresses with a smaller reach
+than a peer's own are neither sent to it nor accepted from it. Otherwise an untrusted peer could make this node dial
+services on its own machine.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class Address:
 
 
 def reach_of(host: str) -> int:
-    """From where an IP address means the same: 0 this machine, 1 a private network, 2 everywhere."""
+    """Return an IP address's scope: 0 for this machine, 1 for a private network, 2 for the internet."""
     ip = ipaddress.ip_address(host)
     return 0 if ip.is_loopback else 2 if ip.is_global else 1
 
@@ -82,23 +82,25 @@ def parse_address(text: str) -> Address:
     """Return the parts of an address. Raises `AddressInvalid`, saying which part is wrong."""
     parts = text.split("/")
     if len(text) > _ADDRESS_BYTES or len(parts) not in (5, 7) or parts[0] or parts[3] != "tcp":
-        raise AddressInvalid(f"{text[:_ADDRESS_BYTES]!r} is not like /ip4/192.0.2.1/tcp/30333/p2p/PEER")
+        raise AddressInvalid(
+            f"{text[:_ADDRESS_BYTES]!r} is not a multiaddress such as /ip4/192.0.2.1/tcp/30333/p2p/PEER"
+        )
     kind = "dns" if parts[1] in ("dns", "dns4", "dns6") else parts[1]
     if kind not in ("ip4", "ip6", "dns"):
-        raise AddressInvalid(f"{text}: {parts[1]!r} is none of ip4, ip6 and dns")
+        raise AddressInvalid(f"{text}: expected ip4, ip6 or dns, got {parts[1]!r}")
     host = parts[2]
     if kind != "dns":
         try:
             host = str(ipaddress.IPv4Address(host) if kind == "ip4" else ipaddress.IPv6Address(host))
         except ValueError:
-            raise AddressInvalid(f"{text}: {host!r} is not an address of kind {kind}") from None
+            raise AddressInvalid(f"{text}: {host!r} is not a valid {kind} address") from None
     if not (parts[4].isascii() and parts[4].isdigit() and int(parts[4]) < 65536):
         raise AddressInvalid(f"{text}: {parts[4]!r} is not a port")
     peer = ""
     if len(parts) == 7:
         peer = parts[6]
         if parts[5] != "p2p" or not (peer.isascii() and peer.isalnum()):
-            raise AddressInvalid(f"{text}: it does not end with /p2p/ and a peer id")
+            raise AddressInvalid(f"{text}: the address must end with /p2p/ and a peer id")
     return Address(kind, host, int(parts[4]), peer)
 
 
@@ -194,7 +196,7 @@ class AddressBook:
     def on_seen(self, peer: PeerId, named: Address | None) -> None:
         """A peer has dialled this node, and ``named`` where it listens, at the IP address that it came from.
 
-        That is worth telling others, but no proof: such an address makes room for others as any stranger's does.
+        The address is worth passing on but is unverified, so it can be evicted like any address from an untrusted peer.
         """
         if named is None or not self.learn(str(named)):
             return

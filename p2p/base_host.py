@@ -1,5 +1,7 @@
-"""What `solvent.p2p.host.SocketHost` and `solvent.p2p.memory_host.MemoryHost` have in common: scores, the inbox, and
-checks of what a node asks for. How bytes get to a peer is the subclass's."""
+"""The base class of network hosts: peer scores, the inbox, and argument checks.
+
+`solvent.p2p.host.SocketHost` and `solvent.p2p.memory_host.MemoryHost` add the transport.
+"""
 
 from __future__ import annotations
 
@@ -31,12 +33,12 @@ _log = logging.getLogger(__name__)
 
 
 def now_milliseconds() -> int:
-    """The time that scores and address books are told."""
+    """Return the current time in milliseconds, for scores and address books."""
     return int(trio.current_time() * 1000)
 
 
 class BaseHost(ABC):
-    """Mutable. ``topics`` are in order of precedence."""
+    """The base class of network hosts. Mutable; ``topics`` are in order of precedence."""
 
     def __init__(self, id: PeerId, topics: tuple[str, ...], limits: Limits | None) -> None:
         self._id, self._topics, self._limits = id, topics, limits or Limits()
@@ -79,9 +81,11 @@ class BaseHost(ABC):
 
     def _check_message(self, topic: str, data: bytes) -> None:
         if topic not in self._topics:
-            raise NetworkError(f"{topic} is none of the topics {', '.join(self._topics)}")
+            raise NetworkError(f"unknown topic {topic}; expected one of {', '.join(self._topics)}")
         if len(data) > self._limits.message_bytes:
-            raise MessageTooLarge(f"{len(data)} bytes on {topic} where {self._limits.message_bytes} are allowed")
+            raise MessageTooLarge(
+                f"a message of {len(data)} bytes on {topic} exceeds the limit of {self._limits.message_bytes}"
+            )
 
     def _credit(self, source: PeerId, topic: str, verdict: Verdict) -> None:
         """Let a verdict count for or against the peer that sent the message."""
@@ -101,12 +105,14 @@ class BaseHost(ABC):
         async with self.stream(peer, protocol, payload, limit=limit, timeout=timeout) as chunks:
             parts = [chunk async for chunk in chunks]
         if len(parts) != 1:
-            raise AnswerInvalid(f"{protocol}: {len(parts)} chunks where one was expected")
+            raise AnswerInvalid(f"{protocol}: expected one chunk, got {len(parts)}")
         return parts[0]
 
     def _check_request(self, payload: bytes) -> None:
         if len(payload) > self._limits.request_bytes:
-            raise MessageTooLarge(f"a request of {len(payload)} bytes where {self._limits.request_bytes} are allowed")
+            raise MessageTooLarge(
+                f"a request of {len(payload)} bytes exceeds the limit of {self._limits.request_bytes}"
+            )
 
     # Trust.
 

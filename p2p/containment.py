@@ -1,4 +1,4 @@
-"""py-libp2p's connections, made to survive hostile peers. The numbers in brackets are those of docs/network.md.
+"""Hardening of py-libp2p's connections against hostile peers. Numbers in brackets refer to docs/network.md.
 
 Each class here derives from one of the library's and replaces as little as possible. The replaced names are private
 to the library, which is therefore pinned; tests/p2p/test_libp2p.py fails when one of them changes.
@@ -99,16 +99,16 @@ class _Inspector:
         muxer = self.muxer
         assert muxer is not None, "the multiplexer is attached before it reads"
         if version != 0 or kind > _GO_AWAY:
-            self._refuse(f"a frame of version {version} and kind {kind}")
+            self._refuse(f"a frame with unsupported version {version} or type {kind}")
         if flags & _SYN and kind < 2:
             self._check_open(muxer, number)
         if kind == _DATA and length:
             stream = muxer.streams.get(number)
             allowed = _LARGEST_WINDOW if stream is None else stream.recv_window
             if length > allowed:
-                self._refuse(f"{length} bytes on stream {number} where {allowed} are allowed")
+                self._refuse(f"{length} bytes on stream {number} exceed the limit of {allowed}")
             if length + sum(map(len, muxer.stream_buffers.values())) > self._limits.buffered_bytes:
-                self._refuse("too much unread")
+                self._refuse("too much unread data")
             self._body_left = length
 
     def _check_open(self, muxer: Yamux, number: int) -> None:
@@ -172,7 +172,7 @@ class GuardedYamux(Yamux):
                 await self.secured_conn.write(data)
         if scope.cancelled_caught:
             await self.abort()
-            raise ConnectionClosedError("the peer takes no bytes")
+            raise ConnectionClosedError("the peer is not reading")
         await trio.lowlevel.checkpoint()
 
     async def abort(self) -> None:
@@ -211,11 +211,11 @@ class _NoDialling(AutoConnector):
         return None
 
     def record_disconnect(self, peer_id: ID) -> None:
-        """It would remember everybody who ever left, because only its dialling forgets."""
+        """Do nothing: the library would keep every disconnected peer, since only its dialling prunes them."""
 
 
 class GuardedSwarm(Swarm):
-    """The library's connection manager with places for inbound connections, and without its own dialling."""
+    """The library's connection manager, with inbound connection slots and without its own dialling."""
 
     def __init__(self, keys: KeyPair, guard: Guard) -> None:
         peer, store, limits = ID.from_pubkey(keys.public_key), PeerStore(), guard.limits
@@ -295,7 +295,7 @@ class GuardedHost(BasicHost):
 def create_keys(seed: bytes) -> KeyPair:
     """Return the node's key pair from its seed of 32 bytes."""
     if len(seed) != 32:
-        raise ValueError(f"a node key has 32 bytes, not {len(seed)}")
+        raise ValueError(f"a node key must have 32 bytes, not {len(seed)}")
     return create_new_key_pair(seed)
 
 

@@ -1,7 +1,7 @@
-"""Whether a node can be reached from outside: it asks a peer to dial back.
+"""The dial-back protocol: a node asks a peer to connect to it, to learn whether it is reachable from outside.
 
-The peer dials nobody but the address that the question came from, rarely, and says no more there than how libp2p
-begins. So nobody can have it knock at doors that are not his own.
+The peer dials only the IP address that the request came from, at a limited rate, and sends only the start of the libp2p
+handshake. It therefore cannot be used to probe third parties.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ Port = Annotated[int, Bounds(ge=1, le=65535)]
 
 
 class DialBack:
-    """Answers for one host. Mutable; it remembers which addresses it answered lately."""
+    """Serves dial-back requests for one host, rate-limited by address. Mutable."""
 
     def __init__(self, host: BaseHost) -> None:
         self._host = host
@@ -42,7 +42,7 @@ class DialBack:
         except CodecError as error:
             raise RequestRefused(f"not a port: {error}") from None
         if not address or now < self._answered.get(address, 0.0) + AGAIN_SECONDS:
-            raise RequestRefused("you have asked a moment ago")
+            raise RequestRefused("rate limit exceeded; retry later")
         self._answered[address] = now
         self._answered.move_to_end(address)
         while len(self._answered) > _REMEMBERED:

@@ -1,8 +1,8 @@
-"""How a node hears of others: it asks each peer, now and then, for addresses of peers that answered it.
+"""Peer discovery: a node periodically asks each peer for addresses that the peer has reached.
 
-What comes back is hearsay: it goes into the address book as such, is dialled with the expected peer id, and is handed
-on only once it has answered. An answer holds at most `MOST_ADDRESSES`, nobody is answered more often than every
-`ANSWER_SECONDS`, and the book's own bounds hold, so that one peer cannot fill it.
+Returned addresses enter the address book as unverified. They are dialled with the expected peer id, and passed on only
+after they have responded. A response has at most `MOST_ADDRESSES`, each peer gets at most one every `ANSWER_SECONDS`,
+and the address book's own limits keep one peer from filling it.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ Addresses = Annotated[tuple[Annotated[str, Bounds(max_length=_ADDRESS_BYTES)], .
 
 
 class PeerExchange:
-    """Asks and answers for one host. Mutable; it remembers whom it answered lately."""
+    """Requests and serves peer addresses for one host, rate-limited by peer. Mutable."""
 
     def __init__(self, host: BaseHost, book: AddressBook) -> None:
         self._host, self._book = host, book
@@ -43,7 +43,7 @@ class PeerExchange:
     async def _answer(self, peer: PeerId, question: bytes) -> bytes:
         now = trio.current_time()
         if question or now < self._answered.get(peer, 0.0) + ANSWER_SECONDS:
-            raise RequestRefused("you have asked a moment ago")
+            raise RequestRefused("rate limit exceeded; retry later")
         self._answered[peer] = now
         self._answered.move_to_end(peer)
         while len(self._answered) > _REMEMBERED:

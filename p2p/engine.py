@@ -1,4 +1,4 @@
-"""One build of py-libp2p's objects, and what is needed to make it and take it down."""
+"""Construction and teardown of one instance of py-libp2p's host and services."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ async def probe(address: Address) -> Address:
             return Address(address.kind, address.host, trial.getsockname()[1], "")
     except OSError as error:
         if error.errno == errno.EADDRINUSE:
-            raise AddressInUse(f"another program listens on {address}") from None
+            raise AddressInUse(f"{address} is already in use by another program") from None
         raise AddressInvalid(f"{address}: {error.strerror}") from None
 
 

@@ -1,8 +1,7 @@
-"""A node's end of the network on real sockets: py-libp2p (TCP, Noise, Yamux, GossipSub 1.1) behind
-`solvent.p2p.interface.Host`.
+"""The network host on real sockets: py-libp2p (TCP, Noise, Yamux, GossipSub 1.1) as a `solvent.p2p.interface.Host`.
 
-The library runs under a supervisor, which builds it anew should it fail as a whole. Scores, the address book, the
-inbox and the handlers outlive that.
+The library runs under a supervisor, which rebuilds it if it crashes. Scores, the address book, the inbox and the
+handlers outlive that.
 """
 
 from __future__ import annotations
@@ -125,7 +124,7 @@ class SocketHost(BaseHost):
             except Exception as error:
                 if not started:
                     raise first_error(error) from None
-                _log.exception("the network host failed; it starts again in %s s", _RESTART_SECONDS)
+                _log.exception("the network host failed; restarting it in %s s", _RESTART_SECONDS)
             finally:
                 ended, self._engine = self._engine, None
                 for peer in () if ended is None else tuple(ended.peers):
@@ -147,7 +146,7 @@ class SocketHost(BaseHost):
         async with host.run([Multiaddr(base)]):
             try:
                 if not host.get_network().listeners:
-                    raise AddressInUse(f"nothing can listen on {base}")
+                    raise AddressInUse(f"cannot listen on {base}")
                 async with background_trio_service(pubsub), background_trio_service(pubsub.gossip):
                     await pubsub.wait_until_ready()
                     for topic in topics:
@@ -172,7 +171,7 @@ class SocketHost(BaseHost):
                 self._judge(engine, name, None, Verdict.IGNORE)
 
     async def _maintain(self, engine: Engine) -> None:
-        """Dial until there are enough peers, and enough of them this node's own choice: strangers may fill the rest."""
+        """Dial until there are enough peers, and enough outbound ones; inbound peers may fill the remaining slots."""
         while True:
             most, chosen = self._target_peers, len(self._chosen(engine))
             missing = max(most - len(engine.peers), min(most, _CHOSEN_PEERS) - chosen) - len(self._dialled)
@@ -283,7 +282,7 @@ class SocketHost(BaseHost):
         if self.book.is_trusted(peer):
             self.foreign_bootnodes.add(peer)
             level = logging.WARNING
-        _log.log(level, "%s is on another chain, %.25s, not %.25s: is --chain right?", peer, network, self._prefix)
+        _log.log(level, "%s is on another chain (%.25s, not %.25s); check --chain", peer, network, self._prefix)
         await trio.sleep(PARTING_SECONDS)
         self.scores.ban(peer, "", STRANGER_MILLISECONDS, now_milliseconds())
         self.disconnect(peer)
@@ -299,13 +298,13 @@ class SocketHost(BaseHost):
     async def dial(self, address: str) -> PeerId:
         target = parse_address(address)
         if not target.peer:
-            raise AddressInvalid(f"{address} does not say which peer should answer")
+            raise AddressInvalid(f"{address} has no peer id; append /p2p/PEER")
         if not self._is_welcome(target.peer, target.host):
-            raise PeerBanned(f"{target.peer} is banned, or this node itself")
+            raise PeerBanned(f"{target.peer} is banned, or is this node")
         engine = self._running()
         if target.peer in engine.peers:
             return target.peer
-        reason: Exception = PeerUnreachable("it has no address")
+        reason: Exception = PeerUnreachable("no address is known for it")
         for place in await resolve(target):
             try:
                 if not self._is_welcome(target.peer, place.host):
@@ -326,11 +325,11 @@ class SocketHost(BaseHost):
         try:
             info = info_from_p2p_addr(Multiaddr(str(target)))
         except Exception:
-            raise AddressInvalid(f"{target}: no such peer id") from None
+            raise AddressInvalid(f"{target}: invalid peer id") from None
         try:
             engine.host.get_peerstore().clear_addrs(info.peer_id)
         except Exception as error:
-            _log.debug("no addresses of %s to forget: %r", target.peer, error)
+            _log.debug("no addresses of %s to remove: %r", target.peer, error)
         engine.host.swarm.unblock_peer(info.peer_id)  # a dial that failed, on either side, bars the next [10]
         with trio.fail_after(2 * self._limits.handshake_seconds):
             await engine.host.connect(info)

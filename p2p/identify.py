@@ -1,5 +1,4 @@
-"""What a peer says of where it listens and on which chain (libp2p/specs, identify), read with bounds, and whether it
-is still there (ping)."""
+"""The libp2p identify and ping protocols, with size limits: a peer's listen addresses, chain and liveness."""
 
 from __future__ import annotations
 
@@ -45,7 +44,7 @@ async def read_identity(pipe: Pipe, peer: PeerId, seen_at: str) -> Identity:
     try:
         record.ParseFromString(data)
     except Exception:
-        raise Malformed("an identify record that cannot be read") from None
+        raise Malformed("a malformed identify record") from None
     addresses = []
     for raw in record.listen_addrs[:_ADDRESSES]:
         try:

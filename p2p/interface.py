@@ -1,9 +1,9 @@
-"""What a node needs of a network, and nothing of how it is done.
+"""The network interface that a node uses, independent of the transport.
 
 Two hosts satisfy `Host`: `solvent.p2p.host.SocketHost` on real sockets and `solvent.p2p.memory_host.MemoryHost` on a
 simulated network; one suite of tests runs on both. A *peer* is another node, known by its id (a hash or encoding of its
 public key). A *topic* is flooded to everybody through gossip; a *protocol* is asked of one peer. Gossip is not relayed
-before the application has judged it: `Host.receive` hands out an `Incoming`, and `Host.answer` gives the *verdict*.
+before the application has validated it: `Host.receive` hands out an `Incoming`, and `Host.answer` gives the *verdict*.
 
 Errors, by who is at fault::
 
@@ -13,10 +13,10 @@ Errors, by who is at fault::
     |-- MessageTooLarge     this node tried to send more than the limit
     |-- PeerUnreachable     nobody answers there, or somebody else does
     |-- PeerBanned          this node refuses that peer
-    `-- RequestFailed       an answer that did not come
-        |-- RequestTimedOut     in time
-        |-- RequestRefused      because the peer says no (busy, unknown protocol, not found)
-        `-- AnswerInvalid       within the limit, or well-formed; the peer is at fault
+    `-- RequestFailed       no valid response
+        |-- RequestTimedOut     the timeout expired
+        |-- RequestRefused      the peer refused (busy, unknown protocol, not found)
+        `-- AnswerInvalid       the response is oversized or malformed; the peer is at fault
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class RequestTimedOut(RequestFailed):
 
 
 class RequestRefused(RequestFailed):
-    """The peer says no."""
+    """The peer refused the request."""
 
 
 class AnswerInvalid(RequestFailed):
@@ -75,7 +75,7 @@ class AnswerInvalid(RequestFailed):
 
 
 class Verdict(Enum):
-    """What the application thinks of a message: relay it; drop it without blame; drop it and blame who sent it."""
+    """The application's verdict on a message: relay it, drop it, or drop it and penalize its sender."""
 
     ACCEPT = "accept"
     IGNORE = "ignore"
@@ -124,7 +124,7 @@ StreamHandler = Callable[[PeerId, bytes], AsyncGenerator[bytes, None]]
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """What peers may take of a node, in seconds, bytes or counts. What a frame of gossip may hold is bounded in
+    """The resource limits for peers, in seconds, bytes or counts. What a frame of gossip may hold is bounded in
     `solvent.p2p.pubsub`."""
 
     message_bytes: int = 6 * 1024 * 1024

@@ -1,4 +1,4 @@
-"""A network in memory whose time, losses and delays come from a seed: the same seed, the same history.
+"""A deterministic in-memory network, whose delays and packet losses are drawn from a seed.
 
 Passive: nothing here waits, and time (seconds) comes from outside, so a simulator can run an hour of it in a moment.
 A `MemoryNetwork` carries packets between named nodes: a heap of deliveries, each with its time. A *link* says how a
@@ -218,13 +218,13 @@ class MemoryNode:
             self._flood(Gossip(topic, data), (), now)
 
     def answer(self, name: bytes, verdict: Verdict, now: float) -> None:
-        """Judge a message: only an accepted one goes on, to those who have not sent it."""
+        """Give a message its verdict. Only an accepted one is relayed, to the neighbours that have not sent it."""
         message, senders = self._pending.pop(name, (None, []))
         if message is not None and verdict is Verdict.ACCEPT:
             self._flood(Gossip(message.topic, message.data), senders, now)
 
     def forget(self, name: bytes) -> None:
-        """There was no room for a message: let it come again."""
+        """Mark a message that did not fit into the inbox as unseen, so that it can be delivered again."""
         self._pending.pop(name, None)
         self._seen.pop(name, None)
 

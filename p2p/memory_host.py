@@ -1,5 +1,4 @@
-"""`solvent.p2p.interface.Host` on a simulated network: for tests of what stands above a host, with trio's clock or a
-test's own.
+"""A `solvent.p2p.interface.Host` on a simulated network, for tests that use trio's clock or their own.
 
 `MemoryWorld` moves the packets of one `MemoryNetwork` when their time has come.
 """
@@ -63,7 +62,7 @@ class MemoryWorld:
 
 
 class MemoryHost(BaseHost):
-    """One node's end. Mutable."""
+    """A node's host on a simulated network. Mutable."""
 
     def __init__(
         self, world: MemoryWorld, name: PeerId, topics: tuple[str, ...], *, limits: Limits | None = None
@@ -158,7 +157,7 @@ class MemoryHost(BaseHost):
         handler = self._handlers.get(question.protocol)
         try:
             if handler is None:
-                raise RequestRefused(f"the peer does not speak {question.protocol}")
+                raise RequestRefused(f"the peer does not support {question.protocol}")
             async with aclosing(handler(question.peer, question.data)) as chunks:
                 async for chunk in chunks:
                     await self._send(question, credit, "chunk", chunk)
@@ -181,21 +180,21 @@ class MemoryHost(BaseHost):
     async def dial(self, address: str) -> PeerId:
         empty, kind, peer = [*address.split("/"), "", ""][:3]
         if empty or kind != "memory" or not peer:
-            raise AddressInvalid(f"{address!r} is not like /memory/NAME")
+            raise AddressInvalid(f"{address!r} is not an address such as /memory/NAME")
         if self._is_banned(peer) or peer == self._id:
-            raise PeerBanned(f"{peer} is banned, or this node itself")
+            raise PeerBanned(f"{peer} is banned, or is this node")
         if peer in self._peers:
             return peer
         other = self._world.hosts.get(peer)
         if other is None or other._is_banned(self._id) or self._nursery is None:
-            raise PeerUnreachable(f"nobody answers at {address}")
+            raise PeerUnreachable(f"no host is reachable at {address}")
         arrival = self._arrivals.setdefault(peer, trio.Event())
         self._world.network.connect(self._id, peer, trio.current_time())
         self._world.wake()
         with trio.move_on_after(2 * self._limits.handshake_seconds):
             await arrival.wait()
             return peer
-        raise PeerUnreachable(f"nobody answers at {address}")
+        raise PeerUnreachable(f"no host is reachable at {address}")
 
     def peers(self) -> tuple[Peer, ...]:
         return tuple(self._peers.values())
@@ -256,17 +255,17 @@ class MemoryHost(BaseHost):
                 try:
                     kind, data = await receiver.receive()
                 except trio.EndOfChannel:
-                    raise RequestFailed(f"{peer} has gone") from None
+                    raise RequestFailed(f"{peer} has disconnected") from None
             if scope.cancelled_caught:
-                raise RequestTimedOut(f"{peer} does not answer in time")
+                raise RequestTimedOut(f"the request to {peer} timed out")
             if kind == "end":
                 return
             if kind == "refused":
                 raise RequestRefused(data.decode(errors="replace"))
             left -= len(data)
             if left < 0:
-                self.report(peer, INVALID_POINTS, "too long an answer")
-                raise AnswerInvalid(f"more than the {limit} bytes that are allowed")
+                self.report(peer, INVALID_POINTS, "an oversized response")
+                raise AnswerInvalid(f"the response exceeds the limit of {limit} bytes")
             yield data
 
     def disconnect(self, peer: PeerId) -> None:

@@ -1,7 +1,8 @@
-"""How many may be connected, and from where: a place for every inbound connection, from its first byte to its last.
+"""Inbound connection slots: limits on the number of connections, in total and by source address.
 
-A place is *pending* during the handshake. Where all places are taken by pending connections, the one that has been at
-it longest makes room, so that idle sockets do not lock newcomers out. A place taken by a finished handshake is kept.
+Each inbound connection holds a slot (a *place*) from its first byte to its last. A slot is *pending* during the
+handshake. If all slots are pending, the oldest is evicted, so that idle sockets cannot lock out new peers. A slot whose
+handshake has finished is never evicted.
 """
 
 from __future__ import annotations
@@ -39,7 +40,7 @@ class Places:
         return sum(place.pending for place in self._places)
 
     def admit(self, host: str) -> Place | None:
-        """Give a place to a connection from ``host``; None when there is none to be had."""
+        """Give a slot to a connection from ``host``, or return None if none is available."""
         limits = self._limits
         subnet = subnet_of(host)
         if sum(place.subnet == subnet for place in self._places if subnet) >= limits.connections_per_subnet:

@@ -1,4 +1,4 @@
-"""py-libp2p's GossipSub 1.1, with the application's verdict before the relay, and hostile frames contained.
+"""GossipSub 1.1 from py-libp2p, with application validation before relaying, and limits on hostile frames.
 
 A message is known by the hash of its topic and data, so the same bytes are delivered once, whichever peer signed them
 (the library's own memory goes by author and number, which anybody can vary). The library's validators can only say yes
@@ -51,11 +51,11 @@ def message_id(topic: str, data: bytes) -> bytes:
 
 
 class Seen:
-    """Names seen lately. Mutable; it stands in for the library's cache, which is not bounded by number.
+    """A cache of recently seen message ids. Mutable; it replaces the library's cache, which has no size limit.
 
     Two generations take turns: a new one begins after `_SEEN_SECONDS`, or `_SEEN_COUNT` names, and the one before the
-    last is forgotten as a whole. Of a name only Python's hash is kept, 64 bits under a secret of this process: that
-    takes a quarter of the memory, and a flood of names is what fills it.
+    last is dropped as a whole. Of a name only Python's hash is kept, 64 bits under a secret of this process: that takes
+    a quarter of the memory, and a flood of names is what fills it.
     """
 
     def __init__(self) -> None:

@@ -1,10 +1,9 @@
-"""One question and its answer, on a stream of its own.
+"""The request-response protocol: one request and its chunked response per stream.
 
-Everything on the stream is a message: its length in four bytes, then its bytes. The asker sends the question, and
-from then on one *credit* (an empty message) for each chunk that it is ready to read; a chunk has a status byte in
-front: a chunk, the end, or a refusal with its reason. A sender that is not being read would otherwise be cut off
-after five seconds [12], and a slow reader would hold megabytes. Asking for less than everything is how a long answer
-is resumed.
+Everything on the stream is a message: its length in four bytes, then its bytes. The client sends the request, and from
+then on one *credit* (an empty message) for each chunk that it is ready to read; a chunk has a status byte in front: a
+chunk, the end, or a refusal with its reason. A sender that is not being read would otherwise be cut off after five
+seconds [12], and a slow reader would hold megabytes. Asking for less than everything is how a long answer is resumed.
 """
 
 from __future__ import annotations
@@ -63,7 +62,7 @@ class Pipe:
         """Return the next message. Raises `Malformed` when it is longer than ``most``."""
         size = int.from_bytes(await self.receive_exactly(4), "big")
         if size > most:
-            raise Malformed(f"a message of {size} bytes where {most} are allowed")
+            raise Malformed(f"a message of {size} bytes exceeds the limit of {most}")
         return await self.receive_exactly(size)
 
     async def receive_varint_prefixed(self, most: int) -> bytes:
@@ -74,7 +73,7 @@ class Pipe:
             size |= (digit & 0x7F) << shift
             shift += 7
             if size > most or shift > 35:
-                raise Malformed(f"a message of {size} bytes or more where {most} are allowed")
+                raise Malformed(f"a message of at least {size} bytes exceeds the limit of {most}")
             if digit < 0x80:
                 return await self.receive_exactly(size)
 
@@ -90,11 +89,11 @@ async def open_pipe(host: GuardedHost, peer: PeerId, protocol: str) -> AsyncIter
     """Open a stream for a protocol; at the end of the context it is over, whatever happened [13]."""
     stream: Any = None
     if not host.get_network().get_connections(ID.from_base58(peer)):
-        raise RequestFailed(f"{protocol}: the peer has gone")  # the library would dial it
+        raise RequestFailed(f"{protocol}: the peer has disconnected")  # the library would dial it
     with trio.move_on_after(_OPEN_SECONDS, shield=True):  # half an opening would leak its place in the multiplexer
         stream = await host.new_stream(ID.from_base58(peer), [protocol_name(protocol)])
     if stream is None:
-        raise RequestTimedOut(f"{protocol}: the peer opens no stream")
+        raise RequestTimedOut(f"{protocol}: the peer did not open a stream")
     try:
         yield Pipe(stream)
     finally:
@@ -112,7 +111,7 @@ async def _ask_for_chunk(pipe: Pipe, limit: int) -> bytes | None:
     if status == _REFUSAL:
         raise RequestRefused(message[1:].decode(errors="replace"))
     if status != _CHUNK or len(message) > limit + 1:
-        raise AnswerInvalid(f"{len(message)} bytes with status {status} where a chunk of {limit} is allowed")
+        raise AnswerInvalid(f"a chunk of {len(message)} bytes with status {status}; the limit is {limit} bytes")
     return message[1:]
 
 
@@ -151,7 +150,7 @@ class _told:
 
     def __exit__(self, kind: object, error: BaseException | None, trace: object) -> None:
         if isinstance(error, trio.TooSlowError):
-            raise RequestTimedOut(f"{self._protocol}: no answer in time") from None
+            raise RequestTimedOut(f"{self._protocol}: the request timed out") from None
         if isinstance(error, Malformed):
             raise AnswerInvalid(f"{self._protocol}: {error}") from None
         if isinstance(error, STREAM_ERRORS):

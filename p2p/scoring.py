@@ -1,5 +1,4 @@
-"""Who is trusted how much: points per peer, and bans. A passive object; times are milliseconds and come from
-outside.
+"""Peer scores and bans. This module does no I/O; the caller passes times, in milliseconds.
 
 A *score* is the sum of points reported about a peer; it halves every `HALF_LIFE`. A peer that falls to `BAN_SCORE` is
 *banned*: no connection and no message of it is taken for a while, twice as long each time. Ids cost nothing, so once
@@ -88,7 +87,10 @@ class Scores:
             entry.banned_until = max(entry.banned_until, now + duration)
             entry.ids.clear()
             _log.warning(
-                "all peers at %s are banned for %d s, since %d of them were", address, duration // 1000, IDS_PER_ADDRESS
+                "banning all peers at %s for %d s, because %d of them were banned",
+                address,
+                duration // 1000,
+                IDS_PER_ADDRESS,
             )
 
     def is_banned(self, peer: PeerId, now: int) -> bool:

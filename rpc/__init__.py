@@ -1,1 +1,1 @@
-"""What the world sees of a node: the typed method table, JSON-RPC 2.0 over HTTP, and the blob endpoints."""
+"""A node's external API: the typed method table, JSON-RPC 2.0 over HTTP and WebSocket, and the blob endpoints."""

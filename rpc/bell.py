@@ -1,4 +1,4 @@
-"""A bell: rung whenever something changed, heard by all who listen. It carries nothing, so nothing can pile up."""
+"""A change notification that wakes all waiting tasks. It carries no data, so nothing can queue up."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ import trio
 
 
 class Bell:
-    """Mutable. A task that was busy while it rang learns from the count that it did."""
+    """A change notification with a counter, so that a busy task can detect what it missed. Mutable."""
 
     def __init__(self) -> None:
         self.count = 0

@@ -1,4 +1,4 @@
-"""JSON as bytes, by msgspec: ten times faster than the standard library, which matters for a block of transfers."""
+"""JSON encoding with msgspec: ten times faster than the standard library, which matters for a block of transfers."""
 
 from __future__ import annotations
 

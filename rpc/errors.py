@@ -1,4 +1,4 @@
-"""Errors that a caller of JSON-RPC sees, with the codes of JSON-RPC 2.0 and of Substrate.
+"""JSON-RPC errors, with the codes of JSON-RPC 2.0 and of Substrate.
 
 ::
 
@@ -6,9 +6,9 @@
     ├── InvalidRequest        -32600  not a JSON-RPC 2.0 request
     ├── MethodNotFound        -32601  no such method
     ├── InvalidParameter      -32602  which parameter is wrong, and why
-    ├── UnknownBlock          -32001  the block, or its state, is not kept here
-    │   └── Forgotten                 it ended long ago, and no state has it any more
-    └── TransactionRefused     1010.. the pool does not take the extrinsic (Substrate's author_* codes)
+    ├── UnknownBlock          -32001  the block, or its state, is not stored on this node
+    │   └── Forgotten                 the record was pruned from the chain's state
+    └── TransactionRefused     1010.. the pool rejects the extrinsic (Substrate's author_* codes)
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ IMMEDIATELY_DROPPED = 1016
 
 
 class RpcError(SolventError):
-    """An answer with an error object. ``data`` is JSON that explains it to programs."""
+    """A JSON-RPC error response. ``data`` is machine-readable detail, as JSON."""
 
     def __init__(self, code: int, message: str, data: Any = None) -> None:
         super().__init__(message)
@@ -59,7 +59,7 @@ class InvalidRequest(RpcError):
 
 class MethodNotFound(RpcError):
     def __init__(self, name: str, suggestion: str | None) -> None:
-        hint = f"; did you mean {suggestion}?" if suggestion else "; rpc_methods lists all"
+        hint = "; call rpc_methods to list all methods" if suggestion else "; rpc_methods lists all"
         super().__init__(METHOD_NOT_FOUND, f"Method not found: {name[:80]}{hint}")
 
 
@@ -74,7 +74,7 @@ class UnknownBlock(RpcError):
 
 
 class Forgotten(UnknownBlock):
-    """The chain keeps what has ended for a while; ``where`` says what one can still ask."""
+    """The requested record was pruned from the chain's state; ``where`` names what can still be queried."""
 
     def __init__(self, what: str, where: str) -> None:
-        super().__init__(f"{what} ended long ago, and the chain has forgotten it: {where}")
+        super().__init__(f"{what} has ended and was pruned from the chain's state; {where}")

@@ -1,4 +1,4 @@
-"""Kinds of parameters: how JSON becomes a Python value, and how the kind is described to people and in schemas."""
+"""RPC parameter types: parsing from JSON, names for the documentation, and JSON schemas."""
 
 from __future__ import annotations
 
@@ -79,17 +79,17 @@ def _parse_hex(value: Any) -> bytes:
     if not isinstance(value, str):
         raise WrongKind(f"expected a 0x hex string, got {describe(value)}")
     if not value.startswith("0x"):
-        raise WrongKind(f"hex starts with 0x, got {describe(value)}")
+        raise WrongKind(f"expected hex that starts with 0x, got {describe(value)}")
     digits = value[2:]
     if len(digits) % 2 or not digits.isascii() or not all(digit in "0123456789abcdefABCDEF" for digit in digits):
-        raise WrongKind(f"not an even number of hex digits: {describe(value)}")
+        raise WrongKind(f"expected an even number of hex digits, got {describe(value)}")
     return bytes.fromhex(digits)
 
 
 def _parse_hash(value: Any) -> bytes:
     data = _parse_hex(value)
     if len(data) != 32:
-        raise WrongKind(f"a hash has 32 bytes, this is {len(data)}")
+        raise WrongKind(f"expected a hash of 32 bytes, got {len(data)}")
     return data
 
 
@@ -110,7 +110,7 @@ def _parse_number(value: Any) -> int:
 def _parse_count(value: Any) -> int:
     count = _parse_number(value)
     if count > MAX_PAGE:
-        raise WrongKind(f"{count} is more than the {MAX_PAGE} that one call returns")
+        raise WrongKind(f"{count} exceeds the limit of {MAX_PAGE} per call")
     return count
 
 
@@ -166,7 +166,7 @@ NUMBER_OR_HASH = Kind("number or hash", {"oneOf": [NUMBER.schema, HASH.schema]},
 
 def _parse_subscription(value: Any) -> str:
     if not isinstance(value, str) or len(value) > 64:
-        raise WrongKind(f"expected the id that the subscription was answered with, got {describe(value)}")
+        raise WrongKind(f"expected a subscription id, got {describe(value)}")
     return value
 
 

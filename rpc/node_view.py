@@ -1,4 +1,4 @@
-"""What the RPC layer needs of a node. `solvent.node.service.Node` implements it; tests may implement it with less."""
+"""The node interface that the RPC layer uses. `solvent.node.service.Node` implements it, as do test doubles."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from solvent.rpc.index.follower import Indexes
 
 
 class UploadView(Protocol):
-    """One blob on its way in; `offset` bytes have been written."""
+    """A blob upload in progress; `offset` bytes have been written."""
 
     offset: int
 
@@ -28,7 +28,7 @@ class UploadView(Protocol):
 
 
 class WantedView(Protocol):
-    """What the node was asked for in vain."""
+    """The blobs that were requested from the node and that it lacks."""
 
     @property
     def count(self) -> int: ...
@@ -52,7 +52,7 @@ class FoundBlob(Protocol):
 
     @property
     def size(self) -> int:
-        """Bytes."""
+        """The blob's size in bytes."""
 
     def read(self, start: int, end: int) -> AsyncGenerator[bytes, None]:
         """Bytes ``start`` to ``end`` (exclusive), in pieces. Raises `SolventError` when they stop coming."""
@@ -85,22 +85,22 @@ class NodeView(Protocol):
 
     @property
     def ledger(self) -> Ledger:
-        """The chain."""
+        """The node's blocks and state."""
 
     @property
     def pool(self) -> Pool:
-        """Waiting extrinsics."""
+        """The transaction pool."""
 
     @property
     def blobs(self) -> BlobView:
-        """Stored files."""
+        """The blob store."""
 
     @property
     def indexes(self) -> Indexes | None:
         """The index of the best chain; None where the node keeps none."""
 
     def submit(self, raw: bytes) -> bytes:
-        """Hand in a signed extrinsic; its hash. Raises `PoolError` or `InvalidExtrinsic`."""
+        """Submit a signed extrinsic and return its hash. Raises `PoolError` or `InvalidExtrinsic`."""
 
     async def find_blob(self, root: bytes) -> FoundBlob:
         """A blob of this node or of its peers. Raises a `SolventError` that says why there is none to be had."""
@@ -121,20 +121,20 @@ class NodeView(Protocol):
         """Where other nodes reach this one."""
 
     def session_keys(self) -> Collection[bytes]:
-        """The public keys that this node makes blocks or votes with while they are in office."""
+        """Return the public keys that this node signs with while they are in the active validator set."""
 
     def rotate_keys(self, owner: bytes | None) -> tuple[bytes, bytes]:
-        """Make a session key and use it from the moment that it comes into office: its public key, and its consent to
-        sign for ``owner`` (empty without one). Raises a `SolventError` that says why this node makes none."""
+        """Generate a session key, to be used once it is active. Return its public key and its proof of consent to sign
+        for ``owner`` (empty without one). Raises `SolventError` if this node cannot generate keys."""
 
     def rules_heard(self) -> Mapping[bytes, int]:
-        """Session key -> the newest rules that its holder's release has, as validators said outside of the chain."""
+        """Map session keys to the newest runtime version that their validators declared off chain."""
 
     def now(self) -> float:
         """The pool's clock, in seconds."""
 
     def wall_time(self) -> float:
-        """Unix seconds."""
+        """Return the time in Unix seconds."""
 
     def is_syncing(self) -> bool:
         """Whether the node is catching up with its peers."""
@@ -143,7 +143,7 @@ class NodeView(Protocol):
         """By how many seconds this machine's clock is ahead of its peers', or behind them if it is below 0."""
 
     def sync_state(self) -> SyncState:
-        """How far the node is, and how far its peers are."""
+        """Return the node's sync progress."""
 
     def round_state(self) -> RoundStateJson | None:
         """How far the vote on finality is, as `grandpa_roundState` shows it; None where nobody votes."""

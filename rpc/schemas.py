@@ -1,4 +1,4 @@
-"""JSON schemas and short names of the shapes of answers, both made of their Python types.
+"""JSON schemas and short names for RPC response types, derived from their Python types.
 
 A typed dictionary becomes a component of its own, named after its class without ``Json``; the rest is written in place.
 """
@@ -64,13 +64,13 @@ class Components:
         if isinstance(mark, Word) and mark.closed:
             return {"type": "string", "enum": list(mark.words)}
         if isinstance(mark, Word):
-            return {"type": "string", "description": f"{', '.join(mark.words)}; later releases may add words"}
+            return {"type": "string", "description": f"{', '.join(mark.words)}; later releases may add values"}
         return self.schema(kind)
 
     def _refer(self, kind: Any) -> Schema:
         name = name_of(kind)
         if self.kinds.get(name, kind) != kind:
-            raise TypeError(f"two shapes are called {name}: {kind!r} and {self.kinds[name]!r}")
+            raise TypeError(f"two types are named {name}: {kind!r} and {self.kinds[name]!r}")
         if name not in self.schemas:
             self.schemas[name], self.kinds[name] = {}, kind
             self.schemas[name] = _record(kind) if _is_record(kind) else self._object(kind)

@@ -44,7 +44,7 @@ class Sessions(Protocol):
         """Take a subscription and name it."""
 
     def unsubscribe(self, method: Method, identity: str) -> bool:
-        """End it; whether there was one."""
+        """End a subscription, and return whether it existed."""
 
 
 class MethodTable:
@@ -73,7 +73,7 @@ class MethodTable:
             documentation = _document(name, handler, parameters)
             (told,) = get_args(_answer_of(name, handler))
             self._add(Method(name, parameters, documentation, handler, told, False, notification, unsubscribe))
-            text = f"End a subscription of `{name}`; whether there was one."
+            text = f"End a subscription created by `{name}`, and return whether it existed."
             ending = {"subscription": SUBSCRIPTION}
             self._add(Method(unsubscribe, ending, text, _never, bool, False, "", "", ends=True))
             return handler
@@ -99,12 +99,12 @@ class MethodTable:
             close = difflib.get_close_matches(name[:80], self.methods, 1)
             raise MethodNotFound(name, close[0] if close else None)
         if method.unsafe and not allows_unsafe:
-            raise RpcError(METHOD_NOT_FOUND, f"{name} is unsafe and not served here; see --rpc-methods")
+            raise RpcError(METHOD_NOT_FOUND, f"{name} is unsafe and disabled on this node; see --rpc-methods")
         arguments = _bind(method, params)
         if not (method.notification or method.ends):
             return method.handler(node, *arguments)
         if session is None:
-            raise RpcError(UNAVAILABLE, f"{name} needs a WebSocket: open one at this same address")
+            raise RpcError(UNAVAILABLE, f"{name} needs a WebSocket; open one at the same address")
         if method.ends:
             return session.unsubscribe(method, *arguments)
         return session.subscribe(method, method.handler(node, *arguments))
@@ -124,7 +124,7 @@ def _answer_of(name: str, handler: Callable[..., Any]) -> Any:
     """The type that a handler says it returns. Raises `TypeError` where it does not say."""
     kind = get_type_hints(handler, include_extras=True).get("return", Any)
     if kind is Any:
-        raise TypeError(f"{name} does not say what it returns")
+        raise TypeError(f"{name} has no return annotation")
     return kind
 
 

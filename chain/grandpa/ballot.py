@@ -1,4 +1,4 @@
-"""What one voter signs, and its memory of having signed it: at most one vote for each stage of a round, for ever."""
+"""A GRANDPA voter's own votes: it signs and records at most one for each stage of a round."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from solvent.runtime.votes import SignedVote, Stage, Vote, vote_message
 
 
 class Signer(Protocol):
-    """What may sign for one session key without giving the seed away."""
+    """An interface that signs for one session key without exposing its seed."""
 
     @property
     def public(self) -> bytes:
@@ -22,7 +22,7 @@ class Signer(Protocol):
 
 
 class Ballot:
-    """Mutable. The signatures of one voter in one authority set."""
+    """The messages that one voter has signed in one authority set. Mutable."""
 
     def __init__(self, signer: Signer, set_id: int, genesis_hash: bytes) -> None:
         self.key = signer.public

@@ -1,7 +1,7 @@
-"""What a voter asks its node to do. The node carries effects out in the order given.
+"""The effects of a GRANDPA voter: actions that its node performs in the order given.
 
 `RecordGrounds` and `RecordVote` must be on the disk before any later effect leaves the node: a vote that was published
-and then forgotten could be contradicted after a restart.
+and then lost could be contradicted after a restart.
 """
 
 from __future__ import annotations
@@ -93,8 +93,8 @@ class ReportEquivocation:
 
 @dataclass(frozen=True, slots=True)
 class FinalityFault:
-    """A valid justification conflicts with the finalized chain: a third of the weight is Byzantine. Stop and call
-    people; nothing that a program does can repair it."""
+    """A valid justification conflicts with the finalized chain, so a third of the weight is Byzantine. The node must
+    stop; only the operators can resolve this."""
 
     justification: Justification
     finalized: bytes

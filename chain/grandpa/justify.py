@@ -1,4 +1,4 @@
-"""Building a justification from the votes of a round, as small as it can be."""
+"""Construction of a minimal GRANDPA justification from the votes of a round."""
 
 from __future__ import annotations
 

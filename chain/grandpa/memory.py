@@ -1,4 +1,4 @@
-"""What a voter keeps on its disk: what it signed, and what its signature rested on. See "What is stored" in the ADR."""
+"""A GRANDPA voter's stored state: its signed votes and the votes they rest on. See "What is stored" in the ADR."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ Place = tuple[int, str]
 
 
 class Grounds(Record):
-    """All votes that an own vote rested on. A voter that forgot them could not show the others why it voted so.
+    """All votes that this voter's own vote rested on, kept so that it can justify that vote to others.
 
     ``ghost`` and ``estimate`` are what ``completed``, the round before ``current``, said when they were used: votes for
     forks that finality left behind no longer count after a restart, and must not open a round again.

@@ -1,8 +1,8 @@
-"""What voters tell each other, and how it is decoded within bounds.
+"""GRANDPA messages and their bounded decoding.
 
-Votes themselves are in `solvent.runtime.votes`, because the chain punishes those who contradict themselves, and
-justifications in `solvent.runtime.finality`, because clients check them. On the topic of
-votes travel `SignedVote`, `SignedProposal` and `Justification`; `CatchUpRequest` and `CatchUp` pass between two peers.
+Votes themselves are in `solvent.runtime.votes`, because the chain slashes equivocations, and justifications in
+`solvent.runtime.finality`, because clients check them. The votes topic carries `SignedVote`, `SignedProposal` and
+`Justification`; `CatchUpRequest` and `CatchUp` pass between two peers.
 """
 
 from __future__ import annotations
@@ -72,5 +72,5 @@ def decode_catch_ups(data: bytes) -> tuple[CatchUp, ...]:
     """A peer's answer to a `CatchUpRequest`: at most its previous and its current round. Raises `CodecError`."""
     catch_ups: tuple[CatchUp, ...] = decode(data, tuple[CatchUp, ...], MAX_CATCH_UP_BYTES)
     if len(catch_ups) > MAX_CATCH_UPS:
-        raise CodecError(f"the votes of {len(catch_ups)} rounds; at most {MAX_CATCH_UPS} are asked for")
+        raise CodecError(f"a catch-up with votes of {len(catch_ups)} rounds; at most {MAX_CATCH_UPS} are allowed")
     return catch_ups

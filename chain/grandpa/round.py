@@ -1,7 +1,7 @@
-"""One round: the views of its two stages, and the three questions that the protocol asks of them.
+"""One GRANDPA round: the votes of its two stages, its ghost, its estimate, and whether it is completable.
 
-The *ghost* is what the prevotes agree on; the *estimate* is the highest block that the round may have made final,
-here or at anybody else's; a round is *completable* when no later vote can raise the estimate.
+The *ghost* is what the prevotes agree on; the *estimate* is the highest block that the round may have made final, on
+this node or any other; a round is *completable* when no later vote can raise the estimate.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ class RoundState:
 
 
 class Round:
-    """Mutable. One round of one authority set whose base is the block ``base``."""
+    """One round of one authority set, whose base is the block ``base``. Mutable."""
 
     def __init__(self, number: int, set_id: int, voters: VoterSet, base: bytes, base_number: int) -> None:
         self.number = number
@@ -55,7 +55,7 @@ class Round:
             self._state = None
 
     def count_missing(self, final: bytes) -> None:
-        """Go on without the blocks that prevotes wait for; ``final`` is the last final block."""
+        """Continue without the blocks that prevotes wait for; ``final`` is the last finalized block."""
         if self.prevotes.count_missing(final):
             self._state = None
 

@@ -1,4 +1,4 @@
-"""The rounds of one authority set, and what the rules let a voter do in them at a given moment.
+"""The GRANDPA rounds of one authority set, and the rules for when a voter may vote in them.
 
 The rules, and why they are safe, are in `docs/adr/0001-grandpa.md`; "rule 3" here is rule 3 there. `Rounds` knows
 nothing of peers: `solvent.chain.grandpa.voter` checks what arrives, and repeats and requests what got lost.
@@ -35,7 +35,7 @@ MISSING_AFTER = 12
 
 
 class Rounds:
-    """Mutable. The previous, the current and the next round, and the finalized block.
+    """A voter's previous, current and next round, and its finalized block. Mutable.
 
     ``ended``: the block that ends the set is final. ``faulted``: two conflicting blocks were justified. In both cases
     nothing more is signed.
@@ -72,7 +72,7 @@ class Rounds:
         return self.ended or self.faulted
 
     def restore(self, memory: Memory) -> None:
-        """Go on where the records of the last run end. Own votes count again, and are not signed again."""
+        """Resume from the records of the last run. Own votes count again, and are not signed again."""
         if self.ballot is None:
             return
         grounds = self._grounds = memory.grounds
@@ -119,7 +119,7 @@ class Rounds:
         return self._rounds[number].state(self.tree)
 
     def take(self, signed: SignedVote, round_: Round) -> list[Effect]:
-        """Count a valid vote. Says who contradicted himself by it, and which block it waits for."""
+        """Count a valid vote. Report any equivocation that it reveals, and the block that it waits for."""
         before = round_.view(signed.vote.stage).votes_of(signed.voter)
         added = round_.add(signed, self.tree)
         if added is Added.KNOWN:
@@ -148,12 +148,12 @@ class Rounds:
         return effects
 
     def count_missing(self, round_: Round, now: float) -> None:
-        """Go on without the blocks that prevotes of a round wait for, when the present one has lasted too long."""
+        """Continue without the blocks that a round's prevotes wait for, if the current round has lasted too long."""
         if self._has_lasted(MISSING_AFTER, now):
             round_.count_missing(self.finalized)
 
     def enter_after(self, completed: Round, now: float) -> None:
-        """Rule 1: go to the round after one that is completable. Rounds before that one are forgotten."""
+        """Rule 1: go to the round after one that is completable. Rounds before that one are dropped."""
         self._rounds[completed.number] = completed
         self._entry = completed.state(self.tree)
         self.current, self.started = completed.number + 1, now
@@ -176,7 +176,7 @@ class Rounds:
         return [Finalize(target, justification.target_number, justification)]
 
     def _conflicts(self, target: bytes, number: int) -> bool:
-        """Whether a block can never join the finalized chain, even one whose branch was forgotten."""
+        """Whether a block can never join the finalized chain, even one whose branch was pruned."""
         block: bytes | None = self.finalized
         if self.tree.number_of(target) is not None:
             return not self.tree.is_descendant(self.finalized, target)
@@ -194,7 +194,7 @@ class Rounds:
     def _previous_state(self) -> RoundState:
         """The previous round by all its votes, or at least as it was when this voter left it.
 
-        Votes for forgotten forks no longer count, so that a view may seem incomplete afterwards.
+        Votes for pruned forks no longer count, so that a view may seem incomplete afterwards.
         """
         state = self.state(self.current - 1)
         if state.completable:
@@ -213,7 +213,7 @@ class Rounds:
         return effects
 
     def _propose(self) -> list[Effect]:
-        """Rule 2."""
+        """Rule 2: broadcast the primary's proposal."""
         lock = self.lock()
         if (
             self.ballot is None
@@ -231,7 +231,7 @@ class Rounds:
         return effects
 
     def _prevote(self, now: float) -> list[Effect]:
-        """Rule 3."""
+        """Rule 3: cast the prevote when it is due."""
         lock = self.lock()
         if self.ballot is None or self.is_silent or lock is None or self.ballot.has_signed(self.current, "prevote"):
             return []
@@ -240,7 +240,7 @@ class Rounds:
         return self._vote("prevote", self._best_above(self._anchor(lock)))
 
     def _precommit(self, now: float) -> list[Effect]:
-        """Rule 4."""
+        """Rule 4: cast the precommit when it is due."""
         lock, state = self.lock(), self.state(self.current)
         if self.ballot is None or self.is_silent or lock is None or self.ballot.has_signed(self.current, "precommit"):
             return []

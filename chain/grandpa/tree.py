@@ -1,4 +1,4 @@
-"""What a voter asks about blocks, wherever they are kept."""
+"""The block tree interface that a GRANDPA voter queries."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from solvent.runtime.block import Header
 class BlockTree(Protocol):
     """The blocks that this node has checked and executed, from the set's base upwards, forks included.
 
-    Blocks that conflict with the finalized chain may be forgotten: a vote for a forgotten block counts for none.
+    Blocks that conflict with the finalized chain may be pruned: a vote for a pruned block counts for none.
     """
 
     def is_descendant(self, ancestor: bytes, hash: bytes) -> bool:

@@ -1,4 +1,4 @@
-"""Judging a voter from outside: two votes that contradict each other, with nothing but the authority set at hand."""
+"""Verification of GRANDPA equivocations, given only the two votes and the authority set."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def verify_equivocation(
     if first.vote == second.vote:
         raise InvalidEquivocation("the votes are the same")
     if first.vote.set_id != set_id or first.voter not in voters:
-        raise InvalidEquivocation(f"0x{first.voter.hex()} has no vote in the set {set_id}")
+        raise InvalidEquivocation(f"0x{first.voter.hex()} is not a voter in set {set_id}")
     for signed in (first, second):
         if not verify(signed.voter, signed.signature, vote_message(genesis_hash, signed.vote)):
-            raise InvalidEquivocation("a signature is wrong")
+            raise InvalidEquivocation("a signature is invalid")

@@ -1,4 +1,4 @@
-"""One voter's view of one stage of one round: who voted for what, and which blocks can win.
+"""The vote tally of one stage of a GRANDPA round: who voted for what, and which blocks can still win.
 
 *for* a block counts those who voted for it or a descendant, and equivocators; *against* it those who voted for
 anything else, and equivocators. See the definitions in `docs/adr/0001-grandpa.md`.
@@ -16,7 +16,7 @@ from solvent.runtime.votes import SignedVote
 
 
 class Added(Enum):
-    """What a vote was to the view that took it in."""
+    """The result of adding a vote to a view."""
 
     NEW = "new"
     EQUIVOCATION = "equivocation"
@@ -25,7 +25,7 @@ class Added(Enum):
 
 
 class View:
-    """Mutable. Holds at most two votes of each voter, all with valid signatures.
+    """The votes of one stage of a round: at most two per voter, all with valid signatures. Mutable.
 
     A vote for a block that the tree does not have waits: it counts for nothing yet, except that two different votes
     make their voter an equivocator, whatever they name.

@@ -1,10 +1,10 @@
 """GRANDPA's voter for one authority set, as a passive state machine: events and the time in, effects out.
 
-It judges what peers send, hands what is valid to `solvent.chain.grandpa.rounds`, and makes up for what the network
-loses: own votes are repeated, blocks and catch-ups asked for again.
+It validates peers' messages, passes valid ones to `solvent.chain.grandpa.rounds`, and recovers from packet loss by
+rebroadcasting its votes and requesting blocks and catch-ups again.
 
 A voter without a signer, or whose key is not in the set, is an *observer*: it follows the rounds, finalizes and
-answers, but signs nothing. When the block that ends the set is final the voter has *ended*; its node goes on with a
+answers, but signs nothing. When the block that ends the set is final the voter has *ended*; its node continues with a
 new voter for the next set, whose base is that block.
 """
 
@@ -46,7 +46,7 @@ MAX_PATIENCE = 10
 
 @dataclass(frozen=True, slots=True)
 class Term:
-    """Which authority set votes, of which chain, and the block with which its time begins."""
+    """An authority set's term: its voters, its chain, and the block at which it begins."""
 
     genesis_hash: bytes
     set_id: int
@@ -55,7 +55,10 @@ class Term:
 
 
 class GrandpaVoter:
-    """Mutable. Times are seconds on any clock that never goes back; `wake_at` says when to call `on_time`."""
+    """The GRANDPA voter of one authority set. Mutable.
+
+    Times are seconds on any monotonic clock; `wake_at` returns when to call `on_time`.
+    """
 
     def __init__(
         self,
@@ -169,11 +172,11 @@ class GrandpaVoter:
         if not rounds.current <= proposal.round <= rounds.current + 1:
             return []
         if signed.voter != self._voters.primary(proposal.round):
-            return [Penalize(f"a proposal for round {proposal.round} that is not by its primary")]
+            return [Penalize(f"a proposal for round {proposal.round} that is not from the round's primary")]
         if rounds.round_at(proposal.round).proposal is not None:
             return []
         if not self._verify(signed.voter, signed.signature, proposal_message(self._genesis_hash, proposal)):
-            return [Penalize(f"the signature of a proposal by 0x{signed.voter.hex()} is wrong")]
+            return [Penalize(f"the signature of a proposal by 0x{signed.voter.hex()} is invalid")]
         rounds.round_at(proposal.round).proposal = signed
         return [*self._remember_own(signed), Relay(signed), *self._advance(now)]
 
@@ -221,7 +224,7 @@ class GrandpaVoter:
     # --- inside
 
     def _advance(self, now: float) -> list[Effect]:
-        """Let the rounds go on. A block made final here is announced by the primary at once, by others in turn."""
+        """Advance the rounds. The primary announces a newly finalized block immediately, and the others in turn."""
         effects = self._rounds.advance(now)
         for effect in effects:
             if isinstance(effect, Finalize) and self._ballot:
@@ -237,9 +240,9 @@ class GrandpaVoter:
         """Why no honest peer would send this vote."""
         vote, voter = signed.vote, signed.voter
         if voter not in self._voters or vote.set_id != self._set_id:
-            return f"0x{voter.hex()} has no vote in the set {vote.set_id}"
+            return f"0x{voter.hex()} is not a voter in set {vote.set_id}"
         if not self._verify(voter, signed.signature, vote_message(self._genesis_hash, vote)):
-            return f"the signature of a vote by 0x{voter.hex()} is wrong"
+            return f"the signature of a vote by 0x{voter.hex()} is invalid"
         if vote.target_number < self._rounds.base_number:
             return f"a vote for block {vote.target_number}, but the set begins at {self._rounds.base_number}"
         return None

@@ -1,1 +1,1 @@
-"""Whole networks in virtual time, under trouble that a seed draws."""
+"""Deterministic network simulation in virtual time, with faults drawn from a seed."""

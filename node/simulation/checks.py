@@ -1,11 +1,11 @@
-"""What must hold in every simulated network, whatever its plan, among the validators that do not lie.
+"""Invariants that must hold among the honest validators of every simulated network.
 
 - *Safety*: no two finalized blocks conflict, and what a disk has promised to keep is there after every crash.
-- *Honesty*: nobody seals two blocks for a slot or votes twice in a stage, whatever it forgets in crashes.
+- *Honesty*: nobody seals two blocks for a slot or votes twice in a stage, whatever it loses in crashes.
 - *Liveness*: once everything is healed, everybody finalizes new blocks.
-- *Justice*: a validator that was seen to contradict itself is slashed in the end, and nobody else is.
+- *Justice*: a validator that was seen to equivocate is slashed in the end, and nobody else is.
 - *Agreement*: the state of a finalized block is the same everywhere, and is what its header says.
-- *Arrival*: who joins late, by all blocks or by a warp, has the state and the past in the end.
+- *Arrival*: a node that joins late, by full or warp sync, eventually has the state and the block history.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from solvent.runtime.votes import SignedVote
 
 
 class Watch:
-    """Mutable. Sees what all honest machines do, and objects at once."""
+    """Observes all honest machines, and fails as soon as one violates an invariant. Mutable."""
 
     def __init__(self) -> None:
         self._final: dict[int, bytes] = {}
@@ -42,7 +42,7 @@ class Watch:
             assert hash_ is not None, f"{machine.name} does not have block {number}, which it finalized"
             known = self._final.setdefault(number, hash_)
             assert known == hash_, f"{machine.name} finalized {hash_.hex()} at {number}, others {known.hex()}"
-        assert ledger.finalized_number >= machine.finalized_number, f"finality of {machine.name} went back"
+        assert ledger.finalized_number >= machine.finalized_number, f"the finalized height of {machine.name} decreased"
         machine.finalized_number = ledger.finalized_number
 
     def check_history(self, machine: Machine) -> None:
@@ -83,7 +83,7 @@ class Watch:
 
     def _say(self, place: tuple[object, ...], content: object) -> None:
         known = self.said.setdefault(place, content)
-        assert known == content, f"said twice in {place}: {known} and {content}"
+        assert known == content, f"equivocation in {place}: {known} and {content}"
 
 
 def accused_by(machines: Sequence[Machine]) -> set[bytes]:

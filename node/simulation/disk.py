@@ -1,4 +1,4 @@
-"""A disk that lives in memory and forgets like a real one: what was not synced may be lost in a crash.
+"""A simulated in-memory disk that, like a real one, may lose unsynced writes in a crash.
 
 `MemoryDatabase` stands in for `solvent.chain.db.Database` in simulations, with the same promises. A batch is written
 whole or not at all. After `MemoryDatabase.crash` the synced batches are all there, and of those after the last synced
@@ -19,7 +19,7 @@ _FEW = 64
 
 
 class MemoryDatabase(Database):
-    """Mutable. It survives the node that uses it: `crash`, then `reopen`."""
+    """An in-memory database that outlives its node: call `crash`, then `reopen`. Mutable."""
 
     def __init__(self, name: str) -> None:
         """An empty database; ``name`` stands for its path in messages."""

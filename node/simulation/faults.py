@@ -1,4 +1,4 @@
-"""What Byzantine validators send in place of what an honest node would: forged blocks, second votes, silence.
+"""Byzantine behaviour for simulations: forged blocks, equivocating votes, and withheld responses.
 
 A `Traitor` stands between a node that follows the rules and the network. Its forgeries are sealed and signed with the
 validator's own key, so they are as good as such a validator could make them.
@@ -53,7 +53,7 @@ Sending = tuple[str, bytes]
 
 
 class Traitor:
-    """Mutable. One Byzantine validator's mind."""
+    """The behaviour of one Byzantine validator. Mutable."""
 
     def __init__(self, fault: Fault, signer: SeedSigner, random: Random) -> None:
         self.fault = fault

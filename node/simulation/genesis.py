@@ -1,4 +1,4 @@
-"""The chain of a simulated network: its validators, its users, and sessions short enough to see many of them."""
+"""The genesis of a simulated network: its validators, its users, and short sessions."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""One simulated computer: a disk that survives, and while it is up, a `ChainNode` and its end of the network.
+"""A simulated machine: a persistent disk and, while it is up, a `ChainNode` with its network endpoint.
 
-It is to `ChainNode` what the pump in `node/service.py` is: it hands in events and the time, and carries effects out in
-the order given. It can stop between any two effects; the disk then keeps what was synced, and everything else is gone.
+Like the event loop in `node/service.py`, it gives `ChainNode` events and the time, and carries effects out in the order
+given. It can stop between any two effects; the disk then keeps what was synced, and everything else is gone.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ class World(Protocol):
     network: MemoryNetwork
 
     def at(self, moment: float, action: Callable[[], None]) -> None:
-        """Do something later."""
+        """Schedule an action for a later virtual time."""
 
     def on_finalized(self, machine: Machine, ledger: Ledger) -> None:
         """A machine's finalized head has moved, and that is on its disk."""
@@ -54,7 +54,7 @@ class World(Protocol):
         """A machine says something of its own."""
 
     def on_broken(self, machine: Machine, reason: str) -> None:
-        """A machine has seen proof that finality has failed, or cannot go on as it was told to."""
+        """A machine has seen proof that finality has failed, or cannot do the requested warp sync."""
 
     def on_blamed(self, machine: Machine, peer: str, points: int, reason: str) -> None:
         """A machine holds something against a peer, which may lead to a ban."""
@@ -84,7 +84,7 @@ class Setup:
 
 
 class Machine:
-    """Mutable. `start` it, then hand it deliveries; `crash` and `start` again as often as you like."""
+    """A simulated machine. Mutable; `start` it, pass it deliveries, and `crash` and `start` it any number of times."""
 
     def __init__(
         self,
@@ -195,7 +195,7 @@ class Machine:
 
     def carry_out(self, effects: list[NodeEffect]) -> None:
         """Do what the node asks for, unless the machine crashes on the way; then make its next appointment."""
-        assert all(not isinstance(effect, Commit) for effect in effects[1:]), "a commit is not in front"
+        assert all(not isinstance(effect, Commit) for effect in effects[1:]), "a commit is not the first effect"
         for effect in effects:
             if self._fuse is not None:
                 if self._fuse == 0:
@@ -219,7 +219,7 @@ class Machine:
                 host.answer(message, Verdict(verdict), world.now)
                 source = self._sources.pop(message, "")
                 if verdict == "reject":
-                    self._punish(source, REJECTED_POINTS, "a message that nobody may relay")
+                    self._punish(source, REJECTED_POINTS, "a message that must not be relayed")
             case Ask(ticket, peer, protocol, data):
                 self._tickets[peer, host.ask(peer, protocol, data, world.now)] = ticket
             case Punish(peer, points, reason):
@@ -227,9 +227,9 @@ class Machine:
             case Equivocation() | ReportEquivocation():
                 self.statistics.offences += 1
             case KeyInUse(_, what):
-                assert self.traitor is not None, f"{self.name} does not remember {what} of its own"
+                assert self.traitor is not None, f"{self.name} did not record its own {what}"
             case ReportDefect(_, defect):
-                world.on_broken(self, f"{defect.pallet}.{defect.name} met a mistake in its own code: {defect.error!r}")
+                world.on_broken(self, f"internal error in {defect.pallet}.{defect.name}: {defect.error!r}")
             case FinalityBroken(reason) | WarpRefused(reason):
                 world.on_broken(self, reason)
             case _:

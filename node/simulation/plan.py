@@ -1,8 +1,8 @@
-"""What one seed does to a network: how many nodes, what the links are like, who crashes, who lies, and when.
+"""The fault plan that a seed generates: nodes, link quality, crashes and Byzantine validators.
 
 Everything is drawn before the run, so that a plan can be printed, and a test can set its own. Times are seconds after
-the start. Less than a third of the stake lies; what is broken is healed at ``heals_at``, and from then on the network
-must come to agree again.
+the start. Less than a third of the stake is Byzantine; what is broken is healed at ``heals_at``, and from then on the
+network must come to agree again.
 """
 
 from __future__ import annotations
@@ -19,11 +19,11 @@ SLOT_SECONDS = 2.0
 class Fault(Enum):
     """How a Byzantine validator deviates. It lies about half of the time, and is honest otherwise."""
 
-    TWO_BLOCKS = "seals two blocks for a slot, and tells half of the network of each"
-    TWO_VOTES = "votes for two blocks in a stage, and tells half of the network of each"
-    WITHHOLDING = "announces blocks that it does not give away, or says nothing"
-    INVALID_BLOCK = "makes blocks with a body that breaks the rules"
-    WRONG_STATE_ROOT = "makes blocks whose state root is not theirs"
+    TWO_BLOCKS = "seals two blocks for a slot, and sends each to half of the network"
+    TWO_VOTES = "votes for two blocks in a stage, and sends each vote to half of the network"
+    WITHHOLDING = "announces blocks but does not serve them, or does not respond"
+    INVALID_BLOCK = "authors blocks with an invalid body"
+    WRONG_STATE_ROOT = "authors blocks with a wrong state root"
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,11 +1,10 @@
-"""A whole network in one process, in virtual time: consensus, sync and storage under trouble that a seed draws.
+"""The network simulator: consensus, sync and storage in one process and virtual time, under seeded faults.
 
 The nodes are the `ChainNode` objects that real nodes run, the network is `solvent.p2p.memory`, disks are
-`MemoryDatabase`. A *plan* (`solvent.node.simulation.plan`) says what goes wrong: links that lose, double and reorder
-packets, partitions, crashes, and validators that lie. Everything happens on one heap of timed events, so the same seed
-gives the same history, to the last byte; `Report.digest` sums it up. What must hold is checked as it happens, and
-when the run ends (`solvent.node.simulation.checks`): whatever fails is raised as `SimulationFailed`, which names the
-seed.
+`MemoryDatabase`. A *plan* (`solvent.node.simulation.plan`) says what goes wrong: links that drop, duplicate and reorder
+packets, partitions, crashes, and Byzantine validators. Everything happens on one heap of timed events, so the same seed
+gives the same history, to the last byte; `Report.digest` sums it up. What must hold is checked as it happens, and when
+the run ends (`solvent.node.simulation.checks`): whatever fails is raised as `SimulationFailed`, which names the seed.
 """
 
 from __future__ import annotations
@@ -46,12 +45,12 @@ second, a block takes longer than a slot to reach everybody, and half of all blo
 
 
 class SimulationFailed(SolventError):
-    """Something that must hold did not. The message names the seed, which brings it back."""
+    """A simulation violated an invariant. The message names the seed that reproduces it."""
 
 
 @dataclass(frozen=True, slots=True)
 class Report:
-    """What came of a run. Times are virtual seconds."""
+    """The results of a simulation. Times are virtual seconds."""
 
     seed: int
     blocks: int
@@ -69,7 +68,7 @@ class Report:
 
 
 class Simulation(SimulatedWorld):
-    """One run. Mutable; `run` it once."""
+    """One simulation of a plan. Mutable; `run` it once."""
 
     def __init__(self, plan: Plan) -> None:
         super().__init__(plan.seed, plan.link, START)
@@ -163,7 +162,7 @@ class Simulation(SimulatedWorld):
         if min(machine.finalized_number for machine in self.honest) < self.plan.blocks:
             return f"{self.plan.blocks} blocks are not final"
         if any(machine.chain is None or machine.chain.history.missing for machine in self.honest):
-            return "a node that warped has not fetched the past"
+            return "a warp-synced node has not downloaded the block history"
         return ""
 
     def _is_anybody_at_large(self) -> bool:

@@ -1,7 +1,7 @@
-"""Machines, the links between them, and one clock: what every simulated network has, whatever befalls it.
+"""The base of every simulated network: machines, the links between them, and one virtual clock.
 
 Everything happens on one heap of timed events and in the order of the packets, so that the same seed gives the same
-history. `Simulation` draws trouble on top; `solvent.bench.market.harness.network` puts a market for training on it.
+history. `Simulation` adds faults; `solvent.bench.market.harness.network` puts a market for training on it.
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class SimulatedWorld:
     # --- what machines tell
 
     def at(self, moment: float, action: Callable[[], None]) -> None:
-        """Do something later."""
+        """Schedule an action for a later virtual time."""
         self._sequence += 1
         heapq.heappush(self._heap, (moment, self._sequence, action))
 
@@ -93,7 +93,7 @@ class SimulatedWorld:
         """A machine says something of its own."""
 
     def on_broken(self, machine: Machine, reason: str) -> None:
-        """A machine has seen proof that finality has failed, or cannot go on as it was told to."""
+        """A machine has seen proof that finality has failed, or cannot do the requested warp sync."""
         raise AssertionError(f"{machine.name}: {reason}")
 
     def on_blamed(self, machine: Machine, peer: str, points: int, reason: str) -> None:

@@ -1,3 +1,5 @@
-"""The shapes of all answers as typed dictionaries. The views are checked against them by mypy, and
-`solvent.rpc.schemas` makes the JSON schemas of ``rpc.discover`` and the tables of ``docs/rpc.md`` of them: an answer is
-described in one place."""
+"""RPC response types, as typed dictionaries.
+
+mypy checks the views against them, and `solvent.rpc.schemas` generates the JSON schemas of ``rpc.discover`` and the
+tables of ``docs/rpc.md`` from them, so each response is described in one place.
+"""

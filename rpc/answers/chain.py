@@ -1,4 +1,4 @@
-"""Blocks, extrinsics and events."""
+"""RPC response types for blocks, extrinsics and events."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class HeaderJson(TypedDict):
 
 
 class EraJson(TypedDict):
-    """When an extrinsic is valid; period 0 is always."""
+    """The blocks in which an extrinsic is valid. Period 0 means immortal."""
 
     period: AmountJson
     phase: AmountJson
@@ -55,7 +55,7 @@ class BlockBodyJson(TypedDict):
 
 
 class SignedBlockJson(TypedDict):
-    """A block, and the encoded justification that made this very block final where one is kept."""
+    """A block, with its own encoded justification if one is stored."""
 
     block: BlockBodyJson
     justifications: list[list[str]] | None
@@ -70,7 +70,7 @@ class ErrorJson(TypedDict):
 
 
 class ReceiptJson(TypedDict):
-    """What became of a body item; its events are ``eventCount`` from ``firstEvent`` on."""
+    """The result of a body item. It emitted ``eventCount`` events, starting at ``firstEvent``."""
 
     index: int
     hash: HashJson
@@ -83,8 +83,8 @@ class ReceiptJson(TypedDict):
 
 
 class EmittedJson(TypedDict):
-    """An event as a block emitted it. ``extrinsic`` is the place in the body of what caused it, -1 for a hook;
-    ``data`` the encoded record, ``fields`` the same decoded, as the metadata describes it."""
+    """An event of a block. ``extrinsic`` is the index of the body item that emitted it, or -1 for a hook. ``data`` is
+    the encoded record, and ``fields`` the decoded one, as the metadata describes it."""
 
     index: int
     extrinsic: int
@@ -95,7 +95,7 @@ class EmittedJson(TypedDict):
 
 
 class OutcomeJson(TypedDict):
-    """What executing a block gave."""
+    """The result of executing a block."""
 
     receipts: list[ReceiptJson]
     events: list[EmittedJson]
@@ -109,7 +109,8 @@ class BlockEventsJson(OutcomeJson):
 
 
 class EventJson(TypedDict):
-    """An event with its place on the chain. ``extrinsic`` is the place in the body of what caused it, -1 for a hook."""
+    """An event with its position on the chain. ``extrinsic`` is the index of the body item that emitted it, or -1 for a
+    hook."""
 
     block: HeightJson
     blockHash: HashJson
@@ -128,13 +129,13 @@ class WrittenJson(CallJson):
 
 
 class PendingJson(WrittenJson):
-    """An extrinsic that waits in the pool; ``pending`` is true."""
+    """An extrinsic in the transaction pool; ``pending`` is true."""
 
     pending: bool
 
 
 class ListedExtrinsicJson(WrittenJson):
-    """A body item with its place, and what became of it."""
+    """A body item with its position and result."""
 
     block: HeightJson
     blockHash: HashJson
@@ -148,13 +149,13 @@ class ListedExtrinsicJson(WrittenJson):
 
 
 class ExtrinsicJson(ListedExtrinsicJson):
-    """A body item with its place, what became of it, and its events."""
+    """A body item with its position, result and events."""
 
     events: list[EventJson]
 
 
 class BlockSummaryJson(TypedDict):
-    """A line about a block: ``extrinsics`` counts the signed ones, ``failed`` those whose call failed."""
+    """A block summary. ``extrinsics`` counts the signed ones, and ``failed`` those whose call failed."""
 
     number: HeightJson
     hash: HashJson
@@ -169,13 +170,14 @@ class BlockSummaryJson(TypedDict):
 
 
 class BlockNewsJson(BlockSummaryJson):
-    """A line about a new best block; ``skipped`` are those before it that were not told of."""
+    """The summary of a new best block. ``skipped`` counts the blocks before it that were not notified."""
 
     skipped: int
 
 
 class BlockDetailJson(BlockSummaryJson):
-    """Everything about a block; ``hooks`` are the events that no extrinsic caused, ``length`` the bytes of its body."""
+    """A block in full. ``hooks`` are the events that no extrinsic emitted, and ``length`` is the body's size in
+    bytes."""
 
     header: HeaderJson
     weight: AmountJson

@@ -1,4 +1,4 @@
-"""Disputes: a line about one, and its whole descent."""
+"""RPC response types for disputes: summaries, and the full bisection."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ ReasonJson = Annotated[str, Word(Reason)]
 
 
 class ClocksJson(TypedDict):
-    """Finalized blocks that each side has left."""
+    """The time that each party has left, in finalized blocks."""
 
     defender: AmountJson
     challenger: AmountJson
@@ -56,13 +56,13 @@ class _DisputeJson(TypedDict):
 
 
 class DisputeSummaryJson(_DisputeJson):
-    """A line about a dispute; ``moves`` counts them."""
+    """A dispute summary. ``moves`` is the number of moves so far."""
 
     moves: int
 
 
 class ClaimJson(TypedDict):
-    """What is disputed: that ``steps`` of ``program`` lead from state ``start`` to state ``end``."""
+    """The disputed claim: ``steps`` steps of ``program`` lead from state ``start`` to state ``end``."""
 
     start: HashJson
     end: HashJson
@@ -72,7 +72,7 @@ class ClaimJson(TypedDict):
 
 
 class GameplaceJson(TypedDict):
-    """The node of a tree at which the game stands, and the leaves ``first`` to ``last`` below it, of ``width``."""
+    """The Merkle node that the bisection has reached. It covers leaves ``first`` to ``last`` of ``width``."""
 
     level: TreeJson
     width: int
@@ -84,7 +84,7 @@ class GameplaceJson(TypedDict):
 
 
 class MoveDetailsJson(TypedDict, total=False):
-    """What a move says, by its kind."""
+    """The contents of a move, which depend on its kind."""
 
     root: HashJson
     before: HashJson
@@ -102,7 +102,7 @@ class MoveDetailsJson(TypedDict, total=False):
 
 
 class MoveJson(TypedDict):
-    """A move: what the game waited for (``phase``), what it waits for ``next``, and its place before and after."""
+    """A move in a dispute, with its ``phase``, the ``next`` phase, and the tree position before and after it."""
 
     number: int
     mover: SideJson
@@ -120,7 +120,7 @@ class MoveJson(TypedDict):
 
 
 class LevelJson(TypedDict):
-    """A tree of the descent, with the leaf that was chosen in it and the moves that were about it."""
+    """One Merkle tree of the bisection, with its selected leaf and its moves."""
 
     level: TreeJson
     root: HashJson | None
@@ -133,7 +133,7 @@ class LevelJson(TypedDict):
 
 
 class EvidenceJson(TypedDict):
-    """The leaf as the verdict records it."""
+    """The disputed leaf, as recorded in the verdict."""
 
     step: int
     value: int
@@ -155,7 +155,7 @@ class VerdictJson(TypedDict):
 
 
 class SourceJson(TypedDict, total=False):
-    """Where an instruction takes a value from: a register, or an element of a tensor, posted as that operand."""
+    """The source of an instruction's input: a register, or a tensor element that was posted as an operand."""
 
     kind: Literal["register", "load", "load_at"]
     register: int
@@ -168,7 +168,7 @@ class SourceJson(TypedDict, total=False):
 
 
 class InstructionJson(TypedDict):
-    """A scalar operation, as the chain executed it again."""
+    """A scalar operation that the chain re-executed."""
 
     operation: int
     opcode: str
@@ -190,7 +190,7 @@ OperandJson = TypedDict(
         "decimal": str | None,
     },
 )
-OperandJson.__doc__ = "A value that the defender posted for the group, and what an opening showed it to be."
+OperandJson.__doc__ = "An operand that the defender posted for the group, and the value that its Merkle proof showed."
 
 
 class RegisterJson(TypedDict):
@@ -234,7 +234,7 @@ class LeafJson(TypedDict):
 
 
 class SumJson(TypedDict):
-    """Money that the end of a dispute moved."""
+    """A payment or slash at the end of a dispute."""
 
     account: AccountJson
     role: Annotated[str, Word(PaymentRole, ("bond",))]
@@ -242,7 +242,7 @@ class SumJson(TypedDict):
 
 
 class DisputeDetailJson(_DisputeJson):
-    """A dispute move by move, level by level, down to its leaf and its payments."""
+    """A dispute with its moves, bisection levels, leaf and payments."""
 
     claim: ClaimJson
     moves: list[MoveJson]

@@ -1,4 +1,4 @@
-"""Accounts, validators, workers, and the network in figures."""
+"""RPC response types for accounts, validators, workers and network statistics."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ class PlaceJson(TypedDict):
 
 
 IndexedJson = TypedDict("IndexedJson", {"number": HeightJson, "from": HeightJson})
-IndexedJson.__doc__ = "The blocks that the index covers: those up to ``number``, beginning with ``from``."
+IndexedJson.__doc__ = "The range of indexed blocks, from ``from`` to ``number``."
 
 
 class TaskCountsJson(TypedDict):
@@ -49,7 +49,7 @@ class DisputeCountsJson(TypedDict):
 
 
 class CountedJson(TypedDict):
-    """What an index has counted in the blocks that it covers."""
+    """Totals over the indexed blocks."""
 
     indexed: IndexedJson | None
     extrinsics: int | None
@@ -62,7 +62,7 @@ class CountedJson(TypedDict):
 
 
 class StatisticsJson(CountedJson):
-    """The network in figures. What needs an index is null without one; ``paid`` went to workers for tasks."""
+    """Network statistics. Fields that need the index are null without one. ``paid`` is the total paid to workers."""
 
     chain: str
     version: str
@@ -82,7 +82,7 @@ class StatisticsJson(CountedJson):
 
 
 class MatchJson(TypedDict):
-    """What a search found; ``id`` is a hash, an address, or a dispute's number."""
+    """A search result. ``id`` is a hash, an address, or a dispute's number."""
 
     kind: Literal["block", "extrinsic", "account", "task", "dispute", "placement"]
     id: str
@@ -90,8 +90,8 @@ class MatchJson(TypedDict):
 
 
 class WorkerJson(TypedDict):
-    """An account in one role. It is drawn for tasks that need no newer rules than version ``rules``. ``earned`` needs
-    the index."""
+    """An account in one worker role. It is eligible for tasks that need at most runtime version ``rules``. ``earned``
+    needs the index."""
 
     account: AccountJson
     role: RoleJson
@@ -109,7 +109,7 @@ class WorkerJson(TypedDict):
 
 
 class UnbondingJson(TypedDict):
-    """A bond on its way out, and the height at which it is free."""
+    """Unbonding funds, and the height at which they can be withdrawn."""
 
     role: RoleJson
     amount: AmountJson
@@ -123,15 +123,15 @@ class WorkerRolesJson(TypedDict):
 
 
 class PassedByJson(TypedDict):
-    """How many of the latest tasks are not its own, and why."""
+    """A reason why a worker did not get recent tasks, and the number of those tasks."""
 
     reason: str
     tasks: int
 
 
 class StandingJson(TypedDict):
-    """A worker in one role: ``obstacle`` says why it can be drawn for nothing, and is null where it can. Its ask
-    is ``paused`` after a missed acceptance. ``maxStake`` is for one job, and null if only the bond limits it."""
+    """A worker's eligibility in one role. ``obstacle`` is why it cannot be drawn for any task, or null. Its ask is
+    ``paused`` after a missed acceptance. ``maxStake`` is per job, and null if only the bond limits it."""
 
     role: RoleJson
     obstacle: str | None
@@ -142,7 +142,7 @@ class StandingJson(TypedDict):
 
 
 class LeavingJson(TypedDict):
-    """A bond on its way out, and when it will be free, at the usual pace."""
+    """Unbonding funds, and the estimated time at which they can be withdrawn."""
 
     role: RoleJson
     amount: AmountJson
@@ -150,7 +150,7 @@ class LeavingJson(TypedDict):
 
 
 class TakingsJson(TypedDict):
-    """What somebody earned by working, lost by slashes, and paid in fees."""
+    """A worker's earnings, slashes and fees over a period."""
 
     earned: AmountJson
     slashed: AmountJson
@@ -158,8 +158,8 @@ class TakingsJson(TypedDict):
 
 
 class WorkerStandingJson(TypedDict):
-    """``today`` began at midnight UTC, and the ``week`` six days before. They are null without an index; ``since`` says
-    from when on it knows them."""
+    """A worker's eligibility and earnings. ``today`` starts at midnight UTC, and ``week`` six days earlier. Both are
+    null without an index; ``since`` is where the index starts."""
 
     account: AccountJson
     free: AmountJson
@@ -182,8 +182,7 @@ class EarningJson(TypedDict):
 
 
 class HoldJson(TypedDict):
-    """Money that an account may not spend, and what for: a word, and the task, placement, dispute or role that it
-    names."""
+    """Held funds, with the reason and the task, placement, dispute or role that it refers to."""
 
     reason: str
     amount: AmountJson
@@ -194,7 +193,7 @@ class HoldJson(TypedDict):
 
 
 class ValidatorEarningsJson(TypedDict):
-    """The ``blocks`` that a validator has authored since runtime version 4, and what it was paid out of ``taskFees``
+    """A validator's earnings since runtime version 4: the ``blocks`` that it authored, and its income from ``taskFees``
     and ``transactionFees``. ``pending`` is what its ``unpaidBlocks`` would earn if the session ended now."""
 
     blocks: int
@@ -205,7 +204,7 @@ class ValidatorEarningsJson(TypedDict):
 
 
 class StakeJson(TypedDict):
-    """An account as a validator; ``active``: its session key votes in the present session."""
+    """An account as a validator. It is ``active`` if its session key is in the active validator set."""
 
     stake: AmountJson
     sessionKey: AccountJson | None
@@ -214,7 +213,7 @@ class StakeJson(TypedDict):
 
 
 class AccountDetailJson(TypedDict):
-    """An account. One that never had money does not exist, and its nonce is 0."""
+    """An account. One that was never funded does not exist, and its nonce is 0."""
 
     account: AccountJson
     publicKey: HashJson
@@ -228,7 +227,7 @@ class AccountDetailJson(TypedDict):
 
 
 class ActionJson(TypedDict):
-    """An extrinsic in short."""
+    """An extrinsic summary."""
 
     hash: HashJson
     pallet: str
@@ -250,8 +249,8 @@ class HistoryItemJson(TypedDict):
 
 
 class ValidatorJson(TypedDict):
-    """A member of the session. ``share`` of the weight is in parts of 10^9; ``newestRules`` is the newest version of
-    the rules that its node is known to be ready for."""
+    """An active validator. ``share`` is its share of the weight, in parts per 10^9. ``newestRules`` is the newest
+    runtime version that its node is known to support."""
 
     account: AccountJson | None
     sessionKey: AccountJson
@@ -261,7 +260,7 @@ class ValidatorJson(TypedDict):
 
 
 class ValidatorsJson(TypedDict):
-    """The present session. A chain of one author has no sessions, and nobody votes there."""
+    """The current session. A development chain with one author has no sessions and no finality votes."""
 
     hasOneAuthor: bool
     session: int

@@ -1,4 +1,4 @@
-"""Votes, the council, and what the treasury pays."""
+"""RPC response types for referenda, the council and the treasury."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ ThresholdJson = Literal["approve", "majority", "object"]
 
 
 class BoundJson(TypedDict):
-    """A parameter that a vote may change, with its present ``value``, and the lowest and highest that a vote may
-    choose. ``unit``: ``units`` of balance, ``parts`` per 10^9, ``blocks``, or a plain ``number``. ``shown`` is the
-    value for people. ``applies`` says when a change counts, and ``words`` what the parameter is."""
+    """A parameter that a referendum can change, with its current ``value`` and its bounds. ``unit`` is ``units`` of
+    balance, ``parts`` per 10^9, ``blocks``, or a plain ``number``. ``shown`` is the formatted value, ``applies`` says
+    when a change takes effect, and ``words`` describes the parameter."""
 
     group: str
     name: str
@@ -27,8 +27,8 @@ class BoundJson(TypedDict):
 
 
 class ChangeJson(TypedDict):
-    """A parameter that a decision changes, from ``before`` to ``after``: as numbers, and for people. ``before`` is null
-    once the decision can change nothing any more."""
+    """A parameter change from ``before`` to ``after``, as numbers and as formatted text. ``before`` is null once the
+    decision can no longer take effect."""
 
     group: str
     name: str
@@ -42,14 +42,14 @@ class ChangeJson(TypedDict):
 
 
 class PartJson(TypedDict):
-    """A part of a payment, due so many blocks ``after`` its approval."""
+    """An instalment of a payment, due ``after`` this many blocks from its approval."""
 
     amount: AmountJson
     after: AmountJson
 
 
 class PayJson(TypedDict):
-    """Money of the treasury for somebody."""
+    """A payment from the treasury."""
 
     to: AccountJson
     amount: AmountJson
@@ -58,9 +58,9 @@ class PayJson(TypedDict):
 
 
 class DecisionJson(TypedDict):
-    """What a vote would do. ``summary`` says it in a sentence; of ``changes``, ``pay``, ``rules`` (a version and the
-    first block that may have it) and ``referendum`` (the number of one to cancel) the one is filled that the ``kind``
-    asks for. ``problem`` is why it is not possible as things are, null where it is. ``encoded`` are its bytes."""
+    """The subject of a referendum, described in ``summary``. Depending on ``kind``, one of these is set: ``changes``,
+    ``pay``, ``rules`` (a runtime version and its earliest block) or ``referendum`` (the one to cancel). ``problem`` is
+    why it cannot be enacted in the current state, or null. ``encoded`` is its encoding."""
 
     kind: Literal["SetParameters", "ScheduleRules", "Pay", "CancelReferendum"]
     summary: str
@@ -73,8 +73,8 @@ class DecisionJson(TypedDict):
 
 
 class ProposalJson(TypedDict):
-    """A public proposal that waits to be put to the vote. Each of the ``backers``, its proposer first, has put up
-    ``deposit``; ``total`` is behind it."""
+    """A public proposal that waits for a referendum. Each of the ``backers``, starting with the proposer, has paid
+    ``deposit``; ``total`` is the sum."""
 
     number: int
     decision: DecisionJson
@@ -84,12 +84,12 @@ class ProposalJson(TypedDict):
 
 
 class ReferendumJson(TypedDict):
-    """A vote. ``threshold``: ``approve`` needs a majority that is large while few vote, ``majority`` more for than
-    against, and ``object`` anything but a majority against that is large while few vote. ``ayes`` and ``nays`` are
-    votes in units, convictions counted; ``turnout`` are the tokens behind them, of ``electorate`` in all. ``share`` is
-    the ayes' part of the votes, and ``needed`` the part that carries it at this turnout, both per 10^9. ``carried`` is
-    how it ended, or would if it ended now. Clock heights: it can be voted in until ``end``, and takes effect at
-    ``effective``."""
+    """A referendum. ``threshold`` is ``approve`` (the lower the turnout, the larger the majority needed to pass),
+    ``majority`` (simple majority) or ``object`` (the lower the turnout, the larger the majority needed to reject).
+    ``ayes`` and ``nays`` are conviction-weighted votes in units; ``turnout`` is the tokens behind them, out of
+    ``electorate``. ``share`` is the ayes' share of the votes, and ``needed`` the share that passes at this turnout,
+    both in parts per 10^9. ``carried`` is whether it passed, or would pass now. Voting closes at clock height ``end``,
+    and enactment is at ``effective``."""
 
     number: int
     decision: DecisionJson
@@ -109,7 +109,7 @@ class ReferendumJson(TypedDict):
 
 
 class CouncilSeatJson(TypedDict):
-    """A member of the council or a candidate, and the units that all ballots give it."""
+    """A council member or candidate, and its support from all ballots, in units."""
 
     account: AccountJson
     support: AmountJson
@@ -118,8 +118,8 @@ class CouncilSeatJson(TypedDict):
 
 
 class MotionJson(TypedDict):
-    """What a member wants the council to do until clock height ``end``: put ``decision`` to the vote (``urgent`` or
-    not), or approve or reject the payment that ``request`` asks for. ``needed`` ayes carry it."""
+    """A council motion, open until clock height ``end``: start a referendum on ``decision`` (fast-tracked if
+    ``urgent``), or approve or reject treasury ``request``. It passes with ``needed`` ayes."""
 
     number: int
     action: Literal["PutToVote", "ApprovePayment", "RejectPayment"]
@@ -134,8 +134,8 @@ class MotionJson(TypedDict):
 
 
 class CouncilJson(TypedDict):
-    """The council of so many ``seats``, its members first among ``accounts``, which are ranked by support. The next
-    election is at clock height ``termEnd``. ``runnersUp`` fill vacant seats, in this order."""
+    """The council, with its number of ``seats``. ``accounts`` are ranked by support, members first. The next election
+    is at clock height ``termEnd``. ``runnersUp`` fill vacant seats, in this order."""
 
     seats: int
     termEnd: AmountJson
@@ -145,10 +145,10 @@ class CouncilJson(TypedDict):
 
 
 class TreasuryPaymentJson(TypedDict):
-    """What somebody asks of the treasury, or what it owes. ``status``: ``asked`` waits for the council; ``owed`` has
-    parts to come; ``paid`` and ``lapsed`` have none, and the latter was not paid in full.
-    Of the whole, ``paid`` was paid and ``lapsed`` was not for want of money.
-    ``since`` is the clock height at which it was asked for or approved, and ``bond`` what the asker has put up."""
+    """A treasury request or payment. ``status`` is ``asked`` (waiting for the council), ``owed`` (instalments remain),
+    ``paid``, or ``lapsed`` (ended without full payment). ``paid`` is the amount paid, and ``lapsed`` the amount that
+    the treasury could not fund. ``since`` is the clock height of the request or approval, and ``bond`` is the
+    requester's bond."""
 
     number: int
     status: Literal["asked", "owed", "paid", "lapsed"]
@@ -161,8 +161,8 @@ class TreasuryPaymentJson(TypedDict):
 
 
 class DuePartJson(TypedDict):
-    """Money that the treasury pays at clock height ``height``, if it has as much: for ``payment``, whose ``purpose``
-    this is. It has lacked the money ``missed`` times."""
+    """An instalment of ``payment``, due at clock height ``height`` if the treasury can fund it. ``missed`` counts the
+    times that it could not."""
 
     payment: int
     height: AmountJson
@@ -173,10 +173,9 @@ class DuePartJson(TypedDict):
 
 
 class TreasuryJson(TypedDict):
-    """The treasury: what it can pay (``balance``), what it owes, the clock height of its next day of payment, all
-    requests and payments, the newest first (100 at most), and the parts that are ``due`` next (100 at most).
-    ``councilBudget`` is what the council may still approve before ``nextPayment``; null before runtime version 4, where
-    there is no limit."""
+    """The treasury: its spendable ``balance``, its debts, the clock height of its next payout, up to 100 requests and
+    payments (newest first), and the next 100 instalments that are ``due``. ``councilBudget`` is what the council may
+    still approve before ``nextPayment``; null before runtime version 4, where there is no limit."""
 
     account: AccountJson
     balance: AmountJson
@@ -188,8 +187,8 @@ class TreasuryJson(TypedDict):
 
 
 class IncomeSpanJson(TypedDict):
-    """What the treasury received in blocks ``first`` to ``last``, as its share of ``fees`` and of ``tasks`` and from
-    ``others`` (gifts, and stakes that were lost), and what it ``paid``."""
+    """The treasury's income in blocks ``first`` to ``last``, from ``fees``, ``tasks`` and ``others`` (donations and
+    slashes), and what it ``paid``."""
 
     first: HeightJson
     last: HeightJson
@@ -200,9 +199,9 @@ class IncomeSpanJson(TypedDict):
 
 
 class GovernanceJson(TypedDict):
-    """How votes stand. Heights are those of the ``clock``, whose blocks take ``blockMilliseconds`` each; ``isPossible``
-    is false where the chain's rules have no votes. ``nextLaunch`` is when the next public proposal is put to the
-    vote."""
+    """The status of governance. Heights refer to the ``clock``, whose blocks take ``blockMilliseconds`` each.
+    ``isPossible`` is false if the runtime version has no governance. ``nextLaunch`` is when the next public proposal
+    becomes a referendum."""
 
     isPossible: bool
     clock: AmountJson
@@ -215,7 +214,7 @@ class GovernanceJson(TypedDict):
 
 
 class CastJson(TypedDict):
-    """A vote of an account; its tokens are free at clock height ``free`` if it ends as it stands."""
+    """An account's vote. Its tokens unlock at clock height ``free`` if the current result stands."""
 
     referendum: int
     aye: bool
@@ -225,7 +224,8 @@ class CastJson(TypedDict):
 
 
 class LockJson(TypedDict):
-    """Tokens that one purpose needs, until clock height ``until``, or as long as it lasts (null)."""
+    """Tokens locked for one purpose, until clock height ``until`` or, if that is null, for as long as the purpose
+    lasts."""
 
     purpose: str
     amount: AmountJson
@@ -233,11 +233,11 @@ class LockJson(TypedDict):
 
 
 class VoterJson(TypedDict):
-    """What an account does with its votes. ``usable`` is the most that it can vote with, and ``held`` what its
-    ``locks`` need, which overlap. ``delegate`` votes for it with ``delegated`` units and that ``conviction``;
-    ``trusted`` are the units that others have delegated to it. ``ballot`` are those it wants in the council, with
-    ``ballotAmount`` each, out of the ``ballotTotal`` that the ballot locks. If it is withdrawn now, those tokens are
-    free at clock height ``ballotFree``, or at once (null). ``pledged`` is the part of ``held`` that is bonded."""
+    """An account's votes. ``usable`` is the most that it can vote with, and ``held`` is the amount under its ``locks``,
+    which overlap. ``delegate`` votes for it with ``delegated`` units at ``conviction``; ``trusted`` is the units that
+    others have delegated to it. ``ballot`` lists its council candidates, with ``ballotAmount`` each, out of the
+    ``ballotTotal`` that the ballot locks. If the ballot is withdrawn now, those tokens unlock at clock height
+    ``ballotFree``, or immediately if that is null. ``pledged`` is the bonded part of ``held``."""
 
     account: AccountJson
     usable: AmountJson

@@ -1,4 +1,4 @@
-"""Witnesses of verifiers, and what finding one out pays."""
+"""RPC response types for verifiers' witnesses and jackpots."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from solvent.rpc.answers.words import AccountJson, AmountJson, HashJson
 
 
 class JackpotTermsJson(TypedDict):
-    """The pot, and the terms on which whistleblowers bet: one passed audit in ``rarity`` must show a false witness;
-    finding that pays ``multiple`` of the audit's fee, as far as a tenth of the pot reaches. A commitment costs ``fee``,
-    and holds ``bond`` and what the replay is worth until it is opened."""
+    """The jackpot pot and the terms of witness challenges. One passed audit in ``rarity`` must post a false witness (a
+    forced error). Finding it pays ``multiple`` times the audit fee, up to 10 % of the pot. A commitment costs ``fee``,
+    and holds ``bond`` plus the value of the replay until it is revealed."""
 
     pot: AmountJson
     rarity: int
@@ -20,9 +20,9 @@ class JackpotTermsJson(TypedDict):
 
 
 class OpenWitnessJson(TypedDict):
-    """A witness that may still be challenged. ``phase``: the challenge ``window`` takes commitments until finalized
-    height ``until``, or everybody opens what they committed to by then (``revealing``). ``commitments`` are not opened
-    yet; ``forced`` is known once the verifier has opened its secret."""
+    """A witness that can still be challenged. ``phase`` is ``window`` (commitments are accepted) or ``revealing``, and
+    ends at finalized height ``until``. ``commitments`` counts the unrevealed ones. ``forced`` is known once the
+    verifier has revealed its secret."""
 
     task: HashJson
     verifier: AccountJson

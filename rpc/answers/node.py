@@ -1,4 +1,4 @@
-"""The node itself, its storage, its pool, and finality."""
+"""RPC response types for the node, its storage, its transaction pool, and finality."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ TypeName = Literal[
 
 
 class PropertiesJson(TypedDict):
-    """How to show amounts (a token is 10 to the ``tokenDecimals`` units) and addresses."""
+    """The format of amounts (one token is 10 to the power of ``tokenDecimals`` units) and of addresses."""
 
     ss58Format: int
     tokenDecimals: int
@@ -29,7 +29,7 @@ class HealthJson(TypedDict):
 
 
 class SyncStateJson(TypedDict):
-    """Heights, as JSON numbers like Substrate's."""
+    """Sync progress, with heights as JSON numbers, as in Substrate."""
 
     startingBlock: int
     currentBlock: int
@@ -37,7 +37,7 @@ class SyncStateJson(TypedDict):
 
 
 class PeerJson(TypedDict):
-    """A peer, and what it last said of its chain."""
+    """A peer and the chain status that it last reported."""
 
     peerId: str
     address: str
@@ -55,7 +55,7 @@ class RotatedJson(TypedDict):
 
 
 class DryRunJson(TypedDict):
-    """What an extrinsic would do."""
+    """The result of a dry run."""
 
     ok: bool
     error: ErrorJson | None
@@ -85,7 +85,7 @@ class ReadProofJson(TypedDict):
 
 
 class RuntimeVersionJson(TypedDict):
-    """Name and version of the rules, in Substrate's shape."""
+    """The runtime's name and version, in Substrate's format."""
 
     specName: str
     implName: str
@@ -97,8 +97,8 @@ class RuntimeVersionJson(TypedDict):
 
 
 class UpgradeJson(TypedDict):
-    """Newer rules that are to come, not before block ``height``, and whether this node has them. ``readyStake`` is that
-    of the validators in office whose releases have them, out of ``totalStake``."""
+    """A scheduled runtime upgrade, not before block ``height``, and whether this node supports it. ``readyStake`` is
+    the stake of the active validators that support it, out of ``totalStake``."""
 
     version: int
     height: HeightJson
@@ -108,8 +108,8 @@ class UpgradeJson(TypedDict):
 
 
 class RulesJson(TypedDict):
-    """The version of the rules in force, whether a release has settled it, the newest that this node has, and those to
-    come."""
+    """The active runtime version, whether it is released or a draft, the newest version that this node supports, and
+    the scheduled upgrades."""
 
     version: int
     isReleased: bool
@@ -118,9 +118,9 @@ class RulesJson(TypedDict):
 
 
 class TypeJson(TypedDict):
-    """How the chain encodes a value; the page about signing has the rules. ``items`` are the types of what a ``List``
-    (one type), a ``Tuple`` (one each) or an ``Either`` (one of them) holds, ``tag`` and ``fields`` those of a
-    ``Record``, ``words`` all that a ``Word`` may be. ``shortest`` and ``longest`` bound a list's items or the bytes."""
+    """The encoding of a value, as specified on the page about signing. ``items`` are the types of what a ``List`` (one
+    type), a ``Tuple`` (one each) or an ``Either`` (one of them) holds, ``tag`` and ``fields`` those of a ``Record``,
+    ``words`` all that a ``Word`` may be. ``shortest`` and ``longest`` bound a list's items or the bytes."""
 
     name: TypeName
     items: NotRequired[list[TypeJson]]
@@ -144,8 +144,8 @@ class FieldJson(TypedDict):
 
 
 class RecordJson(TypedDict):
-    """A record of the runtime with its fields in order: a call with its arguments, or an event. ``encoding`` says the
-    same in the chain's own types; the ``type`` of a field is a name for people."""
+    """A record of the runtime with its fields in order: a call with its arguments, or an event. ``encoding`` describes
+    it in the chain's own types; a field's ``type`` is a human-readable name."""
 
     name: str
     fields: list[FieldJson]
@@ -181,7 +181,7 @@ class ConstantJson(TypedDict):
 
 
 class PalletJson(TypedDict):
-    """A part of the runtime. The ``constants`` of all pallets are those of ``system``."""
+    """A runtime module. All ``constants`` are listed under ``system``."""
 
     name: str
     storage: list[StorageJson]
@@ -200,14 +200,14 @@ class MetadataJson(TypedDict):
 
 
 class StageJson(TypedDict):
-    """The weight of the votes that were heard in a stage, and who has not voted."""
+    """The weight of the votes received in one stage of a round, and the missing voters."""
 
     currentWeight: int
     missing: list[AccountJson]
 
 
 class RoundJson(TypedDict):
-    """A round of the vote on finality."""
+    """A GRANDPA round."""
 
     round: int
     totalWeight: int
@@ -217,7 +217,7 @@ class RoundJson(TypedDict):
 
 
 class RoundStateJson(TypedDict):
-    """The round that the node is in, and those beside it that it still holds."""
+    """The node's current GRANDPA round, and the background rounds that it still tracks."""
 
     setId: int
     best: RoundJson | None
@@ -225,8 +225,7 @@ class RoundStateJson(TypedDict):
 
 
 class FinalityProofJson(TypedDict):
-    """The block that voters made final, which is the one asked about or a later one, and the encoded
-    `solvent.runtime.finality.Justification`."""
+    """A finalized block (the requested one or a later one) and its encoded `solvent.runtime.finality.Justification`."""
 
     number: HeightJson
     block: HashJson
@@ -241,7 +240,8 @@ class StepJson(TypedDict):
 
 
 class StepsJson(TypedDict):
-    """Steps, ascending. ``complete`` when the last one is the latest justification; else ask again from there."""
+    """Justified headers, in ascending order. ``complete`` is true if the last one is the latest; otherwise, request
+    more from there."""
 
     steps: list[StepJson]
     complete: bool
@@ -261,7 +261,8 @@ class MethodsJson(TypedDict):
 
 
 class InBlockJson(TypedDict, total=False):
-    """What became of a watched extrinsic, one key: the hash of the block, or of the extrinsic that took its place."""
+    """The status of a watched extrinsic, as one key whose value is the hash of the block or of the replacing
+    extrinsic."""
 
     inBlock: HashJson
     retracted: HashJson

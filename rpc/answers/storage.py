@@ -1,4 +1,4 @@
-"""Holders, what they keep for others, and states that are demanded."""
+"""RPC response types for data availability: holders, placements and checkpoint demands."""
 
 from __future__ import annotations
 
@@ -10,8 +10,8 @@ from solvent.runtime.pallets.blobs import PlacementStatus
 
 
 class HolderJson(TypedDict):
-    """A full node that keeps blobs for others. ``locked`` of its bond backs its ``seats`` in committees; who is
-    ``leaving`` is drawn no more. ``earned`` needs the index."""
+    """A storage provider. The ``locked`` part of its bond backs its ``seats`` in committees. A holder that is
+    ``leaving`` is no longer drawn. ``earned`` needs the index."""
 
     account: AccountJson
     bond: AmountJson
@@ -25,17 +25,17 @@ class HolderJson(TypedDict):
 
 
 class SeatJson(TypedDict):
-    """A holder of a committee, and whether it has signed that it has every blob."""
+    """A committee member, and whether it has signed a receipt for all blobs."""
 
     holder: AccountJson
     signed: bool
 
 
 class PlacementJson(TypedDict):
-    """Blobs that a committee keeps: the state that ``segment`` of the task starts from, or the task's data where that
-    is null. ``status``: a committee is being drawn (``drawing``), has until clock height ``deadline`` to sign
-    (``placing``), ``needed`` have (``placed``), too few did (``failed``), too few are left (``lost``), or the task is
-    over (``released``). Each seat that signed is paid ``pay`` in the end."""
+    """Blobs that a committee stores: the checkpoint that ``segment`` starts from or, if that is null, the task's data.
+    ``status`` is ``drawing`` (the committee is being drawn), ``placing`` (it must sign by clock height ``deadline``),
+    ``placed`` (``needed`` holders signed), ``failed`` (too few signed), ``lost`` (too few remain) or ``released`` (the
+    task has ended). Each holder that signed receives ``pay`` on release."""
 
     placement: HashJson
     task: HashJson | None
@@ -54,14 +54,14 @@ class PlacementJson(TypedDict):
 
 
 class BlobJson(TypedDict):
-    """A blob by the root of the tree over its chunks of 4 KiB, with its bytes."""
+    """A blob: the Merkle root of its 4 KiB chunks, and its size in bytes."""
 
     root: HashJson
     size: AmountJson
 
 
 class ChunkChallengeJson(TypedDict):
-    """A chunk that a holder must post by clock height ``deadline``, or lose what its seat locks."""
+    """A chunk that a holder must post by clock height ``deadline``, or lose its seat's stake."""
 
     holder: AccountJson
     challenger: AccountJson
@@ -72,8 +72,7 @@ class ChunkChallengeJson(TypedDict):
 
 
 class PlacementDetailJson(PlacementJson):
-    """A placement with its blobs and the chunks that are asked for now (both gone once it is released), and all that
-    happened to it, the oldest first."""
+    """A placement with its blobs and open chunk challenges (both empty after release), and its events, oldest first."""
 
     contents: list[BlobJson]
     challenges: list[ChunkChallengeJson]
@@ -81,17 +80,17 @@ class PlacementDetailJson(PlacementJson):
 
 
 class HolderReceiptJson(TypedDict):
-    """A holder's word that it keeps the blobs of a placement."""
+    """A holder's signed statement that it stores the blobs of a placement."""
 
     signed: MomentJson
     placement: PlacementJson
 
 
 class DemandJson(TypedDict):
-    """A demand for the state that a segment starts from. ``status``: the solver must answer by clock height
-    ``deadline`` (``asked``), has answered and a committee fetches the state (``placing``), everybody can have it
-    (``delivered``), the solver lost its proof over it (``withheld``), or the proof fell for another reason (``void``).
-    ``byVerifier``: the demander drew the segment, and the solver pays the holders."""
+    """A demand for the checkpoint that a segment starts from. ``status`` is ``asked`` (the solver must respond by clock
+    height ``deadline``), ``placing`` (a committee is fetching it), ``delivered`` (it is available), ``withheld`` (the
+    solver lost its proof) or ``void`` (the proof was voided for another reason). If ``byVerifier``, the demander was
+    drawn to audit the segment, and the solver pays the holders."""
 
     task: HashJson
     segment: int
@@ -105,8 +104,8 @@ class DemandJson(TypedDict):
 
 
 class StorageTermsJson(TypedDict):
-    """What this network asks of availability. Where ``receipts`` is 0 nothing has to be placed. ``holders`` are
-    registered; ``price`` is paid to each for a MiB."""
+    """The network's data-availability parameters. If ``receipts`` is 0, no placements are required. ``holders`` counts
+    the registered holders, and ``price`` is paid to each per MiB."""
 
     receipts: int
     committee: int

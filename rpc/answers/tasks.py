@@ -1,4 +1,4 @@
-"""Training tasks, their proofs and their programs."""
+"""RPC response types for training tasks, proofs and programs."""
 
 from __future__ import annotations
 
@@ -27,8 +27,8 @@ PaymentJson = Annotated[ObjectJson, Rendered(Payment)]
 
 
 class TaskSummaryJson(TypedDict):
-    """A line about a task; ``step`` and ``loss`` are those of the last heartbeat. ``name`` is what its submitter calls
-    it, in printable ASCII, if the chain was told."""
+    """A task summary. ``step`` and ``loss`` are from the last heartbeat. ``name`` is the submitter's optional label, in
+    printable ASCII."""
 
     task: HashJson
     name: str | None
@@ -58,7 +58,8 @@ class NamedTensorJson(TensorJson):
 
 
 class ProgramFiguresJson(TypedDict):
-    """A program's size; ``parameters`` counts the elements of its state."""
+    """A program's size. ``parameters`` counts the elements of the whole state, including the optimizer's. The model's
+    own tensors are the entries of ``state`` whose names start with ``model.``."""
 
     nodes: int
     inputs: int
@@ -68,9 +69,9 @@ class ProgramFiguresJson(TypedDict):
 
 
 class AuditJson(TypedDict):
-    """A verifier's audit: the segments it drew, and those that it found wrong. Heights are finalized ones. It has shown
-    ``witness`` of its replay, which is ``proven`` when nobody has refuted it; had it to err on purpose, finding that
-    pays ``jackpot``."""
+    """A verifier's audit: the segments that it drew, and those that it found wrong. Heights are finalized heights. Its
+    ``witness`` is ``proven`` once it can no longer be refuted. If the witness is a forced error, finding it pays
+    ``jackpot``."""
 
     verifier: AccountJson
     status: Annotated[str, Word(AuditStatus)]
@@ -86,11 +87,12 @@ class AuditJson(TypedDict):
 
 
 class SegmentJson(TypedDict):
-    """A segment between two checkpoints, and who found it right or wrong; segment 0 is the initialisation, if the
-    task has one. ``firstStep`` is a step of the task's schedule.
+    """A segment between two checkpoints, and the verifiers that passed or failed it. Segment 0 is the initialisation,
+    if the task has one. ``firstStep`` is a step of the task's schedule.
 
-    Of a tolerant task, ``magnitude`` is how far it moved the state, as the solver says. ``required`` is why every
-    verifier must audit it: it is one of the ``largest``, leads to a ``standstill``, or a report on it was ``refuted``.
+    In a tolerant task, ``magnitude`` is the size of the segment's update, as the solver claims it. ``required`` is why
+    every verifier must audit the segment: it has one of the ``largest`` updates, precedes a ``standstill`` (a zero
+    update), or a report on it was ``refuted``.
     """
 
     segment: int
@@ -105,8 +107,8 @@ class SegmentJson(TypedDict):
 
 
 class ProofJson(TypedDict):
-    """A proof of learning with its audits. ``windowEnd`` is the clock height until which it can be challenged; in
-    the ``hearing`` of challenges, the block in which that began."""
+    """A proof-of-learning with its audits. ``windowEnd`` is the clock height at which the challenge window closes;
+    during the ``hearing`` (reveal phase), it is the block in which the hearing began."""
 
     attempt: int
     solver: AccountJson
@@ -120,18 +122,18 @@ class ProofJson(TypedDict):
 
 
 class ResultJson(TypedDict):
-    """Where the model of a settled task is: its solver's ``manifest`` lists the blobs. ``audited`` says whether
-    verifiers came to replay a part of the training."""
+    """The result of a settled task. The solver's ``manifest`` lists the model's blobs. ``audited`` is whether any
+    verifier replayed part of the training."""
 
     manifest: HashJson
     audited: bool
 
 
 class ReportJson(TypedDict):
-    """What a verifier reports of a segment of a tolerant task. ``distance`` is how far off the solver's end of it is,
-    and ``threshold`` how far it may be, in parts per 10^9 of the way that the state moved: those of the ``tensor`` that
-    is closest to failing, or of the whole state (null). One that did not pass is an accusation, which stands unless it
-    is disputed before clock height ``until``; ``contested`` counts the open disputes about it."""
+    """A verifier's report on a segment of a tolerant task. ``distance`` is the solver's error and ``threshold`` the
+    tolerance, in parts per 10^9 of the segment's update. Both refer to the ``tensor`` that is closest to failing or, if
+    that is null, to the whole state. A failed report is an accusation, which stands unless it is disputed before clock
+    height ``until``. ``contested`` counts its open disputes."""
 
     verifier: AccountJson
     segment: int
@@ -144,10 +146,10 @@ class ReportJson(TypedDict):
 
 
 class ProfileJson(TypedDict):
-    """What the last ``verifier`` found that measured the noise of a tolerant task before its training. ``distance`` is
-    how far apart rounding alone drives replays of the first segment, and ``threshold`` how far a solver may be off, in
-    parts per 10^9 of the way that the state moved: those of the ``tensor`` that comes closest, or of the whole state
-    (null). All of them are null, and so is ``fit``, until there is a report; that can be disputed until ``until``."""
+    """The latest noise calibration of a tolerant task, by ``verifier``. ``distance`` is the divergence that rounding
+    alone causes between replays of the first segment, and ``threshold`` is the tolerance, in parts per 10^9 of the
+    segment's update. Both refer to the ``tensor`` that is closest to failing or, if that is null, to the whole state.
+    These fields and ``fit`` are null until there is a report, which can be disputed until ``until``."""
 
     verifier: AccountJson
     status: Annotated[str, Word(ProfileStatus)]
@@ -159,8 +161,7 @@ class ProfileJson(TypedDict):
 
 
 class AncestorJson(TypedDict):
-    """A settled task from whose final state another one went on; ``firstStep`` is the step of its schedule with which
-    it began."""
+    """A settled task whose final state another task continues from. ``firstStep`` is the first step of its schedule."""
 
     task: HashJson
     mode: Annotated[str, Word(Mode)]
@@ -170,15 +171,15 @@ class AncestorJson(TypedDict):
 
 
 class MadeOfJson(TypedDict):
-    """So many of the tensors that a task began with are those in which ``task`` ended."""
+    """The number of a task's initial tensors that come from the final state of ``task``."""
 
     task: HashJson
     tensors: int
 
 
 class OriginJson(TypedDict):
-    """A task that merges what others have trained, or one of these: ``distance`` merges lie between it and the task
-    that was asked for. ``footing`` says what became of those that it was made of."""
+    """A task in a merge graph, ``distance`` merges away from the requested one. ``footing`` is the status of its source
+    tasks."""
 
     task: HashJson
     name: str | None
@@ -191,8 +192,8 @@ class OriginJson(TypedDict):
 
 
 class BroughtJson(TypedDict):
-    """Weights that the submitter of ``task`` brought, such as a pretrained model's, and the root of the state that they
-    make; its size is null where the program that read it is forgotten."""
+    """Weights that the submitter of ``task`` uploaded, such as a pretrained model's, and their state root. The size is
+    null if the program that read them was pruned."""
 
     task: HashJson
     root: HashJson
@@ -201,20 +202,22 @@ class BroughtJson(TypedDict):
 
 
 class ReadersJson(TypedDict):
-    """The accounts that can read a task besides its submitter, and the group by whose name they were chosen, if any."""
+    """A private task's allowlist: the accounts that can read it besides its submitter, and their group's name, if
+    any."""
 
     group: str | None
     accounts: list[AccountJson]
 
 
 class StoredTaskJson(TaskSummaryJson):
-    """Everything that the chain keeps about a task, without its history. ``lineage`` are the task that it continues,
-    the one which that continues, and so on, at most 32 of them: the last one's own lineage goes on. ``brought`` is what
-    the first of them all began with, unless all its weights were drawn. Its workers are drawn among those who know
-    version ``rules`` of the rules and, where ``readers`` is not null, among these: nobody else can read it.
+    """A task's on-chain record, without its history. ``lineage`` lists up to 32 tasks that it continues, nearest first;
+    the last one's lineage lists earlier ones. ``brought`` is the uploaded weights that the first of them started from,
+    if any. Its workers must support runtime version ``rules``. If ``readers`` is not null, the task is private, and its
+    workers are drawn from that allowlist.
 
-    A week after its end the chain forgets most of a settled task. Program, profile and proof are null then. A node
-    with an index still knows what was paid."""
+    A week after settlement, the chain prunes the program, profile and proof, which become null. A node with an index
+    still returns the payments.
+    """
 
     lineage: list[AncestorJson]
     brought: BroughtJson | None
@@ -235,16 +238,16 @@ class StoredTaskJson(TaskSummaryJson):
 
 
 class TaskDetailJson(StoredTaskJson):
-    """Everything that the chain keeps about a task, with its latest disputes and the latest tasks that continue it
-    (which need the index)."""
+    """A task's on-chain record, with its latest disputes and the latest tasks that continue it (both need the
+    index)."""
 
     continuedBy: list[HashJson]
     disputes: list[DisputeSummaryJson]
 
 
 class TimelineEntryJson(EventJson):
-    """An event of a task. ``kind`` is its word, ``attempt`` the assignment it belongs to; a heartbeat has step and
-    loss."""
+    """An event of a task. ``kind`` is its type, and ``attempt`` the assignment that it belongs to. A heartbeat has a
+    step and a loss."""
 
     kind: str
     attempt: int
@@ -276,7 +279,7 @@ class ValueJson(TensorJson):
 
 
 class InputJson(ValueJson):
-    """A value that comes from outside: a sample, a scalar, a part of the state."""
+    """A program input: a sample, a scalar or a state tensor."""
 
     kind: str
     name: str
@@ -299,7 +302,7 @@ class NamedValueJson(TypedDict):
 
 
 class ProgramJson(TypedDict):
-    """A program's graph. ``state`` and ``metrics`` say which values it leaves."""
+    """A program's graph. ``state`` and ``metrics`` name its output values."""
 
     inputs: list[InputJson]
     nodes: list[NodeJson]

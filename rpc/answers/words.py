@@ -1,4 +1,4 @@
-"""What the leaves of an answer are: strings in a fixed form, and pages."""
+"""Basic types of RPC responses: formatted strings, enum values and pages."""
 
 from __future__ import annotations
 
@@ -59,10 +59,10 @@ ObjectJson = dict[str, Any]
 
 
 class PageJson(TypedDict, Generic[T]):
-    """A page of a list; ``next`` is the cursor of the following one, null on the last.
+    """A page of a list. ``next`` is the cursor of the next page, or null on the last one.
 
-    ``indexedFrom`` is the height from which on this node knows such things: 0x0 unless it has joined by a warp or has
-    dropped its older blocks, and then what was before is missing from the list.
+    ``indexedFrom`` is the first block that the list covers. It is 0x0 unless the node warp-synced or pruned older
+    blocks.
     """
 
     items: list[T]

@@ -1,4 +1,4 @@
-// The loss curve: one line an attempt, gaps and marks where the loss is no number, a reading under the pointer or arrow keys.
+// The loss curve: one line per attempt, marks where the loss is not finite, and a readout for the pointer or arrow keys.
 
 import { h, s } from "./dom.js";
 import * as f from "./format.js";
@@ -122,10 +122,10 @@ class Reading {
 
 function summary(points) {
   const numbers = points.filter(isNumber);
-  if (!numbers.length) return "No loss so far was a number.";
+  if (!numbers.length) return "No finite loss has been reported.";
   const [first, last] = [numbers[0], numbers.at(-1)];
   const odd = points.length - numbers.length;
-  return `Loss ${f.float(first.loss)} at step ${f.grouped(first.step)}, ${f.float(last.loss)} at step ${f.grouped(last.step)}${odd ? `; ${odd} reports were no number` : ""}.`;
+  return `Loss ${f.float(first.loss)} at step ${f.grouped(first.step)}, ${f.float(last.loss)} at step ${f.grouped(last.step)}${odd ? `; ${odd} not finite` : ""}.`;
 }
 
 export function lossCurve(points, steps, id = "loss-curve") {
@@ -169,7 +169,7 @@ export function lossCurve(points, steps, id = "loss-curve") {
         viewBox: `0 0 ${WIDTH} ${HEIGHT}`,
         role: "img",
         tabindex: 0,
-        "aria-label": `${summary(points)} Arrow keys read single points.`,
+        "aria-label": `${summary(points)} Use the arrow keys to read single points.`,
         on: handlers,
       },
       axes(scale),
@@ -182,6 +182,6 @@ export function lossCurve(points, steps, id = "loss-curve") {
       h("span", { class: "dim" }, summary(points)),
       h("span", { class: "reading num", role: "status", keep: true }),
     ),
-    attempts.length > 1 ? h("p", { class: "dim small" }, "Grey: earlier attempts, whose proofs did not stand.") : null,
+    attempts.length > 1 ? h("p", { class: "dim small" }, "Grey: earlier attempts, which were refuted or timed out.") : null,
   );
 }

@@ -90,8 +90,8 @@ function connectionPart() {
   const titles = {
     connecting: "Connecting to the node",
     live: "Live over a WebSocket",
-    polling: "The node answers over HTTP only; this page asks every three seconds",
-    down: "The node does not answer; this page tries again by itself",
+    polling: "The node is reachable over HTTP only; polling every 3 s",
+    down: "The node is not responding; retrying automatically",
   };
   const best = live.best
     ? h("a", { class: "height num", href: p.href("block", live.best.number) }, `#${f.grouped(live.best.number)}`)
@@ -114,13 +114,13 @@ export function showConnection(rpc, live) {
   if (banner.hidden === isDown) banner.hidden = !isDown;
   if (!isDown) return;
   const wait = Math.max(0, Math.ceil((rpc.retryAt - Date.now()) / 1000));
-  const last = live.best ? ` What you see is as of block #${live.best.number}.` : "";
+  const last = live.best ? ` Showing data as of block #${live.best.number}.` : "";
   patch(banner, [
-    h("span", {}, "The node does not answer.", last),
+    h("span", {}, "The node is not responding.", last),
     h(
       "button",
       { type: "button", on: { click: () => rpc.hurry() } },
-      wait ? `Try now (else in ${wait}\u202fs)` : "Trying …",
+      wait ? `Retry now (next attempt in ${wait}\u202fs)` : "Retrying …",
     ),
   ]);
 }
@@ -173,7 +173,7 @@ function showHelp() {
   const dialog = h(
     "dialog",
     { class: "help", "aria-labelledby": "help-title" },
-    h("h2", { id: "help-title" }, "Keyboard"),
+    h("h2", { id: "help-title" }, "Keyboard shortcuts"),
     h(
       "dl",
       { class: "facts" },
@@ -206,7 +206,7 @@ function drawFoot(live) {
     [
       h("span", {}, about ? [f.clean(about.chain, 60), " · version ", f.clean(about.version, 30)] : "Solvent"),
       about ? h("span", {}, "genesis ", p.hash(about.genesisHash, { copy: "genesis hash" })) : null,
-      h("span", {}, "Read from this node alone, over JSON-RPC."),
+      h("span", {}, "All data comes from this node, over JSON-RPC."),
     ].filter(Boolean),
   );
 }

@@ -1,4 +1,4 @@
-// The chain's clock, which votes and payments go by: how far away one of its heights is, in words.
+// The chain's clock, which times referenda and payments: converts its heights to relative times.
 
 import { h } from "./dom.js";
 import * as f from "./format.js";
@@ -20,7 +20,7 @@ export const when = (clock, height) =>
     "span",
     {
       class: "when",
-      title: `height ${f.grouped(height)} of the chain's clock, which is at ${f.grouped(clock.height)}`,
+      title: `clock height ${f.grouped(height)} (now ${f.grouped(clock.height)})`,
     },
     clock.isAt(height) ? `${timeTo(clock, height)} ago` : `in ${timeTo(clock, height)}`,
   );

@@ -1,15 +1,15 @@
-// What a task cost its submitter, in words: who received how much of the escrow, and what came back.
+// The cost of a task: who was paid how much from the escrow, and what was refunded.
 
 import { h } from "./dom.js";
 import * as p from "./parts.js";
 
 /** Role -> whom the escrow went to; what else is paid comes from those who lost a stake. */
 const FROM_ESCROW = {
-  solver: "the solver, who trained it",
-  verifier: "those who verified it",
-  treasury: "the network's treasury",
-  jackpot: "the pot for whoever finds verifiers out",
-  listing: "the treasury, for listing a task that came to nothing",
+  solver: "the solver",
+  verifier: "the verifiers",
+  treasury: "the treasury",
+  jackpot: "the jackpot pot",
+  listing: "the treasury, as the listing fee of an unfinished task",
 };
 
 const total = (payments) => payments.reduce((sum, one) => sum + BigInt(one.amount), 0n);
@@ -28,13 +28,13 @@ function shares(task) {
 
 export function costPanel(task, isOver) {
   const back = refunds(task);
-  const most = p.amount(task.estimate.escrow);
+  const most = p.amount(task.estimate.escrow, { rounding: isOver ? "nearest" : "up" });
   const summary = isOver
     ? [
         "This task cost its submitter ",
         h("strong", {}, p.amount(spent(task))),
-        [". Of ", most, " in escrow, ", p.amount(back), " came back."],
+        [". Of ", most, " in escrow, ", p.amount(back), " was refunded."],
       ]
-    : ["This task costs its submitter at most ", most, ", which is in escrow. What is not needed comes back."];
-  return p.section("What it cost", null, h("p", {}, summary), h("ul", { class: "shares" }, shares(task)));
+    : ["This task costs its submitter at most ", most, ", which is in escrow. The unused part is refunded."];
+  return p.section("Cost", null, h("p", {}, summary), h("ul", { class: "shares" }, shares(task)));
 }

@@ -1,4 +1,4 @@
-// The council as a drawing: its seats by support, who is next in line, and how its members stand to each motion.
+// The council: members and runners-up by support, and the votes on each motion.
 
 import { h } from "./dom.js";
 import * as f from "./format.js";
@@ -16,7 +16,7 @@ const seat = (one, most) =>
       { class: "member-bar", "aria-hidden": "true" },
       h("span", { style: { width: `${most ? (100 * Number(one.support)) / most : 0}%` } }),
     ),
-    p.amount(one.support, { rough: true, unit: false }),
+    p.amount(one.support, { unit: false }),
   );
 
 /** Members, seats that are free, and runners-up, each with its support. */
@@ -32,7 +32,7 @@ export function seats(council) {
       "ol",
       { class: "members", "aria-label": "Members" },
       members.map((one) => seat(one, most)),
-      free ? h("li", { class: "member free", key: "free" }, f.count(free, "free seat")) : null,
+      free ? h("li", { class: "member free", key: "free" }, f.count(free, "vacant seat")) : null,
     ),
     others.length
       ? [
@@ -49,13 +49,13 @@ export function seats(council) {
 
 /** What a motion is about. `payments` are those that the treasury knows. */
 export function subject(motion, payments) {
-  if (motion.action === "PutToVote") return [motion.urgent ? "An urgent vote: " : "A vote: ", inShort(motion.decision)];
-  const verb = motion.action === "ApprovePayment" ? "Pay " : "Refuse ";
+  if (motion.action === "PutToVote") return [motion.urgent ? "Start a fast-track referendum: " : "Start a referendum: ", inShort(motion.decision)];
+  const verb = motion.action === "ApprovePayment" ? "Pay " : "Reject ";
   const asked = payments.find((one) => one.number === motion.request);
-  if (!asked) return `${verb}what request ${motion.request} asks for`;
+  if (!asked) return `${verb}treasury request ${motion.request}`;
   return [
     verb,
-    p.amount(asked.pay.amount, { rough: true }),
+    p.amount(asked.pay.amount),
     " for ",
     p.account(asked.pay.to),
     ": ",
@@ -69,7 +69,7 @@ function stand(motion, members) {
   const signs = members.map((one) =>
     motion.ayes.includes(one.account) ? "aye" : motion.nays.includes(one.account) ? "nay" : "silent",
   );
-  const label = `${count} for it, ${motion.nays.length} against it, ${motion.needed} needed`;
+  const label = `${count} for, ${motion.nays.length} against, ${motion.needed} needed`;
   return h(
     "span",
     { class: "signs", role: "img", "aria-label": label, title: label },

@@ -1,4 +1,4 @@
-// What a vote, a proposal or a motion is about: what it would change, from what to what, and for whom.
+// The subject of a referendum, proposal or motion: what it changes, from what to what, and for whom.
 
 import { h } from "./dom.js";
 import * as f from "./format.js";
@@ -31,14 +31,14 @@ export function inShort(decision) {
   }
   if (decision.kind === "Pay")
     return [
-      p.amount(decision.pay.amount, { rough: true }),
+      p.amount(decision.pay.amount),
       " for ",
       p.account(decision.pay.to),
       ": ",
       purpose(decision.pay.purpose),
     ];
-  if (decision.kind === "ScheduleRules") return `Version ${f.grouped(decision.rules[0])} of the rules`;
-  if (decision.kind === "CancelReferendum") return ["End ", p.referendum(decision.referendum), " without a result"];
+  if (decision.kind === "ScheduleRules") return `Upgrade to runtime version ${f.grouped(decision.rules[0])}`;
+  if (decision.kind === "CancelReferendum") return ["Cancel referendum ", p.referendum(decision.referendum)];
   return sentence(decision.summary);
 }
 
@@ -51,7 +51,7 @@ const large = (title, value, note) =>
     note ? h("p", { class: "dim small" }, note) : null,
   );
 
-const inParts = (parts) => (parts.length > 1 ? `, in ${parts.length} parts` : "");
+const inParts = (parts) => (parts.length > 1 ? `, in ${parts.length} instalments` : "");
 
 /** The decision as the headline of its vote. */
 export function atLarge(decision) {
@@ -63,13 +63,13 @@ export function atLarge(decision) {
   if (decision.kind === "Pay") {
     const { pay } = decision;
     const note = ["from the treasury to ", p.account(pay.to), inParts(pay.parts)];
-    return large(purpose(pay.purpose), p.amount(pay.amount), note);
+    return large(purpose(pay.purpose), p.amount(pay.amount, { exact: true }), note);
   }
   if (decision.kind === "ScheduleRules")
     return large(
-      "The rules of the chain",
+      "Runtime upgrade",
       ["version ", h("strong", {}, f.grouped(decision.rules[0]))],
-      "As soon as validators with two thirds of the stake have them",
+      "Activates once validators with two thirds of the stake support this version",
     );
   return large(inShort(decision));
 }

@@ -1,4 +1,4 @@
-// The descent of a dispute, drawn: each level is a committed tree, each row a node of it opened into its descendants. The
+// The bisection of a dispute: each level is a Merkle tree, and each row expands one node into its descendants. The
 // cone is the subtree; the bright line is the path of the claim that is still in dispute; what lies left of it is agreed.
 
 import { h, s } from "./dom.js";
@@ -128,7 +128,7 @@ function fan(row, x) {
   const label =
     row.chosen === null
       ? `${row.count} nodes, none chosen yet`
-      : `${row.count} in all; number ${row.chosen} is disputed, those before it are agreed`;
+      : `${row.count} nodes; number ${row.chosen} is disputed, and those before it are agreed`;
   return s(
     "svg",
     { class: "fan", viewBox: `0 0 ${WIDE} ${TALL}`, preserveAspectRatio: "none", role: "img", "aria-label": label },
@@ -180,13 +180,13 @@ function leftText(row) {
     ];
   if (row.kind === "operands")
     return [h("strong", {}, f.count(row.count, "operand")), h("span", {}, "that the group loads")];
-  return [h("strong", {}, "opened"), h("span", {}, "by its path in its tree")];
+  return [h("strong", {}, "opened"), h("span", {}, "with a Merkle proof")];
 }
 
 function rightText(row) {
   if (row.kind === "opening") return [p.hash(row.tensor, { copy: "root" })];
   if (row.chosen === null)
-    return [h("span", { class: "dim" }, row.kind === "operations" ? "for the chain to run" : "not chosen yet")];
+    return [h("span", { class: "dim" }, row.kind === "operations" ? "to be executed on chain" : "not chosen yet")];
   if (row.kind === "nodes") {
     const { first, last } = rangeOf(row);
     return [h("strong", {}, `→ ${rangeText(first, last)}`), p.hash(row.hash, { copy: "node" })];
@@ -255,7 +255,7 @@ const leafPart = (level, x, place) =>
   h(
     "div",
     { class: "rung end", key: `leaf-${place}` },
-    h("div", { class: "rung-left" }, level.width === 1 ? h("span", { class: "dim" }, "a tree of one leaf") : null),
+    h("div", { class: "rung-left" }, level.width === 1 ? h("span", { class: "dim" }, "single-leaf tree") : null),
     h("div", { class: "through" }, through(x), h("span", { class: "landing", style: { left: `${x / 10}%` } })),
     h(
       "div",
@@ -280,7 +280,7 @@ export function descent(dispute, seen, parties) {
     return h(
       "p",
       { class: "empty" },
-      "No move has been played yet: the defender owes the root over the states of the segment.",
+      "No moves yet. The defender must post the Merkle root of the segment's states.",
     );
   let x = WIDE / 2;
   const parts = [];

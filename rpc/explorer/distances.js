@@ -1,4 +1,4 @@
-// How far off a solver's segments are in a tolerant task: a dot for each report, beside the mark of what is tolerated.
+// Relative errors of a tolerant task's segments: one dot per verifier report, with a mark at the tolerance.
 
 import { h, s } from "./dom.js";
 import * as f from "./format.js";
@@ -13,7 +13,7 @@ const MOST_LABELS = 24;
 /** Parts of the way that the state moved in two digits: "0.4 %", or "30 ppm" where that reads better. */
 export function share(parts) {
   const ratio = Number(parts) / PARTS;
-  if (ratio > 1e6) return "immeasurably far";
+  if (ratio > 1e6) return "out of range";
   const [value, unit] = ratio >= 1e-4 || ratio === 0 ? [100 * ratio, "%"] : [1e6 * ratio, "ppm"];
   return `${Number(value.toPrecision(2))}\u202f${unit}`;
 }
@@ -45,7 +45,7 @@ function drawing(reports) {
       return s(
         "g",
         {},
-        s("title", {}, `Segment ${one.segment}: ${share(one.distance)} off, ${share(one.threshold)} tolerated`),
+        s("title", {}, `Segment ${one.segment}: relative error ${share(one.distance)}, tolerance ${share(one.threshold)}`),
         s("line", { class: "allowed", x1: x - half, x2: x + half, y1: y(one.threshold), y2: y(one.threshold) }),
         one.passed
           ? s("circle", { class: "distance", cx: x, cy: y(one.distance), r: 3.5 })
@@ -61,10 +61,10 @@ function drawing(reports) {
 const columns = [
   { head: "Segment", num: true, cell: (one) => p.number(one.segment) },
   { head: "Verifier", cell: (one) => p.account(one.verifier) },
-  { head: "Off by", num: true, cell: (one) => h("span", { class: "num" }, share(one.distance)) },
-  { head: "Noise explains", num: true, cell: (one) => h("span", { class: "num" }, share(one.threshold)) },
+  { head: "Relative error", num: true, cell: (one) => h("span", { class: "num" }, share(one.distance)) },
+  { head: "Tolerance", num: true, cell: (one) => h("span", { class: "num" }, share(one.threshold)) },
   {
-    head: "Closest tensor",
+    head: "Worst tensor",
     hide: true,
     cell: (one) => h("bdi", {}, one.tensor === null ? "whole state" : f.clean(one.tensor, 60)),
   },
@@ -84,7 +84,7 @@ export function distancePanel(reports) {
   const off = sorted.filter((one) => !one.passed).length;
   return p.section(
     "Distance from exact replay",
-    "in parts of the way that the state moved",
+    "relative to the size of the segment's update",
     h(
       "figure",
       { class: "chart" },
@@ -93,15 +93,15 @@ export function distancePanel(reports) {
         {
           viewBox: `0 0 ${WIDTH} ${HEIGHT}`,
           role: "img",
-          "aria-label": `${f.count(sorted.length, "report")}; ${off || "none"} farther off than the task tolerates.`,
+          "aria-label": `${f.count(sorted.length, "report")}; ${off || "none"} above the tolerance.`,
         },
         drawing(sorted),
       ),
       h(
         "ul",
         { class: "legend" },
-        h("li", {}, h("span", { class: "swatch distance", "aria-hidden": "true" }), "the solver's end of a segment"),
-        h("li", {}, h("span", { class: "swatch allowed", "aria-hidden": "true" }), "as far off as the task tolerates"),
+        h("li", {}, h("span", { class: "swatch distance", "aria-hidden": "true" }), "relative error of a segment"),
+        h("li", {}, h("span", { class: "swatch allowed", "aria-hidden": "true" }), "tolerance"),
       ),
     ),
     h(

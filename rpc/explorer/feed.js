@@ -1,4 +1,4 @@
-// A list that is paged from the node and grows at its top while it is being read.
+// A paginated list that receives new items at the top while it is shown.
 
 import { f, h, p } from "./page_kit.js";
 
@@ -49,7 +49,7 @@ export class Feed {
   button(visit) {
     if (this.next === null)
       return Number(this.indexedFrom)
-        ? h("p", { class: "dim" }, `This node knows histories from block ${f.grouped(Number(this.indexedFrom))} on.`)
+        ? h("p", { class: "dim" }, `This node's index starts at block ${f.grouped(Number(this.indexedFrom))}.`)
         : null;
     const click = async () => {
       const loading = this.more();

@@ -1,4 +1,4 @@
-// Numbers, times and hashes as people read them. Amounts and gas arrive as decimal strings and stay exact (BigInt).
+// Formatting of numbers, times and hashes. Amounts and gas arrive as decimal strings and stay exact (BigInt).
 
 export const UNITS = 1_000_000_000n;
 const MINUS = "−";
@@ -28,13 +28,17 @@ export function tokens(units) {
   return (whole < 0n ? MINUS : "") + grouped(size / UNITS) + (fraction ? "." + fraction : "");
 }
 
-/** The same for tables: at most four digits after the point, two from ten tokens on, rounded down. */
-export function roughTokens(units) {
-  const [whole, fraction] = tokens(units).split(".");
-  if (!fraction) return whole;
-  const cut = fraction.slice(0, whole.replace(MINUS, "").length > 1 ? 2 : 4).replace(/0+$/, "");
-  if (cut) return `${whole}.${cut}`;
-  return whole === "0" ? "<0.0001" : whole;
+/**
+ * Units to tokens with at most four significant digits, as `show_amount` in Python: "1234567890" -> "1.235". Round "up" a
+ * maximum cost, and "down" what is available.
+ */
+export function roundedTokens(units, rounding = "nearest") {
+  const whole = toBigInt(units);
+  if (whole === null) return String(units);
+  const size = whole < 0n ? -whole : whole;
+  const step = 10n ** BigInt(Math.max(String(size).length - 4, 0));
+  const rounded = ((size + { nearest: step / 2n, up: step - 1n, down: 0n }[rounding]) / step) * step;
+  return tokens(whole < 0n ? -rounded : rounded);
 }
 
 /** A large count in four characters or so: 1234567 -> "1.23 M". */
@@ -131,7 +135,7 @@ const pad = (number, width = 2) => String(number).padStart(width, "0");
 /** Local time, to the second: "2026-11-22 19:16:39". */
 export function absolute(milliseconds) {
   const at = new Date(milliseconds);
-  if (Number.isNaN(at.getTime())) return "an impossible time";
+  if (Number.isNaN(at.getTime())) return "invalid time";
   const day = `${at.getFullYear()}-${pad(at.getMonth() + 1)}-${pad(at.getDate())}`;
   return `${day} ${pad(at.getHours())}:${pad(at.getMinutes())}:${pad(at.getSeconds())}`;
 }

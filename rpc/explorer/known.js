@@ -1,4 +1,4 @@
-// Accounts whose keys everybody knows (development) or nobody has (the treasury). Named where they appear, because a
+// Well-known accounts: development accounts and the keyless treasury accounts. Pages show their names, because a
 // name reads better than an address; a test derives each of them again.
 
 export const TREASURY = "5FYFdGewxvHN5CwSutfvE7KyYSqV5GTuf6xjna9RJquhXUVP";

@@ -1,4 +1,4 @@
-// The end of a dispute: the one operation that the chain ran itself, both answers side by side, and the recipe around it.
+// The end of a dispute: the operation that the chain executed, both results side by side, and the recipe around it.
 
 import { h } from "./dom.js";
 import * as f from "./format.js";
@@ -25,7 +25,7 @@ function sourceText(source) {
   if (source.kind === "register") return `register ${source.register}`;
   const where = `${f.clean(source.space, 20)} ${f.clean(source.name || source.tensor, 60)}`;
   return source.kind === "load_at"
-    ? `${where} [from ${f.grouped(source.element)} on, by register ${source.register}]`
+    ? `${where} [from ${f.grouped(source.element)} plus register ${source.register}]`
     : `${where} [${f.grouped(source.element)}]`;
 }
 
@@ -128,10 +128,10 @@ function instructionColumns(leaf) {
       cell: (one) =>
         h("span", { class: "accent", title: one.disputed ? "the disputed operation" : null }, FLAG[one.disputed]),
     },
-    { head: "Nr", num: true, cell: (one) => p.number(one.operation) },
+    { head: "No.", num: true, cell: (one) => p.number(one.operation) },
     { head: "Operation", cell: (one) => h("strong", {}, f.words(one.opcode)) },
-    { head: "Reads", cell: (one) => one.sources.map((source, place) => [place ? ", " : "", text(source, place, one)]) },
-    { head: "Into", cell: (one) => h("span", { class: "num" }, `r${one.destination}`) },
+    { head: "Inputs", cell: (one) => one.sources.map((source, place) => [place ? ", " : "", text(source, place, one)]) },
+    { head: "Output", cell: (one) => h("span", { class: "num" }, `r${one.destination}`) },
     {
       head: "Result",
       num: true,
@@ -149,14 +149,14 @@ function recipe(leaf) {
   return [
     around.length
       ? [
-          h("h3", {}, "What the chain ran, around the operation"),
+          h("h3", {}, "Executed operations near the disputed one"),
           p.table("Operations around the disputed one", columns, around, { key }),
         ]
       : null,
     h(
       "details",
       { class: "disclosure" },
-      h("summary", {}, `All ${f.count(leaf.instructions.length, "operation")} that the chain ran`),
+      h("summary", {}, `All ${f.count(leaf.instructions.length, "operation")} executed on chain`),
       p.table("All operations", columns, leaf.instructions, { key: (one) => `all ${key(one)}` }),
     ),
   ];
@@ -205,7 +205,7 @@ function operandList(leaf) {
     p.table(
       "Posted operands",
       [
-        { head: "Nr", num: true, cell: (one) => p.number(one.operand) },
+        { head: "No.", num: true, cell: (one) => p.number(one.operand) },
         { head: "Loaded from", cell: (one) => h("bdi", {}, f.clean(one.from, 80)) },
         {
           head: "Posted",
@@ -234,8 +234,8 @@ function operandList(leaf) {
 }
 
 const silence = (leaf) => [
-  h("p", {}, "The game ended before it came to an operation: a player's clock ran out."),
-  leaf.step ? h("p", { class: "dim" }, `It had come to ${whereText({ ...leaf, group: leaf.group ?? null })}.`) : null,
+  h("p", {}, "The dispute ended before it reached an operation: one party ran out of time."),
+  leaf.step ? h("p", { class: "dim" }, `It had reached ${whereText({ ...leaf, group: leaf.group ?? null })}.`) : null,
 ];
 
 function pack(leaf, parties, evidence) {
@@ -243,7 +243,7 @@ function pack(leaf, parties, evidence) {
     h(
       "p",
       {},
-      "Every value of the step is agreed. What differs is how the next state was put together: ",
+      "Both parties agree on every value of the step. They disagree on how the next state was assembled: ",
       h("bdi", {}, f.clean(evidence.operand, 100)),
       ".",
     ),
@@ -258,7 +258,7 @@ function pack(leaf, parties, evidence) {
         null,
         null,
       ),
-      answer("true", "the value it was packed from", leaf.computed, "", null, null),
+      answer("true", "the step computed", leaf.computed, "", null, null),
     ),
   ];
 }
@@ -283,7 +283,7 @@ export function leafPanel(leaf, evidence, parties) {
               ? h(
                   "p",
                   {},
-                  "The two sides agree on every operation and disagree on what one of them reads: ",
+                  "Both parties agree on every operation. They disagree on an operand: ",
                   h("strong", {}, h("bdi", {}, f.clean(evidence.operand, 100))),
                   ".",
                 )

@@ -1,4 +1,4 @@
-// A worker's way out, one call after the other, in the order in which `solvent worker leave` makes them.
+// The calls with which a worker leaves the market, in the order in which `solvent worker leave` makes them.
 
 import { p, f } from "./page_kit.js";
 
@@ -11,10 +11,10 @@ export function nextOf({ role, bond, price, capacity, jobs }, leaving) {
   }
   if (!BigInt(bond)) return null;
   if (capacity) {
-    return { call: ["workers.set_ask", { role, price: BigInt(price), capacity: 0 }], words: "take no more tasks" };
+    return { call: ["workers.set_ask", { role, price: BigInt(price), capacity: 0 }], words: "stop accepting tasks" };
   }
   if (jobs.length) return null;
-  return { call: ["workers.unbond", { role, amount: BigInt(bond) }], words: ["take out the bond, ", p.amount(bond)] };
+  return { call: ["workers.unbond", { role, amount: BigInt(bond) }], words: ["unbond ", p.amount(bond)] };
 }
 
 /** What remains until an account has left a role, as lines for people. */
@@ -24,12 +24,12 @@ export function remainsOf(one, leaving) {
   const tasks = count === 1 ? "a task" : `${f.grouped(count)} tasks`;
   const day = (chunk) => f.absolute(chunk.free).slice(0, 16);
   return [
-    next ? [`As a ${one.role}, next: `, next.words, "."] : null,
+    next ? [`Next step as a ${one.role}: `, next.words, "."] : null,
     count
-      ? `The ${one.role} is still on ${tasks}. Keep it running: it ends when they are over. Then leave again.`
+      ? `The ${one.role} is still working on ${tasks}. Keep it running until it exits, then repeat this step.`
       : null,
     ...leaving
       .filter((chunk) => chunk.role === one.role && chunk.free > Date.now())
-      .map((chunk) => [p.amount(chunk.amount), ` of the ${one.role}'s bond can be withdrawn from ${day(chunk)} on.`]),
+      .map((chunk) => [p.amount(chunk.amount), ` of the ${one.role}'s bond can be withdrawn after ${day(chunk)}.`]),
   ].filter(Boolean);
 }

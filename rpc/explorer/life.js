@@ -1,4 +1,4 @@
-// A task's way from submission to settlement as one line: what is behind it, where it is, and until when.
+// The lifecycle of a task, from submission to settlement: completed stages, the current one, and its deadline.
 
 import * as f from "./format.js";
 import * as p from "./parts.js";
@@ -6,7 +6,7 @@ import { share } from "./distances.js";
 import { track } from "./track.js";
 import { FRUITLESS, PROFILE_STATUS } from "./words.js";
 
-const NAMES = ["Submitted", "Noise", "Solver", "Training", "Proof", "Audits", "Open to challenges", "Settled"];
+const NAMES = ["Submitted", "Calibration", "Solver", "Training", "Proof", "Audits", "Challenge window", "Settled"];
 const [SUBMITTED, NOISE, SOLVER, TRAINING, PROOF, AUDITS, WINDOW, SETTLED] = NAMES.keys();
 
 /** The station at which a task is. */
@@ -25,8 +25,8 @@ const timeOf = (entries, kind) => entries?.findLast((one) => one.kind === kind)?
 function notes(task, entries, data) {
   const { proof, status, solver, profile } = task;
   const isPlacing = ["drawing", "placing"].includes(data?.status);
-  const able = task.rules > 1 ? ` that knows version ${task.rules} of the rules` : "";
-  const waiting = status !== "pooled" ? null : isPlacing ? "when holders have its data" : `waiting for one${able}`;
+  const able = task.rules > 1 ? ` that supports runtime version ${task.rules}` : "";
+  const waiting = status !== "pooled" ? null : isPlacing ? "waiting for data availability" : `waiting for a solver${able}`;
   const isCurrent = proof && proof.attempt === task.attempt;
   const passed = (proof?.audits ?? []).filter((audit) => audit.status === "passed").length;
   const wanted = Number(task.spec.verifiers);
@@ -34,11 +34,11 @@ function notes(task, entries, data) {
     [SUBMITTED]: task.submitted ? p.time(task.submitted.time) : null,
     [NOISE]:
       profile?.distance && profile.status !== "refuted"
-        ? [share(profile.distance), " of ", share(profile.threshold)]
+        ? ["noise ", share(profile.distance), ", tolerance ", share(profile.threshold)]
         : profile
           ? [p.account(profile.verifier), " ", PROFILE_STATUS[profile.status] ?? f.words(profile.status)]
           : isPlacing
-            ? "when holders have its data"
+            ? "waiting for data availability"
             : `waiting for a verifier${able}`,
     [SOLVER]: solver ? [p.account(solver), status === "assigned" ? " must accept" : null] : waiting,
     [TRAINING]: Number(task.step) ? f.percent(task.step, task.steps, 0) : null,
@@ -46,7 +46,7 @@ function notes(task, entries, data) {
     [AUDITS]: isCurrent ? `${passed} of ${wanted} passed` : null,
     [WINDOW]:
       status === "settled"
-        ? "nobody refuted it"
+        ? "not refuted"
         : isCurrent && Number(proof.windowEnd) && proof.phase !== "hearing"
           ? p.until(proof.windowEnd)
           : null,
@@ -72,6 +72,6 @@ export function lifeOf(task, entries, data) {
       note: quarrel ? ["dispute ", p.dispute(quarrel.dispute)] : "disputed",
     });
   if (isEnded)
-    return track("The task's way", [...passed(stations.slice(0, here)), { name: f.words(task.status), state: "bad" }]);
-  return track("The task's way", passed(stations));
+    return track("Task lifecycle", [...passed(stations.slice(0, here)), { name: f.words(task.status), state: "bad" }]);
+  return track("Task lifecycle", passed(stations));
 }

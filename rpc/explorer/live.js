@@ -1,4 +1,4 @@
-// What the whole page knows of the chain at this moment: the best and the final block, and when each was heard of.
+// The current chain head, shared by all pages: the best and the finalized block.
 
 import { h } from "./dom.js";
 import { pace } from "./parts.js";

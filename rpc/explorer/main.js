@@ -1,4 +1,4 @@
-// The shell: which page an address names, when it loads and reloads, and what is shown while it cannot.
+// The application shell: routing, loading and reloading of pages, and error states.
 
 import { h, patch } from "./dom.js";
 import * as p from "./parts.js";
@@ -187,24 +187,24 @@ const skeleton = () => [
 ];
 
 const nodeDown = () => [
-  p.heading("Connection", "The node does not answer"),
+  p.heading("Connection", "The node is not responding"),
   p.notice(
     "error",
-    "Nothing answers at this address",
+    "Cannot connect to the node",
     h(
       "p",
       {},
-      "The node that served this page has stopped, is starting, or cannot be reached from here. This page tries again by itself and will show what you asked for as soon as the node is back.",
+      "The node that served this page has stopped, is starting, or is unreachable. The page retries automatically and loads as soon as the node responds.",
     ),
-    h("p", {}, h("button", { type: "button", on: { click: () => rpc.hurry() } }, "Try now")),
+    h("p", {}, h("button", { type: "button", on: { click: () => rpc.hurry() } }, "Retry now")),
   ),
 ];
 
 const broken = (error, again) => [
-  p.heading("Error", "This could not be shown"),
+  p.heading("Error", "This page could not be loaded"),
   p.notice(
     "error",
-    error instanceof RpcError ? `The node says: ${error.message}` : "The page failed",
+    error instanceof RpcError ? `The node returned an error: ${error.message}` : "The page failed to render",
     h("p", {}, error instanceof RpcError ? `JSON-RPC error ${error.code}.` : String(error)),
     h("p", {}, h("button", { type: "button", on: { click: again } }, "Try again")),
   ),
@@ -215,7 +215,7 @@ const nowhere = {
   load: async () => ({}),
   view: () => [
     p.heading("Not found", "There is no such page"),
-    p.notice("plain", "The address names nothing here", h("p", {}, h("a", { href: "#/" }, "Back to the overview"))),
+    p.notice("plain", "Check the URL", h("p", {}, h("a", { href: "#/" }, "Back to the overview"))),
   ],
   title: () => "Not found",
 };

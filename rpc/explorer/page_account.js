@@ -1,4 +1,4 @@
-// An account: what it has, what is held and why, the parts it plays, and all it ever did.
+// The account page: balances, holds, roles and history.
 
 import { h, p, f, callName, fold, times, unknown as missing } from "./page_kit.js";
 import { feedOf } from "./feed.js";
@@ -24,16 +24,16 @@ async function load(visit, id) {
 /** Why units are held, where the chain's own word says little. */
 const REASONS = {
   task: "escrow",
-  place: "pay for holders",
+  place: "storage fees for holders",
   chunk: "bond of a chunk challenge",
-  commit: "bond of a hidden challenge",
+  commit: "bond of a challenge commitment",
   dispute: "bond of a challenge",
-  witness: "bet on a witness",
-  stake: "stake of a validator",
+  witness: "bond of a witness challenge",
+  stake: "validator stake",
   governance: "votes and candidacies",
-  rewards: "validators' pay for this session",
-  proposal: "deposit of a proposal",
-  payment: "bond of a request to the treasury",
+  rewards: "validator rewards for this session",
+  proposal: "proposal deposit",
+  payment: "bond of a treasury request",
 };
 
 const GOVERNING = new Set(["governance", "proposal", "payment"]);
@@ -46,7 +46,7 @@ function holds(account) {
       head: "For",
       cell: (one) =>
         one.placement
-          ? h("a", { href: p.href("placement", one.placement) }, "a placement of blobs")
+          ? h("a", { href: p.href("placement", one.placement) }, "blob placement")
           : one.task
             ? ["task ", p.task(one.task)]
             : one.dispute !== null && one.dispute !== undefined
@@ -58,7 +58,7 @@ function holds(account) {
                   : "–",
     },
   ];
-  return p.table("Holds", columns, account.holds, { empty: "Nothing is held: all of it is free to spend." });
+  return p.table("Holds", columns, account.holds, { empty: "No holds: the whole balance is free." });
 }
 
 export const workerFacts = (one, kind = "") =>
@@ -66,7 +66,7 @@ export const workerFacts = (one, kind = "") =>
     [
       [
         "price",
-        one.price === null ? null : [p.number(one.price), h("span", { class: "unit" }, " units / 1000 operations")],
+        one.price === null ? null : [p.number(one.price), h("span", { class: "unit" }, " units per gas")],
       ],
       ["bond", p.amount(one.bond)],
       ["locked", p.amount(one.locked)],
@@ -82,7 +82,7 @@ function parts(account) {
   if (!account.workers.length && !account.validator) return null;
   const { validator } = account;
   return p.section(
-    "Parts it plays",
+    "Roles",
     account.workers.length ? h("a", { href: p.href("worker", account.account) }, "work and earnings") : null,
     h(
       "div",
@@ -111,7 +111,7 @@ const earningsFacts = (earnings) => [
   ["blocks authored", f.count(earnings.blocks, "block")],
   ["from task fees", p.amount(earnings.taskFees)],
   ["from transaction fees", p.amount(earnings.transactionFees)],
-  ["due at the session's end", p.amount(earnings.pending)],
+  ["due at session end", p.amount(earnings.pending)],
 ];
 
 /** Names reports about trainings that follow one another alike: they are one item of a history. */
@@ -123,7 +123,7 @@ function nameReports() {
 const feesOf = (one) => [one, ...(one.folded ?? [])].reduce((sum, each) => sum + BigInt(each.extrinsic.fee ?? 0), 0n);
 
 function historyItem(one) {
-  const title = one.extrinsic ? callName(one.extrinsic) : h("span", { class: "call" }, "by the chain itself");
+  const title = one.extrinsic ? callName(one.extrinsic) : h("span", { class: "call" }, "runtime hook");
   return h(
     "li",
     { class: "history", key: `${one.blockHash}-${one.index}` },
@@ -134,16 +134,16 @@ function historyItem(one) {
         "span",
         {
           class: `sign ${one.signed ? "out" : "in"}`,
-          title: one.signed ? "signed by this account" : "names this account",
+          title: one.signed ? "signed by this account" : "involves this account",
         },
-        one.signed ? "signed" : "named",
+        one.signed ? "signed" : "involved",
       ),
       one.extrinsic ? h("a", { href: p.href("extrinsic", one.extrinsic.hash) }, title) : title,
       times(one),
       one.extrinsic && !one.extrinsic.ok ? p.badge("failed", "bad", "failed") : null,
       h("span", { class: "spacer" }),
       one.signed && one.extrinsic
-        ? h("span", { class: "dim" }, "fee ", p.amount(feesOf(one), { rough: true }))
+        ? h("span", { class: "dim" }, "fee ", p.amount(feesOf(one)))
         : null,
       h("span", { class: "dim" }, "block ", p.block(one.block)),
       p.time(one.time),
@@ -162,13 +162,13 @@ function view({ account, history, voter, votes }, visit) {
     p.heading(
       "Account",
       name ?? f.shortAccount(account.account),
-      account.exists ? null : p.badge("empty", "plain", "never seen"),
-      h("a", { href: p.href("send", "transfer", account.account) }, "send it tokens"),
+      account.exists ? null : p.badge("empty", "plain", "unused"),
+      h("a", { href: p.href("send", "transfer", account.account) }, "send tokens"),
     ),
     p.figures([
-      ["Free", p.amount(account.free, { rough: true }), "to spend"],
-      ["Held", p.amount(account.held, { rough: true }), account.holds.length ? "for what is listed below" : null],
-      ["Together", p.amount(total, { rough: true })],
+      ["Free", p.amount(account.free, { rounding: "down" }), "transferable"],
+      ["Held", p.amount(account.held), account.holds.length ? "see Holds below" : null],
+      ["Total", p.amount(total)],
       ["Nonce", p.number(account.nonce)],
     ]),
     p.facts([
@@ -179,8 +179,8 @@ function view({ account, history, voter, votes }, visit) {
       ? null
       : p.notice(
           "plain",
-          "This account has never held anything",
-          h("p", {}, "The address is well formed. It will exist as soon as somebody pays into it."),
+          "This account has no balance",
+          h("p", {}, "The address is valid. The first transfer to it creates the account."),
         ),
     parts(account),
     voterSection(voter, clockOf(votes)),
@@ -192,7 +192,7 @@ function view({ account, history, voter, votes }, visit) {
         ? p.noIndex("History")
         : history.items.length
           ? [h("ol", { class: "histories" }, fold(history.items, nameReports()).map(historyItem)), history.button(visit)]
-          : h("p", { class: "empty" }, "Nothing has happened to this account."),
+          : h("p", { class: "empty" }, "This account has no history."),
     ),
   ].filter(Boolean);
 }
@@ -204,7 +204,7 @@ export const account = {
     missing(
       "Account",
       id,
-      "That is not an address of this network: addresses begin with 5 and have 47 or 48 letters and digits.",
+      "This is not a valid address. Addresses begin with 5 and have 47 or 48 letters and digits.",
     ),
   load,
   watch: (visit) =>

@@ -59,7 +59,7 @@ function summary(one) {
       "parent",
       Number(one.number) > 0
         ? p.hash(one.parentHash, { to: p.href("block", one.parentHash), copy: "parent hash", full: true })
-        : h("span", { class: "dim" }, "none: this is the genesis"),
+        : h("span", { class: "dim" }, "none (genesis block)"),
     ],
     ["time", p.time(one.time, { both: true })],
     ["author", one.author ? p.account(one.author, { copy: true }) : h("span", { class: "dim" }, "none")],
@@ -108,12 +108,12 @@ function view(one, visit) {
       f.count(signed.length, "signed", "signed"),
       p.table("Signed extrinsics", columns, signed, {
         key: (item) => item.hash,
-        empty: "Nobody signed anything in this block.",
+        empty: "This block has no signed extrinsics.",
       }),
     ),
     inherent.length
       ? p.section(
-          "By the chain itself",
+          "Inherents",
           null,
           p.table(
             "Inherents",
@@ -124,8 +124,8 @@ function view(one, visit) {
         )
       : null,
     p.section(
-      "Events of hooks",
-      "what happened by itself at the block's start and end",
+      "Hook events",
+      "emitted during block initialization and finalization",
       eventList(one.hooks, "None in this block."),
     ),
     p.section("Header", null, headerFacts(one.header)),
@@ -139,7 +139,7 @@ export const block = {
     missing(
       "Block",
       id,
-      "It may not have been made yet, have been abandoned for a better branch, or have been pruned from this node.",
+      "The block does not exist yet, is on an abandoned fork, or was pruned from this node.",
     ),
   load: (visit, id) => visit.call("explorer_block", [asNumber(id)]),
   watch: (visit) => visit.onBlock(() => (visit.data && !visit.data.finalized ? visit.reload() : visit.draw())),

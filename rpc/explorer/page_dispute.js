@@ -1,4 +1,4 @@
-// A dispute: who says what, the descent to the first thing the two disagree about, what the chain computed, and who paid.
+// The dispute page: the claim, the bisection to the first disagreement, the chain's result, and the payments.
 
 import { h, p, f, disputeBadge, unknown as missing } from "./page_kit.js";
 import { descent, trail } from "./descent.js";
@@ -39,7 +39,7 @@ function lede(one) {
 
 function ending(one) {
   if (one.status === "open")
-    return [`${f.count(one.moves.length, "move")} so far; the ${one.waitsFor ?? "defender"} is to move.`];
+    return [`${f.count(one.moves.length, "move")} so far; the ${one.waitsFor ?? "defender"} moves next.`];
   const blocks = one.ended && one.opened ? Number(one.ended.block) - Number(one.opened.block) : null;
   const slashed = one.slashes.reduce((sum, item) => sum + BigInt(item.amount), 0n);
   return [
@@ -54,9 +54,9 @@ function clocks(one) {
   if (one.status !== "open") return null;
   const clock = (name) => [p.number(one.clocks[name]), h("span", { class: "dim" }, " blocks left")];
   return p.figures([
-    ["Waits for", f.words(one.waitsFor ?? "–")],
+    ["Next move", f.words(one.waitsFor ?? "–")],
     ...Object.entries(PARTY).map(([party, name]) => [`${name}'s clock`, clock(party)]),
-    ["Must move until", p.until(one.deadline)],
+    ["Deadline", p.until(one.deadline)],
   ]);
 }
 
@@ -139,18 +139,18 @@ const legend = h(
   "ul",
   { class: "legend" },
   [
-    ["agreed", "agreed: the challenger accepts it"],
+    ["agreed", "agreed"],
     ["chosen", "disputed"],
-    ["unknown", "not looked at"],
+    ["unknown", "not examined"],
   ].map(([name, text]) => h("li", {}, h("span", { class: `swatch cell-${name}`, "aria-hidden": "true" }), text)),
 );
 
 // --- tables
 
 const moveColumns = [
-  { head: "Nr", num: true, cell: (move) => p.number(move.number) },
+  { head: "No.", num: true, cell: (move) => p.number(move.number) },
   {
-    head: "Who",
+    head: "Party",
     cell: (move) =>
       h(
         "span",
@@ -161,7 +161,7 @@ const moveColumns = [
   },
   { head: "Move", cell: (move) => h("a", { href: p.href("extrinsic", move.extrinsic) }, f.words(move.kind)) },
   {
-    head: "In tree",
+    head: "Tree position",
     hide: true,
     cell: (move) =>
       move.before
@@ -175,7 +175,7 @@ const moveColumns = [
           ]
         : h("span", { class: "dim" }, "–"),
   },
-  { head: "Then waits for", hide: true, cell: (move) => PHASE[move.next] ?? f.words(move.next) },
+  { head: "Next move", hide: true, cell: (move) => PHASE[move.next] ?? f.words(move.next) },
   { head: "Size", num: true, cell: (move) => h("span", { class: "num" }, f.bytes(move.bytes)) },
   { head: "Block", num: true, cell: (move) => p.block(move.block) },
   { head: "Age", hide: true, cell: (move) => p.time(move.time) },
@@ -183,7 +183,7 @@ const moveColumns = [
 
 const moneyColumns = [
   { head: "Account", cell: (row) => p.account(row.account, { copy: true }) },
-  { head: "As", cell: (row) => (row.isSlash ? p.role(row.role) : p.paidAs(row.role)) },
+  { head: "Role", cell: (row) => (row.isSlash ? p.role(row.role) : p.paidAs(row.role)) },
   {
     head: "Amount",
     num: true,
@@ -204,22 +204,22 @@ function verdictPanel(one) {
       h("strong", {}, p.account(winnerOf(one)), " wins. "),
       REASON[reason] ?? f.words(reason),
     ),
-    p.table("Who paid and who was paid", moneyColumns, rows, {
-      empty: "The loser pays, and all winners share, when every dispute about the proof has ended.",
+    p.table("Payments and slashes", moneyColumns, rows, {
+      empty: "The loser is slashed and the winners are paid once all disputes about the proof have ended.",
     }),
   );
 }
 
 const claimPanel = (one) =>
   p.section(
-    "What was claimed",
+    "Claim",
     null,
     p.facts(
       [
         ["task", p.task(one.task, { copy: "task id" })],
         one.attempt ? ["attempt", p.number(one.attempt)] : null,
         ["segment", p.number(one.segment)],
-        ["by", CLAIM_KIND[one.kind]?.source ?? f.words(one.kind)],
+        ["claimed by", CLAIM_KIND[one.kind]?.source ?? f.words(one.kind)],
         [
           "steps",
           h(
@@ -228,8 +228,8 @@ const claimPanel = (one) =>
             `${f.grouped(one.claim.firstStep)} – ${f.grouped(Number(one.claim.firstStep) + Number(one.claim.steps) - 1)}`,
           ),
         ],
-        ["starts from", p.hash(one.claim.start, { copy: "state root" })],
-        ["ends in", p.hash(one.claim.end, { copy: "state root" })],
+        ["start state", p.hash(one.claim.start, { copy: "state root" })],
+        ["end state", p.hash(one.claim.end, { copy: "state root" })],
         ["program", p.hash(one.claim.program, { to: p.href("program", one.claim.program), copy: "program hash" })],
         ["bond", p.amount(one.bond)],
         ["opened", p.moment(one.opened)],
@@ -263,7 +263,7 @@ function view(one, visit) {
     clocks(one),
     one.levels.some((level) => level.leaf !== null) ? trail(one) : null,
     p.section(
-      "The descent",
+      "Bisection",
       legend.cloneNode(true),
       one.moves.length ? controls(one, player, shown) : null,
       descent(one, seen, parties),
@@ -273,16 +273,16 @@ function view(one, visit) {
           one.leaf.kind === "silence"
             ? "No operation"
             : one.leaf.kind === "pack"
-              ? "The state in dispute"
-              : "The operation in dispute",
-          one.leaf.kind === "group" ? "the chain ran it itself" : null,
+              ? "Disputed state"
+              : "Disputed operation",
+          one.leaf.kind === "group" ? "executed on chain" : null,
           leafPanel(one.leaf, evidence, parties),
         )
       : null,
     one.status === "open" ? null : verdictPanel(one),
     p.section(
       "Moves",
-      `${f.bytes(one.moves.reduce((sum, move) => sum + move.bytes, 0))} in all`,
+      `${f.bytes(one.moves.reduce((sum, move) => sum + move.bytes, 0))} in total`,
       p.table("Moves", moveColumns, one.moves, { key: (move) => String(move.number), empty: "None yet." }),
     ),
     claimPanel(one),
@@ -291,7 +291,7 @@ function view(one, visit) {
 
 export const dispute = {
   name: "dispute",
-  needs: "The descent of a dispute",
+  needs: "The dispute page",
   title: (one) => `Dispute ${one.dispute}`,
   unknown: (id) => missing("Dispute", id),
   load: async (visit, id) =>

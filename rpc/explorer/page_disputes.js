@@ -1,4 +1,4 @@
-// The list of disputes: all, or those that ended one way.
+// The list of disputes, optionally filtered by outcome.
 
 import { p, disputeColumns, filters, unknown as missing } from "./page_kit.js";
 import { feedOf } from "./feed.js";
@@ -32,7 +32,7 @@ export const disputes = {
   watch: (visit) => visit.onBlock(() => visit.reload()),
   view: ({ feed, statistics, demands }, visit, status) =>
     [
-      p.heading("Court", "Disputes"),
+      p.heading("Verification", "Disputes"),
       filters("Outcome", "disputes", status, [
         ["", "all", statistics.disputes.total],
         ...Object.entries(DISPUTE_STATUS).map(([name, [, text]]) => [name, text, statistics.disputes[name]]),
@@ -42,15 +42,15 @@ export const disputes = {
         null,
         p.table("Disputes", disputeColumns, feed.items, {
           key: (one) => String(one.dispute),
-          empty: status ? "None ended like that." : "Nobody has disputed a claim.",
+          empty: status ? "No disputes with this outcome." : "No disputes yet.",
         }),
         feed.button(visit),
       ),
       demands.items.length
         ? p.section(
-            "States demanded",
-            "of solvers that withheld them",
-            p.table("States demanded", demandColumns, demands.items, {
+            "Checkpoint demands",
+            "on-chain requests that a solver make a checkpoint available",
+            p.table("Checkpoint demands", demandColumns, demands.items, {
               key: (one) => `${one.task}${one.segment}${one.opened.block}`,
             }),
             demands.button(visit),

@@ -27,7 +27,7 @@ export const events = {
   name: "events",
   needs: "The list of events",
   title: (_, kind) => (kind ? `Events of ${f.clean(kind, 40)}` : "Events"),
-  unknown: (kind) => missing("Kind of event", kind),
+  unknown: (kind) => missing("Event type", kind),
   load: async (visit, kind) => {
     const feed = feedOf(
       visit,
@@ -42,7 +42,7 @@ export const events = {
   view: ({ feed, kinds }, visit, kind) =>
     [
       p.heading("Chain", kind ? `Events: ${f.clean(kind, 40)}` : "Events"),
-      filters("Kinds of events", "events", kind, kinds),
+      filters("Event types", "events", kind, kinds),
       feed.items.length
         ? byBlock(feed.items).map((group) =>
             h(
@@ -59,7 +59,7 @@ export const events = {
               h("ol", { class: "events" }, group.events.map(eventItem)),
             ),
           )
-        : h("p", { class: "empty" }, "No such event yet."),
+        : h("p", { class: "empty" }, "No matching events."),
       feed.button(visit),
     ]
       .flat()

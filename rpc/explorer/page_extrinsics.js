@@ -20,10 +20,10 @@ export const extrinsics = {
     p.heading("Chain", "Extrinsics"),
     p.section(
       "Newest first",
-      "signed ones",
+      "signed extrinsics only",
       p.table("Extrinsics", extrinsicColumns, fold(feed.items, heartbeatOf), {
         key: (one) => one.hash,
-        empty: "Nobody has signed anything yet.",
+        empty: "No signed extrinsics yet.",
       }),
       feed.button(visit),
     ),
@@ -37,7 +37,7 @@ const failure = (error) =>
         "error",
         [f.words(error.pallet), ": ", f.words(error.code)],
         h("p", {}, h("bdi", {}, f.clean(error.message, 1000))),
-        h("p", { class: "dim" }, "The call left no trace; the fee was kept."),
+        h("p", { class: "dim" }, "The call's changes were reverted. The fee was still charged."),
       )
     : null;
 
@@ -55,14 +55,14 @@ function facts(one, best) {
   return p.facts([
     ["hash", p.hash(one.hash, { copy: "extrinsic hash", full: true })],
     one.pending
-      ? ["block", p.badge("pending", "live", "waiting in the pool")]
+      ? ["block", p.badge("pending", "live", "in the transaction pool")]
       : [
           "block",
           h(
             "span",
             {},
             p.block(one.block),
-            h("span", { class: "dim" }, `, place ${one.index} · `),
+            h("span", { class: "dim" }, `, index ${one.index} · `),
             p.time(one.time, { both: true }),
           ),
         ],
@@ -70,7 +70,7 @@ function facts(one, best) {
       "signer",
       one.signer
         ? p.account(one.signer, { copy: true, full: true })
-        : h("span", { class: "dim" }, "the block's author, as every block demands"),
+        : h("span", { class: "dim" }, "none (inherent)"),
     ],
     one.pending || one.signer === null ? null : ["fee", p.amount(one.fee)],
     one.tip === null ? null : ["tip", p.amount(one.tip)],
@@ -91,7 +91,7 @@ function view(one, visit) {
     p.heading(
       "Extrinsic",
       [f.words(one.pallet), h("span", { class: "dim" }, " · "), f.words(one.call)],
-      one.pending ? p.badge("pending", "live", "waiting") : outcome(one),
+      one.pending ? p.badge("pending", "live", "pending") : outcome(one),
       one.pending
         ? null
         : one.finalized
@@ -100,7 +100,7 @@ function view(one, visit) {
     ),
     facts(one, visit.live.best?.number),
     one.pending ? null : failure(one.error),
-    p.section("Arguments", null, record(one.arguments, one.pallet)),
+    p.section("Arguments", null, record(one.arguments, one.pallet, 0, true)),
     one.pending ? null : p.section("Events", f.count(one.events.length, "event"), eventList(one.events)),
   ].filter(Boolean);
 }

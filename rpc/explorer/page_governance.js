@@ -1,4 +1,4 @@
-// Governance: what people vote on, who decides next, who sits in the council, and what the treasury does with its money.
+// The governance pages: referenda, upcoming decisions, the council and the treasury.
 
 import { h, p, f, unknown as missing } from "./page_kit.js";
 import { clockOf, when } from "./clock.js";
@@ -30,17 +30,17 @@ async function load(visit) {
 // --- who decides next
 
 function agendaOf({ status, proposals, council, treasury, votes }) {
-  const about = (one) => [p.referendum(one.number), " ", inShort(one.decision)];
+  const name = (one) => ["Referendum ", p.referendum(one.number)];
   const due = treasury.due[0];
   return [
-    ...votes.items.filter(isOpen).map((one) => [one.end, "Everybody", ["votes on ", about(one)]]),
+    ...votes.items.filter(isOpen).map((one) => [one.end, name(one), ["closes: ", inShort(one.decision)]]),
     ...votes.items
       .filter((one) => one.status === "passed")
-      .map((one) => [one.effective, "The chain", ["carries out ", about(one)]]),
-    ...council.motions.map((one) => [one.end, "The council", ["decides: ", subject(one, treasury.payments)]]),
-    proposals.length && [status.nextLaunch, "The chain", ["puts to the vote: ", inShort(proposals[0].decision)]],
-    due && [due.height, "The treasury", ["pays ", p.amount(due.amount, { rough: true }), " to ", p.account(due.to)]],
-    [council.termEnd, "Everybody", "elects the council"],
+      .map((one) => [one.effective, name(one), ["is enacted: ", inShort(one.decision)]]),
+    ...council.motions.map((one) => [one.end, "Council motion", ["closes: ", subject(one, treasury.payments)]]),
+    proposals.length && [status.nextLaunch, "Next referendum", ["starts: ", inShort(proposals[0].decision)]],
+    due && [due.height, "Treasury", ["pays ", p.amount(due.amount), " to ", p.account(due.to)]],
+    [council.termEnd, "Council election", null],
   ]
     .filter(Boolean)
     .sort((one, other) => Number(one[0]) - Number(other[0]));
@@ -78,8 +78,8 @@ const voteCard = (one, clock) =>
   );
 
 const decidedColumns = (clock) => [
-  { head: "Vote", cell: (one) => p.referendum(one.number) },
-  { head: "On", wide: true, cell: (one) => inShort(one.decision) },
+  { head: "Referendum", cell: (one) => p.referendum(one.number) },
+  { head: "Subject", wide: true, cell: (one) => inShort(one.decision) },
   { head: "Result", cell: (one) => p.wordBadge(REFERENDUM_STATUS, one.status) },
   { head: "Yes", num: true, hide: true, cell: (one) => h("span", { class: "num" }, f.percent(one.share, 1e9)) },
   { head: "Ended", hide: true, cell: (one) => when(clock, one.end) },
@@ -104,8 +104,8 @@ function waiting(proposals) {
             { class: "meter wide", "aria-hidden": "true" },
             h("span", { style: { width: `${(100 * Number(one.total)) / most}%` } }),
           ),
-          p.amount(one.total, { rough: true }),
-          h("span", { class: "dim small" }, ` by ${f.count(new Set(one.backers).size, "account")}`),
+          p.amount(one.total),
+          h("span", { class: "dim small" }, ` from ${f.count(new Set(one.backers).size, "account")}`),
         ),
       ),
     ),
@@ -120,43 +120,43 @@ const forWhom = (to, why) => [purpose(why), p.account(to)];
 const dueColumns = (clock) => [
   { head: "When", cell: (one) => when(clock, one.height) },
   { head: "For", wide: true, cell: (one) => forWhom(one.to, one.purpose) },
-  { head: "Amount", num: true, cell: (one) => p.amount(one.amount, { rough: true }) },
+  { head: "Amount", num: true, cell: (one) => p.amount(one.amount) },
 ];
 
 const paymentColumns = [
-  { head: "Payment", cell: (one) => p.wordBadge(PAYMENT_STATUS, one.status) },
+  { head: "Status", cell: (one) => p.wordBadge(PAYMENT_STATUS, one.status) },
   { head: "For", wide: true, cell: (one) => forWhom(one.pay.to, one.pay.purpose) },
-  { head: "Paid", num: true, hide: true, cell: (one) => p.amount(one.paid, { rough: true }) },
-  { head: "Of", num: true, cell: (one) => p.amount(one.pay.amount, { rough: true }) },
+  { head: "Paid", num: true, hide: true, cell: (one) => p.amount(one.paid) },
+  { head: "Requested", num: true, cell: (one) => p.amount(one.pay.amount) },
 ];
 
 const treasurySection = ({ treasury, income }, clock) =>
   p.section(
     "Treasury",
     [
-      "has ",
-      p.amount(treasury.balance, { rough: true }),
-      treasury.councilBudget ? [" · the council may approve ", p.amount(treasury.councilBudget, { rough: true })] : null,
+      "balance ",
+      p.amount(treasury.balance),
+      treasury.councilBudget ? [" · council budget ", p.amount(treasury.councilBudget)] : null,
     ],
     h(
       "div",
       { class: "halves" },
       income === null
-        ? p.noIndex("What the treasury received over time")
+        ? p.noIndex("The treasury's income history")
         : h("div", {}, purseChart(income, treasury.due, clock), purseLegend(income, treasury)),
       h(
         "div",
         {},
-        h("h3", {}, "Due next"),
-        p.table("Due next", dueColumns(clock), treasury.due.slice(0, 6), {
-          empty: "The treasury owes nobody anything.",
+        h("h3", {}, "Upcoming payments"),
+        p.table("Upcoming payments", dueColumns(clock), treasury.due.slice(0, 6), {
+          empty: "No payments are due.",
         }),
       ),
     ),
-    h("h3", {}, "Asked for and paid"),
+    h("h3", {}, "Requests and payments"),
     p.table("Payments", paymentColumns, treasury.payments.slice(0, 20), {
       key: (one) => one.number,
-      empty: "Nobody has asked the treasury for anything yet.",
+      empty: "No treasury requests yet.",
     }),
   );
 
@@ -165,8 +165,8 @@ const treasurySection = ({ treasury, income }, clock) =>
 const noVotes = () =>
   p.notice(
     "plain",
-    "Nobody votes on this chain yet",
-    h("p", {}, "Votes are a part of version 2 of the rules, and possible from its first block on."),
+    "Governance is not active on this chain",
+    h("p", {}, "Referenda and the council require runtime version 2 or later."),
   );
 
 function votesView(data, clock, visit) {
@@ -180,20 +180,20 @@ function votesView(data, clock, visit) {
       "div",
       {},
       p.section(
-        "Being voted on",
+        "Open referenda",
         null,
         open.length
           ? open.map((one) => voteCard(one, clock))
-          : h("p", { class: "empty" }, "Nothing is being voted on. `solvent gov propose` changes that."),
+          : h("p", { class: "empty" }, "No open referenda. Submit a proposal with `solvent gov propose`."),
       ),
       proposals.length
-        ? p.section("Proposed", ["the first goes to the vote ", when(clock, status.nextLaunch)], waiting(proposals))
+        ? p.section("Proposals", ["the top one becomes a referendum ", when(clock, status.nextLaunch)], waiting(proposals))
         : null,
       over.length
         ? p.section(
-            "Decided",
+            "Closed referenda",
             "newest first",
-            p.table("Decided", decidedColumns(clock), over, { key: (one) => one.number }),
+            p.table("Closed referenda", decidedColumns(clock), over, { key: (one) => one.number }),
             votes.button(visit),
           )
         : null,
@@ -201,9 +201,9 @@ function votesView(data, clock, visit) {
     h(
       "div",
       {},
-      p.section("Who decides next", null, agenda(data, clock)),
+      p.section("Upcoming", null, agenda(data, clock)),
       p.section("Council", ["next election ", when(clock, council.termEnd)], seats(council)),
-      council.motions.length ? p.section("Before the council", null, motions(council, treasury.payments, clock)) : null,
+      council.motions.length ? p.section("Council motions", null, motions(council, treasury.payments, clock)) : null,
     ),
   );
 }
@@ -211,13 +211,13 @@ function votesView(data, clock, visit) {
 export const governance = {
   name: "governance",
   title: () => "Governance",
-  unknown: (id) => missing("Vote", id),
+  unknown: (id) => missing("Referendum", id),
   load,
   watch: (visit) => visit.onBlock(() => visit.reload()),
   view: (data, visit) => {
     const clock = clockOf(data.status);
     return [
-      p.heading("People", "Governance"),
+      p.heading("Network", "Governance"),
       data.status.isPossible ? votesView(data, clock, visit) : noVotes(),
       treasurySection(data, clock),
     ];
@@ -248,10 +248,10 @@ export const referendum = {
       ),
       h("section", { class: "panel vote-alone" }, atLarge(one.decision), ballotBar(one)),
       one.decision.problem
-        ? p.notice("error", "As things are, this is not possible", h("p", {}, f.clean(one.decision.problem)))
+        ? p.notice("error", "This cannot be enacted in the current state", h("p", {}, f.clean(one.decision.problem)))
         : null,
-      p.section("The way", null, wayOf(one, clock)),
-      p.section("What it takes", null, h("div", { class: "halves" }, quorumChart(one), h("p", {}, whyNeeded(one)))),
+      p.section("Progress", null, wayOf(one, clock)),
+      p.section("Approval threshold", null, h("div", { class: "halves" }, quorumChart(one), h("p", {}, whyNeeded(one)))),
     ].filter(Boolean);
   },
 };

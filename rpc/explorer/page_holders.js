@@ -1,4 +1,4 @@
-// Holders: full nodes that keep a task's data and states for others, what they have signed for, and one placement.
+// The pages of holders (storage providers for datasets and checkpoints) and of one placement.
 
 import { h, p, f, unknown as missing } from "./page_kit.js";
 import { feedOf } from "./feed.js";
@@ -11,15 +11,15 @@ const holderColumns = [
     cell: (one) => h("a", { href: p.href("worker", one.account) }, p.account(one.account, { link: false })),
   },
   { head: "Seats", num: true, cell: (one) => p.number(one.seats) },
-  { head: "Bond", num: true, cell: (one) => p.amount(one.bond, { rough: true }) },
-  { head: "Locked", num: true, hide: true, cell: (one) => p.amount(one.locked, { rough: true }) },
+  { head: "Bond", num: true, cell: (one) => p.amount(one.bond) },
+  { head: "Locked", num: true, hide: true, cell: (one) => p.amount(one.locked) },
   {
     head: "Faults",
     num: true,
     cell: (one) => (one.faults ? h("span", { class: "bad-text num" }, f.grouped(one.faults)) : p.number(one.faults)),
   },
-  { head: "Slashed", num: true, hide: true, cell: (one) => p.amount(one.slashed, { rough: true }) },
-  { head: "Earned", num: true, cell: (one) => p.amount(one.earned, { rough: true }) },
+  { head: "Slashed", num: true, hide: true, cell: (one) => p.amount(one.slashed) },
+  { head: "Earned", num: true, cell: (one) => p.amount(one.earned) },
 ];
 
 async function load(visit) {
@@ -41,20 +41,20 @@ async function load(visit) {
 
 const terms = (one) =>
   p.figures([
-    ["Holders", p.number(one.holders), "full nodes with a bond"],
-    ["Receipts", [p.number(one.receipts), h("span", { class: "dim" }, ` of ${one.committee}`)], "make blobs available"],
-    ["Pay", p.amount(one.price), "to each for a MiB, once the task is over"],
-    ["At stake", p.amount(one.lock, { rough: true }), "for each seat in a committee"],
+    ["Holders", p.number(one.holders), "bonded storage providers"],
+    ["Receipts", [p.number(one.receipts), h("span", { class: "dim" }, ` of ${one.committee}`)], "needed for availability"],
+    ["Storage fee", p.amount(one.price), "per holder and MiB, paid when the task ends"],
+    ["Stake", p.amount(one.lock), "per committee seat"],
   ]);
 
 const off = () =>
   p.notice(
     "plain",
-    "On this network nothing has to be placed",
+    "This network has no data-availability committees",
     h(
       "p",
       {},
-      "Solvers and submitters keep their blobs themselves. Where a network asks for receipts, a committee of full nodes keeps a task's data, and any state that a solver withholds.",
+      "Solvers and submitters serve their own blobs. On networks that require receipts, a committee of full nodes stores each task's data and any checkpoint that is demanded on chain.",
     ),
   );
 
@@ -74,20 +74,20 @@ export const holders = {
             null,
             p.table("Holders", holderColumns, known.items, {
               key: (one) => one.account,
-              empty: "Nobody keeps blobs for others yet. `solvent node --holder` does.",
+              empty: "No holders are registered. Run `solvent node --holder` to become one.",
             }),
             known.button(visit),
           )
         : null,
       placements.isMissing
-        ? p.section("What they keep", null, p.noIndex("The list of what holders keep"))
+        ? p.section("Placements", null, p.noIndex("The list of placements"))
         : figures.receipts || placements.items.length
           ? p.section(
-              "What they keep",
+              "Placements",
               "newest first",
               p.table("Placements", placementColumns, placements.items, {
                 key: (one) => one.placement,
-                empty: "Nothing has been placed yet.",
+                empty: "No placements yet.",
               }),
               placements.button(visit),
             )
@@ -106,37 +106,37 @@ const blobColumns = [
 ];
 
 const challengeColumns = [
-  { head: "Asked of", cell: (one) => p.account(one.holder) },
-  { head: "By", cell: (one) => p.account(one.challenger) },
+  { head: "Holder", cell: (one) => p.account(one.holder) },
+  { head: "Challenger", cell: (one) => p.account(one.challenger) },
   {
     head: "Chunk",
     num: true,
     cell: (one) => [p.number(one.chunk), h("span", { class: "dim" }, ` of blob ${one.blob}`)],
   },
-  { head: "Until", cell: (one) => p.until(one.deadline) },
+  { head: "Deadline", cell: (one) => p.until(one.deadline) },
 ];
 
 function placementView(one) {
   return [
     p.heading(
       "Placement",
-      one.segment === null ? "A task's data" : `The state before segment ${one.segment}`,
+      one.segment === null ? "Task data" : `Checkpoint before segment ${one.segment}`,
       placementBadge(one),
     ),
     h(
       "p",
       { class: "lede" },
       receiptsOf(one)
-        ? [f.count(receiptsOf(one), "holder"), one.status === "released" ? " kept the " : " keep the "]
-        : "Nobody keeps the ",
+        ? [f.count(receiptsOf(one), "holder"), one.status === "released" ? " stored the " : receiptsOf(one) === 1 ? " stores the " : " store the "]
+        : "No holder stores the ",
       contentsOf(one),
       one.status === "released"
-        ? " until it was over."
+        ? " until the task ended."
         : receiptsOf(one)
-          ? ", for whoever wants to check or to train it."
+          ? " for solvers, verifiers and whistleblowers."
           : " yet.",
     ),
-    p.section("The way", null, placementTrack(one)),
+    p.section("Progress", null, placementTrack(one)),
     h(
       "div",
       { class: "split" },
@@ -152,22 +152,22 @@ function placementView(one) {
           }),
         ),
         one.challenges.length
-          ? p.section("Chunks asked for", null, p.table("Challenges", challengeColumns, one.challenges))
+          ? p.section("Chunk challenges", null, p.table("Challenges", challengeColumns, one.challenges))
           : null,
         p.section(
           "Blobs",
           [f.count(one.blobs, "blob"), " · ", f.bytes(one.size)],
-          p.table("Blobs", blobColumns, one.contents.slice(0, 200), { empty: "Let go with the task." }),
+          p.table("Blobs", blobColumns, one.contents.slice(0, 200), { empty: "Released when the task ended." }),
         ),
       ),
-      h("div", {}, p.section("Story", f.count(one.events.length, "event"), story(one.events))),
+      h("div", {}, p.section("Timeline", f.count(one.events.length, "event"), story(one.events))),
     ),
   ];
 }
 
 export const placement = {
   name: "placement",
-  needs: "The story of a placement",
+  needs: "The placement page",
   title: () => "Placement",
   unknown: (id) => missing("Placement", id),
   load: (visit, id) => visit.call("blobs_placement", [id]),

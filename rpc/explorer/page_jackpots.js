@@ -1,4 +1,4 @@
-// Jackpots: which verifiers' witnesses may be doubted now, what that pays, and what was found.
+// The jackpots page: witnesses that are open to challenges, their rewards, and past results.
 
 import { h, p, f, unknown as missing } from "./page_kit.js";
 import { feedOf } from "./feed.js";
@@ -12,11 +12,11 @@ const columns = [
     hide: true,
     cell: (one) => h("span", { class: "numbers" }, one.segments.slice(0, 24).join(", ")),
   },
-  { head: "Jackpot", num: true, cell: (one) => p.amount(one.jackpot, { rough: true }) },
-  { head: "Bets", num: true, cell: (one) => p.number(one.commitments) },
+  { head: "Jackpot", num: true, cell: (one) => p.amount(one.jackpot) },
+  { head: "Challenges", num: true, cell: (one) => p.number(one.commitments) },
   {
-    head: "Until",
-    cell: (one) => [one.phase === "revealing" ? h("span", { class: "dim" }, "opening, ") : null, p.until(one.until)],
+    head: "Deadline",
+    cell: (one) => [one.phase === "revealing" ? h("span", { class: "dim" }, "reveal phase, ") : null, p.until(one.until)],
   },
 ];
 
@@ -42,40 +42,40 @@ const view = ({ terms, open, found }, visit) => [
   h(
     "p",
     { class: "lede" },
-    `Who checks the checkers? With every replay a verifier shows a witness that nobody has without replaying. In one audit of ${f.grouped(terms.rarity)} it must show a false one on purpose: whoever replays the same segments and finds out is paid from the pot. A verifier that lies of its own accord loses its stake instead.`,
+    `Jackpots reward whistleblowers for checking verifiers. With each audit, a verifier posts a witness: a state root that only a replay produces. In 1 of ${f.grouped(terms.rarity)} audits, the protocol requires a false witness (a forced error). A whistleblower who replays the same segments and detects it is paid from the pot. A verifier that posts a false witness at any other time is slashed.`,
   ),
   p.figures([
-    ["In the pot", p.amount(terms.pot, { rough: true }), "fed by a share of every task"],
+    ["Pot", p.amount(terms.pot), "funded by a share of every task's fee"],
     [
-      "A jackpot",
+      "Jackpot",
       [f.grouped(terms.multiple), h("span", { class: "dim" }, " ×")],
-      "the audit's fee, at most a tenth of the pot",
+      "the audit fee, at most 10 % of the pot",
     ],
-    ["A bet costs", p.amount(terms.fee), "lost in any case"],
-    ["and holds", p.amount(terms.bond), "with the audit's fee, until it is opened"],
+    ["Challenge fee", p.amount(terms.fee), "not refunded"],
+    ["Challenge bond", p.amount(terms.bond), "plus the audit fee, held until the reveal"],
   ]),
   p.section(
-    "Open to bets",
+    "Witnesses open to challenges",
     null,
     open.isMissing
       ? p.noIndex("The list of open witnesses")
       : [
           p.table("Open witnesses", columns, open.items, {
             key: (one) => `${one.task}${one.verifier}`,
-            empty: "No witness can be doubted now. They open when a proof has passed its audits.",
+            empty: "No witness is open to challenges. Witnesses open once a proof has passed its audits.",
           }),
           open.button(visit),
         ],
   ),
   p.section(
-    "What was found",
+    "Results",
     "newest first",
     found.isMissing
-      ? p.noIndex("The story of witnesses")
+      ? p.noIndex("The history of witnesses")
       : [
           found.items.length
             ? story(found.items)
-            : h("p", { class: "empty" }, "No verifier has explained a witness yet."),
+            : h("p", { class: "empty" }, "No verifier has revealed its secret yet."),
           found.button(visit),
         ],
   ),

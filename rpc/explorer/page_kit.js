@@ -1,4 +1,4 @@
-// What pages share: rows of blocks, extrinsics, tasks and disputes, filters, and the state of "nothing by that name".
+// Shared by pages: table columns for blocks, extrinsics, tasks and disputes, filters, and the "not found" state.
 
 import { h } from "./dom.js";
 import * as f from "./format.js";
@@ -15,9 +15,9 @@ export const unknown = (what, id, hint) => [
   p.heading(what, `No such ${what.toLowerCase()}`),
   p.notice(
     "plain",
-    "This node knows nothing by that name",
+    "Not found on this node",
     h("p", { class: "wrap" }, h("span", { class: "mono" }, f.clean(id, 120))),
-    h("p", {}, hint ?? "It may be on another network, not have happened yet, or have been pruned from this node."),
+    h("p", {}, hint ?? "It may be on another network, may not exist yet, or may have been pruned from this node."),
   ),
 ];
 
@@ -97,9 +97,9 @@ export const extrinsicColumns = [
       h("span", { class: "call-gist" }, typeof one.arguments === "object" ? about(one.arguments, one.pallet) : null),
     ],
   },
-  { head: "Signer", cell: (one) => (one.signer ? p.account(one.signer) : h("span", { class: "dim" }, "the chain")) },
+  { head: "Signer", cell: (one) => (one.signer ? p.account(one.signer) : h("span", { class: "dim" }, "inherent")) },
   { head: "Result", cell: outcome },
-  { head: "Fee", num: true, hide: true, cell: (one) => p.amount(feesOf(one), { rough: true }) },
+  { head: "Fee", num: true, hide: true, cell: (one) => p.amount(feesOf(one)) },
   { head: "Block", num: true, hide: true, cell: (one) => p.block(one.block) },
   hashColumn,
   { head: "Age", cell: (one) => p.time(one.time) },
@@ -130,7 +130,7 @@ export const taskColumns = [
   { head: "Loss", num: true, cell: (one) => h("span", { class: "num" }, f.float(one.loss)) },
   { head: "Solver", hide: true, cell: (one) => p.account(one.solver) },
   { head: "Submitter", hide: true, cell: (one) => p.account(one.submitter) },
-  { head: "Escrow", num: true, hide: true, cell: (one) => p.amount(one.escrow, { rough: true }) },
+  { head: "Escrow", num: true, hide: true, cell: (one) => p.amount(one.escrow) },
   { head: "Submitted", hide: true, cell: (one) => (one.submitted ? p.time(one.submitted.time) : "–") },
 ];
 

@@ -1,4 +1,4 @@
-// The first page: is the chain alive and final, what is being trained, and what is being fought over.
+// The overview page: block production and finality, recent tasks and disputes.
 
 import { h, p, f, blockColumns, taskColumns, disputeColumns } from "./page_kit.js";
 import { blockStrip } from "./strip.js";
@@ -43,7 +43,7 @@ function watch(visit) {
 function pace({ isSyncing, clockOffset, blockMilliseconds }) {
   if (Math.abs(clockOffset ?? 0) * 1000 > Math.max(blockMilliseconds ?? 0, 2000))
     return `this node's clock is ${f.duration(Math.abs(clockOffset) * 1000)} ${clockOffset > 0 ? "ahead" : "behind"}`;
-  return isSyncing ? "catching up" : "in step";
+  return isSyncing ? "syncing" : "in sync";
 }
 
 function vitals(statistics, live) {
@@ -53,7 +53,7 @@ function vitals(statistics, live) {
   return p.figures([
     ["Best block", live.best ? p.block(live.best.number) : "–", interval ? `one every ${f.duration(interval)}` : null],
     ["Finalized", live.finalized ? p.block(live.finalized.number) : "–", lagNote],
-    ["Waiting", p.number(statistics.pool), "extrinsics in the pool"],
+    ["Pending", p.number(statistics.pool), "extrinsics in the pool"],
     ["Peers", p.number(statistics.peers), pace(statistics)],
     [
       "Workers",
@@ -61,8 +61,8 @@ function vitals(statistics, live) {
       "solvers + verifiers",
     ],
     ["Validators", h("a", { href: "#/validators" }, p.number(statistics.validators))],
-    ["Paid to workers", p.amount(statistics.paid, { rough: true }), "by settled tasks"],
-    ["Slashed", p.amount(statistics.slashed, { rough: true }), "for lies and silence"],
+    ["Paid to workers", p.amount(statistics.paid), "by settled tasks"],
+    ["Slashed", p.amount(statistics.slashed), "for false claims and missed deadlines"],
   ]);
 }
 
@@ -76,8 +76,8 @@ function supply(statistics, rules) {
       ["extrinsics", p.number(statistics.extrinsics)],
       ["events", p.number(statistics.events)],
       ["index", statistics.indexed ? `to block ${f.grouped(Number(statistics.indexed.number))}` : "none on this node"],
-      ["rules", h("a", { href: "#/validators" }, "version ", rulesInForce(rules))],
-      upgrade && ["next rules", ["version ", p.number(upgrade.version), ", ", p.until(upgrade.height)]],
+      ["runtime", h("a", { href: "#/validators" }, "version ", rulesInForce(rules))],
+      upgrade && ["runtime upgrade", ["version ", p.number(upgrade.version), ", ", p.until(upgrade.height)]],
     ],
     "columns",
   );
@@ -118,9 +118,9 @@ function statusLine(tasks) {
 function taskPanel(statistics, tasks) {
   if (tasks === null) return p.section("Tasks", null, p.noIndex("The list of tasks"));
   const empty = [
-    h("span", {}, "No task has been submitted yet. "),
+    h("span", {}, "No task has been submitted yet. Try "),
     h("span", { class: "mono-text" }, "solvent task submit examples/mnist.py"),
-    h("span", {}, " submits the first."),
+    h("span", {}, "."),
   ];
   return p.section(
     "Tasks",
@@ -142,7 +142,7 @@ function view({ statistics, blocks, tasks, disputes, rules }, visit) {
       h("a", { href: "#/disputes" }, "all disputes"),
       p.table("Newest disputes", disputeColumns, disputes.items, {
         key: (one) => String(one.dispute),
-        empty: "Nobody has disputed a claim.",
+        empty: "No disputes yet.",
       }),
     ),
     p.section(
@@ -150,7 +150,7 @@ function view({ statistics, blocks, tasks, disputes, rules }, visit) {
       h("a", { href: "#/blocks" }, "all blocks"),
       p.table("Newest blocks", blockColumns(live), blocks.slice(0, ROWS), { key: (one) => one.hash }),
     ),
-    p.section("Ledger", null, supply(statistics, rules)),
+    p.section("Chain totals", null, supply(statistics, rules)),
   ];
 }
 
@@ -160,7 +160,7 @@ const stripLegend = () =>
     { class: "legend" },
     h("li", {}, h("span", { class: "swatch final", "aria-hidden": "true" }), "final"),
     h("li", {}, h("span", { class: "swatch unfinal", "aria-hidden": "true" }), "not final yet"),
-    h("li", {}, "height: extrinsics"),
+    h("li", {}, "bar height: extrinsics"),
   );
 
 export const overview = {

@@ -1,4 +1,4 @@
-// A program: the graph that a task pays for, node by node in the order in which it runs.
+// The program page: a task's operator graph, in execution order.
 
 import { h, p, f, unknown as missing } from "./page_kit.js";
 import { decimalOf } from "./scalar.js";
@@ -26,14 +26,14 @@ function attributes(one) {
 const nodeColumns = (most) => [
   { head: "Node", num: true, cell: (one) => p.number(one.node) },
   { head: "Operator", cell: (one) => h("strong", {}, f.words(one.op)) },
-  { head: "Reads", cell: (one) => one.inputs.map((item, place) => [place ? " " : "", valueName(item)]) },
+  { head: "Inputs", cell: (one) => one.inputs.map((item, place) => [place ? " " : "", valueName(item)]) },
   {
-    head: "Gives",
+    head: "Outputs",
     cell: (one) => one.outputs.map((item, place) => [place ? ", " : "", valueName(item.value), " ", type(item)]),
   },
   { head: "Attributes", hide: true, cell: (one) => attributes(one.attributes) ?? h("span", { class: "dim" }, "–") },
   {
-    head: "Gas",
+    head: "Operations",
     cell: (one) =>
       h(
         "span",
@@ -79,12 +79,12 @@ function view(one, visit, id) {
     p.figures([
       ["Nodes", p.number(one.nodes.length)],
       ["Inputs", p.number(one.inputs.length)],
-      ["Tensors of state", p.number(one.state.length)],
-      ["Work of a step", h("span", { class: "num", title: f.grouped(total) }, f.rough(total)), "scalar operations"],
+      ["State tensors", p.number(one.state.length)],
+      ["Work per step", h("span", { class: "num", title: f.grouped(total) }, f.rough(total)), "scalar operations"],
     ]),
     p.section(
       "Nodes",
-      "in the order in which they run",
+      "in execution order",
       p.table("Nodes", nodeColumns(most), shown, { key: (node) => String(node.node) }),
       shown.length < one.nodes.length
         ? h(

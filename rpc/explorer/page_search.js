@@ -1,4 +1,4 @@
-// What a search led to when it was not one thing: the list of candidates, or advice.
+// The search results page: a list of matches, or search tips.
 
 import { h, p, f } from "./page_kit.js";
 import { find, target } from "./search.js";
@@ -26,11 +26,11 @@ export const search = {
       ? h("ul", { class: "results" }, results.map(item))
       : p.notice(
           "plain",
-          "Nothing on this chain goes by that",
+          "No results",
           h(
             "p",
             {},
-            "Search by a block's number, an account's address, or at least four hexadecimal digits of the hash of a block, an extrinsic or a task, or by the name that a submitter gave a task; #3 is block, dispute or referendum 3. Accounts have no names on the chain: only those for development, such as //Alice, are known here.",
+            "Search by block number, account address, task name, or at least four hexadecimal digits of a block, extrinsic or task hash. #3 finds block, dispute or referendum 3. Only development accounts, such as //Alice, can be found by name.",
           ),
         ),
   ],

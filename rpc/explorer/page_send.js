@@ -1,5 +1,5 @@
-// Signing in the browser: send tokens, vote, add to a bond, leave the market. Each call is tried first, shown with its
-// fee, and sent when the reader says so.
+// Signing in the browser: send tokens, vote, add to a bond, leave the market. Each call is dry-run, shown with its
+// fee, and submitted after confirmation.
 
 import { h, p, f } from "./page_kit.js";
 import { nextOf, remainsOf } from "./leaving.js";
@@ -7,7 +7,7 @@ import { isOpen } from "./referendum.js";
 import { forgetKey, isOwnMachine, prepare, signerAddress, takeKey, unitsOf } from "./signer.js";
 
 /** What a vote counts by its conviction, from 0 on. */
-const WEIGHTS = ["a tenth, and locks nothing", "once", "twice", "3 times", "4 times", "5 times", "6 times"];
+const WEIGHTS = ["0.1× (no lock)", "1×", "2×", "3×", "4×", "5×", "6×"];
 
 async function load(visit) {
   const address = signerAddress();
@@ -37,7 +37,7 @@ const transfer = {
   title: "Send tokens",
   fields: (_, to) => [field("To", input("to", { value: to, placeholder: "address" })), field("Amount", amount())],
   callOf: (values) => ["balances.transfer", { to: values.to.trim(), amount: unitsOf(values.amount) }],
-  words: ({ to, amount: units }) => [p.amount(units), " to ", p.account(to)],
+  words: ({ to, amount: units }) => [p.amount(units, { exact: true }), " to ", p.account(to)],
 };
 
 const vote = {
@@ -45,7 +45,7 @@ const vote = {
   fields: ({ open }, number) =>
     open.length > 0 && [
       field(
-        "On",
+        "Referendum",
         choice(
           "referendum",
           open.map((one) => [one.number, `#${one.number}: ${f.clean(one.decision.summary, 60)}`]),
@@ -53,15 +53,15 @@ const vote = {
         ),
       ),
       field(
-        "Say",
+        "Vote",
         choice("aye", [
           ["yes", "yes"],
           ["no", "no"],
         ]),
       ),
-      field("With", amount()),
+      field("Amount", amount()),
       field(
-        "Which counts",
+        "Conviction",
         choice(
           "conviction",
           WEIGHTS.map((words, conviction) => [conviction, words]),
@@ -69,30 +69,30 @@ const vote = {
         ),
       ),
     ],
-  none: "Nothing is being voted on.",
+  none: "No open referenda.",
   callOf: ({ referendum, aye, conviction, amount: tokens }) => [
     "democracy.vote",
     { referendum, aye: aye === "yes", conviction, amount: unitsOf(tokens) },
   ],
-  words: (args) => [args.aye ? "yes" : "no", " to ", p.referendum(args.referendum), " with ", p.amount(args.amount)],
+  words: (args) => [args.aye ? "yes" : "no", " on ", p.referendum(args.referendum), " with ", p.amount(args.amount, { exact: true })],
 };
 
 const bond = {
   title: "Add to a bond",
   fields: ({ account }, role) => [
     field(
-      "As",
+      "Role",
       choice("role", [["validator", "validator"], ...account.workers.map((one) => [one.role, one.role])], role),
     ),
     field("Amount", amount()),
   ],
-  notes: () => ["A worker makes its first bond itself, when it starts."],
+  notes: () => ["A worker posts its initial bond itself when it starts."],
   callOf: ({ role, amount: tokens }, { account }) => {
     const units = unitsOf(tokens);
     if (role !== "validator") return ["workers.bond_more", { role, amount: units }];
     return [account.validator ? "staking.bond_more" : "staking.bond", { amount: units }];
   },
-  words: ({ role = "validator", amount: units }) => [p.amount(units), " more as ", role],
+  words: ({ role = "validator", amount: units }) => ["Bond ", p.amount(units, { exact: true }), " more as ", role],
 };
 
 const leave = {
@@ -100,7 +100,7 @@ const leave = {
   fields: ({ account, leaving }, role) =>
     account.workers.length > 0 && [
       field(
-        "As",
+        "Role",
         choice(
           "role",
           account.workers.map((one) => [one.role, one.role]),
@@ -115,12 +115,13 @@ const leave = {
       account.workers.find((one) => one.role === role),
       leaving,
     );
-    if (!next) throw new Error("Nothing can be done at the moment: what remains is said above.");
+    if (!next) throw new Error("No step is possible yet. See the notes above.");
     return next.call;
   },
   words: ({ role, amount: units, capacity }) => {
-    if (capacity === 0) return `No more tasks as a ${role}`;
-    return units ? [p.amount(units), ` out of the ${role}'s bond`] : `What is free of the ${role}'s bond`;
+    if (capacity === 0) return `Stop accepting tasks as a ${role}`;
+    if (!units) return `Withdraw the ${role}'s unbonded funds`;
+    return ["Unbond ", p.amount(units, { exact: true }), ` as a ${role}`];
   },
 };
 
@@ -137,7 +138,7 @@ const failed = (error) => ({ tone: "bad-text", words: error.message });
 
 async function tryOut(visit, name, values) {
   const form = FORMS[name];
-  step(visit, name, { isBusy: true, words: "Trying it out …" });
+  step(visit, name, { isBusy: true, words: "Dry run …" });
   try {
     const [call, args] = form.callOf(values, visit.data);
     const { signed, fee } = await prepare(visit.rpc, call, args);
@@ -153,7 +154,7 @@ async function send(visit, name, signed) {
     await visit.rpc.handIn(signed);
     const { ok, error, block } = await visit.rpc.wait(signed);
     const link = h("a", { href: p.href("extrinsic", signed.hash) }, `block ${f.grouped(block)}`);
-    step(visit, name, ok ? { tone: "good-text", words: ["Done, in ", link, "."] } : failed(error));
+    step(visit, name, ok ? { tone: "good-text", words: ["Included in ", link, "."] } : failed(error));
     visit.reload();
   } catch (error) {
     step(visit, name, failed(error));
@@ -196,7 +197,7 @@ function keySection(visit, { account }) {
       h("button", { type: "button", on: { click: forget } }, "Forget the key"),
       p.facts([
         ["account", p.account(account.account, { copy: true, full: true })],
-        ["free", p.amount(account.free)],
+        ["free", p.amount(account.free, { rounding: "down" })],
       ]),
     );
   }
@@ -220,10 +221,10 @@ function keySection(visit, { account }) {
       "form",
       { class: "key-form", id: "key", on: { submit } },
       field("Secret", input("secret", { type: "password", placeholder: "mnemonic, 0x… or //Alice" })),
-      h("button", {}, "Use it"),
+      h("button", {}, "Use key"),
     ),
     h("p", { class: "said bad-text", role: "status" }, visit.state.refusal ?? null),
-    h("p", { class: "dim small" }, "This page keeps it until it is closed or loaded again, and sends it nowhere."),
+    h("p", { class: "dim small" }, "The key stays in this page until you close or reload it. It is never sent anywhere."),
   );
 }
 
@@ -239,13 +240,13 @@ const COMMANDS = [
 const elsewhere = () =>
   p.notice(
     "plain",
-    "This page takes no keys, because it comes from another machine",
+    "Signing is disabled because this page is served by another machine",
     h(
       "p",
       {},
-      `Whoever serves a page could read the keys that are typed into it, and this one is served by ${location.hostname}.`,
+      `The server of a page can read any key typed into it, and this page is served by ${location.hostname}.`,
     ),
-    h("p", {}, "Sign on the machine that has your key, in the explorer of a node there, or on its command line:"),
+    h("p", {}, "Sign on the machine that has your key, either in a local node's explorer or on the command line:"),
     p.facts(
       COMMANDS.map(([what, command]) => [
         what,

@@ -1,4 +1,4 @@
-// A task: what was asked, how far it is, what was proved, who checked it, who was paid, and the whole story in order.
+// The task page: specification, progress, proof, audits, payments and timeline.
 
 import { h, p, f, disputeColumns, progressOf, unknown as missing } from "./page_kit.js";
 import { lossCurve } from "./chart.js";
@@ -67,7 +67,7 @@ const trainingFigures = (task) => [
 
 const mergeFigures = (task, [{ madeOf }]) => [
   ["Merge", f.count(madeOf.length, "model"), Number(task.step) ? "merged" : "to be merged"],
-  ["Loss", h("span", { class: "num" }, f.float(null)), "a merge trains nothing"],
+  ["Loss", h("span", { class: "num" }, f.float(null)), "not applicable to a merge"],
 ];
 
 function figures(task, origins) {
@@ -78,28 +78,28 @@ function figures(task, origins) {
       "Price",
       Number(task.price) ? p.number(task.price) : ["≤ ", p.number(task.priceLimit)],
       Number(task.price)
-        ? `units per thousand operations, limit ${f.grouped(task.priceLimit)}`
-        : "units per thousand operations",
+        ? `units per gas, limit ${f.grouped(task.priceLimit)}`
+        : "units per gas",
     ],
     [
       "Escrow",
-      p.amount(task.escrow, { rough: true }),
-      Number(task.escrow) ? "held for this task" : "all of it is paid out or back",
+      p.amount(task.escrow),
+      Number(task.escrow) ? "held for this task" : "fully paid out or refunded",
     ],
-    ["Cost", p.amount(spent(task), { rough: true }), isOver(task) ? "all in all" : "so far"],
+    ["Cost", p.amount(spent(task)), isOver(task) ? "in total" : "so far"],
   ]);
 }
 
 const moneyColumns = [
   { head: "Account", cell: (one) => p.account(one.account, { copy: true }) },
-  { head: "As", cell: (one) => (one.isSlash ? p.role(one.role) : p.paidAs(one.role)) },
+  { head: "Role", cell: (one) => (one.isSlash ? p.role(one.role) : p.paidAs(one.role)) },
   {
     head: "Amount",
     num: true,
     cell: (one) =>
       one.isSlash
-        ? h("span", { class: "bad-text" }, "−", p.amount(one.amount, { rough: true }))
-        : p.amount(one.amount, { sign: true, rough: true }),
+        ? h("span", { class: "bad-text" }, "−", p.amount(one.amount))
+        : p.amount(one.amount, { sign: true }),
   },
 ];
 
@@ -109,7 +109,7 @@ function money(task) {
     "Payments and slashes",
     null,
     p.table("Payments and slashes", moneyColumns, rows, {
-      empty: "Nobody has been paid yet. Payments follow when the challenge window has closed.",
+      empty: "No payments yet. Workers are paid after the challenge window closes.",
     }),
   );
 }
@@ -122,7 +122,7 @@ function proofPanel(task) {
       h(
         "p",
         { class: "empty" },
-        "The chain has forgotten it, a week after the task settled. The model is where this manifest says: ",
+        "The proof was pruned a week after settlement. This manifest locates the model: ",
         p.hash(task.result.manifest, { copy: "manifest" }),
       ),
     );
@@ -163,32 +163,40 @@ function proofPanel(task) {
   );
 }
 
+const elementsOf = (tensor) => (tensor.shape ?? []).reduce((product, size) => product * BigInt(size), 1n);
+
+/** The size of the model. The RPC field `parameters` counts the whole state, which includes the optimizer's. */
+function modelSize({ state }) {
+  const own = state.filter((one) => one.name.startsWith("model."));
+  if (!own.length) return null;
+  const count = own.reduce((sum, one) => sum + elementsOf(one), 0n);
+  const title = "Elements of the model's parameters and buffers, without optimizer state";
+  return ["parameters", h("span", { title }, p.number(count))];
+}
+
 function programPanel(task) {
   const { program, spec } = task;
   if (!program)
     return p.section(
       "Program",
       null,
-      h("p", { class: "empty" }, "The chain has forgotten it: its hash is ", p.hash(spec.program, { copy: "program hash" })),
+      h("p", { class: "empty" }, "The program was pruned. Its hash is ", p.hash(spec.program, { copy: "program hash" })),
     );
   const stateColumns = [
-    { head: "Tensor of the state", cell: (one) => h("bdi", {}, f.clean(one.name, 80)) },
+    { head: "State tensor", cell: (one) => h("bdi", {}, f.clean(one.name, 80)) },
     {
       head: "Type",
       cell: (one) => h("span", { class: "num" }, `${f.clean(one.dtype, 10)}[${(one.shape ?? []).join(", ")}]`),
     },
-    {
-      head: "Elements",
-      num: true,
-      cell: (one) => p.number((one.shape ?? []).reduce((product, size) => product * BigInt(size), 1n)),
-    },
+    { head: "Elements", num: true, cell: (one) => p.number(elementsOf(one)) },
   ];
   return p.section(
     "Program",
-    h("a", { href: p.href("program", spec.program) }, "the whole graph"),
+    h("a", { href: p.href("program", spec.program) }, "full graph"),
     p.facts(
       [
-        ["parameters", p.number(program.parameters)],
+        modelSize(program),
+        ["state elements", p.number(program.parameters)],
         ["nodes", p.number(program.nodes)],
         ["values", p.number(program.values)],
         ["inputs", p.number(program.inputs)],
@@ -202,7 +210,7 @@ function programPanel(task) {
     h(
       "details",
       { class: "disclosure" },
-      h("summary", {}, `${f.count(program.state.length, "tensor")} of state`),
+      h("summary", {}, f.count(program.state.length, "state tensor")),
       p.table("State", stateColumns, program.state.slice(0, 300)),
     ),
   );
@@ -210,8 +218,8 @@ function programPanel(task) {
 
 const terms = (task) =>
   p.section(
-    "Terms",
-    "as the submitter signed them",
+    "Specification",
+    "as signed by the submitter",
     p.facts([
       ["submitter", p.account(task.submitter, { copy: true })],
       ["submitted", p.moment(task.submitted)],
@@ -229,11 +237,11 @@ const terms = (task) =>
         ? ["excluded", task.excluded.map((one, place) => [place ? ", " : "", p.account(one)])]
         : null,
     ]),
-    h("details", { class: "disclosure" }, h("summary", {}, "The whole spec"), record(task.spec, "tasks")),
+    h("details", { class: "disclosure" }, h("summary", {}, "Full specification"), record(task.spec, "tasks")),
     h(
       "details",
       { class: "disclosure" },
-      h("summary", {}, "The estimate, part by part"),
+      h("summary", {}, "Cost estimate"),
       record(task.estimate, "tasks"),
     ),
   );
@@ -250,10 +258,10 @@ const dataPanel = (data) =>
 const demandPanel = (demands) =>
   demands.length
     ? p.section(
-        "States demanded",
-        "because a verifier or somebody else could not get them",
+        "Checkpoint demands",
+        "on-chain requests that the solver make a checkpoint available",
         p.table(
-          "States demanded",
+          "Checkpoint demands",
           demandColumns.filter((one) => one.head !== "Task"),
           demands,
           { key: (one) => String(one.segment) },
@@ -276,7 +284,7 @@ function view({ task, points, entries, data, demands, reports, origins }) {
       [task.name ? [p.called(task.name), " "] : null, p.hash(task.task, { copy: "task id" })],
       p.wordBadge(TASK_STATUS, task.status),
     ),
-    h("section", { class: "panel life", "aria-label": "The task's way" }, lifeOf(task, entries, data)),
+    h("section", { class: "panel life", "aria-label": "Task lifecycle" }, lifeOf(task, entries, data)),
     figures(task, origins),
     h(
       "div",
@@ -288,7 +296,7 @@ function view({ task, points, entries, data, demands, reports, origins }) {
           ? weavePanel(origins, true)
           : p.section(
               "Loss",
-              "as the solver reports it; the proof is what counts",
+              "reported by the solver, not verified",
               points === null ? p.noIndex("The loss curve") : lossCurve(points, task.steps),
             ),
         isWaiting(task) ? dataPanel(data) : null,
@@ -319,7 +327,7 @@ function view({ task, points, entries, data, demands, reports, origins }) {
       h(
         "div",
         {},
-        p.section("Story", "oldest first", entries === null ? p.noIndex("The story of a task") : story(entries)),
+        p.section("Timeline", "oldest first", entries === null ? p.noIndex("The timeline") : story(entries)),
       ),
     ),
   ];

@@ -1,4 +1,4 @@
-// Who may author and vote, and how far the votes have come.
+// The validators page: the active set and the current finality round.
 
 import { h, p, f, unknown as missing } from "./page_kit.js";
 import { lagOf } from "./live.js";
@@ -12,21 +12,21 @@ const settledRound = (finality) => finality?.background?.at(-1) ?? finality?.bes
 function standing(one, round) {
   const silent = ["prevotes", "precommits"].filter((stage) => round[stage].missing.includes(one.sessionKey));
   if (!silent.length) return p.badge("voted", "good", "voted");
-  return silent.length === 2 ? p.badge("silent", "bad", "silent") : p.badge("late", "mark", "half");
+  return silent.length === 2 ? p.badge("silent", "bad", "no votes") : p.badge("late", "mark", "1 of 2 votes");
 }
 
 const columns = (round, upgrade) => [
   {
     head: "Validator",
     cell: (one) =>
-      one.account ? p.account(one.account, { copy: true }) : h("span", { class: "dim" }, "the chain's one author"),
+      one.account ? p.account(one.account, { copy: true }) : h("span", { class: "dim" }, "development author"),
   },
   { head: "Session key", hide: true, cell: (one) => p.hash(one.sessionKey, { copy: "session key" }) },
   ...(upgrade ? [readyColumn(upgrade)] : []),
   {
     head: "Weight",
     num: true,
-    cell: (one) => (one.account ? p.amount(one.weight, { rough: true }) : p.number(one.weight)),
+    cell: (one) => (one.account ? p.amount(one.weight) : p.number(one.weight)),
   },
   {
     head: "Share",
@@ -57,7 +57,7 @@ function roundPanel(finality) {
   if (!round) return null;
   return p.section(
     `Round ${f.grouped(round.round)}`,
-    `set ${finality.setId}; the mark is two thirds`,
+    `authority set ${finality.setId}; the mark is at two thirds`,
     voteBar("prevotes", round.prevotes ?? {}, round),
     voteBar("precommits", round.precommits ?? {}, round),
   );
@@ -78,7 +78,7 @@ function view({ rules, ...data }, visit) {
       [
         "Finalized",
         visit.live.finalized ? p.block(visit.live.finalized.number) : "–",
-        lag === null ? null : lag ? `${f.count(lag, "block")} behind the best` : "every block is final",
+        lag === null ? null : lag ? `${f.count(lag, "block")} behind the best block` : "every block is final",
       ],
       ...(data.hasOneAuthor
         ? []
@@ -86,18 +86,18 @@ function view({ rules, ...data }, visit) {
             ["Session", p.number(data.session)],
             ["Epoch", p.number(data.epoch)],
             ["Era", p.number(data.era)],
-            ["Set", p.number(data.setId), "of voters"],
+            ["Authority set", p.number(data.setId)],
           ]),
-      ["Rules", rulesInForce(rules), "version in force"],
+      ["Runtime", rulesInForce(rules), "active version"],
     ]),
     data.hasOneAuthor
       ? p.notice(
           "plain",
-          "A development chain",
+          "Development chain",
           h(
             "p",
             {},
-            "One author makes every block and finalizes it at once. Nothing here says anything about how a network would agree.",
+            "A single author produces every block and finalizes it immediately. No consensus protocol is running.",
           ),
         )
       : null,

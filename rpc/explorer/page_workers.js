@@ -1,4 +1,4 @@
-// Workers: who trains and who checks, and one worker with its jobs and earnings.
+// The list of solvers and verifiers, and the page of one worker with its jobs and earnings.
 
 import { h, p, f, filters, unknown as missing } from "./page_kit.js";
 import { feedOf } from "./feed.js";
@@ -15,8 +15,8 @@ const columns = [
   },
   { head: "Role", cell: (one) => p.role(one.role) },
   { head: "Price", num: true, cell: (one) => p.number(one.price) },
-  { head: "Bond", num: true, cell: (one) => p.amount(one.bond, { rough: true }) },
-  { head: "Locked", num: true, hide: true, cell: (one) => p.amount(one.locked, { rough: true }) },
+  { head: "Bond", num: true, cell: (one) => p.amount(one.bond) },
+  { head: "Locked", num: true, hide: true, cell: (one) => p.amount(one.locked) },
   {
     head: "Jobs",
     num: true,
@@ -33,8 +33,8 @@ const columns = [
     cell: (one) =>
       Number(one.faults) ? h("span", { class: "bad-text num" }, f.grouped(one.faults)) : p.number(one.faults),
   },
-  { head: "Slashed", num: true, hide: true, cell: (one) => p.amount(one.slashed, { rough: true }) },
-  { head: "Earned", num: true, cell: (one) => p.amount(one.earned, { rough: true }) },
+  { head: "Slashed", num: true, hide: true, cell: (one) => p.amount(one.slashed) },
+  { head: "Earned", num: true, cell: (one) => p.amount(one.earned) },
 ];
 
 const key = (one) => one.account + one.role;
@@ -51,10 +51,10 @@ export const workers = {
     filters("Roles", "workers", role, [["", "all"], ...Object.entries(ROLE)]),
     p.section(
       "By bond",
-      "prices in units per thousand operations",
+      "prices in units per gas (1 gas is 1000 scalar operations)",
       p.table("Workers", columns, feed.items, {
         key,
-        empty: "Nobody offers to work. `solvent worker solver` registers one.",
+        empty: "No workers are registered. Run `solvent worker solver` to register one.",
       }),
       feed.button(visit),
     ),
@@ -65,7 +65,7 @@ const earningColumns = [
   { head: "When", cell: (one) => p.time(one.time) },
   { head: "Block", num: true, cell: (one) => p.block(one.block) },
   { head: "Task", cell: (one) => p.task(one.task) },
-  { head: "As", cell: (one) => (one.kind === "slashed" ? p.role(one.role) : p.paidAs(one.role)) },
+  { head: "Role", cell: (one) => (one.kind === "slashed" ? p.role(one.role) : p.paidAs(one.role)) },
   {
     head: "Amount",
     num: true,
@@ -111,26 +111,26 @@ const withCode = (text) =>
 
 const passedColumns = [
   { head: "Tasks", num: true, cell: (one) => p.number(one.tasks) },
-  { head: "Not its own, because", wide: true, cell: (one) => withCode(one.reason) },
+  { head: "Reason not assigned", wide: true, cell: (one) => withCode(one.reason) },
 ];
 
 /** Whether a role can be drawn for work, and why it has not got the latest tasks; it may be new this very moment. */
 function standingOf(one) {
   if (!one) return null;
-  const badge = one.obstacle ? p.badge("waits", "bad", "gets no work") : p.badge("stands", "good", "stands for draws");
+  const badge = one.obstacle ? p.badge("waits", "bad", "not eligible") : p.badge("stands", "good", "eligible for tasks");
   return [
     h("p", {}, badge, one.obstacle ? [" ", withCode(one.obstacle)] : null),
-    one.maxStake ? h("p", {}, "It stakes at most ", p.amount(one.maxStake), " on one job.") : null,
-    one.privateTasks === false ? h("p", {}, "It is not drawn for private tasks.") : null,
-    one.obstacle || !one.passedBy.length ? null : p.table("Why it has not got the latest tasks", passedColumns, one.passedBy),
+    one.maxStake ? h("p", {}, "Stakes at most ", p.amount(one.maxStake), " per job.") : null,
+    one.privateTasks === false ? h("p", {}, "Does not accept private tasks.") : null,
+    one.obstacle || !one.passedBy.length ? null : p.table("Why recent tasks were not assigned to this worker", passedColumns, one.passedBy),
   ];
 }
 
 const keptPart = ({ today, week, free }) =>
   p.figures([
-    ["Free", p.amount(free, { rough: true }), "for bonds and fees"],
-    today && ["Kept today", p.amount(kept(today), { rough: true }), "after fees and slashes, since midnight UTC"],
-    week && ["Kept this week", p.amount(kept(week), { rough: true }), "with the six days before"],
+    ["Free", p.amount(free, { rounding: "down" }), "for bonds and fees"],
+    today && ["Net earnings today", p.amount(kept(today)), "after fees and slashes, since midnight UTC"],
+    week && ["Net earnings, 7 days", p.amount(kept(week)), "today and the previous six days"],
   ]);
 
 /** How to get out, with the money. */
@@ -139,22 +139,22 @@ const leavingPart = ({ account, leaving }) =>
     "Leaving",
     isOwnMachine() ? h("a", { href: p.href("send", "leave") }, "leave with your key") : null,
     p.table(
-      "Bonds on their way out",
+      "Unbonding funds",
       [
-        { head: "As", cell: (one) => p.role(one.role) },
+        { head: "Role", cell: (one) => p.role(one.role) },
         { head: "Amount", num: true, cell: (one) => p.amount(one.amount) },
         {
-          head: "Free",
+          head: "Withdrawable",
           cell: (one) => (one.free <= Date.now() ? "now" : h("span", { class: "num" }, f.absolute(one.free).slice(0, 16))),
         },
       ],
       leaving,
-      { empty: "No bond is on its way out." },
+      { empty: "No funds are unbonding." },
     ),
     h(
       "p",
       { class: "dim" },
-      "This ends its work, takes out its bond, and says what remains; called again later, it does the rest: ",
+      "This command stops new jobs, unbonds, and prints the remaining steps. Run it again later to finish: ",
       h("code", { class: "mono wrap" }, `solvent worker leave --suri ${account}`),
     ),
   );
@@ -162,7 +162,7 @@ const leavingPart = ({ account, leaving }) =>
 const holderPart = (one) =>
   p.section(
     "As a holder",
-    one.leaving ? "leaving with its last seat" : h("span", {}, "since block ", p.block(one.since.block)),
+    one.leaving ? "leaving once its last placement ends" : h("span", {}, "since block ", p.block(one.since.block)),
     p.facts(
       [
         ["bond", p.amount(one.bond)],
@@ -178,10 +178,10 @@ const holderPart = (one) =>
 const receiptColumns = [
   { head: "Signed", cell: (one) => p.time(one.signed.time) },
   ...placementColumns
-    .filter((column) => ["What", "Task", "Status", "Size"].includes(column.head))
+    .filter((column) => ["Contents", "Task", "Status", "Size"].includes(column.head))
     .map((column) => ({ ...column, cell: (one) => column.cell(one.placement) })),
   {
-    head: "Pay",
+    head: "Fee",
     num: true,
     cell: (one) => (one.placement.pay ? p.amount(one.placement.pay) : h("span", { class: "dim" }, "–")),
   },
@@ -206,11 +206,11 @@ function view(one, visit) {
       ? null
       : p.notice(
           "plain",
-          "This account offers no work now",
+          "This account is not a registered worker",
           h(
             "p",
             {},
-            "It is not registered as a solver, a verifier or a holder. Whistleblowers need not register: what they found is below.",
+            "It is not a solver, verifier or holder. Whistleblowers need not register; their earnings are listed below.",
           ),
         ),
     one.roles.map((part) =>
@@ -226,7 +226,7 @@ function view(one, visit) {
     one.receipts.items.length
       ? p.section(
           "Receipts",
-          "what it signed that it keeps",
+          "for the blobs that it stores",
           p.table("Receipts", receiptColumns, one.receipts.items, {
             key: (item) => `${item.placement.placement}${item.signed.block}`,
           }),
@@ -239,7 +239,7 @@ function view(one, visit) {
       "newest first",
       one.earnings.isMissing
         ? p.noIndex("The list of earnings")
-        : p.table("Earnings", earningColumns, one.earnings.items, { empty: "Nothing earned and nothing lost so far." }),
+        : p.table("Earnings", earningColumns, one.earnings.items, { empty: "No earnings or slashes yet." }),
       one.earnings.button(visit),
     ),
   ]

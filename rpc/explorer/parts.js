@@ -1,4 +1,4 @@
-// The small pieces that every page is made of: links to things, amounts, times, badges, tables, and designed states.
+// Components shared by all pages: links, amounts, times, badges, tables and notices.
 
 import { h, s } from "./dom.js";
 import * as f from "./format.js";
@@ -125,13 +125,13 @@ export const moment = (at) =>
 
 // --- values
 
-/** An amount in tokens; the exact number of units is in its title and in its `value`. */
-export function amount(units, { rough = false, sign = false, unit = true } = {}) {
+/** An amount in SOLV, rounded unless `exact` (for what a user signs). The tooltip has the exact amount. */
+export function amount(units, { exact = false, rounding = "nearest", sign = false, unit = true } = {}) {
   if (units === null || units === undefined) return h("span", { class: "dim" }, "–");
-  const text = (rough ? f.roughTokens : f.tokens)(units);
+  const text = exact ? f.tokens(units) : f.roundedTokens(units, rounding);
   return h(
     "data",
-    { class: "amount", value: units, title: `${f.grouped(units)} units` },
+    { class: "amount", value: units, title: `${f.tokens(units)} SOLV` },
     sign && !text.startsWith("−") ? "+" : "",
     text,
     unit ? h("span", { class: "unit" }, "\u202fSOLV") : null,
@@ -293,9 +293,9 @@ export const notice = (kind, title, ...body) =>
 export const noIndex = (what) =>
   notice(
     "plain",
-    "This node keeps no index",
-    h("p", {}, `${what} needs one: it is read from every block that was. The rest of this page works without it.`),
-    h("p", { class: "dim" }, "The node was started with --no-index; start it without to build one."),
+    "This node has no index",
+    h("p", {}, `${what} requires the block index. The rest of this page works without it.`),
+    h("p", { class: "dim" }, "Restart the node without --no-index to build the index."),
   );
 
 /** Status as three or so small figures in a row. */

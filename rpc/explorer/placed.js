@@ -1,4 +1,4 @@
-// Blobs that holders keep: what they are, who has signed for them, and how far a placement is.
+// Placements: their contents, the holders' receipts, and their progress.
 
 import { h } from "./dom.js";
 import * as f from "./format.js";
@@ -8,7 +8,7 @@ import { DEMAND_STATUS, PLACEMENT_STATUS } from "./words.js";
 
 /** What a placement holds: "data of task 0x…", or "state before segment 3 of task 0x…". */
 export const contentsOf = (one) => [
-  one.segment === null ? "data of task " : ["state before segment ", p.number(one.segment), " of task "],
+  one.segment === null ? "data of task " : ["checkpoint before segment ", p.number(one.segment), " of task "],
   p.task(one.task),
 ];
 
@@ -33,19 +33,19 @@ export const placementBadge = (one) => p.wordBadge(PLACEMENT_STATUS, one.status)
 
 export const placementColumns = [
   {
-    head: "What",
+    head: "Contents",
     cell: (one) =>
       h(
         "a",
         { href: p.href("placement", one.placement) },
-        one.segment === null ? "data" : `state before segment ${one.segment}`,
+        one.segment === null ? "data" : `checkpoint before segment ${one.segment}`,
       ),
   },
   { head: "Task", hide: true, cell: (one) => p.task(one.task) },
   { head: "Status", cell: placementBadge },
   { head: "Receipts", cell: seats },
   { head: "Size", num: true, cell: (one) => h("span", { class: "num" }, f.bytes(one.size)) },
-  { head: "Pays", num: true, hide: true, cell: (one) => p.amount(one.pot, { rough: true }) },
+  { head: "Fees", num: true, hide: true, cell: (one) => p.amount(one.pot) },
   { head: "Opened", cell: (one) => p.time(one.opened.time) },
 ];
 
@@ -55,32 +55,32 @@ export function placementTrack(one) {
   const isOver = one.status === "released";
   const isPlaced = isOver || one.status === "placed" || one.status === "lost";
   const receipts = [enough(one), signed === 1 && one.needed === 1 ? " receipt" : " receipts"];
-  return track("How far the placement is", [
+  return track("Placement progress", [
     { name: "Opened", state: "done", note: p.time(one.opened.time) },
     {
       name: "Committee",
       state: one.status === "drawing" ? "now" : "done",
-      note: one.status === "drawing" ? "waits for the beacon" : f.count(one.seats.length, "holder"),
+      note: one.status === "drawing" ? "waiting for the beacon" : f.count(one.seats.length, "holder"),
     },
     one.status === "failed"
-      ? { name: "Not available", state: "bad", note: "too few signed" }
+      ? { name: "Not available", state: "bad", note: "too few receipts" }
       : {
           name: "Available",
           state: isPlaced ? "done" : one.status === "placing" ? "now" : "todo",
           note: one.deadline ? [receipts, ", until ", p.until(one.deadline)] : one.seats.length ? receipts : null,
         },
-    one.status === "lost" ? { name: "Lost", state: "bad", note: "too few can show it" } : null,
-    { name: "Released", state: isOver ? "done" : "todo", note: isOver ? "the task is over" : "with the task's end" },
+    one.status === "lost" ? { name: "Lost", state: "bad", note: "too few holders remain" } : null,
+    { name: "Released", state: isOver ? "done" : "todo", note: isOver ? "the task has ended" : "when the task ends" },
   ]);
 }
 
 export const demandColumns = [
-  { head: "State before", cell: (one) => ["segment ", p.number(one.segment)] },
+  { head: "Checkpoint before", cell: (one) => ["segment ", p.number(one.segment)] },
   { head: "Task", hide: true, cell: (one) => p.task(one.task) },
   { head: "Outcome", cell: (one) => p.wordBadge(DEMAND_STATUS, one.status) },
   {
     head: "Demanded by",
-    cell: (one) => [p.account(one.demander), one.byVerifier ? h("span", { class: "dim" }, " who drew it") : null],
+    cell: (one) => [p.account(one.demander), one.byVerifier ? h("span", { class: "dim" }, " (auditing this segment)") : null],
   },
   {
     head: "Holders",
@@ -90,5 +90,5 @@ export const demandColumns = [
         ? h("a", { href: p.href("placement", one.placement.placement), class: "plain" }, seats(one.placement))
         : h("span", { class: "dim" }, "–"),
   },
-  { head: "Asked", cell: (one) => p.time(one.opened.time) },
+  { head: "Opened", cell: (one) => p.time(one.opened.time) },
 ];

@@ -1,4 +1,4 @@
-// The treasury as a drawing: all that it received and paid so far, and what it owes in the time to come.
+// The treasury chart: cumulative income and payments, and scheduled payments.
 
 import { h, s } from "./dom.js";
 import * as f from "./format.js";
@@ -84,12 +84,12 @@ export function purseChart(spans, due, clock) {
 export function purseLegend(spans, treasury) {
   const sum = (name) => spans.reduce((total, one) => total + BigInt(one[name]), 0n);
   const item = (kind, name, units) =>
-    h("span", {}, h("span", { class: `swatch ${kind}` }), `${name} `, p.amount(units, { rough: true }));
-  const from = (name, units) => [name, " ", p.amount(units, { rough: true })];
+    h("span", {}, h("span", { class: `swatch ${kind}` }), `${name} `, p.amount(units));
+  const from = (name, units) => [name, " ", p.amount(units)];
   const sources = [
     from("From fees", sum("fees")),
     from(", from tasks", sum("tasks")),
-    from(", gifts and lost stakes", sum("others")),
+    from(", from donations and slashes", sum("others")),
   ];
   return [
     h(

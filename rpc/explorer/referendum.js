@@ -1,4 +1,4 @@
-// A vote as a drawing: the bar of yes and no, the share that carries it at this turnout, and the stations of its way.
+// Referendum charts: the tally, the approval threshold at the current turnout, and the stages.
 
 import { h, s } from "./dom.js";
 import * as f from "./format.js";
@@ -16,18 +16,18 @@ const CARRIED = new Set(["passed", "enacted", "failed"]);
 /** How it ended, or would if it ended as it stands. */
 export function verdict(one) {
   if (!isOpen(one)) return p.wordBadge(REFERENDUM_STATUS, one.status);
-  if (!hasVotes(one)) return p.badge("no votes", "plain", "nobody has voted yet");
+  if (!hasVotes(one)) return p.badge("no votes", "plain", "no votes yet");
   return one.carried
-    ? p.badge("carried", "good", "carried as it stands")
-    : p.badge("not carried", "plain", "not carried as it stands");
+    ? p.badge("carried", "good", "passing")
+    : p.badge("not carried", "plain", "not passing");
 }
 
 /** Why the mark is where it is. */
 export function whyNeeded(one) {
-  if (one.threshold === "majority") return "More must be for it than against it, however few vote.";
+  if (one.threshold === "majority") return "Simple majority: it passes with more yes than no votes, at any turnout.";
   const turnout = `${f.percent(one.turnout, one.electorate)} of all tokens`;
-  if (one.threshold === "approve") return `The fewer vote, the more of them must be for it. So far ${turnout} vote.`;
-  return `The whole council wants it: the fewer vote, the more of them it takes to stop it. So far ${turnout} vote.`;
+  if (one.threshold === "approve") return `Supermajority to approve: the lower the turnout, the more yes votes are needed. Turnout is ${turnout}.`;
+  return `Supermajority to reject, because the council is unanimous: the lower the turnout, the more no votes are needed. Turnout is ${turnout}.`;
 }
 
 /** Yes from the left, no from the right, and a mark at what is needed. */
@@ -35,10 +35,10 @@ export function ballotBar(one) {
   const [yes, needed] = [(100 * one.share) / PARTS, (100 * one.needed) / PARTS];
   const mark = f.percent(one.needed, PARTS);
   const label = hasVotes(one)
-    ? `${f.percent(one.share, PARTS)} of the votes are for it, ${mark} are needed`
-    : `Nobody has voted; ${mark} of the votes are needed`;
+    ? `${f.percent(one.share, PARTS)} yes, ${mark} needed`
+    : `No votes yet; ${mark} yes needed`;
   const side = (name, votes) =>
-    h("span", {}, h("strong", {}, name), " ", h("span", { class: "dim" }, p.amount(votes, { rough: true })));
+    h("span", {}, h("strong", {}, name), " ", h("span", { class: "dim" }, p.amount(votes)));
   return h(
     "div",
     { class: `ballot ${isOpen(one) ? "open" : CARRIED.has(one.status) ? "carried" : "over"}` },
@@ -68,24 +68,24 @@ export const timeLeft = (one, clock) =>
   isOpen(one) ? h("strong", { class: "left" }, `${timeTo(clock, one.end)} left`) : when(clock, one.end);
 
 const ENDED = {
-  voting: ["Vote ends", "now"],
-  rejected: ["Turned down", "done"],
-  cancelled: ["Ended without a result", "done"],
+  voting: ["Voting ends", "now"],
+  rejected: ["Rejected", "done"],
+  cancelled: ["Cancelled", "done"],
 };
 const EFFECT = {
-  voting: ["Takes effect", "todo"],
-  passed: ["Takes effect", "now"],
-  enacted: ["Took effect", "done"],
-  failed: ["Was not possible any more", "bad"],
+  voting: ["Enactment", "todo"],
+  passed: ["Enactment", "now"],
+  enacted: ["Enacted", "done"],
+  failed: ["Enactment failed", "bad"],
 };
 
 /** From the beginning of the vote to what comes of it. */
 export function wayOf(one, clock) {
-  const [end, endState] = ENDED[one.status] ?? ["Carried", "done"];
+  const [end, endState] = ENDED[one.status] ?? ["Passed", "done"];
   const effect = EFFECT[one.status];
-  return track("The way of the referendum", [
+  return track("Referendum progress", [
     {
-      name: one.origin === "council" ? "Put to the vote by the council" : "Put to the vote by the public",
+      name: one.origin === "council" ? "Started by the council" : "Started by a public proposal",
       state: "done",
       note: when(clock, one.begun),
     },
@@ -93,7 +93,7 @@ export function wayOf(one, clock) {
     effect && {
       name: effect[0],
       state: effect[1],
-      note: [when(clock, one.effective), isOpen(one) ? ", if it is carried" : null],
+      note: [when(clock, one.effective), isOpen(one) ? ", if it passes" : null],
     },
   ]);
 }
@@ -127,7 +127,7 @@ export function quorumChart(one) {
       {
         viewBox: `0 0 ${WIDTH} ${HEIGHT}`,
         role: "img",
-        "aria-label": `${f.percent(one.share, PARTS)} yes at a turnout of ${f.percent(one.turnout, one.electorate)}; ${f.percent(one.needed, PARTS)} are needed there`,
+        "aria-label": `${f.percent(one.share, PARTS)} yes at a turnout of ${f.percent(one.turnout, one.electorate)}; ${f.percent(one.needed, PARTS)} needed`,
       },
       s("path", { class: "carries", d: `M${x(0)} ${y(1)}L${line}L${x(1)} ${y(1)}z` }),
       percents.map((at) => [
@@ -136,9 +136,9 @@ export function quorumChart(one) {
         text("tick", { x: x(at), y: HEIGHT - 30, "text-anchor": ANCHORS[at] ?? "middle" }, `${100 * at}\u202f%`),
       ]),
       s("path", { class: "line", d: `M${line}` }),
-      text("tick", { x: (LEFT + WIDTH - RIGHT) / 2, y: HEIGHT - 7, "text-anchor": "middle" }, "of all tokens vote"),
-      text("tick label", { x: x(0.98), y: y(0.9), "text-anchor": "end" }, "carried"),
-      text("tick label", { x: x(0.98), y: y(0.08), "text-anchor": "end" }, "not carried"),
+      text("tick", { x: (LEFT + WIDTH - RIGHT) / 2, y: HEIGHT - 7, "text-anchor": "middle" }, "turnout (share of all tokens)"),
+      text("tick label", { x: x(0.98), y: y(0.9), "text-anchor": "end" }, "passes"),
+      text("tick label", { x: x(0.98), y: y(0.08), "text-anchor": "end" }, "fails"),
       hasVotes(one) ? s("circle", { class: "stand", cx: x(turnout), cy: y(share), r: 6 }) : null,
     ),
   );

@@ -1,4 +1,4 @@
-// The page's connection to the node that served it, which tries again as soon as somebody looks.
+// The page's connection to the node that served it. It reconnects as soon as the tab becomes visible.
 
 import { Client, NodeDown, RpcError } from "./client/index.js";
 

@@ -1,4 +1,4 @@
-// The rules of the chain: those in force, those to come, and whose nodes are ready for them.
+// Runtime versions: the active one, the next upgrade, and which validators are ready for it.
 
 import { h } from "./dom.js";
 import * as f from "./format.js";
@@ -8,7 +8,7 @@ import { READINESS } from "./words.js";
 /** The version in force, for a line; one that no release has settled may still change. */
 export const rulesInForce = (rules) => [
   p.number(rules.version),
-  rules.isReleased ? null : h("span", { class: "dim" }, " not released"),
+  rules.isReleased ? null : h("span", { class: "dim" }, " (draft)"),
 ];
 
 /** The next change of the rules, or null. */
@@ -18,7 +18,7 @@ const isReady = (validator, upgrade) => validator.newestRules >= upgrade.version
 
 /** A column of the table of validators: who is ready for the next rules. */
 export const readyColumn = (upgrade) => ({
-  head: `Rules ${f.grouped(upgrade.version)}`,
+  head: `Runtime ${f.grouped(upgrade.version)}`,
   cell: (one) => p.wordBadge(READINESS, isReady(one, upgrade) ? "ready" : "unknown"),
 });
 
@@ -26,12 +26,12 @@ export const readyColumn = (upgrade) => ({
 export function upgradePanel(upgrade) {
   const ratio = Number(upgrade.totalStake) ? (100 * Number(upgrade.readyStake)) / Number(upgrade.totalStake) : 0;
   return p.section(
-    `Version ${f.grouped(upgrade.version)} of the rules`,
-    "the mark is two thirds of the stake",
-    h("p", {}, "The first block under them is ", p.until(upgrade.height), ". Nodes without them stop there."),
+    `Upgrade to runtime version ${f.grouped(upgrade.version)}`,
+    "the mark is at two thirds of the stake",
+    h("p", {}, "The upgrade activates at ", p.until(upgrade.height), ". Nodes without this runtime version stop at that block."),
     p.shareBar("ready", ratio, 200 / 3, `${Math.floor(ratio)}\u202f% of the stake`),
     upgrade.isKnown
       ? null
-      : p.notice("error", "This node lacks these rules", h("p", {}, "It needs a newer release before that block.")),
+      : p.notice("error", "This node does not have this runtime version", h("p", {}, "Install a newer release before that block.")),
   );
 }

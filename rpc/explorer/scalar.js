@@ -1,4 +1,4 @@
-// Scalars as the chain's machine has them: bit patterns in hexadecimal, the numbers behind them, and their fields.
+// Scalars of the on-chain machine: bit patterns in hexadecimal, their values, and their bit fields.
 
 import { h } from "./dom.js";
 import * as f from "./format.js";

@@ -1,4 +1,4 @@
-// The segments of a proof as one bar: which were replayed, by whom, and what came out.
+// The segments of a proof as a bar: which were replayed, by whom, and with what result.
 
 import { h, s } from "./dom.js";
 import * as f from "./format.js";
@@ -118,27 +118,27 @@ const columns = [
             `${f.grouped(one.firstStep)} – ${f.grouped(Number(one.firstStep) + Number(one.steps) - 1)}`,
           ),
   },
-  { head: "Starts from", hide: true, cell: (one) => p.hash(one.start, { copy: "state root" }) },
-  { head: "Ends in", cell: (one) => p.hash(one.end, { copy: "state root" }) },
+  { head: "Start state", hide: true, cell: (one) => p.hash(one.start, { copy: "state root" }) },
+  { head: "End state", cell: (one) => p.hash(one.end, { copy: "state root" }) },
   { head: "Passed by", cell: (one) => accounts(one.passedBy) },
   { head: "Failed by", cell: (one) => accounts(one.failedBy) },
 ];
 
 const WHY = {
-  largest: "moved the state farthest",
-  standstill: "leads to a standstill",
-  refuted: "had a report refuted",
+  largest: "largest update",
+  standstill: "precedes a zero update",
+  refuted: "a report was refuted",
 };
 
 /** What only proofs of tolerant tasks, or few others, have to say. */
 const moreColumns = (segments) => [
   segments.some((one) => one.magnitude !== null) && {
-    head: "Moved the state by",
+    head: "Update size",
     num: true,
     cell: (one) => h("span", { class: "num" }, one.magnitude === null ? "–" : figure(one.magnitude)),
   },
   segments.some((one) => one.required) && {
-    head: "Audited by all, since it",
+    head: "Mandatory audit",
     cell: (one) => WHY[one.required] ?? h("span", { class: "dim" }, "–"),
   },
 ];
@@ -169,14 +169,14 @@ export const auditColumns = [
   { head: "Verifier", cell: (one) => p.account(one.verifier, { copy: true }) },
   { head: "Status", cell: (one) => p.wordBadge(AUDIT_STATUS, one.status) },
   {
-    head: "Replays",
+    head: "Segments replayed",
     cell: (one) =>
       one.segments.length
         ? h("span", { class: "numbers" }, one.segments.slice(0, 40).join(", "), one.segments.length > 40 ? " …" : "")
-        : h("span", { class: "dim" }, one.secretOpened ? "none" : "secret until it opens"),
+        : h("span", { class: "dim" }, one.secretOpened ? "none" : "hidden until revealed"),
   },
   {
-    head: "Differs",
+    head: "Mismatches",
     cell: (one) =>
       one.failed.length
         ? h("span", { class: "bad-text numbers" }, one.failed.join(", "))
@@ -189,7 +189,7 @@ export const auditColumns = [
     cell: (one) => h("span", { class: "num", title: f.grouped(one.gas ?? 0) }, one.gas ? f.rough(one.gas) : "–"),
   },
   {
-    head: "Until",
+    head: "Deadline",
     hide: true,
     cell: (one) => (Number(one.deadline) ? p.until(one.deadline) : h("span", { class: "dim" }, "–")),
   },

@@ -1,5 +1,5 @@
-// The one account that this page signs with. Its key is in the browser's cryptography while the page is open, and nowhere
-// else. Whoever serves a page could read what is typed into it, so keys are only taken from one's own machine.
+// The account that this page signs with. Its key is only in the browser's Web Crypto, and only while the page is
+// open. The server of a page can read what is typed into it, so keys are accepted only on pages from a loopback address.
 
 import { Account } from "./client/index.js";
 import { tokens } from "./format.js";
@@ -16,7 +16,7 @@ export const signerAddress = () => account?.address ?? null;
 
 /** Sign with the account of a secret from now on. */
 export async function takeKey(secret) {
-  if (!isOwnMachine()) throw new Error("keys are only taken on a page from your own machine");
+  if (!isOwnMachine()) throw new Error("Keys are accepted only on a page served by your own machine.");
   account = await Account.from(secret);
 }
 
@@ -27,7 +27,7 @@ export function forgetKey() {
 /** Units of an amount in tokens, as people type it. Throws an `Error` that says what is wrong. */
 export function unitsOf(text) {
   const [, whole, part = ""] = /^(\d{1,9})(?:\.(\d{1,9}))?$/.exec(text.trim()) ?? [];
-  if (whole === undefined) throw new Error("An amount is a number of SOLV with at most 9 decimals, such as 1.5.");
+  if (whole === undefined) throw new Error("Enter an amount in SOLV with at most 9 decimals, such as 1.5.");
   return BigInt(whole) * 1_000_000_000n + BigInt(part.padEnd(9, "0"));
 }
 
@@ -43,11 +43,11 @@ export async function prepare(rpc, name, args) {
   try {
     tried = await rpc.call("author_tryExtrinsic", [signed.raw]);
   } catch (error) {
-    if (error.data?.code === "unaffordable") throw new Error(`Too little for the fee: send tokens to ${account.address}.`);
+    if (error.data?.code === "unaffordable") throw new Error(`The balance does not cover the fee. Send tokens to ${account.address}.`);
     // A node may have no time for that, and has nothing to try it on before its first block.
     if (![RATE_LIMITED, UNAVAILABLE].includes(error.code)) throw error;
     return { signed, fee: await rpc.estimateFee(account.address, name, args) };
   }
-  if (!tried.ok) throw new Error(`The chain would refuse it: ${inTokens(tried.error)}`);
+  if (!tried.ok) throw new Error(`The dry run failed: ${inTokens(tried.error)}`);
   return { signed, fee: tried.fee };
 }

@@ -1,4 +1,4 @@
-// Events as a story: one after the other, each with its place on the chain; what says little is small.
+// The timeline: events in order, each with its block and time. Minor events are shown smaller.
 
 import { h } from "./dom.js";
 import * as f from "./format.js";
@@ -153,7 +153,7 @@ function item(entry) {
 
 /** The whole story, oldest first, cut into attempts where there were several. */
 export function story(entries) {
-  if (!entries.length) return h("p", { class: "empty" }, "Nothing has happened yet.");
+  if (!entries.length) return h("p", { class: "empty" }, "No events yet.");
   const items = condense(entries);
   const several = new Set(items.map((one) => one.attempt ?? 0)).size > 1;
   const rows = [];

@@ -1,4 +1,4 @@
-// The last blocks as a row of bars: height is work, fill is finality, a mark is a failed extrinsic.
+// Recent blocks as bars: height shows extrinsics, fill shows finality, and a mark shows a failed extrinsic.
 
 import { s, h } from "./dom.js";
 import * as f from "./format.js";

@@ -1,8 +1,8 @@
-// Stations on a line: what has happened, where it stands, and what is still to come.
+// A progress track: completed, current and upcoming stages.
 
 import { h } from "./dom.js";
 
-const WORDS = { done: "done", now: "now", bad: "failed", todo: "to come" };
+const WORDS = { done: "done", now: "now", bad: "failed", todo: "upcoming" };
 
 /** `stations`: {name, state: "done" | "now" | "bad" | "todo", note}. Later ones than the last that happened are drawn pale. */
 export const track = (label, stations) =>

@@ -103,11 +103,11 @@ export function longText(text, kind = "") {
   );
 }
 
-function listOf(items, name, pallet, depth) {
+function listOf(items, name, pallet, depth, exact) {
   if (items.length === 0) return h("span", { class: "dim" }, "none");
   if (items.every((one) => typeof one === "number" || /^-?\d+$/.test(String(one))))
     return h("span", { class: "numbers" }, items.slice(0, 64).join(", "), items.length > 64 ? " …" : "");
-  const shown = items.slice(0, MANY).map((one) => h("li", {}, value(one, name, pallet, depth + 1)));
+  const shown = items.slice(0, MANY).map((one) => h("li", {}, value(one, name, pallet, depth + 1, exact)));
   const rest = items.length - shown.length;
   return h(
     "ol",
@@ -118,19 +118,19 @@ function listOf(items, name, pallet, depth) {
 }
 
 /** Any JSON value of the node's decoded records. `name` is the field's name, which decides how it reads. */
-export function value(one, name = "", pallet = "", depth = 0) {
+export function value(one, name = "", pallet = "", depth = 0, exact = false) {
   if (one === null || one === undefined) return h("span", { class: "dim" }, "none");
   if (typeof one === "boolean") return one ? "yes" : "no";
   if (depth > DEEPEST) return h("span", { class: "dim" }, "…");
-  if (Array.isArray(one)) return listOf(one, name, pallet, depth);
-  if (typeof one === "object") return record(one, pallet, depth + 1);
+  if (Array.isArray(one)) return listOf(one, name, pallet, depth, exact);
+  if (typeof one === "object") return record(one, pallet, depth + 1, exact);
   const text = String(one);
   if (text === "" || text === "0x") return h("span", { class: "dim" }, "empty");
   if (name === "reason" && /^0x([0-9a-f]{2})+$/.test(text)) return reasonText(text) ?? longText(text, "mono");
   if (HASH.test(text)) return hashLink(name, text);
   if (ACCOUNT.test(text)) return p.account(text, { copy: true });
   if (/^-?\d+$/.test(text)) {
-    if (AMOUNTS.has(name) && !PER_GAS.has(`${pallet}.${name}`)) return p.amount(text);
+    if (AMOUNTS.has(name) && !PER_GAS.has(`${pallet}.${name}`)) return p.amount(text, { exact });
     if (name === "dispute") return p.dispute(text);
     if (name === "referendum") return p.referendum(text);
     if (name in GOVERNED && GOVERNED[name].includes(pallet))
@@ -140,14 +140,14 @@ export function value(one, name = "", pallet = "", depth = 0) {
   return longText(text, text.startsWith("0x") ? "mono" : "");
 }
 
-/** The fields of a record as names and values. */
-export function record(fields, pallet = "", depth = 0) {
+/** The fields of a record as names and values. With `exact`, amounts are not rounded. */
+export function record(fields, pallet = "", depth = 0, exact = false) {
   const entries = Object.entries(fields ?? {});
   if (entries.length === 0) return h("span", { class: "dim" }, "no arguments");
   const rows = entries
     .slice(0, 64)
     .map(([name, one]) =>
-      h("div", { class: "fact" }, h("dt", {}, f.words(name)), h("dd", {}, value(one, name, pallet, depth))),
+      h("div", { class: "fact" }, h("dt", {}, f.words(name)), h("dd", {}, value(one, name, pallet, depth, exact))),
     );
   return h("dl", { class: "facts nested" }, rows);
 }

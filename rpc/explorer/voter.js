@@ -1,4 +1,4 @@
-// What an account does with its votes, and when the tokens that it locks for that are free.
+// An account's votes, delegations and locks.
 
 import { h } from "./dom.js";
 import * as f from "./format.js";
@@ -6,39 +6,39 @@ import * as p from "./parts.js";
 import { when } from "./clock.js";
 
 const PURPOSES = {
-  ballot: "its ballot for the council",
-  candidacy: "standing for the council",
+  ballot: "council ballot",
+  candidacy: "council candidacy",
   votes: "votes in referenda",
-  delegation: "votes that somebody else casts",
-  conviction: "a vote that was won, or a ballot that was counted",
+  delegation: "delegated votes",
+  conviction: "conviction of a winning vote or a counted ballot",
 };
 /** What a vote weighs, by its conviction. */
 const WEIGHTS = ["0.1", "1", "2", "3", "4", "5", "6"];
 
 const voteColumns = (clock) => [
-  { head: "Vote", cell: (one) => p.referendum(one.referendum) },
-  { head: "Said", cell: (one) => (one.aye ? "yes" : "no") },
+  { head: "Referendum", cell: (one) => p.referendum(one.referendum) },
+  { head: "Vote", cell: (one) => (one.aye ? "yes" : "no") },
   {
-    head: "With",
+    head: "Amount",
     num: true,
     cell: (one) => [
-      p.amount(one.amount, { rough: true }),
+      p.amount(one.amount),
       h("span", { class: "dim" }, ` × ${WEIGHTS[one.conviction]}`),
     ],
   },
-  { head: "Free", cell: (one) => freeFrom(one.free, clock) },
+  { head: "Unlocks", cell: (one) => freeFrom(one.free, clock) },
 ];
 
 const lockColumns = (clock) => [
   { head: "Locked for", wide: true, cell: (one) => PURPOSES[one.purpose] ?? f.words(one.purpose) },
-  { head: "Amount", num: true, cell: (one) => p.amount(one.amount, { rough: true }) },
+  { head: "Amount", num: true, cell: (one) => p.amount(one.amount) },
   {
-    head: "Free",
-    cell: (one) => (one.until === null ? h("span", { class: "dim" }, "when that ends") : freeFrom(one.until, clock)),
+    head: "Unlocks",
+    cell: (one) => (one.until === null ? h("span", { class: "dim" }, "when it ends") : freeFrom(one.until, clock)),
   },
 ];
 
-const freeFrom = (height, clock) => (clock.isAt(height) ? "now, by `solvent gov unlock`" : when(clock, height));
+const freeFrom = (height, clock) => (clock.isAt(height) ? "now, with `solvent gov unlock`" : when(clock, height));
 
 const people = (accounts) => accounts.map((one, place) => [place ? ", " : "", p.account(one)]);
 
@@ -50,16 +50,16 @@ export function voterSection(one, clock) {
   if (!isVoter(one)) return null;
   const facts = [
     one.delegate && [
-      "votes through",
-      [p.account(one.delegate), " with ", p.amount(one.delegated, { rough: true }), ` × ${WEIGHTS[one.conviction]}`],
+      "delegates to",
+      [p.account(one.delegate), " with ", p.amount(one.delegated), ` × ${WEIGHTS[one.conviction]}`],
     ],
-    one.trusted !== "0" && ["votes for others", ["with ", p.amount(one.trusted, { rough: true }), " of theirs"]],
+    one.trusted !== "0" && ["delegated to this account", p.amount(one.trusted)],
     one.ballot.length > 0 && [
-      "wants in the council",
-      [people(one.ballot), ", each with ", p.amount(one.ballotAmount, { rough: true })],
+      "council ballot",
+      [people(one.ballot), ", each with ", p.amount(one.ballotAmount)],
     ],
     one.ballotFree && ["ballot locked until", ["the next election, ", when(clock, one.ballotFree)]],
-    Number(one.pledged) > 0 && ["votes with its bonds", p.amount(one.pledged, { rough: true })],
+    Number(one.pledged) > 0 && ["bonds used for voting", p.amount(one.pledged)],
   ].filter(Boolean);
   return p.section(
     "Votes",

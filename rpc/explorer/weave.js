@@ -1,4 +1,4 @@
-// A training that many did: a column for each round, a node for each shard, and lines where a merge took them together.
+// The graph of data-parallel training: a column per round, a node per shard, and an edge per merged model.
 
 import { h, s } from "./dom.js";
 import * as f from "./format.js";
@@ -47,8 +47,8 @@ function labels({ columns, last, gap, height }, endsInMerge) {
 const titleOf = (one, isMerge) =>
   [
     one.name ? f.clean(one.name, 48) : f.shortHash(one.task),
-    isMerge ? "the last merge" : f.count(one.steps, "step"),
-    one.solver ? `by ${f.shortAccount(one.solver)}` : "nobody yet",
+    isMerge ? "final merge" : f.count(one.steps, "step"),
+    one.solver ? `by ${f.shortAccount(one.solver)}` : "no solver yet",
     (TASK_STATUS[one.status] ?? [])[1] ?? f.words(one.status),
   ].join(", ");
 
@@ -84,7 +84,7 @@ export function weavePanel(origins, endsInMerge) {
   const solvers = new Set(origins.map((one) => one.solver).filter(Boolean));
   const made = origins[0].madeOf.length;
   return p.section(
-    "Trained by many",
+    "Data-parallel training",
     `${f.count(origins.length, "task")} by ${f.count(solvers.size, "solver")}, merged from left to right`,
     h(
       "div",
@@ -103,11 +103,11 @@ export function weavePanel(origins, endsInMerge) {
         isCut ? null : labels(laid, endsInMerge),
       ),
     ),
-    h("p", {}, `Began with what ${f.count(made, "task")} had trained: `, [
+    h("p", {}, `Started from the weights of ${f.count(made, "task")}: `, [
       origins[0].madeOf.map(({ task }, place) => [place ? ", " : "", p.task(task)]),
       ". ",
-      isCut ? "Earlier rounds are on the pages of the tasks at the left, while the chain keeps them. " : null,
-      first && !others.length ? `One trainer did the first ${f.count(first.steps, "step")}. ` : null,
+      isCut ? "For earlier rounds, open the leftmost tasks, unless they have been pruned. " : null,
+      first && !others.length ? `A single solver trained the first ${f.count(first.steps, "step")}. ` : null,
       FOOTING[["fallen", "open", "proven"].find((one) => origins.some(({ footing }) => footing === one))][1],
     ]),
   );

@@ -1,4 +1,4 @@
-// A verifier's witness on its way: sealed, shown, open to bets, explained by its secret, and then it stands or falls.
+// The stages of a verifier's witness: committed, revealed, open to challenges, secret revealed, then upheld or refuted.
 
 import { h } from "./dom.js";
 import * as f from "./format.js";
@@ -19,15 +19,15 @@ function finder(entries, proof, verifier) {
 function ending(find, audit, bets) {
   const [stood, refuted] = [find.last("witness_stood"), find.last("witness_refuted")];
   if (refuted)
-    return { name: "Refuted", state: "bad", note: ["slashed ", p.amount(refuted.fields.slashed, { rough: true })] };
+    return { name: "Refuted", state: "bad", note: ["slashed ", p.amount(refuted.fields.slashed)] };
   if (stood?.fields.winners.length)
     return {
       name: "Jackpot",
       state: "done",
-      note: [p.amount(stood.fields.share, { rough: true }), " for ", stood.fields.winners.map((one) => p.account(one))],
+      note: [p.amount(stood.fields.share), " for ", stood.fields.winners.map((one) => p.account(one))],
     };
-  if (audit.proven) return { name: "Stands", state: "done", note: "nobody refuted it" };
-  return { name: "Stands", state: "todo", note: bets ? "if nobody refutes it" : null };
+  if (audit.proven) return { name: "Upheld", state: "done", note: "not refuted" };
+  return { name: "Upheld", state: "todo", note: bets ? "unless refuted" : null };
 }
 
 /** One audit's stations, or null before its verdict and where it found the proof false. */
@@ -40,21 +40,21 @@ function stations(audit, proof, entries) {
   const exposed = find.last("witness_exposed");
   const isOpen = ["window", "revealing"].includes(proof.phase) && !audit.proven;
   return [
-    { name: "Sealed", state: "done", note: "a true and a false one" },
+    { name: "Committed", state: "done", note: "one true, one false" },
     {
-      name: "One shown",
+      name: "Witness revealed",
       state: shown ? "done" : "now",
       note: shown ? p.hash(audit.witness) : "when the beacon is known",
     },
     {
-      name: "Open to bets",
+      name: "Open to challenges",
       state: exposed || audit.proven ? "done" : shown && isOpen ? "now" : "todo",
-      note: bets ? f.count(bets, "bet") : isOpen ? ["until ", p.until(proof.windowEnd)] : shown ? "nobody bet" : null,
+      note: bets ? f.count(bets, "challenge") : isOpen ? ["until ", p.until(proof.windowEnd)] : shown ? "no challenges" : null,
     },
     {
-      name: "Secret opened",
+      name: "Secret revealed",
       state: exposed ? "done" : isOpen && proof.phase === "revealing" ? "now" : "todo",
-      note: exposed ? (exposed.fields.forced ? "it had to show the false one" : "it showed the true one") : null,
+      note: exposed ? (exposed.fields.forced ? "forced error" : "true witness") : null,
     },
     ending(find, audit, bets),
   ];
@@ -68,7 +68,7 @@ export function witnessPanel(proof, entries) {
   if (!rows.length) return null;
   return p.section(
     "Witnesses",
-    h("a", { href: "#/jackpots" }, "what this is"),
+    h("a", { href: "#/jackpots" }, "about witnesses"),
     rows.map(({ audit, line }) =>
       h(
         "div",
@@ -78,7 +78,7 @@ export function witnessPanel(proof, entries) {
           { class: "witness-who" },
           p.account(audit.verifier),
           Number(audit.jackpot)
-            ? h("span", { class: "dim" }, "jackpot ", p.amount(audit.jackpot, { rough: true }))
+            ? h("span", { class: "dim" }, "jackpot ", p.amount(audit.jackpot))
             : null,
         ),
         track("The verifier's witness", line),

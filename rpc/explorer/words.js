@@ -1,4 +1,4 @@
-// The chain's own words, as pages show them: a table for each enum of the runtime, named after it, with all its members (a
+// Labels for the runtime's enums: one table per enum, named after it, with all its members (a
 // test compares them), and what the node adds. A word that is not here comes from a newer chain, and is shown as it is.
 //
 // A word that is shown as a badge has the badge's tone, and its text where that is another one.
@@ -19,9 +19,9 @@ export const TASK_STATUS = {
 };
 /** What became of the tasks that another one was made of. */
 export const FOOTING = {
-  proven: ["good", "All that it was made of has settled."],
-  open: ["live", "It counts as proven once all that it was made of has settled."],
-  fallen: ["bad", "A part of what it was made of came to nothing, and so it is not proven."],
+  proven: ["good", "All source tasks have settled."],
+  open: ["live", "The result is proven once all source tasks have settled."],
+  fallen: ["bad", "A source task ended without a proven result, so this result is not proven."],
 };
 /** The ends of a task that leave no model. */
 export const FRUITLESS = new Set(["failed", "cancelled", "expired"]);
@@ -49,14 +49,14 @@ export const MODE = {
   exact: {
     plain: "not replayed",
     audit: "being replayed",
-    passed: "replayed, equal",
-    failed: "replayed, differs",
+    passed: "replayed, matches",
+    failed: "replayed, mismatch",
   },
   tolerant: {
     plain: "not replayed",
     audit: "being replayed",
-    passed: "replayed, within noise",
-    failed: "replayed, too far off",
+    passed: "replayed, within tolerance",
+    failed: "replayed, above tolerance",
   },
 };
 
@@ -65,23 +65,23 @@ export const PAYMENT_ROLE = {
   solver: "for the training",
   verifier: "for an audit",
   treasury: "the treasury's share",
-  jackpot: "into the pot",
-  listing: "the fee of a task that came to nothing",
-  refund: "what the task did not cost",
-  challenger: "for a false claim of the solver",
-  whistleblower: "for a false claim of a verifier",
+  jackpot: "paid into the jackpot pot",
+  listing: "listing fee of an unfinished task",
+  refund: "unused escrow",
+  challenger: "for refuting a solver",
+  whistleblower: "for refuting a verifier",
   audit_repaid: "for an audit of a void proof",
 };
 
 /** What a verifier has to do with the noise of a task. */
 export const PROFILE_STATUS = {
   drawn: "must accept",
-  accepted: "measures it",
-  opened: "measures it",
-  reported: "has measured it",
-  stood: "has measured it",
-  refuted: "measured it wrongly",
-  silent: "did not measure it",
+  accepted: "is calibrating",
+  opened: "is calibrating",
+  reported: "has calibrated",
+  stood: "has calibrated",
+  refuted: "was refuted",
+  silent: "missed the deadline",
 };
 
 export const AUDIT_STATUS = {
@@ -104,10 +104,10 @@ export const BOARD_PHASE = {
   searching: "looking for verifiers",
   auditing: "being audited",
   window: "open to challenges",
-  hearing: "challenges are heard",
-  revealing: "witnesses are explained",
+  hearing: "revealing challenges",
+  revealing: "revealing witnesses",
   void: "void",
-  done: "over",
+  done: "done",
 };
 
 /** What a dispute is about: what the challenger says of the claim, what its author did, and where it stands. */
@@ -128,21 +128,21 @@ export const CLAIM_KIND = {
     source: "a verifier, in its report on a tolerant task",
   },
   magnitude: {
-    fault: "moved the state another way than",
+    fault: "has a different update size than",
     made: "claims",
     source: "the solver, in its proof",
   },
   profile: {
     fault: "does not end in the state that",
-    made: "found when it measured the task's noise",
-    source: "a verifier, in its profile of the task, before there was a solver",
+    made: "reported in its calibration",
+    source: "a verifier, in its calibration of the task",
   },
 };
 
 export const DISPUTE_STATUS = {
   open: ["live", "open"],
-  challenger_won: ["bad", "claim was false"],
-  defender_won: ["good", "claim stood"],
+  challenger_won: ["bad", "claim refuted"],
+  defender_won: ["good", "claim upheld"],
 };
 
 export const PARTY = { defender: "Defender", challenger: "Challenger" };
@@ -152,32 +152,32 @@ export const LEVEL = { segment: "Segment", step: "Step", tensor: "Tensor", state
 
 /** What a dispute waits for. */
 export const PHASE = {
-  segment_root: "the root over the segment's states",
-  step_root: "the root over the step's values",
-  trace_root: "the root over the element's registers",
-  reveal: "the nodes below",
-  select: "the first false node",
-  chunk: "the disputed chunk",
-  element: "the first false element",
-  group: "the disputed operations",
-  operand: "the first false operand",
-  opening: "where the operand is from",
-  pack_opening: "where the state is from",
-  decided: "nothing more",
+  segment_root: "Merkle root of the segment's states",
+  step_root: "Merkle root of the step's values",
+  trace_root: "Merkle root of the element's trace",
+  reveal: "descendant nodes",
+  select: "first wrong node",
+  chunk: "disputed chunk",
+  element: "first wrong element",
+  group: "disputed operations",
+  operand: "first wrong operand",
+  opening: "Merkle proof of the operand",
+  pack_opening: "Merkle proof of the state",
+  decided: "none",
 };
 
 /** Why a dispute ended. */
 export const REASON = {
   wrong_result:
-    "The chain ran the disputed operations on what both sides agree on, and got another result than the one claimed.",
-  halted: "The chain ran the disputed operations on the posted operands, and they do not run to an end.",
-  wrong_operand: "What the defender posted as an operand is not what the committed tensor holds.",
+    "The chain executed the disputed operations on the agreed inputs, and the result differs from the claim.",
+  halted: "The chain executed the disputed operations on the posted operands, and they did not run to completion.",
+  wrong_operand: "An operand that the defender posted does not match the committed tensor.",
   wrong_pack: "The claimed state does not hold the value that the step computed for it.",
   nothing_to_dispute:
-    "The chain ran the disputed operations and got what was claimed; they load nothing, so nothing is left to dispute.",
-  operand_confirmed: "The operand that the challenger doubted is what the committed tensor holds. The claim stands.",
-  pack_confirmed: "The state holds the value that the step computed for it. The claim stands.",
-  silence: "A player's clock ran out. Silence loses.",
+    "The chain executed the disputed operations and confirmed the claim. They load no operands, so nothing is left to dispute.",
+  operand_confirmed: "The challenged operand matches the committed tensor. The claim is upheld.",
+  pack_confirmed: "The state holds the value that the step computed for it. The claim is upheld.",
+  silence: "One party ran out of time and lost by default.",
 };
 
 /** Where blobs are on their way to holders; the node knows what was released. */
@@ -192,15 +192,15 @@ export const PLACEMENT_STATUS = {
 
 /** What has become of a demand for a state; only the node tells these apart. */
 export const DEMAND_STATUS = {
-  asked: ["live", "the solver must answer"],
-  placing: ["live", "holders fetch it"],
+  asked: ["live", "waiting for the solver"],
+  placing: ["live", "holders are fetching it"],
   delivered: ["good"],
   withheld: ["bad"],
-  void: ["plain", "proof gone"],
+  void: ["plain", "proof void"],
 };
 
 /** Whether a validator's node could follow the next rules, as far as this node knows. */
-export const READINESS = { ready: ["good"], unknown: ["plain", "not heard"] };
+export const READINESS = { ready: ["good"], unknown: ["plain", "unknown"] };
 
 /** Workers, by what they do. */
 export const ROLE = { solver: "solvers", verifier: "verifiers" };

@@ -1,1 +1,1 @@
-"""What the chain's own storage is not laid out for: who did what, when, and what it earned."""
+"""The block index: histories of accounts, tasks, disputes and earnings, which the chain's state does not keep."""

@@ -1,4 +1,4 @@
-"""What an event means for the purse of somebody who works: what it earned, and what it lost."""
+"""The earnings and losses that an event means for a worker."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The index: a follower of the best chain that answers what the chain's own storage is not laid out for.
+"""The index follower: it tracks the best chain, and serves queries that the chain's state is not laid out for.
 
 It lives in a LevelDB of its own and can be deleted at any time. Each block is one atomic batch that moves the stored
 cursor, so a crash resumes where it stopped. A block that is not final comes with an *undo record*, the values that its
@@ -63,14 +63,14 @@ class Undo(Record):
 
 
 class Indexes:
-    """Mutable. One per node; `close` it before its directory is opened again."""
+    """A node's block index. Mutable; `close` it before its directory is opened again."""
 
     def __init__(self, path: Path, ledger: Ledger) -> None:
-        """Open the index of ``ledger`` in ``path``; one of another chain or layout is made anew."""
+        """Open the index of ``ledger`` in ``path``; one of another chain or layout is rebuilt."""
         try:
             self._database = Database(path)
         except DatabaseCorrupt as error:
-            raise DatabaseCorrupt(f"{error} (it is only the index: remove {path} and it is built again)") from None
+            raise DatabaseCorrupt(f"{error} (only the index is affected; remove {path} to rebuild it)") from None
         self._ledger = ledger
         cursor = self._load_cursor()
         if cursor is None or cursor.schema != SCHEMA or cursor.genesis != ledger.genesis_hash:
@@ -86,7 +86,7 @@ class Indexes:
             return None
 
     def _reset(self) -> None:
-        """Forget everything: the cursor first, so that a crash in between starts over."""
+        """Delete the whole index, the cursor first, so that a crash in between starts over."""
         self._database.write({CURSOR: None})
         batch: Batch = {}
         for key, _ in self._database.range(b""):
@@ -167,7 +167,7 @@ class Indexes:
         key = UNDO + number.to_bytes(8, "big")
         data = self._database.get(key)
         if data is None:
-            logger.warning("the index stands at block %d of another branch and starts over", number)
+            logger.warning("the index is at block %d of another fork; rebuilding it", number)
             self._reset()
             return
         undo: Undo = decode(data, Undo, 256 * 1024 * 1024)
@@ -212,12 +212,13 @@ class Indexes:
         return Sums(0, 0) if data is None else decode(data, Sums)
 
     def takings(self, account: bytes, now: int, days: int) -> Takings:
-        """What an account took in on the day of ``now``, in milliseconds, and the ``days`` before it."""
+        """Return an account's earnings, slashes and fees on the day of ``now`` (milliseconds) and the ``days`` before
+        it."""
         found = (self._database.get(takings_key(account, now - day * DAY)) for day in range(min(days, now // DAY) + 1))
         return sum((decode(data, Takings) for data in found if data is not None), NOTHING)
 
     def takings_since(self) -> int | None:
-        """The moment from which on `takings` are known; None before anything was paid."""
+        """Return the time from which `takings` are known, or None before any payment."""
         data = self._database.get(FIRST)
         return None if data is None else decode(data, int)
 

@@ -1,4 +1,4 @@
-"""What an event means for the treasury: what came in, from where, and what went out."""
+"""The income, by source, and the payments that an event means for the treasury."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ EMPTY = Purse(0, 0, 0, 0)
 
 
 def count(before: Purse, record: Record) -> Purse:
-    """The treasury's sums after an event; mostly the same."""
+    """Return the treasury's totals after an event. Most events do not change them."""
     match record:
         case treasury.FeesDistributed():
             return replace(before, fees=before.fees + record.treasury_amount)

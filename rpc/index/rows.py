@@ -1,8 +1,7 @@
-"""What the index keeps of one block: rows that lead from an account, a kind of event, a task, a dispute or a worker to
-the place (height, position) where the block itself says more.
+"""The index rows of a block: they map an account, event kind, task, dispute or worker to a height and position.
 
-A row's key is a letter, what it is looked up by, and the place as big-endian numbers, so that a range is in the order
-of the chain. Rows hold no more than that: events and extrinsics are read from the blocks.
+A row's key is a letter, what it is looked up by, and the height and position as big-endian numbers, so that a range is
+in the order of the chain. Rows hold no more than that: events and extrinsics are read from the blocks.
 
 ``b`` block hash; ``x`` extrinsic hash; ``e`` signed extrinsics; ``k`` kind of event; ``a`` account, ``A`` accounts
 that were seen; ``t`` task, ``T`` what is known of it, ``g`` its heartbeats, ``P`` its proofs, ``l`` all tasks, ``s``

@@ -1,4 +1,4 @@
-"""What an account took in by working and what that cost it, day by day (UTC), so that a week is a sum of few rows."""
+"""A worker's earnings, slashes and fees per day (UTC), so that a week is a sum of a few rows."""
 
 from __future__ import annotations
 

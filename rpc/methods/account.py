@@ -1,4 +1,4 @@
-"""``explorer_account*`` and ``explorer_validators``: what an account has, does and did, and who makes blocks."""
+"""``explorer_account*`` and ``explorer_validators``: an account's balances and history, and the validator set."""
 
 from __future__ import annotations
 
@@ -40,8 +40,8 @@ MAX_HOLDS = 200
 
 @TABLE.method("explorer_account", account=ACCOUNT)
 def account(node: NodeView, account: bytes) -> AccountDetailJson:
-    """An account's money and what its holds are for, its next nonce, and its roles as a worker or validator.
-    A validator's entry includes its earnings."""
+    """Return an account's balances, holds, next nonce, and roles as a worker or validator. A validator's entry includes
+    its earnings."""
     state = node.ledger.state()
     found = balances.ACCOUNTS.get(state, account)
     money = found or balances.EMPTY
@@ -106,8 +106,8 @@ def _validator(state: State, account: bytes) -> StakeJson | None:
 def account_history(
     node: NodeView, account: bytes, limit: int | None, cursor: bytes | None
 ) -> PageJson[HistoryItemJson]:
-    """What an account signed and what named it, the newest first: one item for each extrinsic, or for the hooks of a
-    block."""
+    """List the extrinsics that an account signed or that involve it, newest first. The hooks of a block count as one
+    item."""
 
     def show(key: bytes, value: bytes) -> HistoryItemJson:
         height, index = place_of(key)
@@ -138,7 +138,7 @@ def _action(shown: ListedExtrinsicJson) -> ActionJson:
 
 @TABLE.method("explorer_validators")
 def validators(node: NodeView) -> ValidatorsJson:
-    """The present session's members with their weights, and how far the vote on finality is."""
+    """Return the active validator set with its weights, and the state of the current finality round."""
     state = node.ledger.state()
     if system.has_one_author(state):
         authors = [item.author for item in node.ledger.head_header().digest if isinstance(item, Slot)]

@@ -1,4 +1,4 @@
-"""``author_*`` and ``payment_*``: handing extrinsics in, what they cost, and the session keys of this node."""
+"""``author_*`` and ``payment_*``: extrinsic submission, fee queries, and this node's session keys."""
 
 from __future__ import annotations
 
@@ -40,7 +40,8 @@ def invalid(error: InvalidExtrinsic) -> RpcError:
 
 @TABLE.method("author_submitExtrinsic", extrinsic=HEX)
 def submit_extrinsic(node: NodeView, extrinsic: bytes) -> HashJson:
-    """Hand a signed, encoded extrinsic to the pool; returns its hash. It is then in the pool, not yet in a block."""
+    """Submit a signed, encoded extrinsic to the transaction pool, and return its hash. This does not wait for
+    inclusion."""
     try:
         return hex_of(node.submit(extrinsic))
     except InvalidExtrinsic as error:
@@ -54,13 +55,13 @@ def submit_extrinsic(node: NodeView, extrinsic: bytes) -> HashJson:
 
 @TABLE.method("author_pendingExtrinsics")
 def pending_extrinsics(node: NodeView) -> list[BytesJson]:
-    """The encoded extrinsics that wait in the pool, at most 1000."""
+    """List the encoded extrinsics in the transaction pool, at most 1000."""
     return [hex_of(entry.raw) for entry in list(node.pool)[:1000]]
 
 
 @TABLE.method("payment_queryInfo", extrinsic=HEX, at=optional(HASH))
 def query_info(node: NodeView, extrinsic: bytes, at: bytes | None) -> FeeJson:
-    """What a signed extrinsic would weigh and cost; its signature is not checked."""
+    """Return the weight and fee of a signed extrinsic. The signature is not checked."""
     hash_ = at or node.ledger.head
     state = State(state_at(node, hash_))
     header = node.ledger.header(hash_)
@@ -79,27 +80,28 @@ def query_info(node: NodeView, extrinsic: bytes, at: bytes | None) -> FeeJson:
 
 @TABLE.method("author_hasKey", unsafe=True, publicKey=HASH)
 def has_key(node: NodeView, publicKey: bytes) -> bool:
-    """Whether this node signs with the session key of that public key."""
+    """Return whether this node signs with the session key that has this public key."""
     return publicKey in node.session_keys()
 
 
 @TABLE.method("author_hasSessionKeys", unsafe=True, sessionKeys=HEX)
 def has_session_keys(node: NodeView, sessionKeys: bytes) -> bool:
-    """The same for what `author_rotateKeys` returned: all session keys of a validator, which here are one."""
+    """Return whether this node has the session keys that `author_rotateKeys` returned. A validator has a single one."""
     return sessionKeys in node.session_keys()
 
 
 @TABLE.method("author_rotateKeys", unsafe=True)
 def rotate_keys(node: NodeView) -> HashJson:
-    """Make a session key in this node's keystore and return its public key. The node signs with it from the session on
-    in which it is in office, and with its present key until then. Announce it with `solvent validator set-key`."""
+    """Generate a session key in this node's keystore, and return its public key. Register it with
+    `solvent validator set-key`. The node keeps signing with its current key until the new one is in the active
+    validator set."""
     return hex_of(_rotate(node, None)[0])
 
 
 @TABLE.method("author_rotateKeysWithOwner", unsafe=True, owner=ACCOUNT)
 def rotate_keys_with_owner(node: NodeView, owner: bytes) -> RotatedJson:
-    """The same, with the new key's proof that its holder agrees to validate for that account: `keys` and `proof` are
-    the arguments of `session.set_keys`, which the account has to sign."""
+    """Generate a session key like `author_rotateKeys`, with a proof that the key agrees to validate for an account.
+    `keys` and `proof` are the arguments of `session.set_keys`, which that account must sign."""
     key, proof = _rotate(node, owner)
     return {"keys": hex_of(key), "proof": hex_of(proof)}
 
@@ -108,12 +110,12 @@ def _rotate(node: NodeView, owner: bytes | None) -> tuple[bytes, bytes]:
     try:
         return node.rotate_keys(owner)
     except SolventError as error:
-        raise RpcError(UNAVAILABLE, f"No session key was made: {error}") from None
+        raise RpcError(UNAVAILABLE, f"No session key was generated: {error}") from None
 
 
 @TABLE.method("author_removeExtrinsic", unsafe=True, hashes=list_of(HASH, 1000))
 def remove_extrinsic(node: NodeView, hashes: list[bytes]) -> list[HashJson]:
-    """Throw extrinsics out of this node's pool, and those that depend on them; the hashes of those that were in it.
+    """Remove extrinsics, and those that depend on them, from this node's pool. Return the hashes of the removed ones.
     Other nodes may still have them."""
     present = [hash_ for hash_ in hashes if hash_ in node.pool]
     for hash_ in present:

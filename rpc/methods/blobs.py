@@ -1,4 +1,4 @@
-"""``blobs_*``: full nodes that keep a task's data and states for others, and what they have signed for."""
+"""``blobs_*``: data availability, with holders, their receipts, and placements."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ TABLE = MethodTable()
 
 @TABLE.method("blobs_terms")
 def terms(node: NodeView) -> StorageTermsJson:
-    """What this network asks of those who keep blobs for others, and what it pays them."""
+    """Return this network's data-availability parameters: what holders must do, and what they are paid."""
     state = node.ledger.state()
     figures = blobs.parameters(state)
     return {
@@ -41,14 +41,14 @@ def terms(node: NodeView) -> StorageTermsJson:
 
 @TABLE.method("blobs_wanted", roots=list_of(HASH, MAX_PAGE))
 def list_wanted(node: NodeView, roots: list[bytes]) -> list[HashJson]:
-    """Those of some blobs that this node was asked for and does not have, by its users or by peers. Who has one may
-    bring it: so solvers keep the states of a training until somebody needs them."""
+    """Return those of the given blobs that clients or peers requested from this node and that it lacks. Anyone who has
+    one may upload it, so solvers can keep checkpoints locally until they are needed."""
     return [hex_of(root) for root in node.blobs.wanted.among(roots)]
 
 
 @TABLE.method("blobs_holders", limit=LIMIT, cursor=CURSOR)
 def list_holders(node: NodeView, limit: int | None, cursor: bytes | None) -> PageJson[HolderJson]:
-    """Holders, the highest bond first."""
+    """List holders (storage providers), highest bond first."""
     state = node.ledger.state()
     if node.indexes is not None:
         node.indexes.refresh()
@@ -60,7 +60,7 @@ def list_holders(node: NodeView, limit: int | None, cursor: bytes | None) -> Pag
 
 @TABLE.method("blobs_holder", account=ACCOUNT)
 def get_holder(node: NodeView, account: bytes) -> HolderJson | None:
-    """An account as a holder; null when it is none now."""
+    """Return an account's record as a holder, or null if it is not registered as one."""
     if node.indexes is not None:
         node.indexes.refresh()
     found = blobs.HOLDERS.get(node.ledger.state(), account)
@@ -71,7 +71,7 @@ def get_holder(node: NodeView, account: bytes) -> HolderJson | None:
 def list_receipts(
     node: NodeView, account: bytes, limit: int | None, cursor: bytes | None
 ) -> PageJson[HolderReceiptJson]:
-    """What a holder has signed for, the newest first, with what has become of it."""
+    """List the receipts that a holder has signed, newest first, each with its placement's status."""
     indexes = require_index(node)
 
     def show(key: bytes, name: bytes) -> HolderReceiptJson | None:
@@ -84,15 +84,15 @@ def list_receipts(
 
 @TABLE.method("blobs_placements", limit=LIMIT, cursor=CURSOR)
 def list_placements(node: NodeView, limit: int | None, cursor: bytes | None) -> PageJson[PlacementJson]:
-    """Data of tasks and demanded states that committees keep or kept, the newest first."""
+    """List current and past placements of task data and demanded checkpoints, newest first."""
     indexes = require_index(node)
     return rows_page(indexes, b"o", limit, cursor, lambda _, name: summarize(node, indexes, name))
 
 
 @TABLE.method("blobs_placement", placement=HASH)
 def get_placement(node: NodeView, placement: bytes) -> PlacementDetailJson | None:
-    """A placement with its committee, its blobs and its story; null when there is none. That of a task's data has the
-    task's id."""
+    """Return a placement with its committee, blobs and events, or null if it is unknown. The placement of a task's data
+    has the task's id."""
     indexes = require_index(node)
     found = detail(node, indexes, placement)
     if found is None:

@@ -1,4 +1,4 @@
-"""``chain_*``: blocks, headers, and what became of their extrinsics."""
+"""``chain_*``: blocks, headers, receipts and events."""
 
 from __future__ import annotations
 
@@ -21,8 +21,8 @@ CACHED_BYTES = 256 * 1024
 
 @TABLE.method("chain_getBlock", hash=optional(HASH))
 def get_block(node: NodeView, hash: bytes | None) -> SignedBlockJson | None:
-    """A block by its hash, the best one without; null when it is unknown. ``extrinsics`` are the encoded body items,
-    ``calls`` the same decoded."""
+    """Return a block by hash (default: the best block), or null if it is unknown. ``extrinsics`` are the encoded body
+    items, and ``calls`` the decoded ones."""
     hash_ = hash or node.ledger.head
     block = node.ledger.block(hash_)
     if block is None and node.ledger.header(hash_) is not None:
@@ -57,15 +57,15 @@ def _justifications(node: NodeView, number: int, hash_: bytes) -> list[list[str]
 
 @TABLE.method("chain_getGenesis")
 def get_genesis(node: NodeView) -> ObjectJson:
-    """The genesis configuration. What it says of the first state can be checked against the genesis hash, because that
-    follows from it (`solvent.runtime.genesis`). It leaves out ``upgrades``, which light clients of 0.1.0 refuse."""
+    """Return the genesis configuration. The genesis hash follows from it (`solvent.runtime.genesis`), so clients can
+    verify it. It omits ``upgrades``, which light clients of 0.1.0 reject."""
     return {name: value for name, value in node.genesis.items() if name != "upgrades"}
 
 
 @TABLE.method("chain_getBlockHash", number=optional(one_or_many(NUMBER, MAX_PAGE)))
 def get_block_hash(node: NodeView, number: int | list[int] | None) -> HashJson | list[HashJson | None] | None:
-    """The hash of the block of that height on the best chain, null when there is none; a list for a list of heights;
-    the best block's without a height."""
+    """Return the hash of the block at a height of the best chain (default: the best block), or null if there is none. A
+    list of heights returns a list."""
     if number is None:
         return hex_of(node.ledger.head)
     if isinstance(number, list):
@@ -77,26 +77,26 @@ def _hash_of(node: NodeView, number: int) -> str | None:
     hash_ = node.ledger.hash_at(number)
     oldest = node.ledger.store.oldest_block()
     if hash_ is None and number < oldest:
-        raise UnknownBlock(f"block {number} is not kept here: this node has blocks from {oldest} on")
+        raise UnknownBlock(f"block {number} is not stored on this node; its oldest block is {oldest}")
     return None if hash_ is None else hex_of(hash_)
 
 
 @TABLE.method("chain_getHeader", hash=optional(HASH))
 def get_header(node: NodeView, hash: bytes | None) -> HeaderJson | None:
-    """A header by its block's hash, the best one without; null when it is unknown."""
+    """Return a header by block hash (default: the best block), or null if it is unknown."""
     header = node.ledger.header(hash or node.ledger.head)
     return None if header is None else render_header(header)
 
 
 @TABLE.method("chain_getFinalizedHead")
 def get_finalized_head(node: NodeView) -> HashJson:
-    """The hash of the last finalized block."""
+    """Return the hash of the last finalized block."""
     return hex_of(node.ledger.finalized)
 
 
 @TABLE.method("chain_getBlockEvents", hash=optional(HASH))
 def get_block_events(node: NodeView, hash: bytes | None) -> BlockEventsJson:
-    """Receipts and decoded events of a block, the best one without a hash."""
+    """Return the receipts and decoded events of a block (default: the best block)."""
     hash_ = hash or node.ledger.head
     block, outcome = node.ledger.block(hash_), node.ledger.outcome(hash_)
     if block is None or outcome is None:
@@ -111,7 +111,10 @@ def get_block_events(node: NodeView, hash: bytes | None) -> BlockEventsJson:
 def _explain_absence(node: NodeView, hash_: bytes) -> str:
     header = node.ledger.header(hash_)
     if header is None:
-        return f"block {hex_of(hash_)} is not known here"
+        return f"block {hex_of(hash_)} is unknown to this node"
     if node.ledger.block(hash_) is not None:
-        return f"block {header.number} was downloaded after a warp and not executed, so its events are not known here"
-    return f"the body of block {header.number} is not kept here"
+        return (
+            f"block {header.number} was downloaded after a warp sync and not executed, so this node does not have its "
+            "events"
+        )
+    return f"the body of block {header.number} is not stored on this node"

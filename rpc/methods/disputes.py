@@ -1,4 +1,4 @@
-"""``disputes_*``: quarrels about proofs, and their whole descent to one scalar operation."""
+"""``disputes_*``: interactive fraud proofs, with their bisection down to one scalar operation."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ TABLE = MethodTable()
 def list_disputes(
     node: NodeView, status: str | None, task: bytes | None, limit: int | None, cursor: bytes | None
 ) -> PageJson[DisputeSummaryJson]:
-    """Disputes, the newest first: all, those in a status, or those about a task."""
+    """List disputes, newest first, optionally filtered by status or task."""
     state = node.ledger.state()
 
     def show(number: int) -> DisputeSummaryJson | None:
@@ -56,8 +56,7 @@ def _all_numbers(state: State, cursor: bytes | None) -> Iterator[tuple[bytes, in
 
 @TABLE.method("disputes_demands", task=optional(HASH), limit=LIMIT, cursor=CURSOR)
 def list_demands(node: NodeView, task: bytes | None, limit: int | None, cursor: bytes | None) -> PageJson[DemandJson]:
-    """States that somebody demanded because a solver withheld them: all, the newest first, or the last one of each
-    segment of a task."""
+    """List demands for withheld checkpoints, newest first. For a given task, list the last demand of each segment."""
     indexes, state = require_index(node), node.ledger.state()
     if task is None:
         return rows_page(indexes, b"n", limit, cursor, lambda key, _: render_demand(node, indexes, state, key[1:]))
@@ -69,11 +68,11 @@ def list_demands(node: NodeView, task: bytes | None, limit: int | None, cursor: 
 
 @TABLE.method("disputes_get", dispute=NUMBER)
 def get_dispute(node: NodeView, dispute: int) -> DisputeDetailJson | None:
-    """A dispute move by move, level by level, down to the scalar operation that decided it; null when unknown.
-    -32001 when it is forgotten, and older than the node's index."""
+    """Return a dispute with every move and bisection level, down to the scalar operation that decided it, or null if it
+    is unknown. Fails with -32001 if the dispute was pruned and is older than the node's index."""
     indexes = require_index(node)
     state = node.ledger.state()
     found = find_dispute(node, state, dispute)
     if found is None and dispute < disputes.OLDEST.get(state):
-        raise Forgotten(f"dispute {dispute}", "ask a node whose index covers the block in which it began")
+        raise Forgotten(f"dispute {dispute}", "query a node whose index covers the block in which it began")
     return None if found is None else descent.detail(node, indexes, state, dispute, found)

@@ -1,4 +1,4 @@
-"""``explorer_*``: search, blocks, extrinsics, events and the network's figures, for people who look at the chain."""
+"""``explorer_*``: search, blocks, extrinsics, events and network statistics."""
 
 from __future__ import annotations
 
@@ -65,7 +65,7 @@ SEARCHED: tuple[tuple[bytes, Kind], ...] = (
 
 @TABLE.method("explorer_statistics")
 def statistics(node: NodeView) -> StatisticsJson:
-    """The network in figures: heights, money, and how many tasks, disputes, workers and validators there are."""
+    """Return network statistics: heights, token totals, and the numbers of tasks, disputes, workers and validators."""
     ledger, state = node.ledger, node.ledger.state()
     if node.indexes is not None:
         node.indexes.refresh()
@@ -134,9 +134,10 @@ def _block_milliseconds(node: NodeView) -> int | None:
 
 @TABLE.method("explorer_search", query=TEXT)
 def search(node: NodeView, query: str) -> list[MatchJson]:
-    """What a number, an address, a hash or a task's name, or the beginning of either, stands for: blocks, extrinsics,
-    accounts, tasks, disputes and placements, the likeliest first. Addresses and hashes may lack their middle, as in
-    ``5DWgEQ…iHSDK1``. An error, and not an empty list, where the index does not cover the whole chain."""
+    """Search for blocks, extrinsics, accounts, tasks, disputes and placements, best match first. The query is a number,
+    or an address, hash or task name, or a prefix of one. Addresses and hashes may be abbreviated, as in
+    ``5DWgEQ…iHSDK1``. If nothing matches and the index does not cover the whole chain, the call fails instead of
+    returning an empty list."""
     indexes = require_index(node)
     text = query.strip()
     beginning, cut, end = text.replace("...", "\N{HORIZONTAL ELLIPSIS}").partition("\N{HORIZONTAL ELLIPSIS}")
@@ -170,7 +171,7 @@ def _search_account(node: NodeView, text: str) -> Iterator[MatchJson]:
         account = from_ss58(text)
         owner = session.KEY_OWNERS.get(node.ledger.state(), account)
         if owner is not None:
-            yield _match("account", to_ss58(owner), f"{to_ss58(owner)}, whose session key it is")
+            yield _match("account", to_ss58(owner), f"{to_ss58(owner)}, the owner of this session key")
         yield _match("account", to_ss58(account), to_ss58(account))
 
 
@@ -226,7 +227,7 @@ def _search_hashes(node: NodeView, indexes: Indexes, text: str) -> Iterator[Matc
 
 @TABLE.method("explorer_blocks", limit=LIMIT, cursor=CURSOR)
 def list_blocks(node: NodeView, limit: int | None, cursor: bytes | None) -> PageJson[BlockSummaryJson]:
-    """The best chain from its newest block down."""
+    """List the blocks of the best chain, newest first."""
     first = node.ledger.head_number if cursor is None else int.from_bytes(cursor[:8], "big") - 1
 
     def chain() -> Iterator[tuple[bytes, Found]]:
@@ -241,14 +242,14 @@ def list_blocks(node: NodeView, limit: int | None, cursor: bytes | None) -> Page
 
 @TABLE.method("explorer_block", block=NUMBER_OR_HASH)
 def block(node: NodeView, block: int | bytes) -> BlockDetailJson | None:
-    """A block by number or hash with all its extrinsics and events; null when there is none. An error where this node
-    has the block's header or height but not what happened in it."""
+    """Return a block by number or hash, with all its extrinsics and events, or null if there is none. Fails if this
+    node knows the block's header or height but not its contents."""
     ledger = node.ledger
     hash_ = block if isinstance(block, bytes) else ledger.hash_at(block)
     if hash_ is None:
         if isinstance(block, int) and block <= ledger.head_number:
             raise NoSuchBlock(
-                f"block {block} is not kept here: this node has blocks from {ledger.store.oldest_block()} on"
+                f"block {block} is not stored on this node; its oldest block is {ledger.store.oldest_block()}"
             )
         return None
     if ledger.header(hash_) is None:
@@ -258,8 +259,8 @@ def block(node: NodeView, block: int | bytes) -> BlockDetailJson | None:
 
 @TABLE.method("explorer_extrinsic", hash=HASH)
 def extrinsic(node: NodeView, hash: bytes) -> ExtrinsicJson | PendingJson | None:
-    """A signed extrinsic by its hash, in a block or still waiting; null when there is none. An error, and not null,
-    where the index does not cover the whole chain."""
+    """Return an included or pending signed extrinsic by hash, or null if there is none. If the index does not cover the
+    whole chain, the call fails instead of returning null."""
     indexes = require_index(node)
     place = indexes.extrinsic(hash)
     if place is not None:
@@ -274,8 +275,8 @@ def extrinsic(node: NodeView, hash: bytes) -> ExtrinsicJson | PendingJson | None
 
 @TABLE.method("explorer_extrinsics", limit=LIMIT, cursor=CURSOR)
 def list_extrinsics(node: NodeView, limit: int | None, cursor: bytes | None) -> PageJson[ListedExtrinsicJson]:
-    """All signed extrinsics, the newest first, without their events. Byte strings in their arguments are cut after 128
-    bytes, as in `explorer_block`; `explorer_extrinsic` has them whole."""
+    """List signed extrinsics, newest first, without their events. Byte strings in arguments are truncated to 128 bytes,
+    as in `explorer_block`; `explorer_extrinsic` returns them in full."""
 
     def show(key: bytes, _: bytes) -> ListedExtrinsicJson:
         height, index = place_of(key)
@@ -287,7 +288,7 @@ def list_extrinsics(node: NodeView, limit: int | None, cursor: bytes | None) -> 
 
 @TABLE.method("explorer_events", kind=optional(TEXT), limit=LIMIT, cursor=CURSOR)
 def list_events(node: NodeView, kind: str | None, limit: int | None, cursor: bytes | None) -> PageJson[EventJson]:
-    """Events, the newest first: all, those of a pallet, or those of one kind such as ``balances.Transferred``."""
+    """List events, newest first, optionally only those of a pallet or of one kind, such as ``balances.Transferred``."""
     indexes = require_index(node)
     streams = [_places(indexes, kind_prefix(pallet, name), cursor) for pallet, name in _event_kinds(kind)]
     places = merge(*streams, reverse=True)
@@ -314,5 +315,5 @@ def _event_kinds(kind: str | None) -> list[tuple[str, str]]:
         if (not kind or known.name == pallet) and (not dot or event == name)
     ]
     if not chosen:
-        raise InvalidParameter("kind", f"there are no events {kind!r}; state_getMetadata lists them")
+        raise InvalidParameter("kind", f"unknown event kind {kind!r}; state_getMetadata lists all events")
     return chosen

@@ -1,4 +1,4 @@
-"""``governance_*``: what is put to the vote, who decides, and what the treasury pays."""
+"""``governance_*``: proposals, referenda, the council and the treasury."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def _is_version_4(state: State) -> bool:
 
 @TABLE.method("governance_status")
 def status(node: NodeView) -> GovernanceJson:
-    """Whether this chain has votes, what can be voted in, and the clock that all of it goes by."""
+    """Return whether governance is active, the next referendum's start, and the clock that times it."""
     state = node.ledger.state()
     return {
         "isPossible": system.RUNTIME_VERSION.get(state) > system.FIRST_RULES,
@@ -64,14 +64,14 @@ def status(node: NodeView) -> GovernanceJson:
 
 @TABLE.method("governance_parameters")
 def parameters(node: NodeView) -> list[BoundJson]:
-    """Every parameter that a vote may change, with its present value and its bounds."""
+    """List the parameters that a referendum can change, with their current values and bounds."""
     state = node.ledger.state()
     return [render_bound(state, bound) for bound in governance.bounds_for(system.parameters(state).preset)]
 
 
 @TABLE.method("governance_preview", decision=HEX)
 def preview(node: NodeView, decision: bytes) -> DecisionJson:
-    """What an encoded decision would do: in words, from what to what, and why it is not possible if it is not."""
+    """Describe what an encoded decision would change, and why it cannot be enacted if it cannot."""
     try:
         return render_decision(node.ledger.state(), decode(decision, democracy.Decision))
     except CodecError as error:
@@ -80,14 +80,14 @@ def preview(node: NodeView, decision: bytes) -> DecisionJson:
 
 @TABLE.method("governance_proposals")
 def proposals(node: NodeView) -> list[ProposalJson]:
-    """Public proposals that wait to be put to the vote; the first one is next."""
+    """List the public proposals that wait for a referendum. The first one is next."""
     state = node.ledger.state()
     return [render_proposal(state, number, proposal) for number, proposal in democracy.ranked_proposals(state)]
 
 
 @TABLE.method("governance_referenda", limit=LIMIT, cursor=CURSOR)
 def referenda(node: NodeView, limit: int | None, cursor: bytes | None) -> PageJson[ReferendumJson]:
-    """All votes that are held or were within the last year, the newest first."""
+    """List open referenda and those of the last year, newest first."""
     state = node.ledger.state()
     last = int.from_bytes(cursor, "big") if cursor else democracy.REFERENDUM_COUNT.get(state)
     found = (
@@ -100,7 +100,7 @@ def referenda(node: NodeView, limit: int | None, cursor: bytes | None) -> PageJs
 
 @TABLE.method("governance_referendum", number=NUMBER)
 def referendum(node: NodeView, number: int) -> ReferendumJson | None:
-    """One vote; null when there is none of that number."""
+    """Return a referendum by number, or null if there is none."""
     state = node.ledger.state()
     found = democracy.REFERENDA.get(state, number)
     return None if found is None else render_referendum(state, number, found)
@@ -108,7 +108,7 @@ def referendum(node: NodeView, number: int) -> ReferendumJson | None:
 
 @TABLE.method("governance_council")
 def members(node: NodeView) -> CouncilJson:
-    """The council, who stands for the next one, and what it is deciding on."""
+    """Return the council's members, candidates and open motions."""
     state = node.ledger.state()
     seated, standing = council.MEMBERS.get(state), council.CANDIDATES.get(state)
     others = council.rank(state, [account for account in standing if account not in seated])
@@ -132,7 +132,7 @@ def members(node: NodeView) -> CouncilJson:
 
 @TABLE.method("governance_treasury")
 def treasury_(node: NodeView) -> TreasuryJson:
-    """The treasury's money, what people ask of it, and what it has paid and will pay."""
+    """Return the treasury's balance, requests, and past and scheduled payments."""
     state = node.ledger.state()
     requests = [(number, payments.require_request(state, number)) for number in payments.WAITING.get(state)]
     shown = [render_request(*one) for one in requests] + [
@@ -173,8 +173,8 @@ def _due_parts(state: State) -> list[DuePartJson]:
 
 @TABLE.method("governance_income", limit=LIMIT)
 def income(node: NodeView, limit: int | None) -> list[IncomeSpanJson]:
-    """The treasury's income and payments from the first block that this node knows to the last, the oldest first, in
-    about ``limit`` (50) equal spans."""
+    """Return the treasury's income and payments over all indexed blocks, oldest first, in about ``limit`` (default 50)
+    equal spans."""
     indexes = require_index(node)
     first, last = max(indexes.cursor.first, 1), indexes.cursor.number
     size = _round_up(-(-(last - first + 1) // (limit or SPANS)))
@@ -204,7 +204,7 @@ def _round_up(blocks: int) -> int:
 
 @TABLE.method("governance_voter", account=ACCOUNT)
 def voter(node: NodeView, account: bytes) -> VoterJson:
-    """An account's votes, its delegate, its ballot for the council, and when its tokens are free."""
+    """Return an account's votes, delegation, council ballot and locks."""
     state = node.ledger.state()
     found, ballot = democracy.voter_of(state, account), council.BALLOTS.get(state, account) or Ballot((), 0)
     bonded = balances.pledgeable(state, account) if _is_version_4(state) else 0

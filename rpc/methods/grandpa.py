@@ -1,4 +1,4 @@
-"""``grandpa_*``: how far the vote on finality is, and proofs of what is final."""
+"""``grandpa_*``: the state of finality rounds, and finality proofs."""
 
 from __future__ import annotations
 
@@ -17,17 +17,20 @@ TABLE = MethodTable()
 
 @TABLE.method("grandpa_roundState")
 def round_state(node: NodeView) -> RoundStateJson:
-    """The rounds that this node follows: weights of the prevotes and precommits heard, and who has not voted yet."""
+    """Return the GRANDPA rounds that this node tracks: the weights of prevotes and precommits, and the missing
+    voters."""
     state = node.round_state()
     if state is None:
-        raise RpcError(UNAVAILABLE, "one author makes every block of this chain and each is final: nobody votes")
+        raise RpcError(
+            UNAVAILABLE, "this development chain has no finality votes: its single author finalizes every block"
+        )
     return state
 
 
 @TABLE.method("grandpa_proveFinality", number=NUMBER)
 def prove_finality(node: NodeView, number: int) -> FinalityProofJson | None:
-    """A justification that makes the block of that height final, as its own or a later block's. ``block`` is what the
-    voters voted for, ``justification`` the encoded record; null when the block is not final or none is kept."""
+    """Return a justification that finalizes the block at a height, or null if the block is not final or none is stored.
+    ``block`` is the justification's target, which may be a later block, and ``justification`` is the encoded record."""
     if number > node.ledger.finalized_number:
         return None
     found = node.ledger.store.next_justification(number)
@@ -35,14 +38,14 @@ def prove_finality(node: NodeView, number: int) -> FinalityProofJson | None:
         return None
     height, justification = found
     hash_ = node.ledger.hash_at(height)
-    assert hash_ is not None, "what makes a block final is kept with its header"
+    assert hash_ is not None, "a justification is stored together with its header"
     return {"number": hex(height), "block": hex_of(hash_), "justification": hex_of(justification)}
 
 
 @TABLE.method("grandpa_proveAuthorities", number=NUMBER)
 def prove_authorities(node: NodeView, number: int) -> StepsJson:
-    """The final blocks after a height that changed the set of voters, each with its justification, and then the latest
-    block that this node has one for. From a set that one trusts they prove the present one (docs/following.md)."""
+    """List the finalized blocks after a height that changed the authority set, each with its justification, followed by
+    the latest justified block. Starting from a trusted set, they prove the current one (docs/following.md)."""
     answer = answer_warp(node.ledger, WarpRequest(number))
     return {
         "steps": [

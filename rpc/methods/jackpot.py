@@ -1,4 +1,4 @@
-"""``jackpot_*``: what verifiers show of their replays, and what a whistleblower that finds one out is paid."""
+"""``jackpot_*``: verifiers' witnesses, and the rewards for whistleblowers who challenge them."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ Seen = tuple[bytes, Board, int]
 
 @TABLE.method("jackpot_terms")
 def terms(node: NodeView) -> JackpotTermsJson:
-    """The pot, and the terms on which whistleblowers bet on witnesses."""
+    """Return the jackpot pot's balance and the terms of witness challenges."""
     state = node.ledger.state()
     market = system.parameters(state).market
     is_first = system.RUNTIME_VERSION.get(state) == system.FIRST_RULES
@@ -48,7 +48,7 @@ def terms(node: NodeView) -> JackpotTermsJson:
 
 @TABLE.method("jackpot_open", limit=LIMIT, cursor=CURSOR)
 def list_open(node: NodeView, limit: int | None, cursor: bytes | None) -> PageJson[OpenWitnessJson]:
-    """Witnesses that may still be challenged, those of the newest tasks first."""
+    """List the witnesses that can still be challenged, newest task first."""
     state, indexes = node.ledger.state(), require_index(node)
     return page_of(_witnesses(indexes, state, cursor or b""), limit, lambda seen: _show(state, *seen), indexes)
 

@@ -1,4 +1,4 @@
-"""The whole method table of a node."""
+"""The registry of all JSON-RPC methods of a node."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ for module in (
 
 @TABLE.method("rpc_methods")
 def rpc_methods(node: NodeView) -> MethodsJson:
-    """The names of all methods, and what each takes."""
+    """List all methods with their parameters."""
     described: list[MethodJson] = [
         {
             "name": method.name,
@@ -65,5 +65,5 @@ def rpc_methods(node: NodeView) -> MethodsJson:
 
 @TABLE.method("rpc.discover")
 def discover(node: NodeView) -> ObjectJson:
-    """All methods as an OpenRPC document."""
+    """Return the OpenRPC document of all methods."""
     return build_document(TABLE, node.version)

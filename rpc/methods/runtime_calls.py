@@ -1,4 +1,4 @@
-"""``state_call``, ``system_dryRun`` and ``author_tryExtrinsic``: the runtime, asked of the state after a block."""
+"""``state_call``, ``system_dryRun`` and ``author_tryExtrinsic``: runtime calls and dry runs on a block's state."""
 
 from __future__ import annotations
 
@@ -57,12 +57,12 @@ FUNCTIONS: dict[str, Callable[[State, Header, bytes], Any]] = {
 
 @TABLE.method("state_call", method=TEXT, data=HEX, at=optional(HASH))
 def state_call(node: NodeView, method: str, data: bytes, at: bytes | None) -> BytesJson:
-    """Call a function of the runtime; the result is its encoded value. ``Core_version`` takes no data,
+    """Call a runtime function and return its encoded result. ``Core_version`` takes no data,
     ``AccountNonceApi_account_nonce`` an encoded account, ``TransactionPaymentApi_query_info`` and
     ``TaggedTransactionQueue_validate_transaction`` an extrinsic."""
     function = FUNCTIONS.get(method)
     if function is None:
-        raise InvalidParameter("method", f"there is no runtime function {method!r}; there are {', '.join(FUNCTIONS)}")
+        raise InvalidParameter("method", f"unknown runtime function {method!r}; expected one of {', '.join(FUNCTIONS)}")
     state, header = _block(node, at)
     try:
         rules_of_block(state, header.number + 1, node.ledger.upgrades)  # an upgrade due by then counts
@@ -82,16 +82,15 @@ def _block(node: NodeView, at: bytes | None) -> tuple[State, Header]:
 
 @TABLE.method("system_dryRun", unsafe=True, extrinsic=HEX, at=optional(HASH))
 def dry_run(node: NodeView, extrinsic: bytes, at: bytes | None) -> DryRunJson:
-    """What a signed extrinsic would do in a block of its own on top of ``at``: its error or events, and its fee.
-    Nothing is kept."""
+    """Dry-run a signed extrinsic in a block of its own on top of ``at``. Return its error or events, and its fee."""
     return _try_out(node, at, extrinsic)
 
 
 @TABLE.method("author_tryExtrinsic", rationed=True, extrinsic=HEX)
 def try_extrinsic(node: NodeView, extrinsic: bytes) -> DryRunJson:
-    """What a signed extrinsic would do in the next block, after those of its signer that wait in the pool: its error or
-    events, and its fee. Nothing is kept or passed on. A node that serves safe methods only spends a tenth of its time
-    on this, and a quarter of that on one address; beyond that it answers with error -32999."""
+    """Dry-run a signed extrinsic in the next block, after its signer's pending extrinsics. Return its error or events,
+    and its fee. Nothing is stored or gossiped. A node that serves only safe methods spends at most 10 % of its time on
+    dry runs, and a quarter of that per address; beyond that, the call fails with -32999."""
     state, parent = _block(node, None)
     try:
         rules = rules_of_block(state, parent.number + 1, node.ledger.upgrades)
@@ -116,7 +115,7 @@ def _try_out(node: NodeView, at: bytes | None, extrinsic: bytes, before: Sequenc
     except InvalidExtrinsic as error:
         raise invalid(error) from None
     except InvalidBlock as error:
-        raise RpcError(UNAVAILABLE, f"no block can be tried on this one: {error}") from None
+        raise RpcError(UNAVAILABLE, f"cannot dry-run on top of this block: {error}") from None
     events = range(receipt.first_event, receipt.first_event + receipt.event_count)
     return {
         "ok": receipt.ok,
@@ -131,7 +130,7 @@ def _next_digest(state: State, parent: Header) -> tuple[Any, ...]:
     """The digest of the parent, one slot later."""
     slots = [item for item in parent.digest if isinstance(item, Slot)]
     if not slots:
-        raise RpcError(UNAVAILABLE, "nothing can be tried on the genesis block: wait for the first one")
+        raise RpcError(UNAVAILABLE, "cannot dry-run on the genesis block; wait for block 1")
     rest = [item for item in parent.digest if not isinstance(item, Slot | Seal)]
     return (Slot(slots[0].slot + 1, slots[0].author), *rest[:1])
 

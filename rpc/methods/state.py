@@ -1,4 +1,4 @@
-"""``state_*``: storage, its proofs, and what the runtime looks like."""
+"""``state_*``: storage, storage proofs, and runtime metadata."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ def _value(data: bytes | None) -> str | None:
 
 @TABLE.method("state_getStorage", key=HEX, at=optional(HASH))
 def get_storage(node: NodeView, key: bytes, at: bytes | None) -> BytesJson | None:
-    """The encoded value at a storage key after block ``at`` (the best one without), null when there is none."""
+    """Return the encoded value of a storage key at block ``at`` (default: the best block), or null if there is none."""
     return _value(state_at(node, at).get(key))
 
 
@@ -43,13 +43,13 @@ def get_storage(node: NodeView, key: bytes, at: bytes | None) -> BytesJson | Non
 def get_keys_paged(
     node: NodeView, prefix: bytes, count: int, startKey: bytes | None, at: bytes | None
 ) -> list[BytesJson]:
-    """Up to ``count`` storage keys that start with ``prefix`` and come after ``startKey``, ascending."""
+    """List up to ``count`` storage keys that start with ``prefix`` and come after ``startKey``, in ascending order."""
     return [hex_of(key) for key in islice(state_at(node, at).keys(prefix, startKey or b""), count)]
 
 
 @TABLE.method("state_queryStorageAt", keys=list_of(HEX, MAX_PAGE), at=optional(HASH))
 def query_storage_at(node: NodeView, keys: list[bytes], at: bytes | None) -> list[ChangeSetJson]:
-    """The values at several keys after one block, as one change set."""
+    """Return the values of several storage keys at one block, as one change set."""
     hash_ = at or node.ledger.head
     state = state_at(node, hash_)
     return [{"block": hex_of(hash_), "changes": [[hex_of(key), _value(state.get(key))] for key in keys]}]
@@ -57,8 +57,8 @@ def query_storage_at(node: NodeView, keys: list[bytes], at: bytes | None) -> lis
 
 @TABLE.method("state_getReadProof", keys=list_of(HEX, MAX_PAGE), at=optional(HASH))
 def get_read_proof(node: NodeView, keys: list[bytes], at: bytes | None) -> ReadProofJson:
-    """A proof of the values (or the absence) of all ``keys`` under the state root of block ``at``: one encoded
-    `solvent.runtime.merkle.Proof`."""
+    """Return a Merkle proof of the values, or absence, of ``keys`` under the state root of block ``at``. It is one
+    encoded `solvent.runtime.merkle.Proof`."""
     if not keys:
         raise InvalidParameter("keys", "a proof needs at least one key")
     hash_ = at or node.ledger.head
@@ -68,12 +68,12 @@ def get_read_proof(node: NodeView, keys: list[bytes], at: bytes | None) -> ReadP
 
 @TABLE.method("state_getMetadata")
 def get_metadata(node: NodeView) -> MetadataJson:
-    """The runtime's pallets with their calls, storage, events, errors and constants, as JSON."""
+    """Return the runtime's pallets with their calls, storage, events, errors and constants, as JSON."""
     return build_metadata(system.parameters(node.ledger.state()))
 
 
 @TABLE.method("state_getRuntimeVersion", at=optional(HASH))
 def get_runtime_version(node: NodeView, at: bytes | None) -> RuntimeVersionJson:
-    """Name and version of the rules."""
+    """Return the runtime's name and version."""
     state_at(node, at)
     return runtime_version()

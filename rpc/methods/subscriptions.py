@@ -1,8 +1,7 @@
-"""What can be subscribed to. A subscription holds no queue: when the connection has time for it, it looks at the chain
-and says what is new since it last looked.
+"""RPC subscriptions. They have no queues: when the connection is ready, each polls the chain for what is new.
 
-So a slow reader costs nothing: of heads it gets the newest (and up to `MAX_HEADS` before it), of a task's timeline
-everything, in portions. `poll` returns the results to send now, and `is_over` ends the subscription after them.
+A slow client therefore costs nothing. It gets the newest head (and up to `MAX_HEADS` before it), and a task's complete
+timeline in batches. `poll` returns the results to send now, and `is_over` ends the subscription after them.
 """
 
 from __future__ import annotations
@@ -98,19 +97,19 @@ def _show_summary(ledger: Ledger, hash_: bytes, skipped: int) -> BlockNewsJson:
 
 @TABLE.subscription("chain_subscribeNewHeads", "chain_unsubscribeNewHeads", "chain_newHead")
 def subscribe_new_heads(node: NodeView) -> Subscription[HeaderJson]:
-    """The header of every new best block, the present one first."""
+    """Subscribe to the headers of new best blocks, starting with the current one."""
     return Heads(lambda ledger: ledger.head, _show_header)
 
 
 @TABLE.subscription("chain_subscribeFinalizedHeads", "chain_unsubscribeFinalizedHeads", "chain_finalizedHead")
 def subscribe_finalized_heads(node: NodeView) -> Subscription[HeaderJson]:
-    """The header of every block that became final, the present one first."""
+    """Subscribe to the headers of finalized blocks, starting with the current one."""
     return Heads(lambda ledger: ledger.finalized, _show_header)
 
 
 @TABLE.subscription("explorer_subscribeBlocks", "explorer_unsubscribeBlocks", "explorer_block")
 def subscribe_blocks(node: NodeView) -> Subscription[BlockNewsJson]:
-    """A line about every new best block, the present one first; ``skipped`` counts those not told of one by one."""
+    """Subscribe to summaries of new best blocks, starting with the current one. ``skipped`` counts omitted blocks."""
     return Heads(lambda ledger: ledger.head, _show_summary)
 
 
@@ -142,7 +141,8 @@ class StorageChanges:
 
 @TABLE.subscription("state_subscribeStorage", "state_unsubscribeStorage", "state_storage", keys=list_of(HEX, MAX_KEYS))
 def subscribe_storage(node: NodeView, keys: list[bytes]) -> Subscription[ChangeSetJson]:
-    """The values at storage keys, all of them at once and then those that a new best block changed."""
+    """Subscribe to storage keys. The first notification has all values; later ones have those that a new best block
+    changed."""
     return StorageChanges(keys)
 
 
@@ -184,8 +184,8 @@ class Changes:
     "state_subscribeChanges", "state_unsubscribeChanges", "state_changes", prefixes=list_of(HEX, MAX_KEYS)
 )
 def subscribe_changes(node: NodeView, prefixes: list[bytes]) -> Subscription[HashJson]:
-    """The best block's hash at once, and again whenever a new best block changed anything in storage whose key begins
-    with one of the ``prefixes``. So a program that follows a part of the state need not look at every block."""
+    """Subscribe to changes under storage ``prefixes``. Sends the best block's hash immediately, and again whenever a
+    new best block changes a matching key, so that a client need not inspect every block."""
     return Changes(prefixes)
 
 
@@ -257,7 +257,7 @@ class Watch:
     "author_submitAndWatchExtrinsic", "author_unwatchExtrinsic", "author_extrinsicUpdate", extrinsic=HEX
 )
 def submit_and_watch(node: NodeView, extrinsic: bytes) -> Subscription[WatchJson]:
-    """Hand in an extrinsic and hear what becomes of it: ready, inBlock, retracted, finalized, usurped, dropped,
+    """Submit an extrinsic and subscribe to its status: ready, inBlock, retracted, finalized, usurped, dropped or
     invalid."""
     watch = Watch(node, extrinsic)
     submit_extrinsic(node, extrinsic)
@@ -295,7 +295,7 @@ class Timeline:
 
 @TABLE.subscription("tasks_subscribeTimeline", "tasks_unsubscribeTimeline", "tasks_timeline", task=HASH)
 def subscribe_timeline(node: NodeView, task: bytes) -> Subscription[TimelineNewsJson]:
-    """A task's summary at once, and again with the new entries of its timeline as they come."""
+    """Subscribe to a task. Sends its summary immediately, and again with each batch of new timeline entries."""
     return Timeline(node, task)
 
 
@@ -322,7 +322,7 @@ class DisputeUpdates:
 
 @TABLE.subscription("disputes_subscribe", "disputes_unsubscribe", "disputes_update", dispute=NUMBER)
 def subscribe_dispute(node: NodeView, dispute: int) -> Subscription[DisputeSummaryJson | None]:
-    """A line about a dispute at once, and whenever a move was played or it ended."""
+    """Subscribe to a dispute. Sends its summary immediately, after each move, and when it ends."""
     return DisputeUpdates(dispute)
 
 
@@ -345,6 +345,6 @@ class Requests:
 
 @TABLE.subscription("blobs_subscribeWanted", "blobs_unsubscribeWanted", "blobs_requests")
 def subscribe_wanted(node: NodeView) -> Subscription[list[HashJson]]:
-    """Blobs that this node is asked for from now on and does not have, as ``blobs_wanted`` knows them; an empty list
-    at once. So whoever keeps some need not ask again and again whether somebody wants them."""
+    """Subscribe to requests for blobs that this node lacks, instead of polling ``blobs_wanted``. The first notification
+    is an empty list; earlier requests are not reported."""
     return Requests(node)

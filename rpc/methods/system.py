@@ -1,4 +1,4 @@
-"""``system_*`` and ``rpc_methods``: which chain and node this is, and how it does."""
+"""``system_*`` and ``rpc_methods``: the identity and health of the chain and the node."""
 
 from __future__ import annotations
 
@@ -20,31 +20,32 @@ TABLE = MethodTable()
 
 @TABLE.method("system_chain")
 def chain(node: NodeView) -> str:
-    """The chain's name."""
+    """Return the chain's name."""
     return node.chain_name
 
 
 @TABLE.method("system_name")
 def name(node: NodeView) -> str:
-    """The node's implementation."""
+    """Return the name of the node's implementation."""
     return node.name
 
 
 @TABLE.method("system_version")
 def version(node: NodeView) -> str:
-    """The node's version."""
+    """Return the node's version."""
     return node.version
 
 
 @TABLE.method("system_chainType")
 def chain_type(node: NodeView) -> Literal["Development", "Live"]:
-    """``Development`` or ``Live``."""
+    """Return the chain's type: ``Development`` or ``Live``."""
     return "Development" if node.is_development else "Live"
 
 
 @TABLE.method("system_rules")
 def rules(node: NodeView) -> RulesJson:
-    """The rules in force, and those to come. A node that lacks them stops at their first block and keeps its data."""
+    """Return the active runtime version and the scheduled runtime upgrades. A node that lacks a version stops at its
+    first block and keeps its data."""
     state, head = node.ledger.state(), node.ledger.head_number
     version = system.RUNTIME_VERSION.get(state)
     return {
@@ -68,26 +69,26 @@ def _upgrade(node: NodeView, state: State, upgrade: Upgrade) -> UpgradeJson:
 
 @TABLE.method("system_properties")
 def properties(node: NodeView) -> PropertiesJson:
-    """How to show amounts and addresses."""
+    """Return the token's symbol and decimals, and the address format."""
     return {"ss58Format": SS58_PREFIX, "tokenDecimals": 9, "tokenSymbol": "SOLV"}
 
 
 @TABLE.method("system_health")
 def health(node: NodeView) -> HealthJson:
-    """Peers, whether the node is catching up, and whether it should have peers at all."""
+    """Return the number of peers, whether the node is syncing, and whether it should have peers."""
     return {"peers": node.peer_count(), "isSyncing": node.is_syncing(), "shouldHavePeers": not node.is_development}
 
 
 @TABLE.method("system_syncState")
 def sync_state(node: NodeView) -> SyncStateJson:
-    """The block this node started from, its best one, and the best one that most peers tell of."""
+    """Return the node's starting block, its best block, and the best block that most peers report."""
     state = node.sync_state()
     return {"startingBlock": state.starting, "currentBlock": state.current, "highestBlock": state.highest}
 
 
 @TABLE.method("system_peers", unsafe=True)
 def peers(node: NodeView) -> list[PeerJson]:
-    """The connected peers and what they last said of their chain."""
+    """List the connected peers, each with the chain status that it last reported."""
     return [
         {
             "peerId": peer.id,
@@ -103,23 +104,23 @@ def peers(node: NodeView) -> list[PeerJson]:
 
 @TABLE.method("system_nodeRoles")
 def node_roles(node: NodeView) -> list[str]:
-    """``Authority`` where the node makes blocks or votes, else ``Full``."""
+    """Return the node's role: ``Authority`` if it authors blocks or votes, otherwise ``Full``."""
     return ["Authority"] if node.session_keys() else ["Full"]
 
 
 @TABLE.method("system_localPeerId")
 def local_peer_id(node: NodeView) -> str:
-    """This node's id on the network; empty where there is none."""
+    """Return this node's peer id, or an empty string if it has no network."""
     return node.peer_id()
 
 
 @TABLE.method("system_localListenAddresses")
 def local_listen_addresses(node: NodeView) -> list[str]:
-    """The addresses at which other nodes reach this one."""
+    """List the multiaddresses at which other nodes can reach this one."""
     return list(node.addresses())
 
 
 @TABLE.method("system_accountNextIndex", account=ACCOUNT)
 def account_next_index(node: NodeView, account: bytes) -> int:
-    """The nonce for the account's next extrinsic, counting those that wait in the pool."""
+    """Return the nonce for an account's next extrinsic, counting those in the transaction pool."""
     return node.pool.next_nonce(account, system.nonce(node.ledger.state(), account))

@@ -1,4 +1,4 @@
-"""``tasks_*`` and ``proofs_*``: training tasks from their price to their payments."""
+"""``tasks_*`` and ``proofs_*``: training tasks, with their estimates, proofs, timelines and payments."""
 
 from __future__ import annotations
 
@@ -44,8 +44,8 @@ MAX_HEARTBEATS = 50_000
 
 @TABLE.method("tasks_estimate", spec=HEX, program=HEX, initProgram=HEX)
 def estimate(node: NodeView, spec: bytes, program: bytes, initProgram: bytes) -> EstimateJson:
-    """The price of a task at its limit, part by part, from the encoded spec and programs: what `tasks.submit` would
-    escrow."""
+    """Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow. Takes the
+    encoded spec and programs."""
     state = node.ledger.state()
     network, rules = system.parameters(state), system.RUNTIME_VERSION.get(state)
     carried = tasks.carried_bytes(network.block)
@@ -74,7 +74,7 @@ def estimate(node: NodeView, spec: bytes, program: bytes, initProgram: bytes) ->
 def list_tasks(
     node: NodeView, status: str | None, submitter: bytes | None, limit: int | None, cursor: bytes | None
 ) -> PageJson[TaskSummaryJson]:
-    """Tasks, the newest first: all, those in a status, those of a submitter, or both."""
+    """List tasks, newest first, optionally filtered by status and submitter."""
     state = node.ledger.state()
     prefix = b"S" + submitter if submitter else status_prefix(status) if status else b"l"
 
@@ -88,8 +88,8 @@ def list_tasks(
 
 @TABLE.method("tasks_get", task=HASH)
 def get_task(node: NodeView, task: bytes) -> TaskDetailJson | None:
-    """Everything the chain keeps about a task: spec, price, proof, audits, payments, disputes; null when unknown.
-    -32001 for one that came to nothing and is forgotten, where the node's index has it."""
+    """Return a task's spec, price, proof, audits, payments and disputes, or null if it is unknown. Fails with -32001 if
+    the task ended without a model and was pruned, but is in the node's index."""
     if node.indexes is not None:
         node.indexes.refresh()
     state = node.ledger.state()
@@ -106,36 +106,38 @@ def get_task(node: NodeView, task: bytes) -> TaskDetailJson | None:
 
 @TABLE.method("tasks_origins", task=HASH)
 def list_origins(node: NodeView, task: bytes) -> list[OriginJson]:
-    """A task that merges what several others have trained, these tasks, what they were made of, and so on: at most 256,
-    the nearest first; none for a task that was not made of others."""
+    """List a task that merges other tasks' models, those tasks, their sources, and so on: at most 256, nearest first.
+    The list is empty for a task that merges nothing."""
     return origins_of(node.ledger.state(), task)
 
 
 @TABLE.method("proofs_get", task=HASH)
 def get_proof(node: NodeView, task: bytes) -> ProofJson | None:
-    """The latest proof of a task with its segments and audits; null when there is none. -32001 when it is forgotten."""
+    """Return a task's latest proof with its segments and audits, or null if there is none. Fails with -32001 if it was
+    pruned."""
     state = node.ledger.state()
     found = tasks.TASKS.get(state, task)
     if past.is_forgotten(state, task):
-        raise Forgotten(f"the proof of task {hex_of(task)}", "`tasks_get` says where the model is")
+        raise Forgotten(f"the proof of task {hex_of(task)}", "`tasks_get` returns the model's manifest")
     return None if found is None else task_views.proof_of(node, state, task, found)
 
 
 @TABLE.method("proofs_reports", task=HASH)
 def list_reports(node: NodeView, task: bytes) -> list[ReportJson]:
-    """What verifiers report of the latest proof of a tolerant task, segment by segment; none of an exact one."""
+    """List the verifiers' per-segment reports on a tolerant task's latest proof. The list is empty for an exact
+    task."""
     return task_views.reports_of(node.ledger.state(), task)
 
 
 @TABLE.method("tasks_timeline", task=HASH, limit=LIMIT, cursor=CURSOR)
 def timeline(node: NodeView, task: bytes, limit: int | None, cursor: bytes | None) -> PageJson[TimelineEntryJson]:
-    """All that happened to a task, the oldest first: assignments, heartbeats, proofs, audits, disputes, payments."""
+    """List a task's events, oldest first: assignments, heartbeats, proofs, audits, disputes and payments."""
     return timeline_page(node, require_index(node), task, limit, cursor)
 
 
 @TABLE.method("tasks_progress", task=HASH)
 def progress(node: NodeView, task: bytes) -> list[PointJson]:
-    """The loss curve: steps and losses from the solvers' heartbeats, the oldest first, at most 2000 points."""
+    """Return a task's loss curve from the solvers' heartbeats, oldest first, with at most 2000 points."""
     indexes = require_index(node)
     prefix = b"g" + task
     rows = list(islice(indexes.rows(prefix, newest_first=False), MAX_HEARTBEATS))
@@ -156,5 +158,5 @@ def _point(place: bytes, beat: Heartbeat) -> PointJson:
 
 @TABLE.method("tasks_program", program=HASH)
 def program(node: NodeView, program: bytes) -> ProgramJson | None:
-    """The graph of a program that some task named: inputs, nodes, types and gas; null when it is unknown."""
+    """Return a program's graph (inputs, nodes, types and operation counts), or null if it is unknown."""
     return task_views.render_program(node.ledger.state(), program)

@@ -1,4 +1,4 @@
-"""``workers_*``: who trains and verifies, for how much, backed by which bond, and what it earned."""
+"""``workers_*``: solvers and verifiers, with their prices, bonds, eligibility and earnings."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ TABLE = MethodTable()
 
 @TABLE.method("workers_list", role=optional(one_of(*workers.ROLES)), limit=LIMIT, cursor=CURSOR)
 def list_workers(node: NodeView, role: str | None, limit: int | None, cursor: bytes | None) -> PageJson[WorkerJson]:
-    """Workers with a bond, the highest bond first."""
+    """List bonded workers, highest bond first."""
     state = node.ledger.state()
     if node.indexes is not None:
         node.indexes.refresh()
@@ -48,7 +48,7 @@ def list_workers(node: NodeView, role: str | None, limit: int | None, cursor: by
 
 @TABLE.method("workers_get", account=ACCOUNT)
 def get_worker(node: NodeView, account: bytes) -> WorkerRolesJson:
-    """An account in each of its roles, and the bond that it is taking out."""
+    """Return an account's record in each worker role, and its unbonding funds."""
     state = node.ledger.state()
     if node.indexes is not None:
         node.indexes.refresh()
@@ -62,8 +62,8 @@ def get_worker(node: NodeView, account: bytes) -> WorkerRolesJson:
 
 @TABLE.method("workers_standing", account=ACCOUNT)
 def get_standing(node: NodeView, account: bytes) -> WorkerStandingJson:
-    """Whether an account can be drawn for work, why not, why the latest tasks are not its own, what it earned and paid
-    today and this week, and when bonded money is free."""
+    """Return whether a worker is eligible for tasks, why it did not get the latest ones, its earnings and fees today
+    and this week, and when its unbonding funds can be withdrawn."""
     state, now = node.ledger.state(), int(node.wall_time() * 1000)
     standings = standings_of(state, account)
     indexes = node.indexes
@@ -105,8 +105,8 @@ def _render_takings(found: Takings | None) -> TakingsJson | None:
 
 @TABLE.method("workers_earnings", account=ACCOUNT, limit=LIMIT, cursor=CURSOR)
 def list_earnings(node: NodeView, account: bytes, limit: int | None, cursor: bytes | None) -> PageJson[EarningJson]:
-    """What an account earned as a solver, verifier, challenger, whistleblower or holder, and what it was slashed, the
-    newest first. What it paid to holders has the role ``storage``, and counts as a fee in all sums."""
+    """List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
+    Its payments to holders have the role ``storage``, and count as fees in all totals."""
     indexes = require_index(node)
 
     def show(key: bytes, _: bytes) -> EarningJson:

@@ -1,1 +1,1 @@
-"""How calls reach a node and answers leave it: HTTP, WebSocket, blobs, health, metrics."""
+"""RPC transports and endpoints: HTTP, WebSocket, blobs, health and metrics."""

@@ -2,13 +2,13 @@
 
 A ``PUT`` is signed: ``Authorization: Solvent <SS58 address> <signature hex>`` over
 `solvent.runtime.blob_access.upload_message`. An empty one with ``Content-Range: bytes */SIZE`` asks what the node has
-of the upload: 200 means all of it (and that it counts as the signer's from now on), 202 tells ``Upload-Offset``; send
+of the upload: 200 means all of it (and that it counts as the signer's from now on), 202 returns ``Upload-Offset``; send
 the rest with ``Content-Range: bytes OFFSET-LAST/SIZE``. Bytes that do not hash to the root are thrown away with 422.
 
 ``GET`` and ``HEAD`` of a blob that the node does not hold make it look among its peers: 404 says that none holds it,
-504 that they do but stopped sending it, 503 that too many are fetched already, 507 that there is no room. The answer
-begins once the size is proven, and its bytes follow as they arrive; should they stop, the connection ends early, and a
-``GET`` of the rest goes on from there.
+504 that they do but stopped sending it, 503 that too many are fetched already, 507 that the node is out of space. The
+answer begins once the size is proven, and its bytes follow as they arrive; should they stop, the connection ends early,
+and a ``GET`` of the rest resumes from there.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ async def handle_blob(node: NodeView, request: Request) -> Response:
     """Answer any request under ``/blobs/``."""
     root = _root(request)
     if root is None:
-        return _error(400, "a blob is named by the 64 hex digits of its root")
+        return _error(400, "expected a blob's Merkle root as 64 hex digits")
     return await _put(node, request, root) if request.method == "PUT" else await _get(node, request, root)
 
 
@@ -68,7 +68,7 @@ class _BlobResponse(StreamingResponse):
             try:
                 await super().stream_response(send)
             except SolventError as error:
-                _log.info("an answer breaks off: %s", error)  # without its last message, the server hangs up
+                _log.info("a blob response was interrupted: %s", error)  # without its last message, the server hangs up
 
 
 async def _get(node: NodeView, request: Request, root: bytes) -> Response:
@@ -114,9 +114,15 @@ async def _put(node: NodeView, request: Request, root: bytes) -> Response:
     offset, size = extent
     owner = _authorised_account(node, request, root, size)
     if owner is None:
-        return _error(401, "PUT is signed by an account of this chain: Authorization: Solvent ADDRESS SIGNATURE")
+        return _error(
+            401,
+            "PUT must be signed by an account of this chain, with the header Authorization: Solvent ADDRESS SIGNATURE",
+        )
     if not node.may_upload(from_ss58(owner)):
-        return _error(403, f"{owner} may not store blobs here: it has no tokens on this chain; send it some")
+        return _error(
+            403,
+            f"{owner} cannot store blobs on this node because it has no tokens on this chain; fund the account first",
+        )
     try:
         if node.blobs.size(root) is not None:
             node.blobs.adopt(root, owner)
@@ -171,10 +177,10 @@ def _extent(request: Request) -> tuple[int | None, int] | str:
         return None, int(match[1])
     match = _CONTENT_RANGE.fullmatch(content_range)
     if match is None:
-        return "Content-Range looks like: bytes 0-99/200"
+        return "expected a Content-Range such as: bytes 0-99/200"
     first, last, size = (int(group) for group in match.groups())
     if last >= size or last - first + 1 != int(length):
-        return "Content-Range and Content-Length do not agree"
+        return "Content-Range and Content-Length do not match"
     return first, size
 
 

@@ -1,8 +1,8 @@
-"""Connections to the RPC port: how many there may be, how slow they may read, and that none of them can hurt the node.
+"""RPC connection limits: connection counts, buffered bytes, slow readers, and error isolation.
 
-- At most ``connections`` at once, and half of that from one address elsewhere; more are closed as they come.
+- At most ``connections`` at once, and half of that from one remote address; more are closed as they come.
 - Together they may make the node hold `RpcLimits.held_bytes`; past that, a caller with more than an equal share is cut
-  off, so that short requests go on while somebody floods.
+  off, so that short requests continue while somebody floods.
 - A caller that reads slower than `SLOWEST_READER`, or stops reading for `SEND_SECONDS`, is cut off.
 - Whatever goes wrong inside one connection ends that connection.
 """
@@ -69,7 +69,7 @@ class GuardedStream:
         finally:
             self._release(len(data))
         if patience.cancelled_caught:
-            await self._break("the other side does not read")
+            await self._break("the client is not reading")
 
     @contextmanager
     def corked(self) -> Iterator[None]:
@@ -120,7 +120,9 @@ class GuardedStream:
         limits = self._gate.limits
         if self._gate.held > limits.held_bytes and self.held > limits.held_bytes // limits.connections:
             self._gate.overdrawn += 1
-            await self._break(f"it makes this node hold {self.held} bytes, and all connections {self._gate.held}")
+            await self._break(
+                f"this connection buffers {self.held} bytes, and all connections together {self._gate.held}"
+            )
 
     def _release(self, count: int) -> None:
         self.held -= count

@@ -1,6 +1,8 @@
-"""What an ASGI application leaves unread must still be taken from hypercorn, whose reader waits for room in a short
-queue, and would wait for ever behind an application that has answered already and reads no more. Here, too, what a
-connection makes the node hold is settled once the application is done with it."""
+"""Draining of request data that an ASGI application leaves unread.
+
+hypercorn's reader waits for space in a short queue, and would block forever behind an application that has responded
+and stopped reading. This module also releases a connection's buffer quota once the application is done with the data.
+"""
 
 from __future__ import annotations
 

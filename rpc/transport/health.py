@@ -1,4 +1,4 @@
-"""Whether a node does its work: what ``GET /health`` answers, 200 or 503, for load balancers and people."""
+"""The ``GET /health`` endpoint: 200 if the node is healthy, otherwise 503, for load balancers and operators."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ LARGEST_LAG = 64
 
 
 def check_health(node: NodeView) -> dict[str, Any]:
-    """The node's figures, and under ``problems`` in words why it should not be relied on; none when all is well."""
+    """Return the node's health metrics. ``problems`` lists why it is unhealthy, and is empty if it is healthy."""
     ledger = node.ledger
     best, finalized = ledger.head_number, ledger.finalized_number
     time = time_at(ledger, best)
@@ -24,14 +24,16 @@ def check_health(node: NodeView) -> dict[str, Any]:
     slot = system.parameters(ledger.state()).block.slot_milliseconds / 1000
     problems = []
     if node.is_syncing():
-        problems.append("it is catching up with its peers")
+        problems.append("the node is syncing")
     if not node.is_development and node.peer_count() == 0:
-        problems.append("it has no peers")
+        problems.append("the node has no peers")
     if age is not None and age > max(OLDEST_SECONDS, OLDEST_SLOTS * slot):
-        problems.append(f"its best block is {age:.0f} seconds old")
+        problems.append(f"the best block is {age:.0f} seconds old")
     offset = node.clock_offset()
     if abs(offset) > slot:
-        problems.append(f"its clock is {abs(offset):.0f} seconds {'ahead' if offset > 0 else 'behind'}: set it by NTP")
+        problems.append(
+            f"the clock is {abs(offset):.0f} seconds {'ahead' if offset > 0 else 'behind'}; synchronize it with NTP"
+        )
     if best - finalized > LARGEST_LAG:
         problems.append(f"finality is {best - finalized} blocks behind")
     return {

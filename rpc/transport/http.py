@@ -1,4 +1,4 @@
-"""hypercorn's connection, on which a request costs fewer turns of the scheduler and fewer packets."""
+"""A subclass of hypercorn's connection that needs fewer scheduler turns and packets per request."""
 
 from __future__ import annotations
 

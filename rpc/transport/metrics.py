@@ -1,5 +1,8 @@
-"""``GET /metrics`` for Prometheus, on a port of its own: Substrate's names under the prefix ``solvent_``, and the
-market's figures. Everything is read from the node when it is asked for; only calls are counted as they come."""
+"""Prometheus metrics at ``GET /metrics``, on a separate port.
+
+They are Substrate's metrics under the prefix ``solvent_``, and those of the market. Values are read from the node at
+scrape time; only RPC calls are counted as they occur.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ class NodeCollector:
     def collect(self) -> Iterator[Metric]:
         """Every metric with its present value."""
         yield InfoMetricFamily(
-            PREFIX + "build", "The release", {"name": self._node.name, "version": self._node.version}
+            PREFIX + "build", "Node name and version", {"name": self._node.name, "version": self._node.version}
         )
         yield from self._chain()
         yield from self._market()
@@ -46,18 +49,18 @@ class NodeCollector:
         node, ledger = self._node, self._node.ledger
         highest = node.sync_state().highest
         heights = {"best": ledger.head_number, "finalized": ledger.finalized_number, "sync_target": highest}
-        yield _by("block_height", "Height of the chain", "status", heights.items())
-        yield _gauge("ready_transactions_number", "Extrinsics that wait in the pool", len(node.pool))
+        yield _by("block_height", "Block height, by status", "status", heights.items())
+        yield _gauge("ready_transactions_number", "Extrinsics in the transaction pool", len(node.pool))
         yield _gauge("sub_libp2p_peers_count", "Connected peers", node.peer_count())
-        yield _gauge("sub_libp2p_is_major_syncing", "Whether the node catches up with its peers", node.is_syncing())
-        yield _gauge("clock_offset_seconds", "How far the clock is ahead of the peers'", node.clock_offset())
-        yield _gauge("process_start_time_seconds", "When the node started, in Unix seconds", node.started_at)
+        yield _gauge("sub_libp2p_is_major_syncing", "Whether the node is syncing", node.is_syncing())
+        yield _gauge("clock_offset_seconds", "Seconds that the clock is ahead of the peers", node.clock_offset())
+        yield _gauge("process_start_time_seconds", "Start time of the node, in Unix seconds", node.started_at)
         state = node.round_state()
         if state is not None and state["best"] is not None:
-            yield _gauge("finality_grandpa_round", "The round of the vote on finality", state["best"]["round"])
-            yield _gauge("finality_grandpa_set_id", "The set of voters", state["setId"])
+            yield _gauge("finality_grandpa_round", "Current GRANDPA round", state["best"]["round"])
+            yield _gauge("Current GRANDPA authority set id", "The set of voters", state["setId"])
         yield from self._rules()
-        yield _gauge("is_authority", "Whether the node makes blocks or votes", bool(node.session_keys()))
+        yield _gauge("is_authority", "Whether the node authors blocks or votes", bool(node.session_keys()))
 
     def _rules(self) -> Iterator[Metric]:
         node, ledger = self._node, self._node.ledger
@@ -66,47 +69,51 @@ class NodeCollector:
         for upgrade in upgrades_to_come(state, ledger.head_number, ledger.upgrades)[:1]:
             ready, total = readiness(state, upgrade.version, node.rules_heard())
             height, share = upgrade.height, ready / (total or 1)
-        yield _gauge("rules_version", "The version of the rules in force", system.RUNTIME_VERSION.get(state))
-        yield _gauge("next_upgrade_height", "The first block under the next rules, 0 while none are planned", height)
-        yield _gauge("next_upgrade_ready_ratio", "Share of the stake whose nodes are ready for the next rules", share)
+        yield _gauge("rules_version", "Active runtime version", system.RUNTIME_VERSION.get(state))
+        yield _gauge("next_upgrade_height", "First block of the next runtime upgrade, or 0 if none", height)
+        yield _gauge("next_upgrade_ready_ratio", "Share of the stake that is ready for the next upgrade", share)
 
     def _market(self) -> Iterator[Metric]:
         state = self._node.ledger.state()
-        yield _gauge("issuance_units", "All units that exist", balances.ISSUANCE.get(state))
-        yield _gauge("validators", "Members of the present session", len(session.MEMBERS.get(state)) or 1)
+        yield _gauge("issuance_units", "Total issuance, in units (1e9 per SOLV)", balances.ISSUANCE.get(state))
+        yield _gauge("validators", "Validators in the active set", len(session.MEMBERS.get(state)) or 1)
         rosters = [(role, len(workers.ROSTER.get(state, role) or ())) for role in workers.ROLES]
-        yield _by("workers", "Accounts with a bond", "role", rosters)
+        yield _by("workers", "Bonded workers, by role", "role", rosters)
 
     def _rpc(self) -> Iterator[Metric]:
-        calls = CounterMetricFamily(PREFIX + "rpc_calls", "Calls answered", labels=["method", "is_error"])
+        calls = CounterMetricFamily(PREFIX + "rpc_calls", "RPC calls answered", labels=["method", "is_error"])
         for (method, is_error), count in sorted(self._gate.answered.items()):
             calls.add_metric([method, str(is_error).lower()], count)
         yield calls
-        yield _gauge("rpc_connections", "Open connections", len(self._gate.open))
+        yield _gauge("rpc_connections", "Open RPC connections", len(self._gate.open))
         yield _gauge("rpc_sessions", "Open WebSockets", self._gate.sessions)
-        yield CounterMetricFamily(PREFIX + "rpc_refused_connections", "Above the limit", self._gate.refused)
-        yield _gauge("rpc_held_bytes", "Requests and answers under way", self._gate.held)
         yield CounterMetricFamily(
-            PREFIX + "rpc_overdrawn_connections", "Cut off for what they held", self._gate.overdrawn
+            PREFIX + "rpc_refused_connections", "Connections refused at the connection limit", self._gate.refused
+        )
+        yield _gauge("rpc_held_bytes", "Bytes buffered for RPC requests and responses", self._gate.held)
+        yield CounterMetricFamily(
+            PREFIX + "rpc_overdrawn_connections",
+            "Connections closed for exceeding the buffer limit",
+            self._gate.overdrawn,
         )
 
     def _index(self, indexes: Indexes) -> Iterator[Metric]:
-        yield _gauge("index_height", "How far the index is", indexes.cursor.number)
+        yield _gauge("index_height", "Last indexed block", indexes.cursor.number)
         tasks = [(status, indexes.counter("task:" + status)) for status in TaskStatus]
         yield _by("tasks", "Training tasks", "status", tasks)
         counted = [(status, indexes.counter("dispute:" + status)) for status in DisputeStatus]
         yield _by("disputes", "Disputes", "status", counted)
-        for name in ("paid", "slashed", "extrinsics"):
+        for name, what in (("paid", "Units paid"), ("slashed", "Units slashed"), ("extrinsics", "Extrinsics")):
             # Another fork may have paid less for a while, and counters never fall.
             self._counted[name] = max(self._counted.get(name, 0), int(indexes.counter(name)))
-            yield CounterMetricFamily(f"{PREFIX}chain_{name}", f"{name} since genesis", self._counted[name])
+            yield CounterMetricFamily(f"{PREFIX}chain_{name}", f"{what} since genesis", self._counted[name])
 
 
 class ProcessFigures(ProcessCollector):
-    """Memory, processor time and open files, less what `NodeCollector` tells, too: no family may stand there twice."""
+    """Process metrics (memory, CPU time, open files) except those of `NodeCollector`: no family may appear twice."""
 
     def collect(self) -> Iterable[Metric]:
-        """See `NodeCollector.collect`."""
+        """Yield the process metrics with their current values."""
         return [one for one in super().collect() if one.name != PREFIX + "process_start_time_seconds"]
 
 

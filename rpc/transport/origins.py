@@ -1,7 +1,7 @@
-"""Which web pages may talk to this node: browsers say where a page comes from, and other programs do not.
+"""CORS policy: which web origins may call this node. Only browsers send an origin.
 
-By default that is pages of this machine, and the node's own page under an address (not under a name, which anybody can
-point at this machine). ``--rpc-cors`` names others, or ``all``.
+By default, the node accepts local origins, and its own page when accessed by IP address (not by host name, since anyone
+can point a name at this machine). ``--rpc-cors`` lists other origins, or ``all``.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""The explorer's files, ``rpc/explorer/``: served as they are, with headers that let them load and run nothing else."""
+"""Static file serving for the explorer (``rpc/explorer/``), with a content security policy that allows nothing else."""
 
 from __future__ import annotations
 
@@ -36,5 +36,5 @@ async def serve_page(request: Request) -> Response:
     path = FOLDER / name
     if match is None or not path.is_file():
         status = 200 if name == "index.html" else 404
-        return PlainTextResponse(NOTHING if status == 200 else "there is no such file\n", status, HEADERS)
+        return PlainTextResponse(NOTHING if status == 200 else "file not found\n", status, HEADERS)
     return Response(path.read_bytes(), headers=HEADERS, media_type=TYPES[match.group(1)])

@@ -1,4 +1,4 @@
-"""JSON-RPC 2.0: bytes in, bytes out. Whatever comes, the answer is JSON-RPC and never a stack trace."""
+"""JSON-RPC 2.0 message handling. Every input gets a JSON-RPC response, never a stack trace."""
 
 from __future__ import annotations
 
@@ -34,8 +34,7 @@ logger = logging.getLogger("solvent.rpc")
 
 @dataclass(frozen=True, slots=True)
 class Caller:
-    """Who calls: whether there is still something left of its rate, whether it may do what is for operators only, and
-    where its subscriptions live."""
+    """An RPC caller: its remaining rate limit, whether it may call unsafe methods, and its subscriptions."""
 
     address: str = ""
     may_call: Callable[[str], bool] = lambda address: True
@@ -85,9 +84,9 @@ async def answer(
 
 
 def _no_room(request: Any) -> dict[str, Any]:
-    """The answer to a call of a batch whose answers are too big already."""
+    """Return the error for a call in a batch whose responses already exceed the size limit."""
     identity = request.get("id") if isinstance(request, dict) else None
-    reason = f"Response is too big: the calls before this one took {MAX_ANSWER_BYTES} bytes; ask for less at once"
+    reason = f"Response is too big: the calls before this one took {MAX_ANSWER_BYTES} bytes; send a smaller batch"
     return _failure(identity, RpcError(ANSWER_TOO_BIG, reason))
 
 
@@ -127,7 +126,7 @@ def _answer_one(table: MethodTable, node: NodeView, request: Any, caller: Caller
 
 def _call(table: MethodTable, node: NodeView, request: Any, caller: Caller) -> Any:
     if not isinstance(request, dict):
-        raise InvalidRequest("a request is an object")
+        raise InvalidRequest("a request must be an object")
     if request.get("jsonrpc") != "2.0":
         raise InvalidRequest('jsonrpc must be "2.0"')
     name = request.get("method")

@@ -1,8 +1,8 @@
-"""The time that a node gives to strangers for methods that execute what they send.
+"""Rate limit on the time that untrusted callers spend in methods that execute their input, such as dry runs.
 
-What such a call takes is known afterwards only, so it is begun while time is left and may overdraw; nobody is served
-until the debt is made up. All callers together so get `EVERYBODY`'s share of the node's time, and an address less, so
-that it cannot keep the others from theirs.
+A call's duration is known only afterwards, so it starts if any budget remains and may overdraw it. Further calls are
+refused until the budget recovers. All callers together get `EVERYBODY`'s share of the node's time, and each address a
+smaller share, so that one address cannot starve the others.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ MAX_ADDRESSES = 4096
 
 
 class Rations:
-    """What is left for everybody, and for the addresses that called last. Mutable."""
+    """The remaining time budget of all callers together, and of each recent address. Mutable."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
@@ -40,7 +40,7 @@ class Rations:
         began = self._clock()
         own = self._addresses.get(address, float("-inf"))
         if (wait := max(own, self._everybody) - began) > 0:
-            raise RpcError(RATE_LIMITED, f"This node has tried out enough for now: ask again in {wait:.1f} seconds")
+            raise RpcError(RATE_LIMITED, f"Rate limit for dry runs exceeded: retry in {wait:.1f} seconds")
         try:
             yield
         finally:

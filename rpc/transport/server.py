@@ -1,5 +1,6 @@
-"""The server: JSON-RPC on ``/`` by ``POST`` and WebSocket, the explorer's page, ``/health``, ``/blobs``. Starlette on
-hypercorn's protocols.
+"""The RPC server: JSON-RPC over ``POST`` and WebSocket, the explorer, ``/health`` and ``/blobs``.
+
+It is a Starlette application on hypercorn's protocols.
 
 The listening socket is bound before the server starts, so that a taken port is an error of the node's start and not a
 stack trace from a background task.
@@ -64,7 +65,7 @@ def bind_socket(host: str, port: int, option: str = "--rpc-port") -> socket.sock
     except OSError as error:
         listener.close()
         if error.errno == errno.EADDRINUSE:
-            reason = f"another program listens there; choose another with {option}"
+            reason = f"the port is already in use; choose another with {option}"
         else:
             reason = error.strerror or str(error)
         raise PortUnavailable(f"cannot listen on {host}:{port}: {reason}") from None
@@ -100,7 +101,7 @@ class Server:
             headers = Headers(scope=scope)
             origin = headers.get("origin")
             if not self._origins.allows(origin, headers.get("host")):
-                refusal = PlainTextResponse(f"pages of {origin} may not use this node; see --rpc-cors\n", 403)
+                refusal = PlainTextResponse(f"origin {origin} is not allowed on this node; see --rpc-cors\n", 403)
                 await refusal(scope, receive, send)
                 return
             if scope["type"] == "http" and scope["method"] == "OPTIONS":
@@ -138,7 +139,7 @@ class Server:
                     return
                 more = message.get("more_body", False)
         if patience.cancelled_caught:
-            late = PlainTextResponse("the request took too long\n", 408, {"Connection": "close"})
+            late = PlainTextResponse("the request timed out\n", 408, {"Connection": "close"})
             await late(scope, receive, send)
             return
         host = scope["client"][0] if scope.get("client") else ""

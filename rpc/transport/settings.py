@@ -1,4 +1,4 @@
-"""What a node serves to whom, and how much: values, so that a program may name them without loading a server."""
+"""RPC server settings and limits, in a module that can be imported without loading the server."""
 
 from __future__ import annotations
 

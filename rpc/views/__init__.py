@@ -1,1 +1,1 @@
-"""The chain's records as answers show them."""
+"""Views that render the chain's records as RPC responses."""

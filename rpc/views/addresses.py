@@ -1,4 +1,4 @@
-"""Finding accounts by the beginning of their address, which is no beginning of their bytes."""
+"""Account search by SS58 address prefix, which does not correspond to a prefix of the account's bytes."""
 
 from __future__ import annotations
 

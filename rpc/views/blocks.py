@@ -1,4 +1,4 @@
-"""Blocks as the explorer shows them: summaries, extrinsics with what became of them, events with their place."""
+"""Views of blocks: summaries, extrinsics with their results, and events with their positions."""
 
 from __future__ import annotations
 
@@ -51,7 +51,7 @@ def load(ledger: Ledger, hash_: bytes) -> Found:
     """A block by its hash. Raises `NoSuchBlock`, which is not remembered."""
     block, outcome = ledger.block(hash_), ledger.outcome(hash_)
     if block is None or outcome is None:
-        raise NoSuchBlock(f"block {hex_of(hash_)} is not known here")
+        raise NoSuchBlock(f"block {hex_of(hash_)} is unknown to this node")
     return Found(hash_, block, outcome, block_time(block.body))
 
 
@@ -59,7 +59,7 @@ def at_height(ledger: Ledger, number: int) -> Found:
     """The block of that height on the best chain. Raises `NoSuchBlock`."""
     hash_ = ledger.hash_at(number)
     if hash_ is None:
-        raise NoSuchBlock(f"there is no block {number} yet, or it is not kept here")
+        raise NoSuchBlock(f"block {number} does not exist yet, or is not stored on this node")
     return load(ledger, hash_)
 
 

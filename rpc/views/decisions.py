@@ -1,4 +1,4 @@
-"""Decisions in words: what a vote would change, from what to what, for whom and when."""
+"""Views of governance decisions: readable descriptions of what a referendum would change, and when."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def show_blocks(state: State, blocks: int) -> str:
 
 
 def show_value(state: State, unit: str, value: int) -> str:
-    """A parameter for people."""
+    """Format a parameter's value for display."""
     if unit == "units":
         return show_amount(value)
     if unit == "blocks":
@@ -126,7 +126,7 @@ def _changes(state: State, decision: SetParameters, is_open: bool) -> Iterator[C
 
 def _summary(state: State, decision: Decision, changes: list[ChangeJson]) -> str:
     if isinstance(decision, SetParameters):
-        return "; ".join(map(_change, changes)) or f"nothing that a vote may change in {decision.group!r:.60}"
+        return "; ".join(map(_change, changes)) or f"no governable parameter in {decision.group!r:.60}"
     if isinstance(decision, ScheduleRules):
         earliest = f", not before block {decision.height:,}" if decision.height else ""
         enacted = resolve(state, decision.version)
@@ -138,7 +138,7 @@ def _summary(state: State, decision: Decision, changes: list[ChangeJson]) -> str
             for part in decision.parts
         ]
         return f"the treasury pays {to_ss58(decision.to)} {', '.join(parts)} for: {decision.purpose}"
-    return f"referendum {decision.referendum} ends without a result"
+    return f"cancel referendum {decision.referendum}"
 
 
 def _change(change: ChangeJson) -> str:

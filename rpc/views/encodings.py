@@ -1,4 +1,4 @@
-"""The chain's own types, as its encoding sees them: what a client needs to know to write or read a record.
+"""Descriptions of the chain's codec types, which a client needs to encode or decode a record.
 
 Everything follows from the types that the codec itself decodes by, so a description cannot differ from the chain.
 """

@@ -1,4 +1,4 @@
-"""The runtime described in JSON, from the declarations that the executive itself runs on."""
+"""Runtime metadata as JSON, built from the declarations that the executive runs."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def build_metadata(parameters: Parameters) -> MetadataJson:
 
 
 def runtime_version() -> RuntimeVersionJson:
-    """Name and version of the rules, in Substrate's shape."""
+    """Return the runtime's name and version, in Substrate's format."""
     return {
         "specName": "solvent",
         "implName": "solvent-python",

@@ -1,4 +1,4 @@
-"""Workloads as the chain knows them: which tasks a task was made of, and what these were made of in turn."""
+"""The merge graph of data-parallel training: a task's source tasks, and their sources in turn."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Pages: lists that go on where the last answer ended, whatever blocks have come since.
+"""Cursor pagination: a list resumes where the last response ended, even if new blocks have arrived.
 
 A cursor is the key of the last row that was answered, so it stays valid when rows are added at the other end. It is
 opaque to callers: hex of the key behind the list's own prefix.
@@ -31,17 +31,17 @@ def _parse_limit(value: Any) -> int:
     if isinstance(value, bool) or not isinstance(value, int):
         raise WrongKind(f"expected a number, got {describe(value)}")
     if not 1 <= value <= MAX_LIMIT:
-        raise WrongKind(f"a page has 1 to {MAX_LIMIT} items")
+        raise WrongKind(f"expected a limit from 1 to {MAX_LIMIT}")
     return value
 
 
 def _parse_cursor(value: Any) -> bytes:
     if not isinstance(value, str) or len(value) > MAX_CURSOR:
-        raise WrongKind("a cursor is the string that an earlier page came with")
+        raise WrongKind("expected the `next` cursor of an earlier page")
     try:
         return bytes.fromhex(value)
     except ValueError:
-        raise WrongKind("a cursor is the string that an earlier page came with") from None
+        raise WrongKind("expected the `next` cursor of an earlier page") from None
 
 
 LIMIT = optional(Kind("limit", {"type": "integer", "minimum": 1, "maximum": MAX_LIMIT}, _parse_limit))
@@ -51,7 +51,7 @@ CURSOR = optional(Kind("cursor", {"type": "string", "maxLength": MAX_CURSOR}, _p
 def require_index(node: NodeView) -> Indexes:
     """The node's index, up to date. Raises -32002 on a node that keeps none."""
     if node.indexes is None:
-        raise RpcError(UNAVAILABLE, "this node keeps no index; start it with --index to search and to list histories")
+        raise RpcError(UNAVAILABLE, "this node has no index; start it with --index to enable search and histories")
     node.indexes.refresh()
     return node.indexes
 
@@ -62,11 +62,13 @@ def indexed_from(indexes: Indexes) -> HeightJson:
 
 
 def require_whole_index(indexes: Indexes, what: str) -> None:
-    """Before there is said to be no such thing: -32001 where it may be in blocks that the index does not cover."""
+    """Raise -32001 if the index does not cover the whole chain. Call it before reporting that something does not
+    exist."""
     first = indexes.cursor.first
     if first:
         reason = (
-            f"{what} is not in the blocks from {first} on; this node has not executed the earlier ones: ask another"
+            f"{what} was not found in block {first} or later; this node has not executed earlier blocks, so query "
+            "another node"
         )
         raise UnknownBlock(reason)
 
@@ -80,7 +82,7 @@ def page_of(
     """The next items, as ``show`` makes them of candidates that come with the cursor which continues after them.
 
     Candidates that ``show`` answers with None, and those of pruned blocks, are left out; after `MAX_SCAN` candidates a
-    page ends early, and its cursor goes on from there. ``indexes`` are given when the candidates are rows of the index.
+    page ends early, and its cursor resumes from there. ``indexes`` are given when the candidates are rows of the index.
     """
     wanted, shown, place, following = limit or DEFAULT_LIMIT, list[R](), b"", None
     for looked_at, (here, candidate) in enumerate(candidates):

@@ -1,6 +1,6 @@
-"""What the chain has forgotten of a task, as far as the node's index still knows it.
+"""Recovery of a pruned task's details from the node's index.
 
-The chain keeps little of a task that has settled, and nothing of one that came to nothing, a while after its end
+Some time after a task ends, the chain prunes most of its record, or all of it if the task did not settle
 (`solvent.runtime.pallets.tasks.forgetting`). What was paid and what its solver reported is in the blocks.
 """
 
@@ -28,14 +28,16 @@ MOST_EVENTS = 20_000
 
 
 def require_remembered(node: NodeView, name: bytes) -> None:
-    """Raises `Forgotten` where a task that the chain does not have was there once."""
+    """Raise `Forgotten` if a task that is missing from the state was pruned."""
     row = None if node.indexes is None else node.indexes.task(name)
     if row is not None:
-        raise Forgotten(f"task {hex_of(name)}", f"it was {row.status} in the end, and `tasks_timeline` has its events")
+        raise Forgotten(
+            f"task {hex_of(name)}", f"its final status was {row.status}, and `tasks_timeline` has its events"
+        )
 
 
 def is_forgotten(state: State, name: bytes) -> bool:
-    """Whether the chain keeps of a task only what remains of settled ones."""
+    """Return whether a settled task has been pruned down to its result."""
     return proofs.RESULTS.contains(state, name)
 
 

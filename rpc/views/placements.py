@@ -1,4 +1,4 @@
-"""Placements of blobs, their holders, and demands for states as they are shown, also when the chain has let them go."""
+"""Views of blob placements, holders and checkpoint demands, including those that the chain has released."""
 
 from __future__ import annotations
 

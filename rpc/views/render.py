@@ -1,4 +1,4 @@
-"""How chain values look in JSON: hashes and bytes as 0x hex, accounts as SS58, other integers as decimal strings.
+"""JSON rendering of chain values: hashes and bytes as 0x hex, accounts as SS58, integers as decimal strings.
 
 Block numbers are 0x hex, as in Substrate. Records become objects with their field names.
 """

@@ -1,4 +1,4 @@
-"""A validator's earnings as responses show them."""
+"""The view of a validator's earnings."""
 
 from __future__ import annotations
 

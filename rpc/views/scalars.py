@@ -1,4 +1,4 @@
-"""Bit patterns as people read them."""
+"""Formatting of scalar bit patterns as readable numbers."""
 
 from __future__ import annotations
 

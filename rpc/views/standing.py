@@ -1,10 +1,10 @@
-"""How a worker stands: whether it can be drawn for work, why not, and why it has not got the latest tasks."""
+"""A worker's eligibility: whether it can be drawn for work, and why it did not get the latest tasks."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 
-from solvent.runtime.amounts import format_amount
+from solvent.runtime.amounts import show_amount
 from solvent.runtime.pallets import balances, groups, proofs, tasks, workers
 from solvent.runtime.pallets.proofs.storage import REPLACED
 from solvent.runtime.pallets.tasks.storage import OVER, POOLED
@@ -18,14 +18,14 @@ LATEST_TASKS = 20
 EVER = 2**63 - 1
 """A height before which every offer was made."""
 MIB = 2**20
-BY_LOT = "others were drawn, by lot"
-LATE = "the draw began before this worker made its present offer"
+BY_LOT = "other workers were drawn at random"
+LATE = "the draw began before this worker posted its current ask"
 
 
 @dataclass(frozen=True)
 class Standing:
-    """An account in one role, on a network with these parameters. ``rules`` is what it has said that it knows,
-    ``terms`` what it has agreed to, and ``is_paused`` whether a missed acceptance has paused its ask."""
+    """A worker's eligibility in one role. ``rules`` is its declared runtime version, ``terms`` are its declared limits,
+    and ``is_paused`` is whether a missed acceptance has paused its ask."""
 
     worker: Worker
     rules: int
@@ -47,39 +47,39 @@ class Standing:
 
     @property
     def spare(self) -> int:
-        """What of the bond backs no job."""
+        """The part of the bond that no job locks, in units."""
         return self.worker.bond - self.worker.locked
 
     def obstacle(self) -> str:
-        """Why it is drawn for nothing at all, and what to do; empty if it may be."""
+        """Return why the worker cannot be drawn for any task, and what to do; empty if it is eligible."""
         worker, least = self.worker, self.network.market.minimum_bond
         start = f"solvent worker {worker.role} --suri ..."
         if not worker.bond:
-            return f"its bond is taken out: `{start}` begins anew"
+            return f"it has unbonded; run `{start}` to register again"
         if worker.bond < least:
-            return f"its bond is {format_amount(worker.bond)}, and the network asks for {format_amount(least)}"
+            return f"its bond of {show_amount(worker.bond, 'down')} is below the minimum of {show_amount(least, 'up')}"
         if self.is_paused:
-            return f"it missed an acceptance, so the chain paused its ask; it resumes as soon as `{start}` runs"
+            return f"it missed a deadline to accept, so the chain paused its ask; run `{start}` to resume"
         if not worker.capacity:
-            return f"it has stopped, and asks for no tasks: start it with `{start}`"
+            return f"it has stopped and accepts no tasks; start it with `{start}`"
         if len(worker.jobs) >= worker.capacity:
-            return f"it is on {len(worker.jobs)} tasks, as many as it asks for: --capacity raises that"
+            return f"it is at its capacity of {len(worker.jobs)} tasks; raise --capacity to accept more"
         return ""
 
     def passed_by(self, state: State, name: bytes) -> str:
-        """Why a task is not its own; empty where it is, or was, and where the chain has forgotten it."""
+        """Return why the worker did not get a task; empty if it did, or if the task was pruned."""
         task, board, me = tasks.TASKS.get(state, name), proofs.AUDITS.get(state, name), self.worker.account
         if task is None or name in self.worker.jobs:
             return ""
         if me == task.submitter:
-            return "this account submitted it, and nobody works on a task of its own"
+            return "this account submitted the task, and cannot work on its own tasks"
         if any(one.account == me for one in task.slashes):
-            return "this worker was drawn, and was late or wrong: its earnings say what that cost"
+            return "this worker was drawn, but missed a deadline or was refuted; its earnings show the slash"
         if me == task.solver or any(one.account == me for one in task.payments):
             return ""
         audits = [one.status for one in (board.audits if board else ()) if one.verifier == me]
         if me in task.excluded or REPLACED in audits:
-            return "this worker was drawn, and turned it down: the line `declined` of its log says why"
+            return "this worker was drawn, but declined; the `declined` line in its log gives the reason"
         if me in task.reviewers or audits:
             return ""
         is_solver = self.worker.role == workers.SOLVER
@@ -92,21 +92,23 @@ class Standing:
         worker, limit = self.worker, task.spec.price_limit
         needed, readers = tasks.needed_rules(state, name), groups.READERS.get(state, name)
         if readers is not None and all(one.account != worker.account for one in readers.keys):
-            return "it was for chosen workers, and this is none of them"
+            return "the task is private, and this worker is not on its allowlist"
         reservation = tasks.reservation_of(state, task, worker.role)
         lock, most = reservation.total, self.maximum_stake
         if worker.price > limit:
-            return f"it asks {worker.price} for a unit of gas, and the limit was {limit}"
+            return f"this worker asks {worker.price} units per gas, above the task's limit of {limit}"
         if needed > self.rules:
-            return f"it needed version {needed} of the rules, and this worker has said that it knows {self.rules}"
+            return f"the task needs runtime version {needed}, but this worker has declared version {self.rules}"
         if readers is not None and not self.takes_private:
-            return "it was private, and this worker has not opted in (--private-tasks)"
+            return "the task is private, and this worker has not opted in (--private-tasks)"
         if most is not None and reservation.stake > most:
-            return f"it staked {format_amount(reservation.stake)}, and --max-stake is {format_amount(most)}"
+            stake = show_amount(reservation.stake, "up")
+            return f"the task needs a stake of {stake}, above --max-stake of {show_amount(most, 'down')}"
         if readers is not None and worker.role == workers.VERIFIER and 2 * (worker.locked + lock) > worker.bond:
-            return "it is private, and would leave less than half of the bond free: raise --bond"
+            return "the task is private, and would leave less than half of the bond free; raise --bond"
         if lock > (spare := balances.unpledged(state, worker.account, self.spare)):
-            return f"it took {format_amount(lock)} of free bond, and there is {format_amount(spare)}"
+            free = show_amount(spare, "down")
+            return f"the task needs {show_amount(lock, 'up')} of free bond, but this worker has {free}"
         return self._lack_of_room(state, name)
 
     def _lack_of_room(self, state: State, name: bytes) -> str:
@@ -117,25 +119,28 @@ class Standing:
         needed = footprint.of(self.worker.role)
         sizes = (("disk", needed.disk, allowed.disk), ("memory", needed.memory, allowed.memory))
         lacks = [
-            f"{-(-size // MIB):,} MiB of {what}, allowed {most // MIB:,} (--max-{what})"
+            f"{-(-size // MIB):,} MiB of {what}, above the limit of {most // MIB:,} (--max-{what})"
             for what, size, most in sizes
             if size > most
         ]
-        return f"it needs {', and '.join(lacks)}" if lacks else ""
+        return f"the task needs {', and '.join(lacks)}" if lacks else ""
 
     def _not_drawn_to_train(self, state: State, name: bytes, task: tasks.Task) -> str:
         if task.solver:
             if self.worker.price > task.price:
-                return f"it asks {self.worker.price} for a unit of gas, and cheaper solvers do it for {task.price}"
+                return (
+                    f"this worker asks {self.worker.price} units per gas, and a cheaper solver took the task at "
+                    f"{task.price}"
+                )
             return LATE if self.worker.since > task.since else BY_LOT
         if task.status in OVER:
-            return f"it ended without a solver: {task.status}"
+            return f"the task ended without a solver: {task.status}"
         if task.status == POOLED and (there := self._count_verifiers(state, name, task)) < task.spec.verifiers:
             return (
-                f"it waits for verifiers: it takes {task.spec.verifiers}, and {there} could audit it "
-                "(`solvent worker verifier`, with another key)"
+                f"the task is waiting for verifiers: it needs {task.spec.verifiers}, and {there} could audit it (run "
+                "`solvent worker verifier` with another key)"
             )
-        return "its solver is still to be drawn"
+        return "the task's solver has not been drawn yet"
 
     def _count_verifiers(self, state: State, name: bytes, task: tasks.Task) -> int:
         """How many could audit a task that this worker trains."""
@@ -150,7 +155,7 @@ class Standing:
     def _not_drawn_to_audit(self, task: tasks.Task, board: proofs.Board | None) -> str:
         if board is not None and board.audits and board.attempt == task.attempt:
             return LATE if self.worker.since > board.since else BY_LOT
-        return "" if task.status in OVER else "its verifiers are still to be drawn, once it is trained"
+        return "" if task.status in OVER else "the task's verifiers are drawn after training"
 
     def free_after(self, chunk: Chunk) -> float:
         """Seconds until bonded money can be withdrawn; 0 where it can."""

@@ -1,4 +1,4 @@
-"""Tasks, their proofs and their programs as they are shown."""
+"""Views of tasks, proofs and programs."""
 
 from __future__ import annotations
 
@@ -96,7 +96,7 @@ def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJ
 
 
 def readers_of(state: State, name: bytes) -> ReadersJson | None:
-    """Who can read a task, where that is not everybody."""
+    """Return a private task's allowlist, or None for a public task."""
     found = groups.READERS.get(state, name)
     if found is None:
         return None
@@ -124,7 +124,7 @@ def lineage_of(state: State, task: Task) -> list[AncestorJson]:
 
 
 def brought_by(state: State, name: bytes) -> BroughtJson | None:
-    """The weights that the submitter of a task brought, if any."""
+    """Return the weights that a task's submitter uploaded, if any."""
     spec = tasks.require_task(state, name).spec
     if spec.start == EMPTY_STATE_ROOT or spec.base:
         return None

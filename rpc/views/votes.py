@@ -1,4 +1,4 @@
-"""Referenda, proposals, motions and payments as answers show them."""
+"""Views of referenda, proposals, motions and treasury payments."""
 
 from __future__ import annotations
 

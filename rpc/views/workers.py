@@ -1,4 +1,4 @@
-"""Workers as they are shown: the records of the chain with what the index knows of their earnings."""
+"""Views of workers: their on-chain records, with earnings from the index."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ def workers_of(node: NodeView, account: bytes) -> list[WorkerJson]:
 
 
 def standings_of(state: State, account: bytes) -> list[Standing]:
-    """How the account stands in each role that it has."""
+    """Return an account's eligibility in each of its worker roles."""
     network, clock, found = system.parameters(state), system.CLOCK.get(state), []
     for role in workers.ROLES:
         worker = workers.WORKERS.get(state, (account, role))
@@ -59,7 +59,7 @@ def standings_of(state: State, account: bytes) -> list[Standing]:
 
 
 def latest_reasons(node: NodeView, state: State, standing: Standing) -> Counter[str]:
-    """Why the latest tasks are not its own, with how many did so for each reason; none without an index."""
+    """Return why a worker did not get the latest tasks, with a count per reason; empty without an index."""
     reasons: Counter[str] = Counter()
     if node.indexes is not None:
         for _, name in islice(node.indexes.rows(b"l"), LATEST_TASKS):

@@ -168,9 +168,9 @@ def test_a_file_of_another_chain_or_another_fork_is_refused(
         grow(one, 2)
         two.time += 5
         grow(two, 1)
-        with pytest.raises(ArchiveError, match="not the one that is final here"):
+        with pytest.raises(ArchiveError, match="conflicts with the finalized block"):
             take_all(two.ledger, archive_of(one.ledger))
-        with pytest.raises(ArchiveError, match="of the chain with genesis"):
+        with pytest.raises(ArchiveError, match="--chain"):
             take_all(empty, archive_of(one.ledger))
         gap = io.BytesIO()
         write_head(gap, ArchiveHead(one.ledger.genesis_hash, 3, 9), False)
@@ -225,7 +225,7 @@ def test_only_blocks_that_are_not_final_can_be_reverted(network: PassiveNetwork,
     source = network.nodes["Alice"].chain.ledger
     take_all(empty, archive_of(source))
     waiting = empty.head_number - empty.finalized_number
-    with pytest.raises(IsFinal, match=f"block {empty.finalized_number} is final.*{waiting} may be reverted"):
+    with pytest.raises(IsFinal, match=f"block {empty.finalized_number} is final.*only {waiting} of"):
         revert(empty, waiting + 1)
     target, batch = revert(empty, 1)
     empty.store.database.write(batch)

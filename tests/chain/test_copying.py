@@ -50,7 +50,7 @@ def test_a_copy_holds_whole_batches_up_to_some_moment(tmp_path: Path, monkeypatc
 
 
 def test_what_is_no_database_is_not_copied(tmp_path: Path) -> None:
-    with pytest.raises(DatabaseError, match="holds no database"):
+    with pytest.raises(DatabaseError, match="no database"):
         copy_database(tmp_path, tmp_path / "copy")
 
 
@@ -64,6 +64,6 @@ def test_a_database_that_never_rests_is_given_up(tmp_path: Path, monkeypatch: py
             raise FileNotFoundError(source)
 
         monkeypatch.setattr(shutil, "copyfile", copy_and_lose)
-        with pytest.raises(DatabaseError, match="changes too fast to be copied: stop the node"):
+        with pytest.raises(DatabaseError, match="changes too fast"):
             copy_database(tmp_path / "db", tmp_path / "copy")
     assert not (tmp_path / "copy").exists()

@@ -298,7 +298,7 @@ def test_memory_that_moves_with_the_keys_is_neither_contradicted_nor_loosened(
     other = sign_vote(OLD.seed, genesis, replace(mine.vote, target_hash=bytes(32)))
     with Database(tmp_path / "other") as contradicting:
         contradicting.write(VoteMemory(contradicting, mine.vote.set_id, OLD.public).record(other))
-        with pytest.raises(MemoryRefused, match="has signed something else"):
+        with pytest.raises(MemoryRefused, match="conflicting message"):
             import_memory(contradicting, document, genesis)
 
 

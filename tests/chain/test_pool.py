@@ -138,7 +138,7 @@ def test_one_sender_cannot_fill_the_pool() -> None:
     pool = Pool(World().validate, PoolLimits(per_sender=2))
     pool.submit(extrinsic("a", 0), 0, 0.0)
     pool.submit(extrinsic("a", 1), 0, 0.0)
-    with pytest.raises(PoolFull, match="of this account"):
+    with pytest.raises(PoolFull, match="this account"):
         pool.submit(extrinsic("a", 2), 0, 0.0)
     pool.submit(extrinsic("a", 1, 9), 0, 0.0)
     pool.submit(extrinsic("b", 0), 0, 0.0)

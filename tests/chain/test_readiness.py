@@ -146,7 +146,7 @@ def test_false_statements_are_not_believed(network: PassiveNetwork) -> None:
     assert node.punished == []  # its head may be another one, and its clock
     hand_over(network, "Alice", replace(true, height=FAR + 1))
     assert [(fault.points, fault.reason) for fault in node.punished] == [
-        (50, "a statement that its validator has not signed")
+        (50, "a readiness statement with an invalid signature")
     ]
     assert "Bob" not in heard(network, "Alice")
     known = node.chain.on_request("Bob", READINESS, encode_message(ReadinessRequest()), network.now)[0]

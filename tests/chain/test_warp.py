@@ -352,7 +352,7 @@ def test_genesis_is_no_start_once_its_set_may_have_withdrawn_its_stake(network: 
     assert plan_warp(ledger, began, None, began + limit - 1) == WarpOptions()
     with pytest.raises(CheckpointNeeded, match="--checkpoint"):
         plan_warp(ledger, began, None, began + limit)
-    with pytest.raises(CheckpointNeeded, match="does not say when"):
+    with pytest.raises(CheckpointNeeded, match="no start time"):
         plan_warp(ledger, None, None, began)
     assert plan_warp(ledger, None, bytes(32), began + limit) == WarpOptions(bytes(32))
 
@@ -361,7 +361,7 @@ def test_what_a_node_has_made_final_itself_is_a_start_for_as_long(network: Passi
     ledger = network.nodes["Alice"].chain.ledger
     limit = slashable_seconds(ledger.state())
     assert plan_warp(ledger, None, None, network.now + 500) is None
-    with pytest.raises(CheckpointNeeded, match="hours ago"):
+    with pytest.raises(CheckpointNeeded, match="hours old"):
         plan_warp(ledger, None, None, network.now + 2 * 512 + limit)
     assert plan_warp(ledger, None, bytes(32), network.now + 2 * 512 + limit) == WarpOptions(bytes(32))
 

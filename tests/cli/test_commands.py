@@ -177,7 +177,7 @@ def test_a_port_held_by_another_program_is_said_so() -> None:
         other.listen()
         done = solvent("dev", "--tmp", "--rpc-port", str(other.getsockname()[1]))
     assert done.returncode == 1
-    assert "another program listens there" in done.stderr
+    assert "already in use" in done.stderr
 
 
 @pytest.mark.extended

@@ -87,12 +87,12 @@ def test_the_package_encodes_and_signs_as_the_chain_does(client: Client, window:
 
 MISTAKES = {
     '"balances.transfer", { to: "5Bob", amount: 5 }': "balances.transfer.to: expected an address: an address begins",
-    '"balances.transfer", { to: `${to.slice(0, -1)}z`, amount: 5 }': "an address: the checksum is wrong",
+    '"balances.transfer", { to: `${to.slice(0, -1)}z`, amount: 5 }': "an address: invalid address checksum",
     '"balances.transfer", { to, amount: -5 }': "balances.transfer.amount: expected a number from 0 to 2^63 - 1",
-    '"balances.transfer", { to, amount: 1e300 }': "balances.transfer.amount: expected a whole number",
+    '"balances.transfer", { to, amount: 1e300 }': "balances.transfer.amount: expected an integer",
     '"balances.transfer", { to, sum: 5 }': "balances.transfer: expected no field sum; Transfer has to, amount",
     '"balances.transfer"': "balances.transfer: expected an object with the fields of Transfer",
-    '"balances.send", {}': "there is no call balances.send",
+    '"balances.send", {}': "unknown call balances.send",
     '"democracy.propose", { decision: {}, deposit: 1 }': "decision: expected an object whose tag is one of Set",
 }
 
@@ -113,11 +113,11 @@ def test_a_wrong_argument_is_named_and_nothing_is_signed(client: Client, window:
 
 
 SECRETS = {
-    "": "an empty secret names no key",
-    "//Alice/soft": "parts such as //name only",
+    "": "the secret is empty",
+    "//Alice/soft": "hard derivation paths",
     "legal winner": "a mnemonic of 12 to 24 words",
     "legal winner thank year wave sausage worth useful legal winner thank yelow": "word list of mnemonics: word 12",
-    "legal winner thank year wave sausage worth useful legal winner thank year": "checksum is wrong",
+    "legal winner thank year wave sausage worth useful legal winner thank year": "mnemonic checksum",
     "0x" + "01" * 32 + "///word": "only a mnemonic takes a password",
 }
 
@@ -165,7 +165,7 @@ def test_the_page_of_the_guide_sends_money(client: Client, window: Browser, page
     assert after.free - (before.free if before else 0) == 1_500_000_000
     window.one("[name=amount]").send_keys("e30")
     window.one("button").click()
-    window.wait(lambda: "a whole number" in window.one("#said").text)
+    window.wait(lambda: "an integer" in window.one("#said").text)
 
 
 def test_calls_and_subscriptions_go_on_after_a_restart_and_say_what_was_missed(window: Browser, tmp_path: Path) -> None:

@@ -40,32 +40,32 @@ def width(window: Browser, selector: str) -> float:
 def test_a_vote_shows_how_it_stands_what_it_needs_and_how_long_it_lasts(assembly: Assembly, window: Browser) -> None:
     vote = assembly.result("governance_referendum", 3)
     window.open("governance")
-    window.wait_for("Referendum #3", "The treasury's share of all fees", "not carried as it stands", "108 seconds left")
+    window.wait_for("Referendum #3", "The treasury's share of all fees", "not passing", "108 seconds left")
     first = "[key='vote-3']"
     assert abs(width(window, f"{first} .yes") - vote["share"] / 1e7) < 1
     assert window.one(f"{first} .mark-needed").get_attribute("style") == f"left: {vote['needed'] / 1e7:g}%;"
     label = window.one(f"{first} .ballot-bar").get_attribute("aria-label")
-    assert label == "74.1\u202f% of the votes are for it, 79.2\u202f% are needed"
+    assert label == "74.1\u202f% yes, 79.2\u202f% needed"
     assert window.errors(NO_SOCKET) == []
 
 
 def test_who_decides_next_is_listed_by_time(assembly: Assembly, window: Browser) -> None:
     window.open("governance")
-    window.wait_for("Who decides next")
+    window.wait_for("Upcoming")
     assert [one.text for one in window.all("ol.agenda strong:first-child")] == [
-        "The chain",
-        "Everybody",
-        "Everybody",
-        "The council",
-        "The treasury",
-        "Everybody",
+        "Next referendum",
+        "Referendum #3",
+        "Referendum #4",
+        "Council motion",
+        "Treasury",
+        "Council election",
     ]
-    window.wait_for("elects the council", "in 6 minutes", "pays 90\u202fSOLV to")
+    window.wait_for("Council election", "in 6 minutes", "pays 90\u202fSOLV to")
 
 
 def test_the_council_its_runners_up_and_the_treasurys_money_are_drawn(assembly: Assembly, window: Browser) -> None:
     window.open("governance")
-    window.wait_for("Runners-up", "1 of 2", "Two talks about disputes", "10\u202f000.03", "paid 210", "owed 150")
+    window.wait_for("Runners-up", "1 of 2", "Two talks about disputes", "received 10\u202f000", "paid 210", "owed 150")
     assert [one.text for one in window.all(".member.seated .name")] == ["//Alice", "//Bob", "//Charlie"]
     assert [one.text for one in window.all(".member:not(.seated) .name")] == ["//Dave", "//Eve"]
     assert window.one(".purse .to-pay").get_attribute("d")
@@ -74,7 +74,7 @@ def test_the_council_its_runners_up_and_the_treasurys_money_are_drawn(assembly: 
 def test_a_referendum_has_a_page_that_shows_its_way_and_what_it_takes(assembly: Assembly, window: Browser) -> None:
     window.open("governance")
     window.one("td a[href='#/referendum/0']").click()
-    window.wait_for("enacted", "Took effect", "Base fee of an extrinsic", "The fewer vote")
+    window.wait_for("enacted", "Started by", "Base fee of an extrinsic", "the lower the turnout")
     assert [one.get_attribute("class") for one in window.all(".station")] == ["station done"] * 3
     assert window.one("#nav a[aria-current]").text == "Governance"
     window.open("referendum/9")
@@ -86,21 +86,21 @@ def test_a_referendum_has_a_page_that_shows_its_way_and_what_it_takes(assembly: 
 def test_a_search_finds_a_referendum_by_its_number(assembly: Assembly, window: Browser) -> None:
     window.open("search/%233")
     window.one("a[href='#/referendum/3']").click()
-    window.wait_for("The way")
+    window.wait_for("Progress")
     assert window.one("h1").text == "#3"
 
 
 def test_accounts_and_events_lead_to_votes_and_say_when_tokens_are_free(assembly: Assembly, window: Browser) -> None:
     window.open(f"account/{to_ss58(account('//Dave'))}")
-    window.wait_for("votes for others", "× 3", "in 108 seconds", "standing for the council", "when that ends")
+    window.wait_for("delegated to this account", "× 3", "in 108 seconds", "council candidacy", "when it ends")
     assert window.all("section[key='section-Votes'] a[href='#/referendum/3']")
     window.open(f"account/{to_ss58(account('//Solver'))}")
-    window.wait_for("votes through", "//Dave")
+    window.wait_for("delegates to", "//Dave")
     window.open("events/democracy.Voted")
     window.wait_for("referendum #3")
     window.one(".event summary").click()
     window.one(".event[key] a[href='#/referendum/3']").click()
-    window.wait_for("What it takes")
+    window.wait_for("Approval threshold")
 
 
 def test_no_page_about_votes_is_wider_than_a_phone(assembly: Assembly, window: Browser) -> None:
@@ -135,11 +135,11 @@ def test_what_people_write_about_payments_stays_text(recorded: RecordedNode, win
 def test_a_chain_without_votes_or_a_node_without_an_index_says_so(recorded: RecordedNode, window: Browser) -> None:
     recorded.is_indexed = False
     window.open("governance")
-    window.wait_for("This node keeps no index", "Being voted on", "Due next")
+    window.wait_for("This node has no index", "Open referenda", "Upcoming payments")
     recorded.answers["governance_status"]["isPossible"] = False
     window.open("governance")
-    window.wait_for("Nobody votes on this chain yet", "Treasury")
-    assert "Who decides next" not in window.text
+    window.wait_for("Governance is not active", "Treasury")
+    assert "Council election" not in window.text
     assert window.errors(NO_SOCKET) == []
 
 
@@ -150,6 +150,6 @@ def test_an_empty_seat_and_a_vote_that_nobody_took_part_in_are_drawn(recorded: R
     recorded.answers["governance_income"] = []
     recorded.answers["governance_treasury"].update(payments=[], due=[])
     window.open("governance")
-    window.wait_for("3 free seats", "nobody has voted yet", "100.0\u202f% needed", "The treasury owes nobody anything")
+    window.wait_for("3 vacant seats", "no votes yet", "100.0\u202f% needed", "No payments are due")
     assert "NaN" not in str(window.script("return document.getElementById('main').innerHTML"))
     assert window.errors(NO_SOCKET) == []

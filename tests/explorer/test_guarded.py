@@ -19,7 +19,7 @@ def test_a_task_shows_its_verifiers_witness_from_the_seal_to_the_jackpot(
     guarded: GuardedStory, window: Browser
 ) -> None:
     window.open(f"task/0x{guarded.first.hex()}")
-    window.wait_for("Witnesses", "Sealed", "One shown", "Jackpot", "it had to show the false one")
+    window.wait_for("Witnesses", "Committed", "Witness revealed", "Jackpot", "was a forced error")
     assert [one.get_attribute("class") for one in window.all(".witness .station")] == ["station done"] * 5
     assert window.errors(NO_SOCKET) == []
 
@@ -27,15 +27,15 @@ def test_a_task_shows_its_verifiers_witness_from_the_seal_to_the_jackpot(
 def test_a_withheld_state_is_followed_from_its_demand_to_the_slash(guarded: GuardedStory, window: Browser) -> None:
     window.open(f"task/0x{guarded.second.hex()}")
     window.wait_for(
-        "States demanded",
+        "Checkpoint demands",
         "withheld",
-        "who drew it",
-        "withheld the state before segment 1",
+        "auditing this segment",
+        "withheld the checkpoint before segment 1",
         "the proof will be void",
         "Attempt 2",
     )
     window.open("disputes")
-    window.wait_for("States demanded", "of solvers that withheld them", "withheld")
+    window.wait_for("Checkpoint demands", "withheld")
     assert window.errors(NO_SOCKET) == []
 
 
@@ -43,11 +43,11 @@ def test_a_holder_leads_to_its_receipts_and_those_to_the_whole_committee(
     guarded: GuardedStory, window: Browser
 ) -> None:
     window.open("holders")
-    window.wait_for("Holders", "3 of 5", "What they keep", "available", "released")
+    window.wait_for("Holders", "3 of 5", "Placements", "available", "released")
     window.open(f"worker/{to_ss58(account(HOLDERS[1]))}")
     window.wait_for("holder", "Receipts", "data", "Earnings")
     window.one("td a[href^='#/placement/']").click()
-    window.wait_for("A task's data", "5 holders keep the", "Committee", "Enough holders have signed")
+    window.wait_for("Task data", "5 holders store the", "Committee", "Enough holders have signed")
     assert len(window.all(".track .station")) == 4
     assert window.errors(NO_SOCKET) == []
 
@@ -56,10 +56,10 @@ def test_whoever_looks_for_jackpots_sees_where_to_bet_and_what_was_found(
     guarded: GuardedStory, window: Browser
 ) -> None:
     window.open("jackpots")
-    window.wait_for("In the pot", "Open to bets", "What was found", "had found the forced error")
+    window.wait_for("Challenge fee", "open to challenges", "Results", "found the forced error")
     assert len(window.all("table tbody tr")) == 1
     window.open(f"account/{to_ss58(account('//Whistle'))}")
-    window.wait_for("bet on a witness")
+    window.wait_for("bond of a witness challenge")
     assert window.errors(NO_SOCKET) == []
 
 

@@ -54,7 +54,7 @@ def test_a_restarted_node_is_found_again_and_missed_blocks_are_shown(chain: Chai
     first = top_block(window)
     chain.stop()
     banner = window.wait(lambda: next((one for one in window.all("#banner") if one.is_displayed()), None))
-    assert "The node does not answer" in banner.text
+    assert "The node is not responding" in banner.text
     window.wait_for("settled 2")
     assert "Last" in window.text, "what was shown stays"
     chain.start()
@@ -69,7 +69,7 @@ def test_a_page_asked_for_while_the_node_is_down_appears_when_it_is_back(chain: 
     chain.stop()
     window.wait(lambda: window.one(".connection-word").text == "node down")
     window.script("location.hash = '#/block/3'")
-    window.wait_for("Nothing answers at this address")
+    window.wait_for("Cannot connect to the node")
     chain.start()
     window.wait_for("state root")
     assert window.one("h1").text == "3"

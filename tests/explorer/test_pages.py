@@ -31,9 +31,7 @@ def task(dispute: Any) -> str:
 
 def test_the_overview_tells_what_the_chain_holds(chain: Chain, window: Browser) -> None:
     window.open()
-    window.wait_for(
-        "Solvent Development", "settled 2", "claim was false", "//Verifier", "//Eve", "every block is final"
-    )
+    window.wait_for("Solvent Development", "settled 2", "claim refuted", "//Verifier", "//Eve", "every block is final")
     assert len(window.all(".strip a")) > 10
     window.wait(lambda: window.one(".connection-word").text == "live")
     assert window.errors() == []
@@ -48,15 +46,15 @@ def test_the_overview_tells_what_the_chain_holds(chain: Chain, window: Browser) 
         ("events/disputes", ("dispute opened", "dispute decided", "move played")),
         ("tasks", ("settled", "40 / 40", "//Solver")),
         ("tasks/failed", ("No task is failed now.",)),
-        ("disputes", ("claim was false", "//Eve")),
-        ("disputes/defender_won", ("None ended like that.",)),
+        ("disputes", ("claim refuted", "//Eve")),
+        ("disputes/defender_won", ("No disputes with this outcome.",)),
         ("workers", ("//Solver", "//Verifier", "solver", "verifier")),
         ("workers/verifier", ("//Verifier",)),
         (f"worker/{VERIFIER}", ("Earnings", "audit repaid", "challenger", "+")),
         (f"worker/{EVE}", ("Earnings", "solver")),
-        ("validators", ("A development chain", "the chain's one author")),
+        ("validators", ("Development chain", "development author")),
         (f"account/{VERIFIER}", ("Free", "Held", "bond", "submit verdict", "accept audit")),
-        ("block/0", ("genesis", "none: this is the genesis")),
+        ("block/0", ("genesis", "none (genesis block)")),
         ("nonsense", ("There is no such page",)),
         ("block/%ff", ("There is no such page",)),
         ("block/999999", ("No such block",)),
@@ -103,15 +101,15 @@ def test_a_failed_extrinsic_says_why(chain: Chain, window: Browser) -> None:
     submitted = chain.client.submit(derive_seed("//Ferdie"), "balances", too_much)
     assert not chain.client.wait(submitted).ok
     window.open(f"extrinsic/0x{submitted.hash.hex()}")
-    window.wait_for("balances · transfer", "The call left no trace", "100\u202f000\u202f000\u202fSOLV", "//Bob")
+    window.wait_for("balances · transfer", "were reverted", "100\u202f000\u202f000\u202fSOLV", "//Bob")
 
 
 def test_a_task_is_told_as_a_story(chain: Chain, window: Browser, task: str) -> None:
     window.open(f"task/{task}")
     window.wait_for(
-        "//Submitter submitted the task", "The draw among 1 candidate fell on //Eve", "//Eve posted the proof",
-        "and got another state in segment", "opened dispute #0", "The proof is void", "Attempt 2",
-        "every state equal, bit for bit", "Settled: the model's root is", "replayed, equal",
+        "//Submitter submitted the task", "//Eve was drawn as solver from 1 candidate", "//Eve posted the proof",
+        "found a mismatch in segment", "opened dispute #0", "The proof is void", "Attempt 2",
+        "matches bit for bit", "Settled with final state", "replayed, matches",
     )  # fmt: skip
     proof = chain.result("tasks_get", task)["proof"]
     assert len(window.all(".segments svg g")) == len(proof["segments"])
@@ -131,7 +129,7 @@ def test_a_program_lists_its_nodes(chain: Chain, window: Browser, dispute: Any) 
 def test_a_dispute_narrows_down_to_the_operation_that_decided(chain: Chain, window: Browser, dispute: Any) -> None:
     window.open("dispute/0")
     leaf, evidence = dispute["leaf"], dispute["verdict"]["evidence"]
-    window.wait_for("The descent", "The operation in dispute", evidence["claimed"], evidence["computed"], "wins")
+    window.wait_for("Bisection", "Disputed operation", evidence["claimed"], evidence["computed"], "wins")
     heads = [head.text for head in window.all(".rung.head h3")]
     assert heads == [level["level"].capitalize() for level in dispute["levels"]]
     selections = sum(move["kind"] == "Select" for move in dispute["moves"])
@@ -150,12 +148,12 @@ def test_the_moves_of_a_dispute_can_be_replayed_with_the_keyboard(chain: Chain, 
     window.open("dispute/0")
     slider = window.one("#move-slider")
     slider.send_keys(Keys.HOME)
-    window.wait_for("Before the first move", "No move has been played yet")
+    window.wait_for("Before the first move", "No moves yet")
     slider.send_keys(Keys.ARROW_RIGHT * 3)
     window.wait_for("Move 3 of", "plays select")
     assert [head.text for head in window.all(".rung.head h3")] == ["Segment"]
     slider.send_keys(Keys.END)
-    window.wait_for(f"Move {len(dispute['moves'])} of", "The operation in dispute")
+    window.wait_for(f"Move {len(dispute['moves'])} of", "Disputed operation")
     window.one("#play").click()
     window.wait_for("Move 2 of")
     window.one("#play").click()
@@ -178,7 +176,7 @@ def test_search_finds_each_kind_of_thing(chain: Chain, window: Browser, dispute:
     ):
         window.search(query)
         window.wait(lambda expected=expected: window.hash.startswith(expected), f"{query} to lead to {expected}")  # type: ignore[misc]
-    window.wait_for("Nothing on this chain goes by that")
+    window.wait_for("No results")
     window.search("#0")
     window.wait(lambda: window.hash.startswith(("#/block/", "#/dispute/0")))
 

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import copy
 from itertools import pairwise
-from typing import Any
+from typing import Any, Literal
 
 import pytest
 from selenium.webdriver.common.keys import Keys
 
+from solvent.amounts import show_amount
 from tests.explorer.browser import DESKTOP, NO_SOCKET, PHONE, Browser
 from tests.explorer.recorded import RecordedNode, Refused
 
@@ -53,7 +54,7 @@ def as_silence(dispute: Any, moves: int) -> Any:
 def test_a_verdict_by_silence_has_no_operation(recorded: RecordedNode, window: Browser) -> None:
     recorded.answers["disputes_get"] = as_silence(recorded.answers["disputes_get"], 5)
     window.open("dispute/0")
-    window.wait_for("Silence loses", "a player's clock ran out", "//Verifier wins", "step 97")
+    window.wait_for("lost by default", "before it reached an operation", "//Verifier wins", "step 97")
     assert [head.text for head in window.all(".rung.head h3")] == ["Segment", "Step"]
     assert window.errors(*EXPECTED) == []
 
@@ -70,9 +71,9 @@ def test_an_open_dispute_is_drawn_as_far_as_it_came(recorded: RecordedNode, wind
     )
     recorded.answers["disputes_get"] = {**dispute, "deadline": "123456"}
     window.open("dispute/0")
-    window.wait_for("the challenger is to move", "blocks left", "Waits for")
+    window.wait_for("the challenger moves next", "blocks left", "Deadline")
     if not moves:
-        window.wait_for("No move has been played yet")
+        window.wait_for("No moves yet")
     window.resize(PHONE)
     cut = "return [...document.querySelectorAll('.figures dd')].filter((one) => one.scrollWidth > one.clientWidth + 1)"
     assert window.script(cut) == []
@@ -87,7 +88,7 @@ def test_a_state_packed_wrongly_is_told_as_such(recorded: RecordedNode, window: 
     dispute["verdict"]["reason"] = "wrong_pack"
     dispute["verdict"]["evidence"].update(operator="pack", operand="value 12 as 0.weight", **roots)
     window.open("dispute/0")
-    window.wait_for("The state in dispute", "value 12 as 0.weight", "does not hold the value", "0xaaaa", "0xbbbb")
+    window.wait_for("Disputed state", "value 12 as 0.weight", "does not hold the value", "0xaaaa", "0xbbbb")
     assert window.errors(*EXPECTED) == []
 
 
@@ -96,7 +97,7 @@ def test_a_disputed_profile_says_who_measured_what_before_there_was_a_solver(
 ) -> None:
     recorded.answers["disputes_get"].update(kind="profile", attempt=0)
     window.open("dispute/0")
-    window.wait_for("found when it measured the task's noise", "a verifier, in its profile of the task")
+    window.wait_for("reported in its calibration", "a verifier, in its calibration of the task")
     assert "attempt" not in window.text
     assert window.errors(*EXPECTED) == []
 
@@ -107,7 +108,7 @@ def test_a_wrong_operand_shows_what_was_posted_and_what_was_opened(recorded: Rec
     dispute["leaf"]["operands"][0].update(posted="0x3f800000", opened="0x40000000")
     dispute["verdict"]["reason"] = "wrong_operand"
     window.open("dispute/0")
-    window.wait_for("disagree on what one of them reads", "0x3f800000", "0x40000000", "the committed tensor holds")
+    window.wait_for("disagree on an operand", "0x3f800000", "0x40000000", "the committed tensor holds")
     assert window.errors(*EXPECTED) == []
 
 
@@ -124,18 +125,18 @@ def test_a_node_without_an_index_shows_what_it_can(recorded: RecordedNode, windo
     recorded.is_indexed = False
     recorded.answers["explorer_statistics"]["indexed"] = None
     for path, expected in {
-        "": ("This node keeps no index", "Best block"),
-        "tasks": ("This node keeps no index",),
-        "extrinsics": ("This node keeps no index",),
-        "events": ("This node keeps no index",),
-        "dispute/0": ("This node keeps no index",),
-        "task/0x00": ("replayed, equal", "This node keeps no index"),
-        "account/5": ("Free", "This node keeps no index"),
+        "": ("This node has no index", "Best block"),
+        "tasks": ("This node has no index",),
+        "extrinsics": ("This node has no index",),
+        "events": ("This node has no index",),
+        "dispute/0": ("This node has no index",),
+        "task/0x00": ("replayed, matches", "This node has no index"),
+        "account/5": ("Free", "This node has no index"),
         "worker/5": ("Earnings",),
         "block/5": ("state root",),
         "validators": ("Validators",),
-        "jackpots": ("In the pot", "This node keeps no index"),
-        "holders": ("Holders", "This node keeps no index"),
+        "jackpots": ("Challenge fee", "This node has no index"),
+        "holders": ("Holders", "This node has no index"),
     }.items():
         window.open(path)
         window.wait_for(*expected)
@@ -156,12 +157,12 @@ def test_an_empty_chain_invites(recorded: RecordedNode, window: Browser) -> None
     for path, expected in {
         "": "solvent task submit",
         "tasks": "No task has been submitted yet",
-        "disputes": "Nobody has disputed a claim",
-        "workers": "Nobody offers to work",
-        "extrinsics": "Nobody has signed anything yet",
-        "events": "No such event yet",
-        "jackpots": "No witness can be doubted now",
-        "holders": "On this network nothing has to be placed",
+        "disputes": "No disputes yet",
+        "workers": "No workers are registered",
+        "extrinsics": "No signed extrinsics",
+        "events": "No matching events",
+        "jackpots": "No witness is open",
+        "holders": "no data-availability committees",
     }.items():
         window.open(path)
         window.wait_for(expected)
@@ -237,11 +238,11 @@ def test_huge_values_are_cut_and_stay_exact_where_it_matters(recorded: RecordedN
         for step, loss in enumerate([2.5, "NaN", "Infinity", 1e30, 1.5] * 400)
     ]
     window.open("task/0x00")
-    window.wait_for("9\u202f223\u202f372\u202f036.85", "replayed, differs", "reports were no number")
+    window.wait_for("9\u202f223\u202f000\u202f000", "replayed, mismatch", "800 not finite")
     assert len(window.all(".segments svg g")) <= 250
     assert (
         window.one("data[value='" + U64_MAX + "']").get_attribute("title")
-        == "9\u202f223\u202f372\u202f036\u202f854\u202f775\u202f807 units"
+        == "9\u202f223\u202f372\u202f036.854775807 SOLV"
     )
     assert window.overflow() <= 0
     assert window.errors(*EXPECTED) == []
@@ -253,11 +254,11 @@ def test_a_failing_node_is_quoted_and_can_be_asked_again(recorded: RecordedNode,
 
     whole, recorded.answers["explorer_validators"] = recorded.answers["explorer_validators"], broken
     window.open("validators")
-    window.wait_for("The node says: Internal error", "-32603")
+    window.wait_for("Internal error", "-32603")
     assert window.all("main .notice button")
     recorded.answers["explorer_validators"] = whole
     window.script("document.querySelector('main .notice button')?.click()")  # the page may have asked again by itself
-    window.wait_for("A development chain")
+    window.wait_for("Development chain")
 
 
 def test_a_list_grows_by_pages(recorded: RecordedNode, window: Browser) -> None:
@@ -322,7 +323,7 @@ def test_a_silent_validator_is_named_and_the_bars_follow_the_votes(recorded: Rec
     recorded.answers["explorer_validators"] = as_votes(recorded, 300, ["C"])
     window.open("validators")
     window.wait_for("round 7", "1 missing")
-    assert [badge.text for badge in window.all("table .badge")] == ["voted", "voted", "silent", "voted"]
+    assert [badge.text for badge in window.all("table .badge")] == ["voted", "voted", "no votes", "voted"]
     assert abs(width() - 0.75) < 0.01
     recorded.answers["explorer_validators"] = as_votes(recorded, 400, [])
     recorded.answers["explorer_statistics"]["best"] = {"number": "0x1869f", "hash": "0x" + "9f" * 32}
@@ -338,9 +339,9 @@ def test_rules_to_come_are_told_with_who_is_ready(recorded: RecordedNode, window
     to_come = {"version": 2, "height": "0x1d4c0", "isKnown": False, "readyStake": "300", "totalStake": "400"}
     recorded.answers["system_rules"] = {"version": 1, "isReleased": True, "newest": 1, "upgrades": [to_come]}
     window.open("validators")
-    window.wait_for("Version 2 of the rules", "block 120\u202f000", "75\u202f% of the stake", "needs a newer release")
+    window.wait_for("runtime version 2", "block 120\u202f000", "75\u202f% of the stake", "Install a newer release")
     ready = [badge.text for badge in window.all("table .badge")][::2]
-    assert ready == ["not heard", "ready", "ready", "ready"]
+    assert ready == ["unknown", "ready", "ready", "ready"]
     window.open()
     window.wait_for("version 2, block 120\u202f000")
     assert window.errors(*EXPECTED) == []
@@ -357,10 +358,10 @@ def test_a_tolerant_task_shows_how_far_off_each_segment_is(recorded: RecordedNod
         for segment, distance in enumerate((9_000, 0, 40_000_000, 12_000), 1)
     ]  # fmt: skip
     window.open("task/0x00")
-    window.wait_for("Distance from exact replay", "as far off as the task tolerates")
+    window.wait_for("Distance from exact replay", "relative error of a segment")
     assert len(window.all(".chart svg .allowed")) == 4
     assert len(window.all(".chart svg .off")) == 1
-    assert "1 farther off" in str(window.one("svg[aria-label*='reports']").get_attribute("aria-label"))
+    assert "1 above the tolerance" in str(window.one("svg[aria-label*='reports']").get_attribute("aria-label"))
     window.one("section[key^='section-Distance'] summary").click()
     window.wait_for("30\u202fppm", "4\u202f%", "accused", "model.0.weight")
     assert window.errors(*EXPECTED) == []
@@ -376,7 +377,7 @@ def test_a_tolerant_proof_says_how_far_each_segment_moved_the_state_and_which_on
     window.open("task/0x00")
     window.wait_for("state roots")
     window.one("details.disclosure summary").click()
-    window.wait_for("Moved the state by", "0.5", "Infinity", "Audited by all, since it", "moved the state farthest")
+    window.wait_for("Update size", "0.5", "Infinity", "Mandatory audit", "largest update")
     assert window.errors(*EXPECTED) == []
 
 
@@ -401,7 +402,7 @@ def test_a_task_whose_proof_is_forgotten_says_where_its_model_is(recorded: Recor
     task.update(proof=None, program=None, profile=None)
     task["brought"] = {"task": "0x" + "cd" * 32, "root": "0x" + "12" * 32, "tensors": None, "bytes": None}
     window.open("task/0x00")
-    window.wait_for("Proof", "The chain has forgotten it", "Began with tensors that its submitter brought")
+    window.wait_for("Proof", "The proof was pruned", "Started from tensors that its submitter uploaded")
     assert window.errors(*EXPECTED) == []
 
 
@@ -411,21 +412,19 @@ def test_a_task_tells_which_weights_its_submitter_or_that_of_the_first_one_broug
     task = recorded.answers["tasks_get"]
     task["brought"] = {"task": "0x" + "cd" * 32, "root": "0x" + "12" * 32, "tensors": 148, "bytes": "497759232"}
     window.open("task/0x00")
-    window.wait_for("Lineage", "Began with 148 tensors that its submitter brought")
+    window.wait_for("Lineage", "Started from 148 tensors that its submitter uploaded")
     before = {"mode": "exact", "firstStep": 0, "steps": 40, "finalRoot": task["finalRoot"], "task": "0x" + "cd" * 32}
     task["lineage"] = [before]
     window.open("tasks")
     window.open("task/0x00")
-    window.wait_for("The first of them began with 148 tensors that the submitter of")
+    window.wait_for("The first of these tasks started from 148 tensors that the submitter of")
     assert window.errors(*EXPECTED) == []
 
 
 def test_a_tasks_name_is_text_and_its_cost_is_told(recorded: RecordedNode, window: Browser) -> None:
     recorded.answers["tasks_get"]["name"] = "<b>digits</b>"
     window.open(f"task/{recorded.answers['tasks_get']['task']}")
-    window.wait_for(
-        "<b>digits</b>", "What it cost", "This task cost its submitter", "to the solver, who trained it", "came back."
-    )
+    window.wait_for("<b>digits</b>", "This task cost its submitter", "to the solver", "was refunded.")
     assert window.errors(*EXPECTED) == []
 
 
@@ -442,11 +441,11 @@ def test_a_model_that_many_have_trained_shows_who_trained_what(recorded: Recorde
     ]
     window.open(f"task/{task['task']}")
     window.wait_for(
-        "Trained by many", "4 tasks by 1 solver", "One trainer did the first 20 steps",
-        "counts as proven once all that it was made of has settled",
+        "Data-parallel training", "4 tasks by 1 solver", "A single solver trained the first 20 steps",
+        "is proven once all source tasks have settled",
     )  # fmt: skip
     assert len(window.all(".weave a")) == 4
-    assert "its submitter brought" not in window.one("main").text
+    assert "its submitter uploaded" not in window.one("main").text
     assert window.errors(*EXPECTED) == []
 
 
@@ -476,7 +475,7 @@ def test_the_last_merge_of_forty_rounds_is_called_one_and_no_task_covers_another
     recorded: RecordedNode, window: Browser
 ) -> None:
     window.open(f"task/{as_last_merge(recorded, 40)}")
-    window.wait_for("4 models", "a merge trains nothing", "162 tasks")
+    window.wait_for("4 models", "not applicable to a merge", "162 tasks")
     for size in (DESKTOP, PHONE):
         window.resize(size)
         boxes = window.script(
@@ -513,3 +512,31 @@ def test_the_reports_of_a_training_are_one_row(recorded: RecordedNode, window: B
     window.open("extrinsics")
     rows = [row.text for row in window.all("tbody tr") if "heartbeat" in row.text]
     assert ["× 3" in row for row in rows] == [True, False]
+
+
+def test_a_tasks_parameters_are_the_models_without_optimizer_state(recorded: RecordedNode, window: Browser) -> None:
+    def fact(name: str) -> list[str]:
+        return [one.text.replace("\u202f", "") for one in window.all(f".fact[key='{name}'] dd")]
+
+    window.open("task/0x00")
+    assert (fact("parameters"), fact("state elements")) == (["109386"], ["218772"])
+    for tensor in recorded.answers["tasks_get"]["program"]["state"]:
+        tensor["name"] = tensor["name"].removeprefix("model.")
+    window.open("task/0x00")
+    assert (fact("parameters"), fact("state elements")) == ([], ["218772"])
+
+
+@pytest.mark.parametrize("rounding", ["nearest", "up", "down"])
+def test_amounts_are_rounded_as_on_the_command_line(
+    recorded: RecordedNode, window: Browser, rounding: Literal["nearest", "up", "down"]
+) -> None:
+    amounts = [0, 1, 9_999, 10_005, 249_857, 999_950_000, 1_234_500_000, -1_234_567_890, 12_345 * 10**9, 2**63 - 1]
+    window.open()
+    shown = window.script(
+        "return import('./format.js').then((f) => arguments[0].map((one) => f.roundedTokens(one, arguments[1])))",
+        [str(one) for one in amounts],
+        rounding,
+    )
+    assert [one.replace("\u202f", "").replace("−", "-") for one in shown] == [
+        show_amount(one, rounding).removesuffix(" SOLV").replace(",", "") for one in amounts
+    ]

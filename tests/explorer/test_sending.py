@@ -47,7 +47,7 @@ def said(window: Browser, place: str, text: str) -> None:
 def confirm(window: Browser, form: str) -> None:
     """Send what was checked, and wait for its block."""
     window.one(f"#{form} button.main").click()
-    said(window, f"#{form} .said", "Done, in block")
+    said(window, f"#{form} .said", "Included in block")
 
 
 def free(client: Client, account: bytes) -> int:
@@ -102,7 +102,7 @@ def test_a_worker_leaves_step_by_step_and_has_its_bond_back(window: Browser, tmp
         window.open(f"worker/{to_ss58(ALICE)}")
         window.one("#main a[href='#/send/leave']").click()
         fill(window, "key", secret="//Alice")
-        said(window, "#send-leave", "As a verifier, next: take no more tasks.")
+        said(window, "#send-leave", "Next step as a verifier: stop accepting tasks.")
 
         def go(offered: str, next_one: str) -> None:
             fill(window, "send-leave", role="verifier")
@@ -110,18 +110,18 @@ def test_a_worker_leaves_step_by_step_and_has_its_bond_back(window: Browser, tmp
             confirm(window, "send-leave")
             said(window, "#send-leave", next_one)
 
-        go("No more tasks as a verifier, for a fee of", "next: take out the bond, 500")
+        go("Stop accepting tasks as a verifier, for a fee of", "Next step as a verifier: unbond 500")
         assert client.read(workers.WORKERS, role).capacity == 0
-        go("out of the verifier's bond, for a fee of", "of the verifier's bond can be withdrawn from 20")
+        go("SOLV as a verifier, for a fee of", "of the verifier's bond can be withdrawn after 20")
         (chunk,) = client.read(workers.UNBONDING, role)
         fill(window, "send-leave", role="verifier")
-        said(window, "#send-leave .said", "Nothing can be done at the moment")
+        said(window, "#send-leave .said", "No step is possible yet")
 
         while client.read(system.CLOCK) < chunk.release:
             client.submit_and_wait(alice, "system", system.Remark(b"a block"))
         window.one("#main .aside button").click()
         fill(window, "key", secret="//Alice")
-        go("What is free of the verifier's bond", "neither a solver nor a verifier")
+        go("Withdraw the verifier's unbonded funds", "neither a solver nor a verifier")
         assert client.read(workers.WORKERS, role) is None
         window.driver.get("about:blank")
     assert window.errors() == []
@@ -133,7 +133,7 @@ def test_a_page_from_another_machine_takes_no_key_and_gives_the_command(window: 
         window.base = f"http://somebody.localhost:{node.rpc_port}"
         window.open("send")
         window.wait_for(
-            "takes no keys",
+            "Signing is disabled",
             "served by somebody.localhost",
             "solvent tx transfer 5",
             "solvent worker leave",

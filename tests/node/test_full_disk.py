@@ -73,10 +73,10 @@ def test_a_full_disk_stops_the_node_and_loses_nothing_final(tmp_path: Path, disk
                 write_for_ever(client)
         rest = rest_of(process)
     assert process.returncode == 1, rest
-    assert f"no room left on the disk of {base / 'db'}; free some space and start again" in rest
+    assert f"no space left on the disk of {base / 'db'}; free some space" in rest
     assert "Traceback" not in rest
     if disk is not None:
-        with pytest.raises(AssertionError, match="no room left on the disk"), dev_process("--base-path", str(base)):
+        with pytest.raises(AssertionError, match="no space left on the disk"), dev_process("--base-path", str(base)):
             pass
         disk.free()
     with dev_process("--base-path", str(base), "--quiet") as (_, url), Client(url) as client:
@@ -99,7 +99,7 @@ def test_a_full_disk_stops_a_validator_and_loses_nothing_final(tmp_path: Path, d
         child.process.wait(60)
         said = child.log.read_text()
         assert child.process.returncode == 1, said
-        assert "no room left on the disk of" in said
+        assert "no space left on the disk of" in said
         assert "Traceback" not in said, said
         disk.free()
         network.start(member)

@@ -81,7 +81,7 @@ def test_a_new_session_key_is_in_the_keystore_before_it_is_used(tmp_path: Path) 
         keys.generate()
     with pytest.raises(RotationRefused, match="remove the files"):
         keys.generate()
-    with pytest.raises(RotationRefused, match="named when it was started"):
+    with pytest.raises(RotationRefused, match="fixed session key"):
         SessionKeys([made]).generate()
 
 
@@ -185,7 +185,7 @@ def test_one_password_can_open_all_keys_of_a_new_network(tmp_path: Path) -> None
     assert commands.count(f"--password-file {password}") == 2
     password.write_text("")
     refused = solvent("testnet", "1", "--out", str(tmp_path / "other"), "--keystore-password-file", str(password))
-    assert (refused.returncode, "one line, the password" in refused.stderr) == (1, True)
+    assert (refused.returncode, "on one line" in refused.stderr) == (1, True)
     assert not (tmp_path / "other").exists()
 
 

@@ -40,7 +40,7 @@ def levels(caplog: pytest.LogCaptureFixture) -> list[int]:
 @pytest.mark.usefixtures("sealed_only")
 def test_whoever_starts_a_node_reads_when_and_who_is_ready(network: Authorities) -> None:
     network.ledger.upgrades[2] = 120_000
-    to_come = "version 1; version 2 from block 120000 on, in 66.7 hours"
+    to_come = "version 1; version 2 activates at block 120000, in 66.7 hours"
     assert describe_rules(network.ledger) == to_come
     assert describe_rules(network.ledger, ready("Alice", "Bob", "Dave")) == f"{to_come}; 75% of the stake is ready"
     assert describe_rules(network.ledger, {}) == f"{to_come}; 0% of the stake is ready"
@@ -59,7 +59,7 @@ def test_a_day_before_an_upgrade_that_too_few_are_ready_for_the_log_is_loud(
     assert levels(caplog) == [logging.INFO] * 2
     warn_of_upgrades(network.ledger, ready("Alice", "Bob"))
     assert "50% of the stake is ready" in caplog.text
-    assert "move the date in the genesis file on all nodes" in caplog.text
+    assert "raise the upgrade height" in caplog.text
     assert levels(caplog) == [logging.WARNING]
     warn_of_upgrades(network.ledger, {})
     assert levels(caplog) == [logging.WARNING]
@@ -80,7 +80,7 @@ def test_a_date_that_has_passed_without_the_upgrade_is_named_with_what_to_do(
         warn_of_late_dates(chain.ledger, {2: 5})
         assert levels(caplog) == []
         warn_of_late_dates(chain.ledger, {2: 4})
-        assert "begin at block 4, but this chain is at block 4 already. Name a height above that" in caplog.text
+        assert "for block 4, but the chain is already at block 4" in caplog.text
 
 
 def test_it_is_too_late_to_move_an_upgrade_that_is_final(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
@@ -90,8 +90,8 @@ def test_it_is_too_late_to_move_an_upgrade_that_is_final(tmp_path: Path, caplog:
         ledger = open_ledger(chain.database, development_genesis() | {"upgrades": {"2": 9}}, is_primary=is_primary)
         assert ledger.upgrades[2] == 2
         warn_of_late_dates(ledger, {2: 9})
-        assert "too late to have version 2 of the rules begin at block 9: it has begun at block 2" in caplog.text
-        assert "Write 2 into the genesis file again" in caplog.text
+        assert "version 2 at block 9: it was activated at block 2" in caplog.text
+        assert "Restore 2 in the genesis file" in caplog.text
         levels(caplog)
         warn_of_late_dates(ledger, {2: 2})
         assert levels(caplog) == []

@@ -74,7 +74,7 @@ def test_a_node_takes_over_the_state_of_its_peers_on_real_sockets(
 def test_without_the_age_of_the_network_a_warp_demands_a_checkpoint(tmp_path: Path) -> None:
     with pytest.raises(CheckpointNeeded, match="--checkpoint"):
         open_node(tmp_path / "one", warp=True)
-    with pytest.raises(CheckpointNeeded, match="hours ago"):
+    with pytest.raises(CheckpointNeeded, match="hours old"):
         open_node(tmp_path / "one", warp=True, launched=int(time.time()) - 10 * 3600)
     for genesis in ({"launched": int(time.time())}, {"checkpoint": "0x" + "11" * 32}):
         node = open_node(tmp_path / "one", warp=True, **genesis)

@@ -21,7 +21,7 @@ async def test_a_peer_says_whether_somebody_who_speaks_libp2p_answers_at_a_port(
         port = int(address.split("/")[4])
         assert await ask_whether_reached(asking, friend.id, port)
         assert not await ask_whether_reached(asking, other.id, 1), "nobody listens there"
-        with pytest.raises(RequestRefused, match="a moment ago"):
+        with pytest.raises(RequestRefused, match="rate limit"):
             await ask_whether_reached(asking, friend.id, port)
         with pytest.raises(RequestRefused, match="not a port"):
             await asking.request(other.id, PROTOCOL, encode(70_000), limit=8, timeout=5.0)

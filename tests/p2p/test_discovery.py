@@ -89,7 +89,7 @@ async def test_a_peer_is_told_addresses_now_and_then_only() -> None:
         first, second = await make(1), await make(2)
         await connect(first, second)
         await until(lambda: len(second._exchange._answered) == 1)  # type: ignore[attr-defined]
-        with pytest.raises(RequestRefused, match="a moment ago"):
+        with pytest.raises(RequestRefused, match="rate limit"):
             await first.request(second.id, PROTOCOL, b"", limit=10_000, timeout=PATIENCE)
         assert ANSWER_SECONDS > 0
         assert first.score(second.id) >= 0

@@ -186,7 +186,7 @@ async def test_a_message_of_ones_own_over_the_limit_is_refused(kind: str) -> Non
         host = await make(1)
         with pytest.raises(MessageTooLarge):
             host.publish("votes", bytes(1001))
-        with pytest.raises(NetworkError, match="none of the topics"):
+        with pytest.raises(NetworkError, match="unknown topic"):
             host.publish("gossip", b"")
 
 

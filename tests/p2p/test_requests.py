@@ -37,7 +37,7 @@ class GonePeer(FrozenPeer):
 
 @pytest.mark.trio
 async def test_a_peer_that_has_gone_is_not_dialled_to_be_asked() -> None:
-    with pytest.raises(RequestFailed, match="has gone"):
+    with pytest.raises(RequestFailed, match="disconnected"):
         async with ask(cast(GuardedHost, GonePeer()), PEER, "/status/1", b"", 100, 5.0):
             pytest.fail("there is no answer")
 
@@ -45,7 +45,7 @@ async def test_a_peer_that_has_gone_is_not_dialled_to_be_asked() -> None:
 @pytest.mark.trio
 async def test_a_peer_that_opens_no_stream_costs_its_asker_only_that_question(autojump_clock: MockClock) -> None:
     host = cast(GuardedHost, FrozenPeer())
-    with pytest.raises(RequestTimedOut, match="opens no stream"):
+    with pytest.raises(RequestTimedOut, match="did not open a stream"):
         async with open_pipe(host, PEER, "/status/1"):
             pytest.fail("there is no stream")
     with pytest.raises(RequestTimedOut, match="/status/1"):

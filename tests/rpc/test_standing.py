@@ -17,7 +17,7 @@ def why(market: Market, suri: str) -> str:
 
 def test_a_solver_hears_that_verifiers_are_missing_and_that_nobody_got_the_task() -> None:
     market = Market(solvers=1, verifiers=0).to_pooled()
-    assert f"it waits for verifiers: it takes {SPEC.verifiers}, and 0 could" in why(market, SOLVERS[0])
+    assert f"waiting for verifiers: it needs {SPEC.verifiers}, and 0 could" in why(market, SOLVERS[0])
     market.submit(SUBMITTER, tasks.Cancel(market.task))
     assert why(market, SOLVERS[0]) == "it ended without a solver: cancelled"
 
@@ -26,11 +26,11 @@ def test_the_lot_is_blamed_only_where_the_worker_took_part_in_it() -> None:
     market = Market(solvers=2).to_assigned()
     drawn, other = market.solver, next(suri for suri in SOLVERS[:2] if suri != market.solver)
     assert (why(market, drawn), why(market, other)) == ("", BY_LOT)
-    assert "still to be drawn" in why(market, VERIFIERS[0])
+    assert "drawn after training" in why(market, VERIFIERS[0])
     market.submit(other, workers.SetAsk("solver", 1, 2))
     assert why(market, other) == LATE
     market.submit(drawn, tasks.Decline(market.task))
-    assert "turned it down" in why(market, drawn)
+    assert "declined" in why(market, drawn)
 
 
 def test_a_task_that_a_verifier_audited_has_not_passed_it_by() -> None:
@@ -42,4 +42,4 @@ def test_a_verifier_that_declined_is_told_so() -> None:
     market = Market(verifiers=2, spec=replace(SPEC, verifiers=1)).to_auditing()
     (first,) = market.auditors()
     market.submit(first, proofs.Decline(market.task))
-    assert "turned it down" in why(market, first)
+    assert "declined" in why(market, first)

@@ -49,7 +49,7 @@ def test_a_worker_that_is_back_resumes_its_paused_ask(market: Market) -> None:
     solver = join(market, Offer(10, BOND))
     miss_a_task(market)
     (standing,) = read_standings(cast(Client, market.chain), account(WHO))
-    assert "it missed an acceptance, so the chain paused its ask" in standing.obstacle()
+    assert "paused its ask" in standing.obstacle()
     solver.turn()
     solver.turn()
     assert solver.session.journal.names().count("ask_resumed") == 1
@@ -73,7 +73,7 @@ def test_terms_are_stated_once_and_explain_why_a_task_went_to_others(market: Mar
     market.chain.chain.skip(4)
     (standing,) = standings_of(market.chain.chain.state, account(WHO))
     assert (standing.maximum_stake, standing.takes_private, market.task(name).status) == (5, True, "pooled")
-    assert "--max-stake is" in standing.passed_by(market.chain.chain.state, name)
+    assert "--max-stake" in standing.passed_by(market.chain.chain.state, name)
 
 
 @pytest.mark.parametrize("private", [True, False])

@@ -91,7 +91,7 @@ def test_a_node_without_time_left_says_so_and_takes_the_call(client: Client, mon
     monkeypatch.setattr(rations, "ONE", Share(1e-9, 0.0))
     assert client.foresee(ALICE, "tasks", tasks.Cancel(bytes(32))) is not None
     signed = client._sign(ALICE, "system", system.Remark(b""), 0)
-    with pytest.raises(RpcFailed, match="ask again in"):
+    with pytest.raises(RpcFailed, match="Rate limit"):
         client.call("author_tryExtrinsic", "0x" + signed.raw.hex())
     assert send_and_wait(client, ALICE, "system", system.Remark(b"")).ok
 

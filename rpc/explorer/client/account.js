@@ -1,9 +1,9 @@
-// An account that signs. Its key goes into the browser's own cryptography (Ed25519), which never gives it out again.
+// Signing accounts. The Ed25519 private key is imported into Web Crypto as a non-extractable key.
 
 import { blake2b } from "./blake2b.js";
 import { concat, fromHex, toAddress, utf8 } from "./bytes.js";
 
-/** A secret cannot be read. No message repeats any part of one. */
+/** A secret is invalid. Messages never contain any part of the secret. */
 export class SecretError extends Error {
   name = "SecretError";
 }
@@ -14,7 +14,7 @@ const DEVELOPMENT_PHRASE = "bottom drive obey lake curtain smoke basket hold rac
 const PKCS8 = "0x302e020100300506032b657004220420";
 const PBKDF2_ROUNDS = 2048;
 
-const blocked = () => new SecretError("keys are only taken by pages on this machine or behind https");
+const blocked = () => new SecretError("signing needs a secure context: serve the page from localhost or over https");
 
 /** SCALE's length prefix and the bytes; only key derivation speaks SCALE. */
 const compact = (data) =>
@@ -41,7 +41,7 @@ async function mnemonicSeed(phrase, password) {
     .split(/\s+/)
     .map((word) => WORDS.indexOf(word));
   if (places.length < 12 || places.length > 24 || places.length % 3)
-    throw new SecretError("a secret is a mnemonic of 12 to 24 words, 0x and 64 hex digits, or a name such as //Alice");
+    throw new SecretError("invalid secret: expected a mnemonic of 12 to 24 words, 0x and 64 hex digits, or //Alice");
   const wrong = places.flatMap((place, index) => (place < 0 ? [index + 1] : []));
   if (wrong.length) throw new SecretError(`not in the word list of mnemonics: word ${wrong.join(", ")}`);
   const bits = places.map((place) => place.toString(2).padStart(11, "0")).join("");
@@ -55,7 +55,7 @@ async function mnemonicSeed(phrase, password) {
       .padStart(8, "0")
       .slice(0, entropy.length / 4) !== bits.slice(entropy.length * 8)
   )
-    throw new SecretError("the mnemonic's checksum is wrong: one of its words or their order is not as it was");
+    throw new SecretError("invalid mnemonic checksum: check the words and their order");
   const material = await crypto.subtle.importKey("raw", entropy, "PBKDF2", false, ["deriveBits"]);
   const stretching = { name: "PBKDF2", hash: "SHA-512", salt: utf8(`mnemonic${password}`), iterations: PBKDF2_ROUNDS };
   return new Uint8Array(await crypto.subtle.deriveBits(stretching, material, 512)).slice(0, 32);
@@ -65,9 +65,9 @@ async function mnemonicSeed(phrase, password) {
 export async function seedOf(secret) {
   const [, named, password] = /^([^]*?)(?:\/\/\/([^]*))?$/.exec(secret.trim());
   const [phrase, ...path] = named.split("//");
-  if (!phrase && !path.length) throw new SecretError("an empty secret names no key; a development key is //Alice");
+  if (!phrase && !path.length) throw new SecretError("the secret is empty; for a development key, use //Alice");
   if ([phrase, ...path].some((part) => part.includes("/")) || path.includes(""))
-    throw new SecretError("keys are derived by parts such as //name only");
+    throw new SecretError("only hard derivation paths, such as //name, are supported");
   let seed;
   if (/^0x[0-9a-fA-F]{64}$/.test(phrase)) {
     if (password !== undefined) throw new SecretError("only a mnemonic takes a password (///...)");
@@ -89,7 +89,7 @@ export class Account {
     this.address = toAddress(publicKey);
   }
 
-  /** The account of a secret. Throws `SecretError`, also where the browser keeps its cryptography from the page. */
+  /** Create an account from a secret. Throws `SecretError`, also if Web Crypto is unavailable. */
   static async from(secret) {
     if (!globalThis.crypto?.subtle) throw blocked();
     const pkcs8 = concat([fromHex(PKCS8), await seedOf(secret)]);
@@ -97,14 +97,14 @@ export class Account {
     try {
       readable = await crypto.subtle.importKey("pkcs8", pkcs8, "Ed25519", true, ["sign"]);
     } catch {
-      throw new SecretError("this browser cannot sign with Ed25519 keys; a newer one can");
+      throw new SecretError("this browser does not support Ed25519 signatures; use a newer version");
     }
     const { x } = await crypto.subtle.exportKey("jwk", readable);
     const publicKey = Uint8Array.from(atob(x.replace(/-/g, "+").replace(/_/g, "/")), (letter) => letter.charCodeAt(0));
     return new Account(await crypto.subtle.importKey("pkcs8", pkcs8, "Ed25519", false, ["sign"]), publicKey);
   }
 
-  /** The 64 bytes of the signature. */
+  /** Sign a message and return the 64-byte signature. */
   async sign(message) {
     return new Uint8Array(await crypto.subtle.sign("Ed25519", this.#key, message));
   }

@@ -1,4 +1,4 @@
-// Bytes as people write them: hex digits, and addresses (SS58).
+// Text encodings of bytes: hexadecimal, and SS58 addresses.
 
 import { blake2b } from "./blake2b.js";
 
@@ -11,7 +11,7 @@ export const utf8 = (text) => new TextEncoder().encode(text);
 export const toHex = (bytes) => `0x${Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("")}`;
 
 export function fromHex(text) {
-  if (!/^0x([0-9a-fA-F]{2})*$/.test(text)) throw new TypeError("bytes are 0x and an even number of hex digits");
+  if (!/^0x([0-9a-fA-F]{2})*$/.test(text)) throw new TypeError("expected 0x and an even number of hex digits");
   return Uint8Array.from(text.slice(2).match(/../g) ?? [], (digits) => parseInt(digits, 16));
 }
 
@@ -46,6 +46,6 @@ export function fromAddress(text) {
   const data = fromHex(`0x${digits}`);
   if (data[0] !== PREFIX) throw new TypeError(`the address is for network ${data[0]}, not ${PREFIX}`);
   if (toHex(checksum(data.subarray(0, 33))) !== toHex(data.subarray(33)))
-    throw new TypeError("the checksum is wrong, so the address was mistyped");
+    throw new TypeError("invalid address checksum: check for a typing error");
   return data.slice(1, 33);
 }

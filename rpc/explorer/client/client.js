@@ -1,9 +1,9 @@
-// A connection that signs: hand a call in, and see what became of it.
+// The client: a connection that also signs and submits extrinsics, and waits for their outcome.
 
 import { Connection, NodeDown, RpcError, pause } from "./connection.js";
 import { buildCall, eraFrom, finish, signingMessage } from "./extrinsic.js";
 
-/** The extrinsic can no longer be in any block: sign the call anew. */
+/** The extrinsic can no longer be included in a block. Sign the call again. */
 export class Expired extends Error {
   name = "Expired";
 }
@@ -29,28 +29,28 @@ export class Client extends Connection {
     this.addEventListener("state", () => (this.#chain = null));
   }
 
-  /** What a call would cost the account now, in units (a bigint), without a signature. */
+  /** Estimate the fee of a call, in units (a bigint). No signature is needed. */
   async estimateFee(address, name, args) {
     const { unsigned } = await this.#prepare(address, name, args, 0);
     const { partialFee } = await this.call("payment_queryInfo", [finish(unsigned, NO_SIGNATURE).raw]);
     return BigInt(partialFee);
   }
 
-  /** A signed call, such as `sign(account, "balances.transfer", { to, amount })`, which nobody has seen yet. */
+  /** Sign a call without submitting it: `sign(account, "balances.transfer", { to, amount })`. */
   async sign(account, name, args, { tip = 0 } = {}) {
     const { unsigned, chain, block } = await this.#prepare(account.address, name, args, tip);
     const signature = await account.sign(signingMessage(unsigned, chain));
     return { ...finish(unsigned, signature), block, death: block + ERA_BLOCKS };
   }
 
-  /** Sign a call and hand it to the node's pool. `wait` tells what became of it. */
+  /** Sign a call and submit it to the node's transaction pool. `wait` returns its outcome. */
   async submit(account, name, args, options) {
     const signed = await this.sign(account, name, args, options);
     await this.handIn(signed);
     return signed;
   }
 
-  /** Hand in what `sign` gave, also over a restart of the node. Throws `RpcError` when the pool refuses it. */
+  /** Submit a signed extrinsic, retrying if the node restarts. Throws `RpcError` if the pool rejects it. */
   async handIn({ raw }) {
     const deadline = Date.now() + 1000 * this.patience;
     for (let isUncertain = false; ; isUncertain = true) {
@@ -66,7 +66,7 @@ export class Client extends Connection {
   }
 
   /**
-   * Wait until a block includes the extrinsic, and tell what came of it: {ok, error, fee, block, blockHash, events}. The
+   * Wait until a block includes the extrinsic, and return its outcome: {ok, error, fee, block, blockHash, events}. The
    * call may have failed: then `ok` is false, and `error` says why. Throws `Expired`.
    */
   async wait(signed) {
@@ -77,13 +77,13 @@ export class Client extends Connection {
         const outcome = await this.#find(signed.hash, next, blockHash);
         if (outcome) return outcome;
         next += 1;
-      } else if (next >= signed.death) throw new Expired("no block included the extrinsic in its time");
+      } else if (next >= signed.death) throw new Expired("the extrinsic expired before it was included");
       else if (Date.now() < handInAt) await pause(POLL_MS);
       else {
         // The node may have lost its pool. Where the nonce is used, a change of forks may have put the extrinsic into a
         // block that was looked at before: look once more.
         if (await this.#isSpent(signed)) {
-          if (isSpent) throw new Expired("another extrinsic of the account took its nonce");
+          if (isSpent) throw new Expired("another extrinsic of the account used the same nonce");
           [next, isSpent] = [signed.block + 1, true];
         }
         handInAt = Date.now() + RESUBMIT_MS;
@@ -99,7 +99,7 @@ export class Client extends Connection {
     return { ok, error, fee: BigInt(fee), block, blockHash, events: events.slice(firstEvent, firstEvent + eventCount) };
   }
 
-  /** Hand the extrinsic in again; whether its nonce was used already. */
+  /** Resubmit the extrinsic, and return whether its nonce was already used. */
   async #isSpent(signed) {
     try {
       await this.handIn(signed);

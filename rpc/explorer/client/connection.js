@@ -1,9 +1,9 @@
-// JSON-RPC 2.0 over one WebSocket, with HTTP as the fallback. It reconnects by itself with back-off, asks for every
-// subscription again, and says what each has missed.
+// JSON-RPC 2.0 over one WebSocket, with HTTP as the fallback. It reconnects with back-off, renews every
+// subscription, and reports what each one missed.
 
 import { UNSUBSCRIBE } from "./tables.js";
 
-/** The node's answer is an error: its `code`, its words, and its `data`. */
+/** A JSON-RPC error from the node, with its `code`, `message` and `data`. */
 export class RpcError extends Error {
   name = "RpcError";
 
@@ -48,7 +48,7 @@ export class Connection extends EventTarget {
   #socket = null;
   #isClosed = false;
 
-  /** The address of a node. `patience` is how many seconds a call waits for one that is gone. */
+  /** Connect to a node. `patience` is the time in seconds that a call waits for an unreachable node. */
   constructor(url, { patience = 10 } = {}) {
     super();
     this.url = new URL(url).href;
@@ -61,7 +61,7 @@ export class Connection extends EventTarget {
 
   // --- calls
 
-  /** The result of a method. Throws `RpcError` (the node's answer), or `NodeDown` when patience is at its end. */
+  /** Call an RPC method. Throws `RpcError`, or `NodeDown` if the node stays unreachable for `patience` seconds. */
   async call(method, params = []) {
     const deadline = Date.now() + 1000 * this.patience;
     for (;;) {
@@ -74,7 +74,7 @@ export class Connection extends EventTarget {
     }
   }
 
-  /** As `call`, without patience. */
+  /** Call an RPC method once, without waiting for an unreachable node. */
   async callOnce(method, params = []) {
     if (this.isOpen()) {
       try {
@@ -107,7 +107,7 @@ export class Connection extends EventTarget {
       message = await response.json();
     } catch {
       if (!this.isOpen()) this.#setState("down");
-      throw new NodeDown(`no node answers at ${this.url}`);
+      throw new NodeDown(`cannot reach a node at ${this.url}`);
     }
     if (this.state === "down") this.#setState("polling");
     if (message.error) throw new RpcError(message.error);
@@ -127,9 +127,9 @@ export class Connection extends EventTarget {
   // --- subscriptions
 
   /**
-   * Call `onResult(result, missed)` with all that a subscription tells, until the returned function is called; it goes on
-   * after the node was away. `missed` is null, or {seconds, blocks}: for how long nothing could be told before this
-   * result, and where results are blocks, which ones were left out, {first, last}. `onRefused` hears the node's error.
+   * Call `onResult(result, missed)` for each notification until the returned function is called. The subscription survives
+   * reconnections. `missed` is null, or {seconds, blocks}: the length of the gap before this
+   * result and, for block subscriptions, the skipped blocks as {first, last}. `onRefused` receives the node's error.
    */
   subscribe(method, params, onResult, onRefused = (error) => console.info(`${method}: ${error.message}`)) {
     const subscription = {
@@ -189,7 +189,7 @@ export class Connection extends EventTarget {
     return this.#socket?.readyState === 1;
   }
 
-  /** End all of it. */
+  /** Close the connection and end all subscriptions. */
   close() {
     this.#isClosed = true;
     clearTimeout(this.#timer);

@@ -3,7 +3,7 @@
 
 import { concat, fromAddress, fromHex, utf8 } from "./bytes.js";
 
-/** A value that its type does not allow; the message names the place. */
+/** A value does not match its type. The message names the argument. */
 export class EncodingError extends TypeError {
   name = "EncodingError";
 }
@@ -43,7 +43,7 @@ const list = (items) => concat([head(items.length, 0x90, 16, { 2: 0xdc, 4: 0xdd 
 function toInteger(value) {
   const isExact =
     typeof value === "bigint" || Number.isSafeInteger(value) || /^-?\d+$/.test(typeof value === "string" ? value : "");
-  if (!isExact) throw new EncodingError("a whole number; above 2^53 as a bigint or as decimal digits");
+  if (!isExact) throw new EncodingError("an integer; above 2^53 as a bigint or as decimal digits");
   return BigInt(value);
 }
 
@@ -155,6 +155,6 @@ export function encode(type, value) {
     case "Either":
       return either(type, value);
     default:
-      throw new EncodingError(`a type that this package knows, not ${type.name}`);
+      throw new EncodingError(`a type that this package supports, not ${type.name}`);
   }
 }

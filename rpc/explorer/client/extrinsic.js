@@ -1,5 +1,5 @@
-// A signed call. Its signature covers the chain, the rules' version and one recent block, so that it is worth nothing
-// elsewhere, and nothing any more when its time is over.
+// Signed extrinsics. The signature covers the genesis hash, the runtime version and a recent block, so that it cannot be
+// replayed on another chain or after its era.
 
 import { blake2b } from "./blake2b.js";
 import { toHex } from "./bytes.js";
@@ -22,7 +22,7 @@ const EXTRINSIC = named("Extrinsic", { ...SIGNED, signature: "Signature" });
 
 /** A call by its name, such as "balances.transfer", with its arguments. Throws `EncodingError`. */
 export function buildCall(name, args) {
-  if (!Object.hasOwn(CALLS, name)) throw new EncodingError(`there is no call ${name}`);
+  if (!Object.hasOwn(CALLS, name)) throw new EncodingError(`unknown call ${name}`);
   const [pallet, call] = name.split(".");
   return { pallet, name: call, arguments: at(name, CALLS[name], args) };
 }

@@ -1,4 +1,4 @@
-// What `index.js` offers, typed. The methods, subscriptions and calls are in the generated `methods.d.ts`.
+// Type declarations for `index.js`. The methods, subscriptions and calls are in the generated `methods.d.ts`.
 
 import type {
   AccountId,
@@ -12,24 +12,24 @@ import type {
 
 export type * from "./methods.js";
 
-/** An account that signs. Its key stays in the browser's cryptography. */
+/** A signing account. Its private key is a non-extractable Web Crypto key. */
 export class Account {
   private constructor();
-  /** Of a mnemonic, `0x` and the 64 digits of a seed, or `//Alice`; `//name` derives further keys. Throws `SecretError`. */
+  /** Create an account from a mnemonic, a `0x` hex seed or `//Alice`; `//name` derives keys. Throws `SecretError`. */
   static from(secret: string): Promise<Account>;
   readonly address: string;
   readonly publicKey: Uint8Array;
-  /** The 64 bytes of the signature. */
+  /** Sign a message and return the 64-byte Ed25519 signature. */
   sign(message: Uint8Array): Promise<Uint8Array>;
 }
 
-/** What a subscription could not tell: for how many seconds, and which blocks were left out where it is about blocks. */
+/** A gap in a subscription: its length in seconds and, for block subscriptions, the blocks that were skipped. */
 export interface Missed {
   seconds: number;
   blocks: { first: number; last: number } | null;
 }
 
-/** A signed call. It can be in blocks above `block` and below `death`. */
+/** A signed extrinsic. It is valid in blocks above `block` and below `death`. */
 export interface Signed {
   raw: string;
   hash: string;
@@ -37,7 +37,7 @@ export interface Signed {
   death: number;
 }
 
-/** What became of a call in its block. `error` says why it failed; `fee` is in units. */
+/** The outcome of an included extrinsic. `error` is set if the call failed; `fee` is in units (10⁹ per SOLV). */
 export interface Outcome {
   ok: boolean;
   error: CallError | null;
@@ -51,43 +51,43 @@ type Parameters<Method extends { params: unknown }> = [] extends Method["params"
   ? [params?: Method["params"]]
   : [params: Method["params"]];
 
-/** A connection to one node, which comes back by itself. It fires "state" and "restored". */
+/** A connection to one node that reconnects automatically. It fires the events "state" and "restored". */
 export class Client extends EventTarget {
-  /** `patience`: for how many seconds a call waits for a node that is gone; 10 unless said otherwise. */
+  /** Connect to a node. `patience` is the time in seconds that a call waits for an unreachable node (default 10). */
   constructor(url: string, options?: { patience?: number });
   readonly url: string;
   readonly state: "connecting" | "live" | "polling" | "down";
-  /** The result of a method. Throws `RpcError` or `NodeDown`. */
+  /** Call an RPC method and return its result. Throws `RpcError` or `NodeDown`. */
   call<Name extends keyof MethodTypes>(
     method: Name,
     ...params: Parameters<MethodTypes[Name]>
   ): Promise<MethodTypes[Name]["result"]>;
-  /** Hear all that a subscription tells, also after the node was away; call what it returns to end it. */
+  /** Subscribe to notifications, also across reconnections. Returns a function that unsubscribes. */
   subscribe<Name extends keyof SubscriptionTypes>(
     method: Name,
     params: SubscriptionTypes[Name]["params"],
     onResult: (result: SubscriptionTypes[Name]["result"], missed: Missed | null) => void,
     onRefused?: (error: RpcError) => void,
   ): () => void;
-  /** What a call would cost the account, in units. */
+  /** Estimate the fee of a call, in units. */
   estimateFee<Name extends keyof CallTypes>(address: AccountId, name: Name, args: CallTypes[Name]): Promise<bigint>;
-  /** Sign a call without handing it in. Throws `EncodingError` for arguments that the call does not take. */
+  /** Sign a call without submitting it. Throws `EncodingError` for invalid arguments. */
   sign<Name extends keyof CallTypes>(
     account: Account,
     name: Name,
     args: CallTypes[Name],
     options?: { tip?: Integer },
   ): Promise<Signed>;
-  /** Sign a call and hand it to the node's pool. */
+  /** Sign a call and submit it to the node's transaction pool. */
   submit<Name extends keyof CallTypes>(
     account: Account,
     name: Name,
     args: CallTypes[Name],
     options?: { tip?: Integer },
   ): Promise<Signed>;
-  /** Hand in what `sign` gave. */
+  /** Submit an extrinsic that `sign` returned. Throws `RpcError` if the pool rejects it. */
   handIn(signed: Signed): Promise<string | null>;
-  /** Wait until a block includes it. Throws `Expired`. */
+  /** Wait until a block includes the extrinsic. Throws `Expired`. */
   wait(signed: Signed): Promise<Outcome>;
   /** Try to reconnect now. */
   hurry(): void;
@@ -99,16 +99,16 @@ export function fromAddress(address: string): Uint8Array;
 export function toHex(bytes: Uint8Array): string;
 export function fromHex(text: string): Uint8Array;
 
-/** The node's answer is an error. */
+/** The node returned a JSON-RPC error. */
 export class RpcError extends Error {
   readonly code: number;
   readonly data: unknown;
 }
-/** Nobody answers. */
+/** The node is unreachable. */
 export class NodeDown extends Error {}
-/** The extrinsic can be in no block any more. */
+/** The extrinsic can no longer be included in a block. */
 export class Expired extends Error {}
-/** A call does not take such arguments; the message names the place. */
+/** A call's arguments are invalid. The message names the argument. */
 export class EncodingError extends TypeError {}
-/** A secret cannot be read, or the browser cannot keep it. */
+/** A secret is invalid, or the browser cannot sign with it. */
 export class SecretError extends Error {}

@@ -1,4 +1,4 @@
-// What a page needs to use a chain: `Client` asks, subscribes, signs and waits; `Account` holds a key.
+// The package's entry point: `Client` calls RPC methods, subscribes and submits extrinsics; `Account` holds a key.
 
 export { Account, SecretError } from "./account.js";
 export { fromAddress, fromHex, toAddress, toHex } from "./bytes.js";

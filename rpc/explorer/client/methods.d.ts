@@ -4,315 +4,322 @@
 export type AccountId = string | Uint8Array;
 /** Bytes, or their 0x hex digits. */
 export type Bytes = string | Uint8Array;
-/** A whole number; above 2^53 as a bigint or as decimal digits. Amounts are in units, 10^9 a token. */
+/** An integer; above 2^53 as a bigint or as decimal digits. Amounts are in units, 10^9 per SOLV. */
 export type Integer = number | bigint | string;
 
-/** Each method: its parameters by place and by name, and what it returns. */
+/** Each method: its parameters by position and by name, and what it returns. */
 export interface MethodTypes {
-  /** Whether this node signs with the session key of that public key. */
+  /** Return whether this node signs with the session key that has this public key. */
   "author_hasKey": { params: [publicKey: string] | { publicKey: string }; result: boolean };
-  /** The same for what `author_rotateKeys` returned: all session keys of a validator, which here are one. */
+  /** Return whether this node has the session keys that `author_rotateKeys` returned. A validator has a single one. */
   "author_hasSessionKeys": { params: [sessionKeys: string] | { sessionKeys: string }; result: boolean };
-  /** The encoded extrinsics that wait in the pool, at most 1000. */
+  /** List the encoded extrinsics in the transaction pool, at most 1000. */
   "author_pendingExtrinsics": { params: []; result: Array<string> };
   /**
-   * Throw extrinsics out of this node's pool, and those that depend on them; the hashes of those that were in it.
+   * Remove extrinsics, and those that depend on them, from this node's pool. Return the hashes of the removed ones.
    * Other nodes may still have them.
    */
   "author_removeExtrinsic": { params: [hashes: Array<string>] | { hashes: Array<string> }; result: Array<string> };
   /**
-   * Make a session key in this node's keystore and return its public key. The node signs with it from the session on
-   * in which it is in office, and with its present key until then. Announce it with `solvent validator set-key`.
+   * Generate a session key in this node's keystore, and return its public key. Register it with `solvent validator
+   * set-key`. The node keeps signing with its current key until the new one is in the active validator set.
    */
   "author_rotateKeys": { params: []; result: string };
   /**
-   * The same, with the new key's proof that its holder agrees to validate for that account: `keys` and `proof` are the
-   * arguments of `session.set_keys`, which the account has to sign.
+   * Generate a session key like `author_rotateKeys`, with a proof that the key agrees to validate for an account.
+   * `keys` and `proof` are the arguments of `session.set_keys`, which that account must sign.
    */
   "author_rotateKeysWithOwner": { params: [owner: string] | { owner: string }; result: Rotated };
-  /** Hand a signed, encoded extrinsic to the pool; returns its hash. It is then in the pool, not yet in a block. */
+  /** Submit a signed, encoded extrinsic to the transaction pool, and return its hash. This does not wait for inclusion. */
   "author_submitExtrinsic": { params: [extrinsic: string] | { extrinsic: string }; result: string };
   /**
-   * What a signed extrinsic would do in the next block, after those of its signer that wait in the pool: its error or
-   * events, and its fee. Nothing is kept or passed on. A node that serves safe methods only spends a tenth of its time
-   * on this, and a quarter of that on one address; beyond that it answers with error -32999.
+   * Dry-run a signed extrinsic in the next block, after its signer's pending extrinsics. Return its error or events,
+   * and its fee. Nothing is stored or gossiped. A node that serves only safe methods spends at most 10 % of its time
+   * on dry runs, and a quarter of that per address; beyond that, the call fails with -32999.
    */
   "author_tryExtrinsic": { params: [extrinsic: string] | { extrinsic: string }; result: DryRun };
-  /** End a subscription of `author_submitAndWatchExtrinsic`; whether there was one. */
+  /** End a subscription created by `author_submitAndWatchExtrinsic`, and return whether it existed. */
   "author_unwatchExtrinsic": { params: [subscription: string] | { subscription: string }; result: boolean };
-  /** An account as a holder; null when it is none now. */
+  /** Return an account's record as a holder, or null if it is not registered as one. */
   "blobs_holder": { params: [account: string] | { account: string }; result: Holder | null };
-  /** Holders, the highest bond first. */
+  /** List holders (storage providers), highest bond first. */
   "blobs_holders": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfHolder };
   /**
-   * A placement with its committee, its blobs and its story; null when there is none. That of a task's data has the
-   * task's id.
+   * Return a placement with its committee, blobs and events, or null if it is unknown. The placement of a task's data
+   * has the task's id.
    */
   "blobs_placement": { params: [placement: string] | { placement: string }; result: PlacementDetail | null };
-  /** Data of tasks and demanded states that committees keep or kept, the newest first. */
+  /** List current and past placements of task data and demanded checkpoints, newest first. */
   "blobs_placements": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfPlacement };
-  /** What a holder has signed for, the newest first, with what has become of it. */
+  /** List the receipts that a holder has signed, newest first, each with its placement's status. */
   "blobs_receipts": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfHolderReceipt };
-  /** What this network asks of those who keep blobs for others, and what it pays them. */
+  /** Return this network's data-availability parameters: what holders must do, and what they are paid. */
   "blobs_terms": { params: []; result: StorageTerms };
-  /** End a subscription of `blobs_subscribeWanted`; whether there was one. */
+  /** End a subscription created by `blobs_subscribeWanted`, and return whether it existed. */
   "blobs_unsubscribeWanted": { params: [subscription: string] | { subscription: string }; result: boolean };
   /**
-   * Those of some blobs that this node was asked for and does not have, by its users or by peers. Who has one may
-   * bring it: so solvers keep the states of a training until somebody needs them.
+   * Return those of the given blobs that clients or peers requested from this node and that it lacks. Anyone who has
+   * one may upload it, so solvers can keep checkpoints locally until they are needed.
    */
   "blobs_wanted": { params: [roots: Array<string>] | { roots: Array<string> }; result: Array<string> };
   /**
-   * A block by its hash, the best one without; null when it is unknown. `extrinsics` are the encoded body items,
-   * `calls` the same decoded.
+   * Return a block by hash (default: the best block), or null if it is unknown. `extrinsics` are the encoded body
+   * items, and `calls` the decoded ones.
    */
   "chain_getBlock": { params: [hash?: string | null] | { hash?: string | null }; result: SignedBlock | null };
-  /** Receipts and decoded events of a block, the best one without a hash. */
+  /** Return the receipts and decoded events of a block (default: the best block). */
   "chain_getBlockEvents": { params: [hash?: string | null] | { hash?: string | null }; result: BlockEvents };
   /**
-   * The hash of the block of that height on the best chain, null when there is none; a list for a list of heights; the
-   * best block's without a height.
+   * Return the hash of the block at a height of the best chain (default: the best block), or null if there is none. A
+   * list of heights returns a list.
    */
   "chain_getBlockHash": { params: [number?: number | string | Array<number | string> | null] | { number?: number | string | Array<number | string> | null }; result: string | Array<string | null> | null };
-  /** The hash of the last finalized block. */
+  /** Return the hash of the last finalized block. */
   "chain_getFinalizedHead": { params: []; result: string };
   /**
-   * The genesis configuration. What it says of the first state can be checked against the genesis hash, because that
-   * follows from it (`solvent.runtime.genesis`). It leaves out `upgrades`, which light clients of 0.1.0 refuse.
+   * Return the genesis configuration. The genesis hash follows from it (`solvent.runtime.genesis`), so clients can
+   * verify it. It omits `upgrades`, which light clients of 0.1.0 reject.
    */
   "chain_getGenesis": { params: []; result: { [name: string]: unknown } };
-  /** A header by its block's hash, the best one without; null when it is unknown. */
+  /** Return a header by block hash (default: the best block), or null if it is unknown. */
   "chain_getHeader": { params: [hash?: string | null] | { hash?: string | null }; result: Header | null };
-  /** End a subscription of `chain_subscribeFinalizedHeads`; whether there was one. */
+  /** End a subscription created by `chain_subscribeFinalizedHeads`, and return whether it existed. */
   "chain_unsubscribeFinalizedHeads": { params: [subscription: string] | { subscription: string }; result: boolean };
-  /** End a subscription of `chain_subscribeNewHeads`; whether there was one. */
+  /** End a subscription created by `chain_subscribeNewHeads`, and return whether it existed. */
   "chain_unsubscribeNewHeads": { params: [subscription: string] | { subscription: string }; result: boolean };
-  /**
-   * States that somebody demanded because a solver withheld them: all, the newest first, or the last one of each
-   * segment of a task.
-   */
+  /** List demands for withheld checkpoints, newest first. For a given task, list the last demand of each segment. */
   "disputes_demands": { params: [task?: string | null, limit?: number | null, cursor?: string | null] | { task?: string | null; limit?: number | null; cursor?: string | null }; result: PageOfDemand };
   /**
-   * A dispute move by move, level by level, down to the scalar operation that decided it; null when unknown. -32001
-   * when it is forgotten, and older than the node's index.
+   * Return a dispute with every move and bisection level, down to the scalar operation that decided it, or null if it
+   * is unknown. Fails with -32001 if the dispute was pruned and is older than the node's index.
    */
   "disputes_get": { params: [dispute: number | string] | { dispute: number | string }; result: DisputeDetail | null };
-  /** Disputes, the newest first: all, those in a status, or those about a task. */
+  /** List disputes, newest first, optionally filtered by status or task. */
   "disputes_list": { params: [status?: "open" | "challenger_won" | "defender_won" | null, task?: string | null, limit?: number | null, cursor?: string | null] | { status?: "open" | "challenger_won" | "defender_won" | null; task?: string | null; limit?: number | null; cursor?: string | null }; result: PageOfDisputeSummary };
-  /** End a subscription of `disputes_subscribe`; whether there was one. */
+  /** End a subscription created by `disputes_subscribe`, and return whether it existed. */
   "disputes_unsubscribe": { params: [subscription: string] | { subscription: string }; result: boolean };
   /**
-   * An account's money and what its holds are for, its next nonce, and its roles as a worker or validator. A
-   * validator's entry includes its earnings.
+   * Return an account's balances, holds, next nonce, and roles as a worker or validator. A validator's entry includes
+   * its earnings.
    */
   "explorer_account": { params: [account: string] | { account: string }; result: AccountDetail };
   /**
-   * What an account signed and what named it, the newest first: one item for each extrinsic, or for the hooks of a
-   * block.
+   * List the extrinsics that an account signed or that involve it, newest first. The hooks of a block count as one
+   * item.
    */
   "explorer_accountHistory": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfHistoryItem };
   /**
-   * A block by number or hash with all its extrinsics and events; null when there is none. An error where this node
-   * has the block's header or height but not what happened in it.
+   * Return a block by number or hash, with all its extrinsics and events, or null if there is none. Fails if this node
+   * knows the block's header or height but not its contents.
    */
   "explorer_block": { params: [block: number | string | string] | { block: number | string | string }; result: BlockDetail | null };
-  /** The best chain from its newest block down. */
+  /** List the blocks of the best chain, newest first. */
   "explorer_blocks": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfBlockSummary };
-  /** Events, the newest first: all, those of a pallet, or those of one kind such as `balances.Transferred`. */
+  /** List events, newest first, optionally only those of a pallet or of one kind, such as `balances.Transferred`. */
   "explorer_events": { params: [kind?: string | null, limit?: number | null, cursor?: string | null] | { kind?: string | null; limit?: number | null; cursor?: string | null }; result: PageOfEvent };
   /**
-   * A signed extrinsic by its hash, in a block or still waiting; null when there is none. An error, and not null,
-   * where the index does not cover the whole chain.
+   * Return an included or pending signed extrinsic by hash, or null if there is none. If the index does not cover the
+   * whole chain, the call fails instead of returning null.
    */
   "explorer_extrinsic": { params: [hash: string] | { hash: string }; result: Extrinsic | Pending | null };
   /**
-   * All signed extrinsics, the newest first, without their events. Byte strings in their arguments are cut after 128
-   * bytes, as in `explorer_block`; `explorer_extrinsic` has them whole.
+   * List signed extrinsics, newest first, without their events. Byte strings in arguments are truncated to 128 bytes,
+   * as in `explorer_block`; `explorer_extrinsic` returns them in full.
    */
   "explorer_extrinsics": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfListedExtrinsic };
   /**
-   * What a number, an address, a hash or a task's name, or the beginning of either, stands for: blocks, extrinsics,
-   * accounts, tasks, disputes and placements, the likeliest first. Addresses and hashes may lack their middle, as in
-   * `5DWgEQ…iHSDK1`. An error, and not an empty list, where the index does not cover the whole chain.
+   * Search for blocks, extrinsics, accounts, tasks, disputes and placements, best match first. The query is a number,
+   * or an address, hash or task name, or a prefix of one. Addresses and hashes may be abbreviated, as in
+   * `5DWgEQ…iHSDK1`. If nothing matches and the index does not cover the whole chain, the call fails instead of
+   * returning an empty list.
    */
   "explorer_search": { params: [query: string] | { query: string }; result: Array<Match> };
-  /** The network in figures: heights, money, and how many tasks, disputes, workers and validators there are. */
+  /** Return network statistics: heights, token totals, and the numbers of tasks, disputes, workers and validators. */
   "explorer_statistics": { params: []; result: Statistics };
-  /** End a subscription of `explorer_subscribeBlocks`; whether there was one. */
+  /** End a subscription created by `explorer_subscribeBlocks`, and return whether it existed. */
   "explorer_unsubscribeBlocks": { params: [subscription: string] | { subscription: string }; result: boolean };
-  /** The present session's members with their weights, and how far the vote on finality is. */
+  /** Return the active validator set with its weights, and the state of the current finality round. */
   "explorer_validators": { params: []; result: Validators };
-  /** The council, who stands for the next one, and what it is deciding on. */
+  /** Return the council's members, candidates and open motions. */
   "governance_council": { params: []; result: Council };
   /**
-   * The treasury's income and payments from the first block that this node knows to the last, the oldest first, in
-   * about `limit` (50) equal spans.
+   * Return the treasury's income and payments over all indexed blocks, oldest first, in about `limit` (default 50)
+   * equal spans.
    */
   "governance_income": { params: [limit?: number | null] | { limit?: number | null }; result: Array<IncomeSpan> };
-  /** Every parameter that a vote may change, with its present value and its bounds. */
+  /** List the parameters that a referendum can change, with their current values and bounds. */
   "governance_parameters": { params: []; result: Array<Bound> };
-  /** What an encoded decision would do: in words, from what to what, and why it is not possible if it is not. */
+  /** Describe what an encoded decision would change, and why it cannot be enacted if it cannot. */
   "governance_preview": { params: [decision: string] | { decision: string }; result: Decision };
-  /** Public proposals that wait to be put to the vote; the first one is next. */
+  /** List the public proposals that wait for a referendum. The first one is next. */
   "governance_proposals": { params: []; result: Array<Proposal> };
-  /** All votes that are held or were within the last year, the newest first. */
+  /** List open referenda and those of the last year, newest first. */
   "governance_referenda": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfReferendum };
-  /** One vote; null when there is none of that number. */
+  /** Return a referendum by number, or null if there is none. */
   "governance_referendum": { params: [number: number | string] | { number: number | string }; result: Referendum | null };
-  /** Whether this chain has votes, what can be voted in, and the clock that all of it goes by. */
+  /** Return whether governance is active, the next referendum's start, and the clock that times it. */
   "governance_status": { params: []; result: Governance };
-  /** The treasury's money, what people ask of it, and what it has paid and will pay. */
+  /** Return the treasury's balance, requests, and past and scheduled payments. */
   "governance_treasury": { params: []; result: Treasury };
-  /** An account's votes, its delegate, its ballot for the council, and when its tokens are free. */
+  /** Return an account's votes, delegation, council ballot and locks. */
   "governance_voter": { params: [account: string] | { account: string }; result: Voter };
   /**
-   * The final blocks after a height that changed the set of voters, each with its justification, and then the latest
-   * block that this node has one for. From a set that one trusts they prove the present one (docs/following.md).
+   * List the finalized blocks after a height that changed the authority set, each with its justification, followed by
+   * the latest justified block. Starting from a trusted set, they prove the current one (docs/following.md).
    */
   "grandpa_proveAuthorities": { params: [number: number | string] | { number: number | string }; result: Steps };
   /**
-   * A justification that makes the block of that height final, as its own or a later block's. `block` is what the
-   * voters voted for, `justification` the encoded record; null when the block is not final or none is kept.
+   * Return a justification that finalizes the block at a height, or null if the block is not final or none is stored.
+   * `block` is the justification's target, which may be a later block, and `justification` is the encoded record.
    */
   "grandpa_proveFinality": { params: [number: number | string] | { number: number | string }; result: FinalityProof | null };
-  /** The rounds that this node follows: weights of the prevotes and precommits heard, and who has not voted yet. */
+  /** Return the GRANDPA rounds that this node tracks: the weights of prevotes and precommits, and the missing voters. */
   "grandpa_roundState": { params: []; result: RoundState };
-  /** Witnesses that may still be challenged, those of the newest tasks first. */
+  /** List the witnesses that can still be challenged, newest task first. */
   "jackpot_open": { params: [limit?: number | null, cursor?: string | null] | { limit?: number | null; cursor?: string | null }; result: PageOfOpenWitness };
-  /** The pot, and the terms on which whistleblowers bet on witnesses. */
+  /** Return the jackpot pot's balance and the terms of witness challenges. */
   "jackpot_terms": { params: []; result: JackpotTerms };
-  /** What a signed extrinsic would weigh and cost; its signature is not checked. */
+  /** Return the weight and fee of a signed extrinsic. The signature is not checked. */
   "payment_queryInfo": { params: [extrinsic: string, at?: string | null] | { extrinsic: string; at?: string | null }; result: Fee };
-  /** The latest proof of a task with its segments and audits; null when there is none. -32001 when it is forgotten. */
+  /**
+   * Return a task's latest proof with its segments and audits, or null if there is none. Fails with -32001 if it was
+   * pruned.
+   */
   "proofs_get": { params: [task: string] | { task: string }; result: Proof | null };
-  /** What verifiers report of the latest proof of a tolerant task, segment by segment; none of an exact one. */
+  /** List the verifiers' per-segment reports on a tolerant task's latest proof. The list is empty for an exact task. */
   "proofs_reports": { params: [task: string] | { task: string }; result: Array<Report> };
-  /** All methods as an OpenRPC document. */
+  /** Return the OpenRPC document of all methods. */
   "rpc.discover": { params: []; result: { [name: string]: unknown } };
-  /** The names of all methods, and what each takes. */
+  /** List all methods with their parameters. */
   "rpc_methods": { params: []; result: Methods };
   /**
-   * Call a function of the runtime; the result is its encoded value. `Core_version` takes no data,
+   * Call a runtime function and return its encoded result. `Core_version` takes no data,
    * `AccountNonceApi_account_nonce` an encoded account, `TransactionPaymentApi_query_info` and
    * `TaggedTransactionQueue_validate_transaction` an extrinsic.
    */
   "state_call": { params: [method: string, data: string, at?: string | null] | { method: string; data: string; at?: string | null }; result: string };
-  /** Up to `count` storage keys that start with `prefix` and come after `startKey`, ascending. */
+  /** List up to `count` storage keys that start with `prefix` and come after `startKey`, in ascending order. */
   "state_getKeysPaged": { params: [prefix: string, count: number, startKey?: string | null, at?: string | null] | { prefix: string; count: number; startKey?: string | null; at?: string | null }; result: Array<string> };
-  /** The runtime's pallets with their calls, storage, events, errors and constants, as JSON. */
+  /** Return the runtime's pallets with their calls, storage, events, errors and constants, as JSON. */
   "state_getMetadata": { params: []; result: Metadata };
   /**
-   * A proof of the values (or the absence) of all `keys` under the state root of block `at`: one encoded
+   * Return a Merkle proof of the values, or absence, of `keys` under the state root of block `at`. It is one encoded
    * `solvent.runtime.merkle.Proof`.
    */
   "state_getReadProof": { params: [keys: Array<string>, at?: string | null] | { keys: Array<string>; at?: string | null }; result: ReadProof };
-  /** Name and version of the rules. */
+  /** Return the runtime's name and version. */
   "state_getRuntimeVersion": { params: [at?: string | null] | { at?: string | null }; result: RuntimeVersion };
-  /** The encoded value at a storage key after block `at` (the best one without), null when there is none. */
+  /** Return the encoded value of a storage key at block `at` (default: the best block), or null if there is none. */
   "state_getStorage": { params: [key: string, at?: string | null] | { key: string; at?: string | null }; result: string | null };
-  /** The values at several keys after one block, as one change set. */
+  /** Return the values of several storage keys at one block, as one change set. */
   "state_queryStorageAt": { params: [keys: Array<string>, at?: string | null] | { keys: Array<string>; at?: string | null }; result: Array<ChangeSet> };
-  /** End a subscription of `state_subscribeChanges`; whether there was one. */
+  /** End a subscription created by `state_subscribeChanges`, and return whether it existed. */
   "state_unsubscribeChanges": { params: [subscription: string] | { subscription: string }; result: boolean };
-  /** End a subscription of `state_subscribeStorage`; whether there was one. */
+  /** End a subscription created by `state_subscribeStorage`, and return whether it existed. */
   "state_unsubscribeStorage": { params: [subscription: string] | { subscription: string }; result: boolean };
-  /** The nonce for the account's next extrinsic, counting those that wait in the pool. */
+  /** Return the nonce for an account's next extrinsic, counting those in the transaction pool. */
   "system_accountNextIndex": { params: [account: string] | { account: string }; result: number };
-  /** The chain's name. */
+  /** Return the chain's name. */
   "system_chain": { params: []; result: string };
-  /** `Development` or `Live`. */
+  /** Return the chain's type: `Development` or `Live`. */
   "system_chainType": { params: []; result: "Development" | "Live" };
-  /**
-   * What a signed extrinsic would do in a block of its own on top of `at`: its error or events, and its fee. Nothing
-   * is kept.
-   */
+  /** Dry-run a signed extrinsic in a block of its own on top of `at`. Return its error or events, and its fee. */
   "system_dryRun": { params: [extrinsic: string, at?: string | null] | { extrinsic: string; at?: string | null }; result: DryRun };
-  /** Peers, whether the node is catching up, and whether it should have peers at all. */
+  /** Return the number of peers, whether the node is syncing, and whether it should have peers. */
   "system_health": { params: []; result: Health };
-  /** The addresses at which other nodes reach this one. */
+  /** List the multiaddresses at which other nodes can reach this one. */
   "system_localListenAddresses": { params: []; result: Array<string> };
-  /** This node's id on the network; empty where there is none. */
+  /** Return this node's peer id, or an empty string if it has no network. */
   "system_localPeerId": { params: []; result: string };
-  /** The node's implementation. */
+  /** Return the name of the node's implementation. */
   "system_name": { params: []; result: string };
-  /** `Authority` where the node makes blocks or votes, else `Full`. */
+  /** Return the node's role: `Authority` if it authors blocks or votes, otherwise `Full`. */
   "system_nodeRoles": { params: []; result: Array<string> };
-  /** The connected peers and what they last said of their chain. */
+  /** List the connected peers, each with the chain status that it last reported. */
   "system_peers": { params: []; result: Array<Peer> };
-  /** How to show amounts and addresses. */
+  /** Return the token's symbol and decimals, and the address format. */
   "system_properties": { params: []; result: Properties };
-  /** The rules in force, and those to come. A node that lacks them stops at their first block and keeps its data. */
+  /**
+   * Return the active runtime version and the scheduled runtime upgrades. A node that lacks a version stops at its
+   * first block and keeps its data.
+   */
   "system_rules": { params: []; result: Rules };
-  /** The block this node started from, its best one, and the best one that most peers tell of. */
+  /** Return the node's starting block, its best block, and the best block that most peers report. */
   "system_syncState": { params: []; result: SyncState };
-  /** The node's version. */
+  /** Return the node's version. */
   "system_version": { params: []; result: string };
   /**
-   * The price of a task at its limit, part by part, from the encoded spec and programs: what `tasks.submit` would
-   * escrow.
+   * Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow. Takes the
+   * encoded spec and programs.
    */
   "tasks_estimate": { params: [spec: string, program: string, initProgram: string] | { spec: string; program: string; initProgram: string }; result: Estimate };
   /**
-   * Everything the chain keeps about a task: spec, price, proof, audits, payments, disputes; null when unknown. -32001
-   * for one that came to nothing and is forgotten, where the node's index has it.
+   * Return a task's spec, price, proof, audits, payments and disputes, or null if it is unknown. Fails with -32001 if
+   * the task ended without a model and was pruned, but is in the node's index.
    */
   "tasks_get": { params: [task: string] | { task: string }; result: TaskDetail | null };
-  /** Tasks, the newest first: all, those in a status, those of a submitter, or both. */
+  /** List tasks, newest first, optionally filtered by status and submitter. */
   "tasks_list": { params: [status?: "profiling" | "pooled" | "assigned" | "training" | "proved" | "auditing" | "disputed" | "settled" | "failed" | "cancelled" | "expired" | null, submitter?: string | null, limit?: number | null, cursor?: string | null] | { status?: "profiling" | "pooled" | "assigned" | "training" | "proved" | "auditing" | "disputed" | "settled" | "failed" | "cancelled" | "expired" | null; submitter?: string | null; limit?: number | null; cursor?: string | null }; result: PageOfTaskSummary };
   /**
-   * A task that merges what several others have trained, these tasks, what they were made of, and so on: at most 256,
-   * the nearest first; none for a task that was not made of others.
+   * List a task that merges other tasks' models, those tasks, their sources, and so on: at most 256, nearest first.
+   * The list is empty for a task that merges nothing.
    */
   "tasks_origins": { params: [task: string] | { task: string }; result: Array<Origin> };
-  /** The graph of a program that some task named: inputs, nodes, types and gas; null when it is unknown. */
+  /** Return a program's graph (inputs, nodes, types and operation counts), or null if it is unknown. */
   "tasks_program": { params: [program: string] | { program: string }; result: Program | null };
-  /** The loss curve: steps and losses from the solvers' heartbeats, the oldest first, at most 2000 points. */
+  /** Return a task's loss curve from the solvers' heartbeats, oldest first, with at most 2000 points. */
   "tasks_progress": { params: [task: string] | { task: string }; result: Array<Point> };
-  /** All that happened to a task, the oldest first: assignments, heartbeats, proofs, audits, disputes, payments. */
+  /** List a task's events, oldest first: assignments, heartbeats, proofs, audits, disputes and payments. */
   "tasks_timeline": { params: [task: string, limit?: number | null, cursor?: string | null] | { task: string; limit?: number | null; cursor?: string | null }; result: PageOfTimelineEntry };
-  /** End a subscription of `tasks_subscribeTimeline`; whether there was one. */
+  /** End a subscription created by `tasks_subscribeTimeline`, and return whether it existed. */
   "tasks_unsubscribeTimeline": { params: [subscription: string] | { subscription: string }; result: boolean };
   /**
-   * What an account earned as a solver, verifier, challenger, whistleblower or holder, and what it was slashed, the
-   * newest first. What it paid to holders has the role `storage`, and counts as a fee in all sums.
+   * List an account's payments and slashes as a solver, verifier, challenger, whistleblower or holder, newest first.
+   * Its payments to holders have the role `storage`, and count as fees in all totals.
    */
   "workers_earnings": { params: [account: string, limit?: number | null, cursor?: string | null] | { account: string; limit?: number | null; cursor?: string | null }; result: PageOfEarning };
-  /** An account in each of its roles, and the bond that it is taking out. */
+  /** Return an account's record in each worker role, and its unbonding funds. */
   "workers_get": { params: [account: string] | { account: string }; result: WorkerRoles };
-  /** Workers with a bond, the highest bond first. */
+  /** List bonded workers, highest bond first. */
   "workers_list": { params: [role?: "solver" | "verifier" | null, limit?: number | null, cursor?: string | null] | { role?: "solver" | "verifier" | null; limit?: number | null; cursor?: string | null }; result: PageOfWorker };
   /**
-   * Whether an account can be drawn for work, why not, why the latest tasks are not its own, what it earned and paid
-   * today and this week, and when bonded money is free.
+   * Return whether a worker is eligible for tasks, why it did not get the latest ones, its earnings and fees today and
+   * this week, and when its unbonding funds can be withdrawn.
    */
   "workers_standing": { params: [account: string] | { account: string }; result: WorkerStanding };
 }
 
-/** Each subscription: its parameters, and what it tells. */
+/** Each subscription: its parameters, and its notification type. */
 export interface SubscriptionTypes {
-  /** Hand in an extrinsic and hear what becomes of it: ready, inBlock, retracted, finalized, usurped, dropped, invalid. */
+  /**
+   * Submit an extrinsic and subscribe to its status: ready, inBlock, retracted, finalized, usurped, dropped or
+   * invalid.
+   */
   "author_submitAndWatchExtrinsic": { params: [extrinsic: string] | { extrinsic: string }; result: InBlock | "ready" | "dropped" | "invalid" };
   /**
-   * Blobs that this node is asked for from now on and does not have, as `blobs_wanted` knows them; an empty list at
-   * once. So whoever keeps some need not ask again and again whether somebody wants them.
+   * Subscribe to requests for blobs that this node lacks, instead of polling `blobs_wanted`. The first notification is
+   * an empty list; earlier requests are not reported.
    */
   "blobs_subscribeWanted": { params: []; result: Array<string> };
-  /** The header of every block that became final, the present one first. */
+  /** Subscribe to the headers of finalized blocks, starting with the current one. */
   "chain_subscribeFinalizedHeads": { params: []; result: Header };
-  /** The header of every new best block, the present one first. */
+  /** Subscribe to the headers of new best blocks, starting with the current one. */
   "chain_subscribeNewHeads": { params: []; result: Header };
-  /** A line about a dispute at once, and whenever a move was played or it ended. */
+  /** Subscribe to a dispute. Sends its summary immediately, after each move, and when it ends. */
   "disputes_subscribe": { params: [dispute: number | string] | { dispute: number | string }; result: DisputeSummary | null };
-  /** A line about every new best block, the present one first; `skipped` counts those not told of one by one. */
+  /** Subscribe to summaries of new best blocks, starting with the current one. `skipped` counts omitted blocks. */
   "explorer_subscribeBlocks": { params: []; result: BlockNews };
   /**
-   * The best block's hash at once, and again whenever a new best block changed anything in storage whose key begins
-   * with one of the `prefixes`. So a program that follows a part of the state need not look at every block.
+   * Subscribe to changes under storage `prefixes`. Sends the best block's hash immediately, and again whenever a new
+   * best block changes a matching key, so that a client need not inspect every block.
    */
   "state_subscribeChanges": { params: [prefixes: Array<string>] | { prefixes: Array<string> }; result: string };
-  /** The values at storage keys, all of them at once and then those that a new best block changed. */
+  /**
+   * Subscribe to storage keys. The first notification has all values; later ones have those that a new best block
+   * changed.
+   */
   "state_subscribeStorage": { params: [keys: Array<string>] | { keys: Array<string> }; result: ChangeSet };
-  /** A task's summary at once, and again with the new entries of its timeline as they come. */
+  /** Subscribe to a task. Sends its summary immediately, and again with each batch of new timeline entries. */
   "tasks_subscribeTimeline": { params: [task: string] | { task: string }; result: TimelineNews };
 }
 
@@ -532,53 +539,49 @@ export interface CallTypes {
   "council.speak": { motion: Integer; aye: boolean };
 }
 
-/** An account. One that never had money does not exist, and its nonce is 0. */
+/** An account. One that was never funded does not exist, and its nonce is 0. */
 export interface AccountDetail { account: string; publicKey: string; exists: boolean; nonce: number; free: string; held: string; holds: Array<Hold>; workers: Array<Worker>; validator: Stake | null }
 
-/** An extrinsic in short. */
+/** An extrinsic summary. */
 export interface Action { hash: string; pallet: string; call: string; ok: boolean; fee: string }
 
-/**
- * A settled task from whose final state another one went on; `firstStep` is the step of its schedule with which it
- * began.
- */
+/** A settled task whose final state another task continues from. `firstStep` is the first step of its schedule. */
 export interface Ancestor { task: string; mode: string; firstStep: number; steps: number; finalRoot: string }
 
 /**
- * A verifier's audit: the segments it drew, and those that it found wrong. Heights are finalized ones. It has shown
- * `witness` of its replay, which is `proven` when nobody has refuted it; had it to err on purpose, finding that pays
- * `jackpot`.
+ * A verifier's audit: the segments that it drew, and those that it found wrong. Heights are finalized heights. Its
+ * `witness` is `proven` once it can no longer be refuted. If the witness is a forced error, finding it pays `jackpot`.
  */
 export interface Audit { verifier: string; status: string; accepted: string; deadline: string; secretOpened: boolean; segments: Array<number>; failed: Array<number>; gas: string; witness: string | null; proven: boolean; jackpot: string }
 
-/** A blob by the root of the tree over its chunks of 4 KiB, with its bytes. */
+/** A blob: the Merkle root of its 4 KiB chunks, and its size in bytes. */
 export interface Blob { root: string; size: string }
 
 /** A header, the encoded items of the body, and the same decoded. */
 export interface BlockBody { header: Header; extrinsics: Array<string>; calls: Array<Call> }
 
-/** Everything about a block; `hooks` are the events that no extrinsic caused, `length` the bytes of its body. */
+/** A block in full. `hooks` are the events that no extrinsic emitted, and `length` is the body's size in bytes. */
 export interface BlockDetail { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; failed: number; events: number; finalized: boolean; header: Header; weight: string; length: number; body: Array<Extrinsic>; hooks: Array<Event> }
 
 /** The receipts and events of a block. */
 export interface BlockEvents { receipts: Array<Receipt>; events: Array<Emitted>; hash: string; number: string }
 
-/** A line about a new best block; `skipped` are those before it that were not told of. */
+/** The summary of a new best block. `skipped` counts the blocks before it that were not notified. */
 export interface BlockNews { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; failed: number; events: number; finalized: boolean; skipped: number }
 
-/** A line about a block: `extrinsics` counts the signed ones, `failed` those whose call failed. */
+/** A block summary. `extrinsics` counts the signed ones, and `failed` those whose call failed. */
 export interface BlockSummary { number: string; hash: string; parentHash: string; time: number | null; author: string | null; slot: string | null; extrinsics: number; failed: number; events: number; finalized: boolean }
 
 /**
- * A parameter that a vote may change, with its present `value`, and the lowest and highest that a vote may choose.
- * `unit`: `units` of balance, `parts` per 10^9, `blocks`, or a plain `number`. `shown` is the value for people.
- * `applies` says when a change counts, and `words` what the parameter is.
+ * A parameter that a referendum can change, with its current `value` and its bounds. `unit` is `units` of balance,
+ * `parts` per 10^9, `blocks`, or a plain `number`. `shown` is the formatted value, `applies` says when a change takes
+ * effect, and `words` describes the parameter.
  */
 export interface Bound { group: string; name: string; value: string; lowest: string; highest: string; unit: string; shown: string; applies: string; words: string }
 
 /**
- * Weights that the submitter of `task` brought, such as a pretrained model's, and the root of the state that they
- * make; its size is null where the program that read it is forgotten.
+ * Weights that the submitter of `task` uploaded, such as a pretrained model's, and their state root. The size is null
+ * if the program that read them was pruned.
  */
 export interface Brought { task: string; root: string; tensors: number | null; bytes: string | null }
 
@@ -588,51 +591,51 @@ export interface Brought { task: string; root: string; tensors: number | null; b
  */
 export interface Call { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null }
 
-/** A vote of an account; its tokens are free at clock height `free` if it ends as it stands. */
+/** An account's vote. Its tokens unlock at clock height `free` if the current result stands. */
 export interface Cast { referendum: number; aye: boolean; conviction: number; amount: string; free: string }
 
 /**
- * A parameter that a decision changes, from `before` to `after`: as numbers, and for people. `before` is null once the
- * decision can change nothing any more.
+ * A parameter change from `before` to `after`, as numbers and as formatted text. `before` is null once the decision
+ * can no longer take effect.
  */
 export interface Change { group: string; name: string; unit: string; before: string | null; after: string; shownBefore: string | null; shownAfter: string; applies: string; words: string }
 
 /** Pairs of a storage key and its value after a block, null where there is none. */
 export interface ChangeSet { block: string; changes: Array<Array<string | null>> }
 
-/** A chunk that a holder must post by clock height `deadline`, or lose what its seat locks. */
+/** A chunk that a holder must post by clock height `deadline`, or lose its seat's stake. */
 export interface ChunkChallenge { holder: string; challenger: string; blob: number; chunk: string; bond: string; deadline: string }
 
-/** What is disputed: that `steps` of `program` lead from state `start` to state `end`. */
+/** The disputed claim: `steps` steps of `program` lead from state `start` to state `end`. */
 export interface Claim { start: string; end: string; firstStep: number; steps: number; program: string }
 
-/** Finalized blocks that each side has left. */
+/** The time that each party has left, in finalized blocks. */
 export interface Clocks { defender: string; challenger: string }
 
 /** A parameter of this network, as its genesis set it: the group and the name, and the value as JSON. */
 export interface Constant { name: string; value: unknown }
 
 /**
- * The council of so many `seats`, its members first among `accounts`, which are ranked by support. The next election
- * is at clock height `termEnd`. `runnersUp` fill vacant seats, in this order.
+ * The council, with its number of `seats`. `accounts` are ranked by support, members first. The next election is at
+ * clock height `termEnd`. `runnersUp` fill vacant seats, in this order.
  */
 export interface Council { seats: number; termEnd: string; accounts: Array<CouncilSeat>; runnersUp: Array<string>; motions: Array<Motion> }
 
-/** A member of the council or a candidate, and the units that all ballots give it. */
+/** A council member or candidate, and its support from all ballots, in units. */
 export interface CouncilSeat { account: string; support: string; isMember: boolean; isCandidate: boolean }
 
 /**
- * What a vote would do. `summary` says it in a sentence; of `changes`, `pay`, `rules` (a version and the first block
- * that may have it) and `referendum` (the number of one to cancel) the one is filled that the `kind` asks for.
- * `problem` is why it is not possible as things are, null where it is. `encoded` are its bytes.
+ * The subject of a referendum, described in `summary`. Depending on `kind`, one of these is set: `changes`, `pay`,
+ * `rules` (a runtime version and its earliest block) or `referendum` (the one to cancel). `problem` is why it cannot
+ * be enacted in the current state, or null. `encoded` is its encoding.
  */
 export interface Decision { kind: "SetParameters" | "ScheduleRules" | "Pay" | "CancelReferendum"; summary: string; changes: Array<Change>; pay: Pay | null; rules: Array<string> | null; referendum: number | null; problem: string | null; encoded: string }
 
 /**
- * A demand for the state that a segment starts from. `status`: the solver must answer by clock height `deadline`
- * (`asked`), has answered and a committee fetches the state (`placing`), everybody can have it (`delivered`), the
- * solver lost its proof over it (`withheld`), or the proof fell for another reason (`void`). `byVerifier`: the
- * demander drew the segment, and the solver pays the holders.
+ * A demand for the checkpoint that a segment starts from. `status` is `asked` (the solver must respond by clock height
+ * `deadline`), `placing` (a committee is fetching it), `delivered` (it is available), `withheld` (the solver lost its
+ * proof) or `void` (the proof was voided for another reason). If `byVerifier`, the demander was drawn to audit the
+ * segment, and the solver pays the holders.
  */
 export interface Demand { task: string; segment: number; status: string; demander: string; byVerifier: boolean; opened: Moment; ended: Moment | null; deadline: string; placement: Placement | null }
 
@@ -642,18 +645,18 @@ export interface Digest { logs: Array<{ [name: string]: unknown }> }
 /** Disputes by status. */
 export interface DisputeCounts { total: number; open: number; challenger_won: number; defender_won: number }
 
-/** A dispute move by move, level by level, down to its leaf and its payments. */
+/** A dispute with its moves, bisection levels, leaf and payments. */
 export interface DisputeDetail { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; claim: Claim; moves: Array<Move>; levels: Array<Level>; leaf: Leaf | null; verdict: Verdict | null; payments: Array<Sum>; slashes: Array<Sum> }
 
-/** A line about a dispute; `moves` counts them. */
+/** A dispute summary. `moves` is the number of moves so far. */
 export interface DisputeSummary { dispute: number; task: string; attempt: number; kind: "proof" | "witness" | "report" | "magnitude" | "profile"; segment: number; part: number; challenger: string; defender: string; status: string; opened: Moment; ended: Moment | null; waitsFor: string | null; bond: string; reward: string; deadline: string; clocks: Clocks; reason: string | null; moves: number }
 
-/** What an extrinsic would do. */
+/** The result of a dry run. */
 export interface DryRun { ok: boolean; error: Error | null; fee: string; weight: string; events: Array<Emitted> }
 
 /**
- * Money that the treasury pays at clock height `height`, if it has as much: for `payment`, whose `purpose` this is. It
- * has lacked the money `missed` times.
+ * An instalment of `payment`, due at clock height `height` if the treasury can fund it. `missed` counts the times that
+ * it could not.
  */
 export interface DuePart { payment: number; height: string; to: string; amount: string; purpose: string; missed: number }
 
@@ -661,12 +664,12 @@ export interface DuePart { payment: number; height: string; to: string; amount: 
 export interface Earning { block: string; time: number | null; task: string; role: string; amount: string; kind: "paid" | "slashed" }
 
 /**
- * An event as a block emitted it. `extrinsic` is the place in the body of what caused it, -1 for a hook; `data` the
- * encoded record, `fields` the same decoded, as the metadata describes it.
+ * An event of a block. `extrinsic` is the index of the body item that emitted it, or -1 for a hook. `data` is the
+ * encoded record, and `fields` the decoded one, as the metadata describes it.
  */
 export interface Emitted { index: number; extrinsic: number; pallet: string; name: string; data: string; fields: { [name: string]: unknown } }
 
-/** When an extrinsic is valid; period 0 is always. */
+/** The blocks in which an extrinsic is valid. Period 0 means immortal. */
 export interface Era { period: string; phase: string }
 
 /** Why a call failed: the pallet's error, as the metadata lists it. */
@@ -677,13 +680,16 @@ export interface ErrorDocs { name: string; docs: string }
 /** The price of a task at its limit, part by part, in units; gas in thousands of scalar operations. */
 export interface Estimate { program_gas: { hash: string; gas: string }; init_gas: { hash: string; gas: string }; noise_operations: string; distance_operations: string; gas: string; audit_gas: string; profile_gas: string; solver_fee: string; verifier_fee: string; profile_fee: string; treasury_fee: string; jackpot_fee: string; listing_fee: string; escrow: string; solver_lock: string; verifier_lock: string; training_blocks: string; verdict_blocks: string; challenge_blocks: string; profile_blocks: string }
 
-/** An event with its place on the chain. `extrinsic` is the place in the body of what caused it, -1 for a hook. */
+/**
+ * An event with its position on the chain. `extrinsic` is the index of the body item that emitted it, or -1 for a
+ * hook.
+ */
 export interface Event { block: string; blockHash: string; time: number | null; index: number; extrinsic: number; pallet: string; name: string; fields: { [name: string]: unknown } }
 
-/** The leaf as the verdict records it. */
+/** The disputed leaf, as recorded in the verdict. */
 export interface Evidence { step: number; value: number; operator: string; element: number; operation: number; opcode: string; operand: string; operands: Array<string>; claimed: string; computed: string; log: Array<Operation> }
 
-/** A body item with its place, what became of it, and its events. */
+/** A body item with its position, result and events. */
 export interface Extrinsic { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; length: number; block: string; blockHash: string; index: number; time: number | null; ok: boolean; error: Error | null; fee: string; weight: string; finalized: boolean; events: Array<Event> }
 
 /** The weight of an extrinsic in nanoseconds, its class, and its fee without a tip. */
@@ -691,18 +697,15 @@ export interface Fee { weight: string; class: "normal" | "operational"; partialF
 
 export interface Field { name: string; type: string }
 
-/**
- * The block that voters made final, which is the one asked about or a later one, and the encoded
- * `solvent.runtime.finality.Justification`.
- */
+/** A finalized block (the requested one or a later one) and its encoded `solvent.runtime.finality.Justification`. */
 export interface FinalityProof { number: string; block: string; justification: string }
 
-/** The node of a tree at which the game stands, and the leaves `first` to `last` below it, of `width`. */
+/** The Merkle node that the bisection has reached. It covers leaves `first` to `last` of `width`. */
 export interface Gameplace { level: string; width: number; height: number; index: number; node: string; first: number; last: number }
 
 /**
- * How votes stand. Heights are those of the `clock`, whose blocks take `blockMilliseconds` each; `isPossible` is false
- * where the chain's rules have no votes. `nextLaunch` is when the next public proposal is put to the vote.
+ * The status of governance. Heights refer to the `clock`, whose blocks take `blockMilliseconds` each. `isPossible` is
+ * false if the runtime version has no governance. `nextLaunch` is when the next public proposal becomes a referendum.
  */
 export interface Governance { isPossible: boolean; clock: string; blockMilliseconds: number; nextLaunch: string; electorate: string; proposals: number; running: Array<number>; referenda: number }
 
@@ -714,40 +717,40 @@ export interface Health { peers: number; isSyncing: boolean; shouldHavePeers: bo
 /** An extrinsic (or, with index -1, the hooks of a block) that the account signed or whose events name it. */
 export interface HistoryItem { block: string; blockHash: string; time: number | null; index: number; signed: boolean; extrinsic: Action | null; events: Array<Event> }
 
-/** Money that an account may not spend, and what for: a word, and the task, placement, dispute or role that it names. */
+/** Held funds, with the reason and the task, placement, dispute or role that it refers to. */
 export interface Hold { reason: string; amount: string; task: string | null; placement: string | null; dispute: number | null; role: string | null }
 
 /**
- * A full node that keeps blobs for others. `locked` of its bond backs its `seats` in committees; who is `leaving` is
- * drawn no more. `earned` needs the index.
+ * A storage provider. The `locked` part of its bond backs its `seats` in committees. A holder that is `leaving` is no
+ * longer drawn. `earned` needs the index.
  */
 export interface Holder { account: string; bond: string; locked: string; seats: number; since: Moment; leaving: boolean; faults: number; slashed: string; earned: string | null }
 
-/** A holder's word that it keeps the blobs of a placement. */
+/** A holder's signed statement that it stores the blobs of a placement. */
 export interface HolderReceipt { signed: Moment; placement: Placement }
 
-/** What became of a watched extrinsic, one key: the hash of the block, or of the extrinsic that took its place. */
+/** The status of a watched extrinsic, as one key whose value is the hash of the block or of the replacing extrinsic. */
 export interface InBlock { inBlock?: string; retracted?: string; finalized?: string; usurped?: string }
 
 /**
- * What the treasury received in blocks `first` to `last`, as its share of `fees` and of `tasks` and from `others`
- * (gifts, and stakes that were lost), and what it `paid`.
+ * The treasury's income in blocks `first` to `last`, from `fees`, `tasks` and `others` (donations and slashes), and
+ * what it `paid`.
  */
 export interface IncomeSpan { first: string; last: string; fees: string; tasks: string; others: string; paid: string }
 
-/** The blocks that the index covers: those up to `number`, beginning with `from`. */
+/** The range of indexed blocks, from `from` to `number`. */
 export interface Indexed { number: string; from: string }
 
-/** A value that comes from outside: a sample, a scalar, a part of the state. */
+/** A program input: a sample, a scalar or a state tensor. */
 export interface Input { dtype: string; shape: Array<number>; value: number; kind: string; name: string }
 
-/** A scalar operation, as the chain executed it again. */
+/** A scalar operation that the chain re-executed. */
 export interface Instruction { operation: number; opcode: string; destination: number; sources: Array<Source>; operands: Array<string> | null; result: string | null; disputed: boolean }
 
 /**
- * The pot, and the terms on which whistleblowers bet: one passed audit in `rarity` must show a false witness; finding
- * that pays `multiple` of the audit's fee, as far as a tenth of the pot reaches. A commitment costs `fee`, and holds
- * `bond` and what the replay is worth until it is opened.
+ * The jackpot pot and the terms of witness challenges. One passed audit in `rarity` must post a false witness (a
+ * forced error). Finding it pays `multiple` times the audit fee, up to 10 % of the pot. A commitment costs `fee`, and
+ * holds `bond` plus the value of the replay until it is revealed.
  */
 export interface JackpotTerms { pot: string; rarity: number; multiple: number; fee: string; bond: string }
 
@@ -757,22 +760,22 @@ export interface JackpotTerms { pot: string; rarity: number; multiple: number; f
  */
 export interface Leaf { kind: "group" | "operand" | "pack" | "silence"; step: number; value: number; operator: string | null; dtype: string | null; shape: Array<number> | null; element: number; group: number | null; groups: number | null; instructions: Array<Instruction>; operands: Array<Operand>; registers: Registers; register: number | null; claimed: string | null; computed: string | null; claimedDecimal: string | null; computedDecimal: string | null }
 
-/** A bond on its way out, and when it will be free, at the usual pace. */
+/** Unbonding funds, and the estimated time at which they can be withdrawn. */
 export interface Leaving { role: string; amount: string; free: number | null }
 
-/** A tree of the descent, with the leaf that was chosen in it and the moves that were about it. */
+/** One Merkle tree of the bisection, with its selected leaf and its moves. */
 export interface Level { level: string; root: string | null; width: number; leaf: number | null; leafHash: string | null; moves: Array<number>; label: string; leafLabel: string | null }
 
-/** A body item with its place, and what became of it. */
+/** A body item with its position and result. */
 export interface ListedExtrinsic { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; length: number; block: string; blockHash: string; index: number; time: number | null; ok: boolean; error: Error | null; fee: string; weight: string; finalized: boolean }
 
-/** Tokens that one purpose needs, until clock height `until`, or as long as it lasts (null). */
+/** Tokens locked for one purpose, until clock height `until` or, if that is null, for as long as the purpose lasts. */
 export interface Lock { purpose: string; amount: string; until: string | null }
 
-/** So many of the tensors that a task began with are those in which `task` ended. */
+/** The number of a task's initial tensors that come from the final state of `task`. */
 export interface MadeOf { task: string; tensors: number }
 
-/** What a search found; `id` is a hash, an address, or a dispute's number. */
+/** A search result. `id` is a hash, an address, or a dispute's number. */
 export interface Match { kind: "block" | "extrinsic" | "account" | "task" | "dispute" | "placement"; id: string; label: string }
 
 /** The whole runtime, pallets in the order of their execution. */
@@ -787,15 +790,15 @@ export interface Methods { methods: Array<string>; described: Array<Method> }
 export interface Moment { block: string; time: number | null }
 
 /**
- * What a member wants the council to do until clock height `end`: put `decision` to the vote (`urgent` or not), or
- * approve or reject the payment that `request` asks for. `needed` ayes carry it.
+ * A council motion, open until clock height `end`: start a referendum on `decision` (fast-tracked if `urgent`), or
+ * approve or reject treasury `request`. It passes with `needed` ayes.
  */
 export interface Motion { number: number; action: "PutToVote" | "ApprovePayment" | "RejectPayment"; decision: Decision | null; urgent: boolean; request: number | null; mover: string; ayes: Array<string>; nays: Array<string>; needed: number; end: string }
 
-/** A move: what the game waited for (`phase`), what it waits for `next`, and its place before and after. */
+/** A move in a dispute, with its `phase`, the `next` phase, and the tree position before and after it. */
 export interface Move { number: number; mover: "defender" | "challenger"; account: string; kind: string; block: string; time: number | null; extrinsic: string; bytes: number; phase: string; next: string; before: Gameplace | null; after: Gameplace | null; details: MoveDetails }
 
-/** What a move says, by its kind. */
+/** The contents of a move, which depend on its kind. */
 export interface MoveDetails { root?: string; before?: string; nodes?: Array<string>; position?: number; node?: string; bytes?: number; chunk?: string; element?: number; bits?: string; group?: number; operands?: Array<string>; operand?: number; tensor?: string }
 
 export interface NamedTensor { dtype: string; shape: Array<number>; name: string }
@@ -806,219 +809,201 @@ export interface NamedValue { name: string; value: number }
 export interface Node { node: number; op: string; attributes: Array<string>; inputs: Array<number>; outputs: Array<Value>; gas: string }
 
 /**
- * A witness that may still be challenged. `phase`: the challenge `window` takes commitments until finalized height
- * `until`, or everybody opens what they committed to by then (`revealing`). `commitments` are not opened yet; `forced`
- * is known once the verifier has opened its secret.
+ * A witness that can still be challenged. `phase` is `window` (commitments are accepted) or `revealing`, and ends at
+ * finalized height `until`. `commitments` counts the unrevealed ones. `forced` is known once the verifier has revealed
+ * its secret.
  */
 export interface OpenWitness { task: string; verifier: string; phase: "window" | "revealing"; until: string; segments: Array<number>; witness: string; jackpot: string; commitments: number; forced: boolean | null }
 
-/** A value that the defender posted for the group, and what an opening showed it to be. */
+/** An operand that the defender posted for the group, and the value that its Merkle proof showed. */
 export interface Operand { operand: number; from: string; dtype: string | null; posted: string; opened: string | null; decimal: string | null }
 
 /** One operation that the chain executed; bit patterns in hexadecimal. */
 export interface Operation { opcode: string; operands: Array<string>; result: string }
 
-/**
- * A task that merges what others have trained, or one of these: `distance` merges lie between it and the task that was
- * asked for. `footing` says what became of those that it was made of.
- */
+/** A task in a merge graph, `distance` merges away from the requested one. `footing` is the status of its source tasks. */
 export interface Origin { task: string; name: string | null; status: string; solver: string | null; steps: number; distance: number; footing: "proven" | "open" | "fallen"; madeOf: Array<MadeOf> }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfBlockSummary { items: Array<BlockSummary>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfDemand { items: Array<Demand>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfDisputeSummary { items: Array<DisputeSummary>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfEarning { items: Array<Earning>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfEvent { items: Array<Event>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfHistoryItem { items: Array<HistoryItem>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfHolder { items: Array<Holder>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfHolderReceipt { items: Array<HolderReceipt>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfListedExtrinsic { items: Array<ListedExtrinsic>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfOpenWitness { items: Array<OpenWitness>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfPlacement { items: Array<Placement>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfReferendum { items: Array<Referendum>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfTaskSummary { items: Array<TaskSummary>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfTimelineEntry { items: Array<TimelineEntry>; next: string | null; indexedFrom: string | null }
 
 /**
- * A page of a list; `next` is the cursor of the following one, null on the last. `indexedFrom` is the height from
- * which on this node knows such things: 0x0 unless it has joined by a warp or has dropped its older blocks, and then
- * what was before is missing from the list.
+ * A page of a list. `next` is the cursor of the next page, or null on the last one. `indexedFrom` is the first block
+ * that the list covers. It is 0x0 unless the node warp-synced or pruned older blocks.
  */
 export interface PageOfWorker { items: Array<Worker>; next: string | null; indexedFrom: string | null }
 
-/** A part of the runtime. The `constants` of all pallets are those of `system`. */
+/** A runtime module. All `constants` are listed under `system`. */
 export interface Pallet { name: string; storage: Array<Storage>; calls: Array<Record>; inherents: Array<Record>; events: Array<Record>; errors: Array<ErrorDocs>; constants: Array<Constant> }
 
-/** A part of a payment, due so many blocks `after` its approval. */
+/** An instalment of a payment, due `after` this many blocks from its approval. */
 export interface Part { amount: string; after: string }
 
-/** How many of the latest tasks are not its own, and why. */
+/** A reason why a worker did not get recent tasks, and the number of those tasks. */
 export interface PassedBy { reason: string; tasks: number }
 
-/** Money of the treasury for somebody. */
+/** A payment from the treasury. */
 export interface Pay { to: string; amount: string; parts: Array<Part>; purpose: string }
 
 /** One sum that a task moved: who received it (or lost it, in the list of slashes), in which role. */
 export interface Payment { account: string; role: string; amount: string }
 
-/** A peer, and what it last said of its chain. */
+/** A peer and the chain status that it last reported. */
 export interface Peer { peerId: string; address: string; roles: string; bestHash: string | null; bestNumber: number; finalizedNumber: number }
 
-/** An extrinsic that waits in the pool; `pending` is true. */
+/** An extrinsic in the transaction pool; `pending` is true. */
 export interface Pending { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; length: number; pending: boolean }
 
 export interface Place { number: string; hash: string }
 
 /**
- * Blobs that a committee keeps: the state that `segment` of the task starts from, or the task's data where that is
- * null. `status`: a committee is being drawn (`drawing`), has until clock height `deadline` to sign (`placing`),
- * `needed` have (`placed`), too few did (`failed`), too few are left (`lost`), or the task is over (`released`). Each
- * seat that signed is paid `pay` in the end.
+ * Blobs that a committee stores: the checkpoint that `segment` starts from or, if that is null, the task's data.
+ * `status` is `drawing` (the committee is being drawn), `placing` (it must sign by clock height `deadline`), `placed`
+ * (`needed` holders signed), `failed` (too few signed), `lost` (too few remain) or `released` (the task has ended).
+ * Each holder that signed receives `pay` on release.
  */
 export interface Placement { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat> }
 
-/**
- * A placement with its blobs and the chunks that are asked for now (both gone once it is released), and all that
- * happened to it, the oldest first.
- */
+/** A placement with its blobs and open chunk challenges (both empty after release), and its events, oldest first. */
 export interface PlacementDetail { placement: string; task: string | null; segment: number | null; status: string; opened: Moment; payer: string; blobs: number; size: string; pot: string; pay: string | null; lock: string | null; deadline: string | null; needed: number; seats: Array<Seat>; contents: Array<Blob>; challenges: Array<ChunkChallenge>; events: Array<Event> }
 
 /** A point of the loss curve. */
 export interface Point { attempt: number; step: number; loss: number | string; block: string; time: number | null }
 
 /**
- * What the last `verifier` found that measured the noise of a tolerant task before its training. `distance` is how far
- * apart rounding alone drives replays of the first segment, and `threshold` how far a solver may be off, in parts per
- * 10^9 of the way that the state moved: those of the `tensor` that comes closest, or of the whole state (null). All of
- * them are null, and so is `fit`, until there is a report; that can be disputed until `until`.
+ * The latest noise calibration of a tolerant task, by `verifier`. `distance` is the divergence that rounding alone
+ * causes between replays of the first segment, and `threshold` is the tolerance, in parts per 10^9 of the segment's
+ * update. Both refer to the `tensor` that is closest to failing or, if that is null, to the whole state. These fields
+ * and `fit` are null until there is a report, which can be disputed until `until`.
  */
 export interface Profile { verifier: string; status: string; fit: boolean | null; tensor: string | null; distance: string | null; threshold: string | null; until: string }
 
-/** A program's graph. `state` and `metrics` say which values it leaves. */
+/** A program's graph. `state` and `metrics` name its output values. */
 export interface Program { inputs: Array<Input>; nodes: Array<Node>; state: Array<NamedValue>; metrics: Array<NamedValue> }
 
-/** A program's size; `parameters` counts the elements of its state. */
+/**
+ * A program's size. `parameters` counts the elements of the whole state, including the optimizer's. The model's own
+ * tensors are the entries of `state` whose names start with `model.`.
+ */
 export interface ProgramFigures { nodes: number; inputs: number; values: number; state: Array<NamedTensor>; parameters: string }
 
 /**
- * A proof of learning with its audits. `windowEnd` is the clock height until which it can be challenged; in the
- * `hearing` of challenges, the block in which that began.
+ * A proof-of-learning with its audits. `windowEnd` is the clock height at which the challenge window closes; during
+ * the `hearing` (reveal phase), it is the block in which the hearing began.
  */
 export interface Proof { attempt: number; solver: string; registered: Moment; manifest: string; finalRoot: string; phase: string; windowEnd: string; audits: Array<Audit>; segments: Array<Segment> }
 
-/** How to show amounts (a token is 10 to the `tokenDecimals` units) and addresses. */
+/** The format of amounts (one token is 10 to the power of `tokenDecimals` units) and of addresses. */
 export interface Properties { ss58Format: number; tokenDecimals: number; tokenSymbol: string }
 
 /**
- * A public proposal that waits to be put to the vote. Each of the `backers`, its proposer first, has put up `deposit`;
- * `total` is behind it.
+ * A public proposal that waits for a referendum. Each of the `backers`, starting with the proposer, has paid
+ * `deposit`; `total` is the sum.
  */
 export interface Proposal { number: number; decision: Decision; deposit: string; total: string; backers: Array<string> }
 
 /** One encoded `solvent.runtime.merkle.Proof` against the state root of block `at`. */
 export interface ReadProof { at: string; proof: Array<string> }
 
-/** The accounts that can read a task besides its submitter, and the group by whose name they were chosen, if any. */
+/** A private task's allowlist: the accounts that can read it besides its submitter, and their group's name, if any. */
 export interface Readers { group: string | null; accounts: Array<string> }
 
-/** What became of a body item; its events are `eventCount` from `firstEvent` on. */
+/** The result of a body item. It emitted `eventCount` events, starting at `firstEvent`. */
 export interface Receipt { index: number; hash: string; ok: boolean; error: Error | null; fee: string; weight: string; firstEvent: number; eventCount: number }
 
 /**
- * A record of the runtime with its fields in order: a call with its arguments, or an event. `encoding` says the same
- * in the chain's own types; the `type` of a field is a name for people.
+ * A record of the runtime with its fields in order: a call with its arguments, or an event. `encoding` describes it in
+ * the chain's own types; a field's `type` is a human-readable name.
  */
 export interface Record { name: string; fields: Array<Field>; docs: string; encoding: Type }
 
 /**
- * A vote. `threshold`: `approve` needs a majority that is large while few vote, `majority` more for than against, and
- * `object` anything but a majority against that is large while few vote. `ayes` and `nays` are votes in units,
- * convictions counted; `turnout` are the tokens behind them, of `electorate` in all. `share` is the ayes' part of the
- * votes, and `needed` the part that carries it at this turnout, both per 10^9. `carried` is how it ended, or would if
- * it ended now. Clock heights: it can be voted in until `end`, and takes effect at `effective`.
+ * A referendum. `threshold` is `approve` (the lower the turnout, the larger the majority needed to pass), `majority`
+ * (simple majority) or `object` (the lower the turnout, the larger the majority needed to reject). `ayes` and `nays`
+ * are conviction-weighted votes in units; `turnout` is the tokens behind them, out of `electorate`. `share` is the
+ * ayes' share of the votes, and `needed` the share that passes at this turnout, both in parts per 10^9. `carried` is
+ * whether it passed, or would pass now. Voting closes at clock height `end`, and enactment is at `effective`.
  */
 export interface Referendum { number: number; decision: Decision; status: string; threshold: "approve" | "majority" | "object"; origin: "public" | "council"; begun: string; end: string; effective: string; ayes: string; nays: string; turnout: string; electorate: string; share: number; needed: number; carried: boolean }
 
@@ -1029,164 +1014,166 @@ export interface Register { register: number; kind: string; bits: string; decima
 export interface Registers { before: Array<Register>; claimed: Array<Register> | null; computed: Array<Register> | null }
 
 /**
- * What a verifier reports of a segment of a tolerant task. `distance` is how far off the solver's end of it is, and
- * `threshold` how far it may be, in parts per 10^9 of the way that the state moved: those of the `tensor` that is
- * closest to failing, or of the whole state (null). One that did not pass is an accusation, which stands unless it is
- * disputed before clock height `until`; `contested` counts the open disputes about it.
+ * A verifier's report on a segment of a tolerant task. `distance` is the solver's error and `threshold` the tolerance,
+ * in parts per 10^9 of the segment's update. Both refer to the `tensor` that is closest to failing or, if that is
+ * null, to the whole state. A failed report is an accusation, which stands unless it is disputed before clock height
+ * `until`. `contested` counts its open disputes.
  */
 export interface Report { verifier: string; segment: number; passed: boolean; tensor: string | null; distance: string; threshold: string; until: string; contested: number }
 
 /**
- * Where the model of a settled task is: its solver's `manifest` lists the blobs. `audited` says whether verifiers came
- * to replay a part of the training.
+ * The result of a settled task. The solver's `manifest` lists the model's blobs. `audited` is whether any verifier
+ * replayed part of the training.
  */
 export interface Result { manifest: string; audited: boolean }
 
 /** A new session key, and its proof that it signs for the owner. */
 export interface Rotated { keys: string; proof: string }
 
-/** A round of the vote on finality. */
+/** A GRANDPA round. */
 export interface Round { round: number; totalWeight: number; thresholdWeight: number; prevotes: Stage; precommits: Stage }
 
-/** The round that the node is in, and those beside it that it still holds. */
+/** The node's current GRANDPA round, and the background rounds that it still tracks. */
 export interface RoundState { setId: number; best: Round | null; background: Array<Round> }
 
 /**
- * The version of the rules in force, whether a release has settled it, the newest that this node has, and those to
- * come.
+ * The active runtime version, whether it is released or a draft, the newest version that this node supports, and the
+ * scheduled upgrades.
  */
 export interface Rules { version: number; isReleased: boolean; newest: number; upgrades: Array<Upgrade> }
 
-/** Name and version of the rules, in Substrate's shape. */
+/** The runtime's name and version, in Substrate's format. */
 export interface RuntimeVersion { specName: string; implName: string; specVersion: number; implVersion: number; authoringVersion: number; transactionVersion: number; apis: Array<unknown> }
 
-/** A holder of a committee, and whether it has signed that it has every blob. */
+/** A committee member, and whether it has signed a receipt for all blobs. */
 export interface Seat { holder: string; signed: boolean }
 
 /**
- * A segment between two checkpoints, and who found it right or wrong; segment 0 is the initialisation, if the task has
- * one. `firstStep` is a step of the task's schedule. Of a tolerant task, `magnitude` is how far it moved the state, as
- * the solver says. `required` is why every verifier must audit it: it is one of the `largest`, leads to a
- * `standstill`, or a report on it was `refuted`.
+ * A segment between two checkpoints, and the verifiers that passed or failed it. Segment 0 is the initialisation, if
+ * the task has one. `firstStep` is a step of the task's schedule. In a tolerant task, `magnitude` is the size of the
+ * segment's update, as the solver claims it. `required` is why every verifier must audit the segment: it has one of
+ * the `largest` updates, precedes a `standstill` (a zero update), or a report on it was `refuted`.
  */
 export interface Segment { segment: number; firstStep: number; steps: number; start: string | null; end: string; magnitude: number | string | null; required: string | null; passedBy: Array<string>; failedBy: Array<string> }
 
-/** A block, and the encoded justification that made this very block final where one is kept. */
+/** A block, with its own encoded justification if one is stored. */
 export interface SignedBlock { block: BlockBody; justifications: Array<Array<string>> | null }
 
-/** Where an instruction takes a value from: a register, or an element of a tensor, posted as that operand. */
+/** The source of an instruction's input: a register, or a tensor element that was posted as an operand. */
 export interface Source { kind?: "register" | "load" | "load_at"; register?: number; space?: string; tensor?: number; element?: string; name?: string; dtype?: string; operand?: number | null }
 
-/** The weight of the votes that were heard in a stage, and who has not voted. */
+/** The weight of the votes received in one stage of a round, and the missing voters. */
 export interface Stage { currentWeight: number; missing: Array<string> }
 
-/** An account as a validator; `active`: its session key votes in the present session. */
+/** An account as a validator. It is `active` if its session key is in the active validator set. */
 export interface Stake { stake: string; sessionKey: string | null; active: boolean; earnings: ValidatorEarnings | null }
 
 /**
- * A worker in one role: `obstacle` says why it can be drawn for nothing, and is null where it can. Its ask is `paused`
- * after a missed acceptance. `maxStake` is for one job, and null if only the bond limits it.
+ * A worker's eligibility in one role. `obstacle` is why it cannot be drawn for any task, or null. Its ask is `paused`
+ * after a missed acceptance. `maxStake` is per job, and null if only the bond limits it.
  */
 export interface Standing { role: string; obstacle: string | null; paused: boolean; maxStake: string | null; privateTasks: boolean; passedBy: Array<PassedBy> }
 
-/** The network in figures. What needs an index is null without one; `paid` went to workers for tasks. */
+/** Network statistics. Fields that need the index are null without one. `paid` is the total paid to workers. */
 export interface Statistics { indexed: Indexed | null; extrinsics: number | null; events: number | null; accounts: number | null; tasks: TaskCounts | null; disputes: DisputeCounts | null; paid: string | null; slashed: string | null; chain: string; version: string; genesisHash: string; time: number | null; best: Place; finalized: Place; blockMilliseconds: number | null; issuance: string; treasury: string; peers: number; isSyncing: boolean; clockOffset: number; pool: number; workers: { [name: string]: number }; validators: number }
 
 /** An encoded header and the encoded justification that makes its block final. */
 export interface Step { header: string; justification: string }
 
-/** Steps, ascending. `complete` when the last one is the latest justification; else ask again from there. */
+/**
+ * Justified headers, in ascending order. `complete` is true if the last one is the latest; otherwise, request more
+ * from there.
+ */
 export interface Steps { steps: Array<Step>; complete: boolean }
 
 /** A storage item: one `value` at `prefix`, or a `map` with entries behind it by `key`. */
 export interface Storage { key?: string; keyEncoding?: Type; name: string; prefix: string; kind: "value" | "map"; value: string; valueEncoding: Type }
 
 /**
- * What this network asks of availability. Where `receipts` is 0 nothing has to be placed. `holders` are registered;
- * `price` is paid to each for a MiB.
+ * The network's data-availability parameters. If `receipts` is 0, no placements are required. `holders` counts the
+ * registered holders, and `price` is paid to each per MiB.
  */
 export interface StorageTerms { receipts: number; committee: number; holders: number; minimumBond: string; lock: string; price: string; challengeBond: string }
 
-/** Money that the end of a dispute moved. */
+/** A payment or slash at the end of a dispute. */
 export interface Sum { account: string; role: string; amount: string }
 
-/** Heights, as JSON numbers like Substrate's. */
+/** Sync progress, with heights as JSON numbers, as in Substrate. */
 export interface SyncState { startingBlock: number; currentBlock: number; highestBlock: number }
 
-/** What somebody earned by working, lost by slashes, and paid in fees. */
+/** A worker's earnings, slashes and fees over a period. */
 export interface Takings { earned: string; slashed: string; fees: string }
 
 /** Tasks by status. */
 export interface TaskCounts { total: number; profiling: number; pooled: number; assigned: number; training: number; proved: number; auditing: number; disputed: number; settled: number; failed: number; cancelled: number; expired: number }
 
-/**
- * Everything that the chain keeps about a task, with its latest disputes and the latest tasks that continue it (which
- * need the index).
- */
+/** A task's on-chain record, with its latest disputes and the latest tasks that continue it (both need the index). */
 export interface TaskDetail { task: string; name: string | null; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; continuedBy: Array<string>; disputes: Array<DisputeSummary> }
 
 /** One training task. Its canonical bytes are hashed into the task id; `salt` tells equal tasks apart. */
 export interface TaskSpec { salt: string; program: string; init_program: string; base: string; start: string; first_step: string; seed: string; data: { root: string; sample_count: string; fields: Array<{ name: string; dtype: string; shape: Array<string> }>; order_seed: string; batch_size: string }; data_blob: string; scalar_names: Array<string>; scalars_root: string; scalars_blob: string; scalar_rows: string; steps: string; checkpoint_interval: string; mode: string; precision: string; tau_max: string; audits: string; verifiers: string; price_limit: string; training_blocks: string }
 
 /**
- * A line about a task; `step` and `loss` are those of the last heartbeat. `name` is what its submitter calls it, in
- * printable ASCII, if the chain was told.
+ * A task summary. `step` and `loss` are from the last heartbeat. `name` is the submitter's optional label, in
+ * printable ASCII.
  */
 export interface TaskSummary { task: string; name: string | null; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null }
 
-/** An event of a task. `kind` is its word, `attempt` the assignment it belongs to; a heartbeat has step and loss. */
+/**
+ * An event of a task. `kind` is its type, and `attempt` the assignment that it belongs to. A heartbeat has a step and
+ * a loss.
+ */
 export interface TimelineEntry { block: string; blockHash: string; time: number | null; index: number; extrinsic: number; pallet: string; name: string; fields: { [name: string]: unknown }; kind: string; attempt: number; signer: string | null; extrinsicHash: string | null; step?: number; loss?: number | string }
 
 /** A task's summary, and the entries that are new in its timeline. */
 export interface TimelineNews { task: TaskSummary | null; entries: Array<TimelineEntry> }
 
 /**
- * The treasury: what it can pay (`balance`), what it owes, the clock height of its next day of payment, all requests
- * and payments, the newest first (100 at most), and the parts that are `due` next (100 at most). `councilBudget` is
- * what the council may still approve before `nextPayment`; null before runtime version 4, where there is no limit.
+ * The treasury: its spendable `balance`, its debts, the clock height of its next payout, up to 100 requests and
+ * payments (newest first), and the next 100 instalments that are `due`. `councilBudget` is what the council may still
+ * approve before `nextPayment`; null before runtime version 4, where there is no limit.
  */
 export interface Treasury { account: string; balance: string; owed: string; nextPayment: string; councilBudget: string | null; payments: Array<TreasuryPayment>; due: Array<DuePart> }
 
 /**
- * What somebody asks of the treasury, or what it owes. `status`: `asked` waits for the council; `owed` has parts to
- * come; `paid` and `lapsed` have none, and the latter was not paid in full. Of the whole, `paid` was paid and `lapsed`
- * was not for want of money. `since` is the clock height at which it was asked for or approved, and `bond` what the
- * asker has put up.
+ * A treasury request or payment. `status` is `asked` (waiting for the council), `owed` (instalments remain), `paid`,
+ * or `lapsed` (ended without full payment). `paid` is the amount paid, and `lapsed` the amount that the treasury could
+ * not fund. `since` is the clock height of the request or approval, and `bond` is the requester's bond.
  */
 export interface TreasuryPayment { number: number; status: "asked" | "owed" | "paid" | "lapsed"; pay: Pay; asker: string | null; bond: string; since: string; paid: string; lapsed: string }
 
 /**
- * How the chain encodes a value; the page about signing has the rules. `items` are the types of what a `List` (one
- * type), a `Tuple` (one each) or an `Either` (one of them) holds, `tag` and `fields` those of a `Record`, `words` all
- * that a `Word` may be. `shortest` and `longest` bound a list's items or the bytes.
+ * The encoding of a value, as specified on the page about signing. `items` are the types of what a `List` (one type),
+ * a `Tuple` (one each) or an `Either` (one of them) holds, `tag` and `fields` those of a `Record`, `words` all that a
+ * `Word` may be. `shortest` and `longest` bound a list's items or the bytes.
  */
 export interface Type { name: "AccountId" | "Bool" | "Bytes" | "Either" | "Hash" | "I64" | "List" | "None" | "Record" | "Signature" | "Text" | "Tuple" | "U8" | "U32" | "U63" | "U64" | "Word"; items?: Array<Type>; tag?: string; fields?: Array<TypedField>; words?: Array<string>; shortest?: number; longest?: number }
 
 /** A field of a record. */
 export interface TypedField { name: string; type: Type }
 
-/** A bond on its way out, and the height at which it is free. */
+/** Unbonding funds, and the height at which they can be withdrawn. */
 export interface Unbonding { role: string; amount: string; release: string }
 
 /**
- * Newer rules that are to come, not before block `height`, and whether this node has them. `readyStake` is that of the
- * validators in office whose releases have them, out of `totalStake`.
+ * A scheduled runtime upgrade, not before block `height`, and whether this node supports it. `readyStake` is the stake
+ * of the active validators that support it, out of `totalStake`.
  */
 export interface Upgrade { version: number; height: string; isKnown: boolean; readyStake: string; totalStake: string }
 
 /**
- * A member of the session. `share` of the weight is in parts of 10^9; `newestRules` is the newest version of the rules
- * that its node is known to be ready for.
+ * An active validator. `share` is its share of the weight, in parts per 10^9. `newestRules` is the newest runtime
+ * version that its node is known to support.
  */
 export interface Validator { account: string | null; sessionKey: string; weight: string; share: number; newestRules: number }
 
 /**
- * The `blocks` that a validator has authored since runtime version 4, and what it was paid out of `taskFees` and
+ * A validator's earnings since runtime version 4: the `blocks` that it authored, and its income from `taskFees` and
  * `transactionFees`. `pending` is what its `unpaidBlocks` would earn if the session ended now.
  */
 export interface ValidatorEarnings { blocks: number; taskFees: string; transactionFees: string; unpaidBlocks: number; pending: string }
 
-/** The present session. A chain of one author has no sessions, and nobody votes there. */
+/** The current session. A development chain with one author has no sessions and no finality votes. */
 export interface Validators { hasOneAuthor: boolean; session: number; epoch: number; era: number; setId: number; validators: Array<Validator>; finality: RoundState | null }
 
 export interface Value { dtype: string; shape: Array<number>; value: number }
@@ -1194,24 +1181,24 @@ export interface Value { dtype: string; shape: Array<number>; value: number }
 export interface Verdict { winner: "defender" | "challenger"; reason: string; evidence: Evidence }
 
 /**
- * What an account does with its votes. `usable` is the most that it can vote with, and `held` what its `locks` need,
- * which overlap. `delegate` votes for it with `delegated` units and that `conviction`; `trusted` are the units that
- * others have delegated to it. `ballot` are those it wants in the council, with `ballotAmount` each, out of the
- * `ballotTotal` that the ballot locks. If it is withdrawn now, those tokens are free at clock height `ballotFree`, or
- * at once (null). `pledged` is the part of `held` that is bonded.
+ * An account's votes. `usable` is the most that it can vote with, and `held` is the amount under its `locks`, which
+ * overlap. `delegate` votes for it with `delegated` units at `conviction`; `trusted` is the units that others have
+ * delegated to it. `ballot` lists its council candidates, with `ballotAmount` each, out of the `ballotTotal` that the
+ * ballot locks. If the ballot is withdrawn now, those tokens unlock at clock height `ballotFree`, or immediately if
+ * that is null. `pledged` is the bonded part of `held`.
  */
 export interface Voter { account: string; usable: string; held: string; locks: Array<Lock>; votes: Array<Cast>; delegate: string | null; delegated: string; conviction: number; trusted: string; ballot: Array<string>; ballotAmount: string; ballotTotal: string; ballotFree: string | null; pledged: string }
 
 /**
- * An account in one role. It is drawn for tasks that need no newer rules than version `rules`. `earned` needs the
- * index.
+ * An account in one worker role. It is eligible for tasks that need at most runtime version `rules`. `earned` needs
+ * the index.
  */
 export interface Worker { account: string; role: string; price: string; capacity: number; bond: string; locked: string; since: string; jobs: Array<string>; completed: number; faults: number; slashed: string; rules: number; earned: string | null }
 
 export interface WorkerRoles { account: string; roles: Array<Worker>; unbonding: Array<Unbonding> }
 
 /**
- * `today` began at midnight UTC, and the `week` six days before. They are null without an index; `since` says from
- * when on it knows them.
+ * A worker's eligibility and earnings. `today` starts at midnight UTC, and `week` six days earlier. Both are null
+ * without an index; `since` is where the index starts.
  */
 export interface WorkerStanding { account: string; free: string; roles: Array<Standing>; leaving: Array<Leaving>; today: Takings | null; week: Takings | null; since: number | null }

@@ -1,1 +1,1 @@
-"""A dispute as it is shown: what it is about, its descent to one scalar operation, and its money."""
+"""Views of a dispute: its claim, its bisection down to one scalar operation, and its payments."""

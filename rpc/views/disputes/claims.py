@@ -1,4 +1,4 @@
-"""What a dispute is about, read back from the blocks: the chain keeps a claim only while the game about it runs."""
+"""Recovery of a dispute's claim from blocks, since the chain stores a claim only while its dispute is open."""
 
 from __future__ import annotations
 
@@ -47,9 +47,9 @@ def read_claim(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute) 
     state = State(ledger.state_at(ledger.head))
     spec, read = find_spec(ledger, indexes, state, dispute.task), READERS.get(dispute.kind)
     if spec is None:
-        raise NotReplayable(f"task {dispute.task.hex()} is not known here")
+        raise NotReplayable(f"task {dispute.task.hex()} is unknown to this node")
     if read is None:
-        raise NotReplayable(f"dispute {number} is about a {dispute.kind}, of which this release knows nothing")
+        raise NotReplayable(f"dispute {number} is about a {dispute.kind}, which this release does not support")
     return read(_Case(ledger, indexes, state, spec, number, dispute))
 
 
@@ -75,7 +75,7 @@ def _read_report(case: _Case) -> Claim:
     key = reports.ReportKey(dispute.task, dispute.attempt, dispute.defender, dispute.segment)
     report, programs = reports.REPORTS.get(case.state, key), tasks.AUDIT_PROGRAMS.get(case.state, dispute.task)
     if report is None or programs is None:
-        raise NotReplayable(f"the report that dispute {case.number} is about is gone")
+        raise NotReplayable(f"the report that dispute {case.number} is about was pruned")
     _, _, opened = _latest(case, (found.number, position), proofs.AuditOpened)
     claims = reports.claims_of(case.spec, programs, registered.checkpoints, opened.beacon, key, report)
     return claims[dispute.part]
@@ -102,7 +102,7 @@ def _read_profile(case: _Case) -> Claim:
     profile, found = profiles.PROFILES.get(state, key), profiles.FINDINGS.get(state, key)
     programs = tasks.AUDIT_PROGRAMS.get(state, dispute.task)
     if profile is None or found is None or programs is None:
-        raise NotReplayable(f"the profile of task {dispute.task.hex()} is gone")
+        raise NotReplayable(f"the profile of task {dispute.task.hex()} was pruned")
     return profiles.claims_of(case.spec, programs, profile.beacon, dispute.defender, found)[dispute.part]
 
 

@@ -1,4 +1,4 @@
-"""Disputes as they are shown: one line, or the whole descent from a segment to one scalar operation."""
+"""Views of disputes: a summary, or the full bisection from a segment to one scalar operation."""
 
 from __future__ import annotations
 

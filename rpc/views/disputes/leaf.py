@@ -1,5 +1,7 @@
-"""The leaf of a dispute for people: the scalar instructions of the disputed group, operands, registers, and both sides'
-results, computed again by the machine that judged it."""
+"""The view of a dispute's leaf: the disputed scalar instructions, operands, registers, and both results.
+
+The instructions are re-executed on the same machine that the chain used.
+"""
 
 from __future__ import annotations
 

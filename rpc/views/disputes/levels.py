@@ -1,4 +1,4 @@
-"""The levels of a dispute: the committed trees it descended, from a segment's states to an element's registers."""
+"""The levels of a dispute: the Merkle trees that it bisected, from a segment's states to an element's registers."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Who paid and who was paid over a dispute: its bond at once, the loser's stake when all disputes have ended."""
+"""The payments of a dispute: its bond when it ends, and the loser's stake once all disputes have ended."""
 
 from __future__ import annotations
 
@@ -60,7 +60,7 @@ def _find_punishment(
 
 
 def read_reward(node: NodeView, indexes: Indexes, number: int, dispute: Dispute) -> int:
-    """What the winning challenger of a forgotten dispute received of the loser's stake."""
+    """What the winning challenger of a pruned dispute received of the loser's stake."""
     last = next(iter(indexes.rows(b"d" + dispute_key(number))), None)
     place = None if last is None else _find_punishment(node, indexes, dispute, place_of(last[0]))
     if place is None:

@@ -1,7 +1,7 @@
-"""Disputes and programs that the chain has forgotten, put together again from the blocks in which they were.
+"""Reconstruction of pruned disputes and programs from the blocks that contained them.
 
-The node's index knows where those are. What people said in calls is there for ever; what the chain made of a report or
-a profile is not, so that a dispute about one can be told in a line, and not move by move.
+The node's index locates those blocks. Call arguments stay available, but the chain's records of a report or a profile
+do not, so a dispute about one of those has a summary but no moves.
 """
 
 from __future__ import annotations
@@ -81,7 +81,7 @@ def _recall_dispute(ledger: Ledger, indexes: Indexes, number: int) -> Dispute | 
 
 
 def find_verdict(ledger: Ledger, indexes: Indexes | None, number: int) -> Verdict | None:
-    """How a forgotten dispute ended: its last event tells."""
+    """Return the verdict of a pruned dispute, from its last event."""
     for key, _ in indexes.rows(b"d" + dispute_key(number)) if indexes is not None else ():
         height, position = place_of(key)
         event: Any = registry.decode_event(blocks.at_height(ledger, height).outcome.events[position])

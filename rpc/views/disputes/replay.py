@@ -1,4 +1,4 @@
-"""A dispute played again from the blocks: the claim, and every move with the game before and after it.
+"""Replay of a dispute from blocks: the claim, and the game's position before and after each move.
 
 The chain keeps no more of a game than its present position. The moves themselves are extrinsics, so their replay by
 `solvent.runtime.dispute.game`, the very function that the chain ran, gives every position that ever was.
@@ -76,7 +76,7 @@ def _replay(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute, lat
     state = State(ledger.state_at(ledger.head))
     checked = find_program(ledger, indexes, state, dispute.task, claim.job.program)
     if checked is None:
-        raise NotReplayable(f"the program of dispute {number} is gone")
+        raise NotReplayable(f"the program of dispute {number} was pruned")
     played: list[Played] = []
     ended: tuple[int, int] | None = None
     game: Game | Verdict = open_game(claim)
@@ -92,7 +92,7 @@ def _replay(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute, lat
         place = (found.number, found.time, extrinsic_hash(raw))
         played.append(Played(play.number, mover, play.move, *place, before, game))
     if dispute.ended and ended is None:
-        raise NotReplayable(f"this node's index has not come to the end of dispute {number} yet")
+        raise NotReplayable(f"this node's index has not reached the end of dispute {number} yet; retry shortly")
     return Replay(claim, checked, tuple(played), ended)
 
 

@@ -166,7 +166,7 @@ def test_two_votes_convict_only_who_signed_both_in_one_stage() -> None:
         "stages": (left, vote(1, "precommit", 3, b"y" * 32, 5)),
         "rounds": (left, vote(1, "prevote", 4, b"y" * 32, 5)),
         "sets or rounds": (left, vote(1, "prevote", 3, b"y" * 32, 5, set_id=1)),
-        "no vote in the set": (vote(8, "prevote", 3, b"x" * 32, 5), vote(8, "prevote", 3, b"y" * 32, 5)),
+        "not a voter in set": (vote(8, "prevote", 3, b"x" * 32, 5), vote(8, "prevote", 3, b"y" * 32, 5)),
         "signature": (left, replace(right, signature=bytes(64))),
     }
     for message, (first, second) in innocent.items():

@@ -106,11 +106,11 @@ def test_a_block_is_checked_by_height_and_by_hash(chain: Path) -> None:
         (("check-block", "99999"), 1, "no block 99999"),
         (("check-block", "0"), 1, "no block 0"),
         (("check-block", "x"), 2, "neither a height"),
-        (("check-block", "0x" + "00" * 32), 1, "not known here"),
+        (("check-block", "0x" + "00" * 32), 1, "unknown to this node"),
         (("revert", "1"), 1, "is final"),
         (("revert", "0"), 2, "0"),
         (("export-blocks", "--from", "5000", "out"), 1, "has blocks 1 to"),
-        (("import-blocks", "pyproject.toml"), 1, "pyproject.toml: this is no file of solvent export-blocks"),
+        (("import-blocks", "pyproject.toml"), 1, "pyproject.toml: this file was not written by solvent export-blocks"),
     ],
 )
 def test_what_makes_no_sense_is_said_in_a_line(
@@ -144,7 +144,7 @@ def test_a_mistake_in_the_runtime_is_told_by_whatever_executes_the_block(
             assert done.exit_code == 0, done.output
             told = [record.getMessage() for record in caplog.records if "probe.write" in record.getMessage()]
             assert len(told) == (command is not export_blocks)
-            assert all(f"of block {made.block_number}: please report it" in message for message in told)
+            assert all(f"of block {made.block_number}; please report" in message for message in told)
 
 
 @pytest.mark.extended
@@ -163,7 +163,7 @@ def test_a_damaged_file_is_imported_up_to_the_damage(chain: Path, tmp_path: Path
     file.write_bytes(file.read_bytes()[:-10])
     done = run("import-blocks", "--chain", "dev", "--base-path", str(other), str(file))
     assert done.returncode == 1
-    assert "is damaged: the file is cut off within a block" in done.stderr
+    assert "is damaged: the file is truncated" in done.stderr
     assert json_of("check-block", "--base-path", str(other), "1..2")
 
 

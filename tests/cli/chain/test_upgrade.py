@@ -82,7 +82,7 @@ def test_a_running_node_tells_of_its_rules_and_can_be_tried_on(tmp_path: Path) -
         assert f"Runtime  draft {draft_version()} (for throw-away chains)" in done.output
         tried = run("--try", "--base-path", str(tmp_path / "data"))
         assert tried.exit_code == 1
-        assert "this release has no newer ones to try" in tried.output
+        assert "no newer runtime version" in tried.output
 
 
 def test_what_cannot_be_tried_is_said(tmp_path: Path) -> None:
@@ -103,8 +103,8 @@ def test_a_development_chain_upgrades_itself_to_the_newest_sealed_runtime(
 ) -> None:
     caplog.set_level("INFO", "solvent.node")
     with running_node(folder, seal_seconds=3600.0) as (node, client):
-        assert f"version {newest_sealed()} from block 4 on, soon" in describe_rules(node.ledger)
+        assert f"version {newest_sealed()} activates at block 4, soon" in describe_rules(node.ledger)
         assert "the draft runs only on new chains" in describe_rules(node.ledger)
         assert client.submit_and_wait(ALICE, "balances", balances.Transfer(account("//Bob"), 5)).ok
         assert system.RUNTIME_VERSION.get(node.ledger.state()) == newest_sealed()
-    assert f"runtime version {newest_sealed()} holds from block 4 on" in caplog.text
+    assert f"runtime version {newest_sealed()} is active from block 4" in caplog.text

@@ -41,12 +41,12 @@ def test_a_worker_is_told_why_it_gets_no_work_and_when_its_money_is_free(client:
     found = status(client)
     assert found["standing"] is True
     limit = tiny.spec.price_limit
-    assert found["passedBy"] == {f"it asks {limit + 1} for a unit of gas, and the limit was {limit}": 1}
+    assert found["passedBy"] == {f"this worker asks {limit + 1} units per gas, above the task's limit of {limit}": 1}
     left = solvent("worker", "leave", "--suri", "//Solver", "--url", client.url)
     assert (
         "The solver takes no more tasks.\nUnbonded the solver's bond.\n1,000 SOLV can be withdrawn from 20"
         in left.stdout
     )
-    assert "its bond is taken out" in str(status(client)["obstacle"])
+    assert "unbonded" in str(status(client)["obstacle"])
     again = solvent("worker", "leave", "--suri", "//Solver", "--url", client.url)
     assert again.stdout.count("\n") == 1, "only what remains"

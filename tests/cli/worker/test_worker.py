@@ -261,4 +261,6 @@ def test_a_worker_is_not_drawn_for_what_it_has_no_room_for_and_any_node_tells_wh
     view = View(market.chain, tmp_path)
     (role,) = Asked(view).call("workers_standing", session.address)["roles"]
     view.indexes.close()
-    assert role["passedBy"] == [{"reason": "it needs 6 MiB of disk, allowed 1 (--max-disk)", "tasks": 1}]
+    assert role["passedBy"] == [
+        {"reason": "the task needs 6 MiB of disk, above the limit of 1 (--max-disk)", "tasks": 1}
+    ]

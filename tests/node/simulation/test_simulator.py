@@ -133,7 +133,7 @@ def test_a_disk_that_forgets_what_was_synced_is_found_out(monkeypatch: pytest.Mo
 
     monkeypatch.setattr(MemoryDatabase, "write", forgetful)
     crashes = tuple(Crash(node, 14, 0, 6) for node in range(4))
-    with pytest.raises(SimulationFailed, match=r"^seed 8, after .*(had finalized|said twice|genesis)"):
+    with pytest.raises(SimulationFailed, match=r"^seed 8, after .*(had finalized|equivocation in|genesis)"):
         Simulation(Plan(8, EQUAL, 30, crashes=crashes)).run()
 
 

@@ -23,7 +23,7 @@ from tests.rpc.view import ask
 from tests.scenarios.market import SUBMITTER
 from tests.support.chain import account, build_call, seed
 
-UNANSWERED = {"grandpa_roundState": "nobody votes"}
+UNANSWERED = {"grandpa_roundState": "no finality votes"}
 """Methods that this chain has no answer to, and what they say; another test gives them one."""
 
 

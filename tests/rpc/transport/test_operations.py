@@ -113,7 +113,7 @@ def test_the_operator_sees_peers_keys_and_the_pool(running: Running) -> None:
     assert client.call("author_hasSessionKeys", "0x" + node.config.author.public.hex())
     for params in ((), (to_ss58(public_key(BOB)),)):
         method = "author_rotateKeysWithOwner" if params else "author_rotateKeys"
-        with pytest.raises(RpcFailed, match="No session key was made: this node is no validator"):
+        with pytest.raises(RpcFailed, match="not a validator"):
             client.call(method, *params)
     assert client.call("system_nodeRoles") == ["Authority"]
     assert client.call("system_syncState")["highestBlock"] >= client.call("system_syncState")["startingBlock"]
@@ -150,7 +150,7 @@ def test_runtime_functions_answer_with_encoded_values(running: Running) -> None:
 
 
 def test_nobody_votes_where_one_author_makes_every_block(running: Running) -> None:
-    with pytest.raises(RpcFailed, match="nobody votes"):
+    with pytest.raises(RpcFailed, match="no finality votes"):
         running[1].call("grandpa_roundState")
     assert running[1].call("grandpa_proveFinality", 0) is None
 

@@ -72,7 +72,7 @@ def test_an_unknown_method_is_named_and_a_close_one_suggested(view: View) -> Non
         ("state_getStorage", ["0xzz"], "key", "hex digits"),
         ("state_getStorage", [5], "key", "a number"),
         ("state_getStorage", ["0x", "0x00"], "at", "32 bytes"),
-        ("state_getKeysPaged", ["0x", 1001], "count", "more than the 1000"),
+        ("state_getKeysPaged", ["0x", 1001], "count", "limit of 1000"),
         ("state_getKeysPaged", ["0x", -1], "count", "out of range"),
         ("state_getKeysPaged", ["0x", True], "count", "a boolean"),
         ("state_queryStorageAt", [["0x", 1]], "keys", "item 1"),
