@@ -1,7 +1,27 @@
-"""Hardening of py-libp2p's connections against hostile peers. Numbers in brackets refer to docs/network.md.
+"""Hardening of py-libp2p's connections against hostile peers.
 
 Each class here derives from one of the library's and replaces as little as possible. The replaced names are private
 to the library, which is therefore pinned; tests/p2p/test_libp2p.py fails when one of them changes.
+
+Comments in ``p2p/`` cite the library's bugs by these numbers, in brackets:
+
+1. An exception in a stream handler cancels everything: `GuardedHost._swarm_stream_handler`, `GuardedYamux.start`.
+2. Non-text names, bad gossip frames and bad keys crash the node: as 1, and `GuardedPubsub` reads frames itself.
+3. Inbound connection slots leak: `GuardedSwarm._handle_inbound_connection`, `solvent.p2p.places`.
+4. Listening silently fails or shares a port: `solvent.p2p.engine.probe`.
+5. A cancelled write corrupts the encrypted session: `GuardedYamux._write_frame` writes whole frames, within 20 s.
+6. Windows and stream counts are not enforced: `_Inspector` checks each frame before the multiplexer.
+7. The multiplexer class is ignored: `_GuardedMuxer`.
+8. Gossip validators deliver a message twice: messages are validated outside the library.
+9. Gossip validators may raise, and cannot ignore a message: as 8.
+10. A failed dial blocks the next for a minute: `SocketHost.dial`.
+11. Idle sockets lock out new peers: `solvent.p2p.places` evicts the oldest handshake.
+12. Slow readers cut off the sender, and dead peers linger: credits (`solvent.p2p.requests`) and our own pings.
+13. Unclosed streams block new ones: `open_pipe` wraps every stream.
+
+Concurrent gossip writes interleave large frames, so `GuardedPubsub.write_msg` replaces the library's. Three features
+are disabled: background identify reads without limit (`solvent.p2p.identify` replaces it); the auto-dialler ignores a
+low-water mark of 0 and remembers every past peer; and the equivocation check keeps up to 1,000 whole messages.
 """
 
 from __future__ import annotations

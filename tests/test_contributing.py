@@ -49,7 +49,8 @@ def enter(root: Path, block: str) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(1200)  # compiling the kernels takes a busy machine minutes
 def test_one_entry_and_one_kernel_are_enough(tmp_path: Path) -> None:
-    blocks = re.findall(r"```(?:python|c)\n(.*?)```", (ROOT / "CONTRIBUTING.md").read_text(), re.DOTALL)
+    section = (ROOT / "CONTRIBUTING.md").read_text().split("\n## Adding an operator\n")[1]
+    blocks = re.findall(r"```(?:python|c)\n(.*?)```", section, re.DOTALL)
     assert len(blocks) == 6
     ignore = shutil.ignore_patterns("__pycache__", "*.so")
     for folder in ("runtime", "ml", "solvent", "tests"):

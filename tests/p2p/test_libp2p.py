@@ -1,4 +1,4 @@
-"""The pinned library is the one that the containment was written for. Read docs/network.md first."""
+"""The pinned library is the one that the containment was written for. Read p2p/containment.py first."""
 
 from __future__ import annotations
 
