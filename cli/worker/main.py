@@ -82,7 +82,8 @@ _options = combine(
     click.option(
         "--jobs",
         type=click.IntRange(1, 256),
-        help="Run at most this many trainings or replays at once; others wait. Default: cores / --threads.",
+        help="Run at most this many trainings or replays at once; others wait for up to a quarter of their time. "
+        "Default: cores / --threads.",
     ),
     click.option(
         "--max-memory",

@@ -1,4 +1,4 @@
-"""Training a tolerant task without being taken for a cheat: with ordinary kernels, as long as they stay near enough.
+"""Training a tolerant task with PyTorch kernels, for as long as they stay within the tolerance.
 
 A segment of which the whole state, or any tensor, lies farther off than the tolerance costs the solver its stake. How
 much rounding matters changes in the course of a training, and a task may be built to fail solvers that train it so.

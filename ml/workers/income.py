@@ -1,4 +1,4 @@
-"""What checking a proof is expected to bring a whistleblower, and whether that is worth its cost.
+"""A whistleblower's estimate of the reward and the cost of checking a proof.
 
 Who pays where something is false is whose claim it is: in an exact task the solver, in a tolerant one the verifier
 that reported on it. The chance of that is read off the chain: of all proofs that came to an end, how many were voided,

@@ -1,4 +1,4 @@
-"""How a worker enters and leaves the market: bond and ask before work, pause on the way out."""
+"""A worker's registration: bond, ask and terms at the start, and a pause at the end."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from solvent.runtime.releases.versions import worker_version
 
 
 class BondNotPossible(SolventError):
-    """The chain would refuse so small a bond, and take a fee for that, each time that it is asked."""
+    """The bond is below the minimum. The chain would refuse it, and charge a fee for each try."""
 
 
 class OfferNotPossible(SolventError):
-    """The same of a capacity, or of a role that is full."""
+    """The chain would refuse the offer: its capacity is too large, or the role has no free slot."""
 
 
 @dataclass(frozen=True)
@@ -48,7 +48,7 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     is_paused = _is_paused(session, known)
     if _is_leaving(session, None if is_paused else known, offer):
         if known is None or not known.jobs:
-            raise HasLeft(f"{session.address} is on no task as a {role}, and is to take none")
+            raise HasLeft(f"{session.address} has no open task as a {role}, and takes no new ones")
         if not known.capacity:
             return known
     if known is not None:  # before an ask that could bring a task which this worker does not know, or does not want
@@ -141,7 +141,7 @@ def _require_bond(session: Session, bond: int, more: int) -> None:
     ``more``."""
     least = session.chain.read(system.PARAMETERS).market.minimum_bond
     if bond < least:
-        raise BondNotPossible(f"a bond of {format_amount(bond)}: this network asks for {format_amount(least)} or more")
+        raise BondNotPossible(f"--bond {format_amount(bond)} is below this network's minimum of {format_amount(least)}")
     require_means(session.chain, session.account, more, "the bond")
 
 
@@ -160,7 +160,7 @@ def _can_raise(session: Session, known: Worker, offer: Offer) -> bool:
 def _require_capacity(chain: Chain, offer: Offer) -> None:
     most = chain.read(system.PARAMETERS).market.maximum_capacity
     if offer.capacity > most:
-        raise OfferNotPossible(f"{offer.capacity} tasks at a time are too many here: --capacity takes {most} at most")
+        raise OfferNotPossible(f"--capacity {offer.capacity} is too large: this network allows {most} at most")
 
 
 def require_place(chain: Chain, role: str, offer: Offer) -> None:
@@ -169,7 +169,7 @@ def require_place(chain: Chain, role: str, offer: Offer) -> None:
     accounts = chain.read(workers.ROSTER, role) or ()
     if len(accounts) < chain.read(system.PARAMETERS).market.maximum_workers:
         return
-    full = f"all {len(accounts)} places of {role}s are taken"
+    full = f"all {len(accounts)} {role} slots are taken"
     idle = [one.bond for _, one in chain.items(workers.WORKERS) if one.role == role and one.bond and not one.jobs]
     if not idle or chain.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
         raise OfferNotPossible(f"{full}: wait until one is free")
@@ -189,7 +189,7 @@ def attend(session: Session, role: str, offer: Offer) -> tuple[bytes, ...]:
 
 
 def report_end(session: Session, name: bytes) -> None:
-    """Tell how a task ended for this worker, or this attempt at it: the status, what it paid since, what it cost."""
+    """Log the end of this worker's job on a task: the status, and the earnings and slashes since the last report."""
     task: Task | None = session.chain.read(tasks.TASKS, name)
     if task is None:
         return
@@ -201,7 +201,9 @@ def report_end(session: Session, name: bytes) -> None:
     session.figures.earned += max(earned, 0)  # another fork may have paid less: counters never fall
     session.figures.slashed += max(slashed, 0)
     session.figures.ended[task.status] += 1
-    session.journal.event("task_over", task=name.hex(), status=task.status, earned=earned, slashed=slashed)
+    duty = session.figures.duties.pop(name, "")
+    fine = {"missed": duty} if duty and slashed > 0 else {}
+    session.journal.event("task_over", task=name.hex(), status=task.status, earned=earned, slashed=slashed, **fine)
 
 
 def pause(session: Session, role: str) -> None:

@@ -58,6 +58,8 @@ DUE = {
 """Statuses in which something is asked of a solver, by the task's mode."""
 CHECKED = (PROVED, AUDITING, DISPUTED)
 """Statuses in which others may need the states of a proof."""
+DUTIES = {ASSIGNED: "accept", TRAINING: "train"}
+"""Status of a task -> what a solver is fined for missing, for the log."""
 HEARTBEAT = "tasks.Heartbeat"
 REPORTS_SHARE = 10
 """Reports between the first and the last step may cost this part of what a task pays its solver."""
@@ -86,6 +88,7 @@ class Solver(HasStrategy):
         self._forget(names)
         found = [(name, self.session.chain.read(tasks.TASKS, name)) for name in names]
         mine = [(name, task) for name, task in found if task is not None and task.solver == self.session.account]
+        self.session.figures.duties |= {name: DUTIES.get(task.status, "") for name, task in mine}
         self._serve_states([name for name, task in mine if task.status in CHECKED])
         due = [(name, task) for name, task in mine if task.status in DUE[task.spec.mode]]
         for name, task in sorted(due, key=lambda pair: pair[1].status != DISPUTED):
@@ -118,8 +121,8 @@ class Solver(HasStrategy):
             is_served = self.states_url and not self.states_url.startswith("file:")  # that is for this machine alone
             if is_served and find_readers(self.session, name) is not None:
                 raise TaskRefused(
-                    f"only chosen accounts may read task {name.hex()}, and this solver serves its folder at "
-                    f"{self.states_url}: leave out --states-url to work on such tasks"
+                    f"task {name.hex()} is private, and this solver serves its folder at "
+                    f"{self.states_url}: omit --states-url to work on private tasks"
                 )
             found = fetch_materials(self.session, name, task.spec, trains=True, is_taken=is_taken)
             # Verifiers of release 0.1.0 read whole files, which are made when they ask: where states can stay here.

@@ -1,4 +1,4 @@
-"""The verifier: accepts audits with a committed secret, replays the segments drawn, and stands by its verdict.
+"""The verifier: accepts audits with a committed secret, replays the drawn segments, and defends its verdict.
 
 ``drawn -> accept -> (beacon) -> replay -> verdict``; after a *fail* it opens the dispute and plays it to the end, after
 a *pass* it opens a witness, and at the end of the window the secret behind it (`witnessing`). Its secrets follow from
@@ -43,6 +43,8 @@ from solvent.runtime.trees import hash_tagged
 ROLE = workers.VERIFIER
 DUE = (DRAWN, OPENED, CALLED, PASSED, FAILED, DISPUTING, ACCUSING)
 """Statuses of an audit in which something may be asked of its verifier."""
+DUTIES = {DRAWN: "accept the audit of", OPENED: "give a verdict on", CALLED: "open the witness for"}
+"""Status of an audit -> what a verifier is fined for missing, for the log."""
 
 
 class Verifier(HasStrategy):
@@ -72,6 +74,8 @@ class Verifier(HasStrategy):
                 return True
             audit = self._audit(name)
             status = audit.status if audit else ""
+            if status:
+                self.session.figures.duties[name] = DUTIES.get(status, "")
             heavy = status == OPENED and self._may_queue(name, audit)
             if status in DUE and self.session.jobs.run(name, partial(self._work, name, status), heavy):
                 return True

@@ -1,4 +1,4 @@
-"""The whistleblower: re-runs what verifiers passed, and disputes what they should not have.
+"""The whistleblower: replays the segments that verifiers passed, and disputes the false ones.
 
 It looks at tasks in their challenge window, in an order of its own, replays the segments that were audited and some
 that were not, and challenges what it finds: committed in the window, revealed when that has ended. It needs no

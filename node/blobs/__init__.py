@@ -1,1 +1,1 @@
-"""Big files that the chain knows by their root: kept, fetched from peers, and held for others."""
+"""A node's blobs, large files named by their Merkle root: storage, exchange with peers, and data availability."""

@@ -1,4 +1,4 @@
-"""What can be wrong with a request for a blob.
+"""The errors of blob uploads and downloads.
 
 ::
 

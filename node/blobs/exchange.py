@@ -1,4 +1,4 @@
-"""The blobs that a node can get at: its own, and those of its peers.
+"""The blob exchange: serves a node's blobs, and fetches missing ones from its peers.
 
 Users ask with `BlobExchange.find`. For one blob there is one fetch, however many ask for it. Peers fetch and never
 push, and a node fetches for its own users alone, so a question is never passed on.

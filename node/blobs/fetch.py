@@ -142,7 +142,7 @@ class Fetch:
 
     def _explain(self) -> BlobError:
         if self._is_held:
-            return BlobUnavailable(f"the peers that hold blob {self.root.hex()} do not go on sending it; try again")
+            return BlobUnavailable(f"the peers that hold blob {self.root.hex()} stopped sending it; try again")
         return BlobMissing(f"neither this node nor a peer of it holds blob {self.root.hex()}")
 
     async def _gather(self) -> None:
@@ -177,7 +177,7 @@ class Fetch:
                 part = await self._settle_size(peer, size)
                 await self._get_units(peer, part)
         except MalformedMessage as error:
-            logger.info("%s sends what is not of blob %s: %s", peer, self.root.hex(), error)
+            logger.info("%s sent invalid data for blob %s: %s", peer, self.root.hex(), error)
             self._next_ask[peer] = math.inf
             self._host.report(peer, BAD_UNIT_POINTS, f"blob {self.root.hex()}: {error}")
         except NetworkError as error:

@@ -1,4 +1,4 @@
-"""A node that keeps blobs for others: it registers, fetches what it is asked for, signs, and answers challenges.
+"""A node's storage provider (holder): it registers, fetches blobs, signs receipts, and answers challenges.
 
 It looks at the chain after every block and does what its account owes. Nothing is remembered that the chain does not
 know, so a restart costs nothing. It signs only for what lies on its own disk with the size that the placement names
@@ -85,7 +85,7 @@ class BlobHolder:
                     if head != (head := self._node.ledger.head):
                         self._look(nursery)
                 except (SolventError, OSError) as error:
-                    logger.warning("the holder cannot do what it owes: %s", error)
+                    logger.warning("the holder failed, and retries after the next block: %s", error)
                 heard = await self._node.bell.wait(heard)
 
     def _look(self, nursery: trio.Nursery) -> None:
@@ -121,7 +121,7 @@ class BlobHolder:
                 self._send("register_holder", blobs.RegisterHolder(self._bond))
         elif not self._is_told:
             self._is_told = True
-            logger.warning("this account is a holder no more; to register it again, start the node again")
+            logger.warning("this account is no longer a holder; restart the node to register it again")
 
     def _can_register(self) -> bool:
         """Whether the chain would take the bond: each try costs a fee. Says once what is missing."""
@@ -133,7 +133,7 @@ class BlobHolder:
         elif missing > 0:
             wrong = f"send {missing / TOKEN:,.2f} SOLV to {to_ss58(account)}, for its bond and fees"
         if wrong and not self._is_told:
-            logger.warning("no holder yet: %s", wrong)
+            logger.warning("not registered as a holder yet: %s", wrong)
         self._is_told = bool(wrong)
         return not wrong
 
@@ -159,7 +159,7 @@ class BlobHolder:
             self._judged[name] = True
         except (WrongSamples, FileNotFoundError) as error:  # a placement may leave the data out
             self._judged[name] = False
-            logger.warning("no receipt for task %s: its data are not what it names: %s", name.hex(), error)
+            logger.warning("no receipt for task %s: its data do not match its roots: %s", name.hex(), error)
         except OSError as error:
             self._judged.pop(name, None)
             logger.warning("the data of task %s cannot be read: %s", name.hex(), error)
@@ -191,12 +191,12 @@ class BlobHolder:
                 async for _ in found.read(0, item.size):
                     pass
         except (BlobMissing, BlobUnavailable) as error:
-            logger.info("blob %s did not come: %s", item.root.hex(), error)
+            logger.info("cannot fetch blob %s: %s", item.root.hex(), error)
             return False
         except (BlobError, OSError) as error:
             if isinstance(error, BlobTooLarge) and error.size != item.size:
                 return False  # not the promised blob, so the lack of room excuses nobody
-            logger.warning("this node cannot keep blob %s: %s", item.root.hex(), error)
+            logger.warning("cannot store blob %s: %s", item.root.hex(), error)
             self._hindered.add(item.root)
             return False
         return True
@@ -205,7 +205,7 @@ class BlobHolder:
         store = self._node.blobs
         for item in items:
             if not self._has(item):
-                logger.error("chunk %d of blob %s is asked for, and not here", key.chunk, item.root.hex())
+                logger.error("cannot answer the challenge for chunk %d: blob %s is missing", key.chunk, item.root.hex())
                 return
             roots = store.unit_roots(item.root)
             if roots is None:

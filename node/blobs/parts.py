@@ -1,4 +1,4 @@
-"""Blobs on their way into the store: an upload, in order, and a fetch from peers, in units of any order."""
+"""Incomplete blobs: uploads, which arrive in order, and fetches from peers, which arrive in any order."""
 
 from __future__ import annotations
 

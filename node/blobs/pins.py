@@ -1,4 +1,4 @@
-"""Which blobs must stay because work that is still open needs them."""
+"""Pinned blobs: those that open tasks need, which the store must not evict."""
 
 from __future__ import annotations
 

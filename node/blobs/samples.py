@@ -1,5 +1,7 @@
-"""Does a file hold the samples that a task names? Its spec gives two roots, of the samples and of the file in which
-they come, and nothing on the chain ties one to the other: who signs for the file has to look.
+"""Checking a data file against a task's data root.
+
+The spec has one root for the samples and one for their file. Nothing on chain links the two, so a holder checks that
+before it signs.
 
 The file is safetensors with one tensor [samples, *field shape] for each field, as workers read it
 (``solvent.ml.training.tensor_files``). Here it is read without NumPy, which nodes do not need.

@@ -1,4 +1,4 @@
-"""Handing blobs to peers: whether this node holds one, and its units with their proofs.
+"""Serving blobs to peers: their sizes, and their units with Merkle proofs.
 
 Only whole blobs are handed out, and asking for one that is not here makes this node ask nobody. Every unit is hashed
 before it leaves, so that a disk that rots costs the blob, not this node's good name.

@@ -138,7 +138,7 @@ class BlobStore:
     def _check_account(self, owner: str, size: int) -> None:
         if self.used(owner) + size > self.account_capacity and not self._is_owing(owner):
             raise BlobQuotaExceeded(
-                f"{size} bytes more than the {self.account_capacity} that one account may keep here"
+                f"{size} more bytes would exceed this node's quota of {self.account_capacity} per account"
             )
 
     def begin_fetch(self, root: bytes, size: int) -> Part:

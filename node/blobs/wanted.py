@@ -1,4 +1,4 @@
-"""Blobs that this node was asked for in vain: who has one may bring it.
+"""Wanted blobs: those that were requested from this node and not found, so that their owner can upload them.
 
 So a solver need not hand over the states of a training before somebody wants them. Whether a user of this node asked or
 a peer does not matter, nor how often.

@@ -230,7 +230,7 @@ def test_a_solver_whose_folder_everybody_can_read_trains_no_such_task(market: Ma
     solver.leave()
     solver._materials.clear()
     solver.states_url = "https://example.org/states"
-    with pytest.raises(TaskRefused, match="leave out --states-url"):
+    with pytest.raises(TaskRefused, match="omit --states-url"):
         solver.materials(name, task)
 
 

@@ -269,7 +269,7 @@ def test_a_worker_fetches_nothing_for_a_file_but_what_the_task_starts_from(bundl
     closed, other = submit(market, bundle, FOR_SOME), market.chain.put_blob(bytes(FROZEN_BYTES), b"")
     materials = solver.materials(closed, market.run_until(closed, "training"))
     (frozen,) = materials.left_out
-    with pytest.raises(ArtifactError, match="none that the task starts from"):
+    with pytest.raises(ArtifactError, match="not in the task's start state"):
         materials.find([codec.replace(frozen, root=other, blob=other, key=b"")])
     assert frozen.blob in {one.root for one in market.chain.read(groups.READERS, closed).start}, "holders keep it"
     plain = bundle.start[FROZEN].tobytes()[:64]

@@ -40,7 +40,7 @@ def test_a_worker_that_is_to_leave_finishes_its_task_and_ends_by_itself(tmp_path
     market.workers[SOLVER] = solver
     market.run(lambda: bool(market.task(name).final_root) and market.task(name).status == "settled")
     for one in (stopped, solver):
-        with pytest.raises(HasLeft, match="is on no task as a solver"):
+        with pytest.raises(HasLeft, match="no open task as a solver"):
             one.turn()
     run(solver)
     assert solver.session.journal.names()[-1] == "left_the_market"

@@ -71,6 +71,6 @@ def test_a_worker_that_knows_too_little_says_so_before_it_promises_anything(
     while market.task(name).status != "assigned":
         market.chain.chain.skip(1)
     pretend(market, monkeypatch, tasks.NEEDS, NOW + 1)
-    with pytest.raises(TaskRefused, match=f"needs version {NOW + 1} of the rules, and this release knows .* {NOW}: "):
+    with pytest.raises(TaskRefused, match=f"needs runtime version {NOW + 1}, .* up to {NOW}: "):
         solver.turn()
     assert market.task(name).status == "assigned"

@@ -9,6 +9,7 @@ import pytest
 
 from solvent.ml.adversaries.whistleblowers import whistleblower_strategy
 from solvent.ml.workers.audit.challenging import commit_challenge
+from solvent.ml.workers.audit.withheld import StateMissing
 from solvent.ml.workers.whistleblower import Whistleblower
 from solvent.runtime.pallets import disputes, proofs
 from solvent.runtime.pallets.proofs import Board, Proof
@@ -24,10 +25,11 @@ FRIENDS = ("//Verifier2", "//Solver2")
 class FriendElsewhere(Whistleblower):
     """Challenges the last wrong segment, where everybody else takes the first."""
 
-    def _check_segments(self, name: bytes, task: Task, board: Board, proof: Proof) -> None:
+    def _check_segments(self, name: bytes, task: Task, board: Board, proof: Proof) -> list[StateMissing]:
         segments: Sequence[int] = range(len(proof.checkpoints))
         wrong = [segment for segment in segments if not self.auditor.holds(name, task.spec, proof, segment)]
         commit_challenge(self.session, name, task.attempt, wrong[-1])
+        return []
 
 
 @pytest.mark.extended

@@ -1,1 +1,1 @@
-"""Other people's proofs: replaying what is drawn, saying what is false in them, and standing by it."""
+"""Auditing proofs: replaying segments, challenging false claims, and playing disputes."""

@@ -1,4 +1,4 @@
-"""What a solver of a tolerant task does about reports that accuse it: replay the segment, and dispute what is false."""
+"""A tolerant solver's defence: replay a segment that a report accuses, and dispute the false claim."""
 
 from __future__ import annotations
 

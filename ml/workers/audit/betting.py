@@ -1,4 +1,4 @@
-"""What a whistleblower does about witnesses: commit to what it found, and open that when the window is over."""
+"""A whistleblower's bets on witnesses: commit in the challenge window, and reveal after it."""
 
 from __future__ import annotations
 

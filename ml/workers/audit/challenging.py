@@ -1,4 +1,4 @@
-"""Challenges by people who were not asked to audit: commit in the window, reveal in the hearing that follows it.
+"""Challenges by third parties: commit in the challenge window, and reveal in the hearing after it.
 
 Salts follow from the worker's key, and the segment is the one whose commitment hashes to what the chain has, so that a
 worker that is killed anywhere in between forgets nothing.

@@ -1,5 +1,4 @@
-"""Profiles of tolerant tasks: measuring a task before anybody trains it, and finding a false claim in such a
-measurement.
+"""Noise calibration of tolerant tasks: measuring a profile before training, and finding false claims in one.
 
 Everything follows from the chain alone: the task says how its model begins, and the beacon that opened a profile says
 with which noise the first segment is replayed. So two honest workers always find the same.

@@ -1,4 +1,4 @@
-"""Replaying segments of other people's proofs: everything that a worker says of them rests on this."""
+"""Exact replay of a proof's segments, on which every verdict and challenge rests."""
 
 from __future__ import annotations
 

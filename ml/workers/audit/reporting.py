@@ -135,7 +135,7 @@ class Reporter:
         board: Board | None = self.replayer.session.chain.read(proofs.AUDITS, name)
         place = proofs.find_audit(board, dispute.defender) if board else None
         if board is None or place is None:
-            raise CallFailed(f"the report that dispute is about is gone, and so is the audit of task {name.hex()}")
+            raise CallFailed(f"the disputed report and its audit are no longer on chain, in task {name.hex()}")
         job = segment_job(spec, proof.checkpoints, segment)
         claimed = self.replayer.state_before(name, spec, proof, segment + 1)
         noises = reports.noises(board.audits[place].beacon, dispute.defender, segment, len(meter.states) - 3)

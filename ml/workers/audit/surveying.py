@@ -1,4 +1,4 @@
-"""Checking what solvers say of how far the segments of tolerant tasks moved the state.
+"""Checking the magnitudes that a tolerant solver claims: how far each segment moved the state.
 
 A worker that has the states at hand for another reason checks the figure by the way. Whistleblowers also *survey* a
 stretch of segments that nobody drew: that takes no replay, only the checkpoints. One wrong figure is enough, and is

@@ -1,4 +1,4 @@
-"""States that cannot be got: demanding them on chain, delivering them, and testing the word of their holders.
+"""Withheld checkpoints: demanding them on chain, answering demands, and challenging their holders.
 
 A verifier first asks its node for the solver's own files. When those do not come for a while, it demands the
 state; once a committee holds it, the tensors come from there, each a blob of its own. Where they do not come from there
@@ -61,7 +61,7 @@ class StateMissing(SolventError):
     ``placement`` do not give; without one, nothing was placed. ``size`` is that of the state, where it is known."""
 
     def __init__(self, segment: int, reason: str, placement: bytes = b"", item: int = 0, size: int = 0) -> None:
-        super().__init__(f"the state before segment {segment} does not come: {reason}")
+        super().__init__(f"cannot fetch the state before segment {segment}: {reason}")
         self.segment, self.placement, self.item, self.size = segment, placement, item, size
         self.waited = 0.0
         """Seconds that the failed download took."""

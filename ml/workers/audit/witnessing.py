@@ -1,4 +1,4 @@
-"""A verifier's witnesses: the two that it seals, the one that it must open, and what it stands by in the end.
+"""A verifier's witnesses: it commits to a true and a false one, and opens the one that the beacon selects.
 
 Every secret follows from the worker's key, the task and the attempt, and the true witness from the replay, which is
 noted; so a verifier that is killed anywhere opens the very same seals again.

@@ -1,1 +1,1 @@
-"""What every worker has, whatever its role: its line to the chain, its files, its limits, its jobs."""
+"""Code that all worker roles share: the chain connection, files, resource limits and jobs."""

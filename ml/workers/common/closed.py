@@ -1,4 +1,4 @@
-"""Tasks that only chosen accounts can read, for a worker: their files go to the node sealed, and come back plain."""
+"""Private tasks in a worker: files are encrypted for upload, and decrypted after download."""
 
 from __future__ import annotations
 

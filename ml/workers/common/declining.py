@@ -1,4 +1,4 @@
-"""Turning down a job that this worker cannot do, before it has promised anything.
+"""Declining a job that this worker cannot do, before it has accepted.
 
 Data may be unreachable for a moment, and room on the disk may come back, so a worker tries for half of the time that it
 has to answer. Then it declines, which costs nothing, and another worker is drawn. What is beyond its limits or

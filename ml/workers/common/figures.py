@@ -1,4 +1,4 @@
-"""What a worker counts about itself while it runs, for its metrics. The chain keeps what must not be lost."""
+"""A worker's in-memory counters, for its metrics and log."""
 
 from __future__ import annotations
 
@@ -48,6 +48,8 @@ class Figures:
     slashed: int = 0
     told: dict[bytes, tuple[int, int]] = field(default_factory=dict)
     """What these tasks had brought and cost in all when that was last reported."""
+    duties: dict[bytes, str] = field(default_factory=dict)
+    """Task -> what was last due from this worker, as in "accept"; empty if a fine cannot be the reason for a loss."""
     ended: Counter[str] = field(default_factory=Counter)
     """Status in which a task ended for this worker -> how many."""
     progress: dict[bytes, TaskProgress] = field(default_factory=dict)

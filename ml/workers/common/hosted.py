@@ -1,4 +1,4 @@
-"""What submitters host themselves: from the node where it can have it, else from the URLs that the task names.
+"""Data that submitters host: fetched from the node if possible, else from the task's URLs.
 
 A worker that had to follow a URL leaves a copy with its node, where the others find it by its root. So a task does not
 end with its submitter's server, and a submitter cannot have a solver work for nothing by taking the data away.

@@ -1,4 +1,4 @@
-"""The work that a worker does beside its turns: training, replaying, fetching, answering disputes.
+"""A worker's background jobs: training, replaying, fetching and answering disputes.
 
 A turn of a worker only looks at the chain; what takes long becomes the *job* of a task, on a thread of its own, at most
 one for each task. *Heavy* jobs compute for minutes or hours, and no more of them run at once than the worker's limit;

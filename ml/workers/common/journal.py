@@ -1,4 +1,4 @@
-"""What a worker tells the world: calm lines for people, or one JSON object a line for programs.
+"""A worker's log: text lines for people, or one JSON object per line for programs.
 
 Every event has a name in snake case and plain fields; hashes and accounts are written as hex and SS58 by the caller.
 A JSON line begins as a node's does (``time``, ``level``, ``logger``, ``message``), so that one collector reads both;
@@ -14,6 +14,8 @@ import threading
 import time
 from collections import deque
 from typing import IO
+
+from solvent.ml.workers.common.messages import describe
 
 Field = str | int | float | bool | None | list[int] | list[str]
 
@@ -49,7 +51,7 @@ class Journal:
             line = json.dumps({**head, **{key: _finite(value) for key, value in fields.items()}}, ensure_ascii=False)
         else:
             clock = time.strftime("%H:%M:%S", time.localtime(now))
-            details = "  ".join(f"{key}={_plain(value)}" for key, value in fields.items())
+            details = describe(name, fields, {key: _plain(value) for key, value in fields.items()})
             line = f"{clock}  {self.role:<13} {name.replace('_', ' '):<24} {details}".rstrip()
         with self._lock:
             self.recent.append((name, fields))

@@ -1,4 +1,4 @@
-"""What a worker may take of its machine: memory and disk, counted before a task is taken.
+"""A worker's memory and disk limits, and the reservations that it makes before it accepts a task.
 
 What a task *needs* follows from its spec and programs alone, before a byte of it is fetched. A worker holds a
 reservation for every task from the moment it takes it until the task is over, so that the sum of what its tasks may

@@ -1,4 +1,4 @@
-"""Everything a worker must have before it can compute a task, fetched once and checked against the spec's roots.
+"""A task's programs and data in a worker, fetched once and checked against the spec's roots.
 
 Programs come from the chain, samples and step scalars from the blob store, or from where somebody hosts them
 (`solvent.ml.workers.common.hosted`); so does the state that a task starts from (`solvent.ml.workers.common.starts`).
@@ -166,7 +166,7 @@ def fetch_materials(
     known = worker_version(session.chain.read(system.RUNTIME_VERSION))
     if needed > known:
         raise TaskRefused(
-            f"the task needs version {needed} of the rules, and this release knows those up to {known}: "
+            f"the task needs runtime version {needed}, and this release supports versions up to {known}: "
             "install a newer one"
         )
     program, programs = _read_program(session, spec.program), []

@@ -1,4 +1,4 @@
-"""What a worker found out about a task and would have to compute again: a few small files in the task's folder.
+"""A worker's cached results for a task, as small files in the task's folder.
 
 Nothing here is needed to be right, since the chain and the key say it all; it only saves a replay after a restart. The
 files go when the task's folder goes (`limits.Room`).

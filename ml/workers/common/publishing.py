@@ -1,4 +1,4 @@
-"""Handing checkpoints to the node while training goes on, so that little is left to do when it is over."""
+"""Uploading checkpoints to the node in the background, while training continues."""
 
 from __future__ import annotations
 

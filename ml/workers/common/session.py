@@ -1,4 +1,4 @@
-"""One worker's line to the chain: its account, its log, its folder, and calls that outlive a node's restart.
+"""A worker's session: its account, log and folder, and chain calls that survive a node's restart.
 
 A worker is a loop of short *turns*. Each turn reads the chain, does the next thing that is due and returns; nothing
 that matters is kept only in memory. So a lost connection, a restarted node or a ``kill -9`` all mean the same: read
@@ -256,7 +256,7 @@ def run(worker: Worker, patience: float | None = None) -> None:
             now = time.monotonic()
             if lost_at is None:
                 lost_at, session.figures.node_is_away = now, True
-                journal.warn("node_away", error=str(error), advice="asked again until it answers")
+                journal.warn("node_away", error=str(error), advice="retrying until it answers")
             if patience is not None and now - lost_at > patience:
                 raise
             _wait(session, pause)

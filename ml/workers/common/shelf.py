@@ -1,4 +1,4 @@
-"""States that stay on their solver's disk until somebody needs them.
+"""Lazy upload: checkpoints stay on the solver's disk until somebody requests them.
 
 A proof lists the states of a training. Of these, verifiers replay from a few, and a submitter takes the last. So only
 that goes to the solver's node by itself. The node notes which of the others it is asked for, by its users or by peers,
@@ -114,7 +114,7 @@ class Shelf:
         try:
             size = self._put(root, kept)
         except (BlobFailed, ArtifactError, OSError) as error:
-            raise NotBrought(f"{kept.path} was asked for, and the node does not take it: {error}") from None
+            raise NotBrought(f"cannot upload the requested checkpoint {kept.path} to the node: {error}") from None
         self._session.journal.event("state_brought", file=kept.path.name, bytes=size)
         return True
 

@@ -85,7 +85,7 @@ class StartState:
         for one in wanted:
             place = self._by_identity.get(_identity(one))
             if place is None:
-                raise ArtifactError(f"tensor {one.name!r} is left out, and is none that the task starts from")
+                raise ArtifactError(f"tensor {one.name!r} is omitted, but is not in the task's start state")
             yield replace(place, name=one.name)
 
     @cached_property
@@ -133,7 +133,7 @@ def fetch_cached(blobs: Blobs, root: bytes, limit: int, cache: Path) -> bytes:
             return data
     data = blobs.get_blob(root, max_bytes=limit)
     if tensor_root(data) != root:
-        raise ArtifactError(f"the node sent other bytes than blob {root.hex()}")
+        raise ArtifactError(f"the node sent bytes that do not hash to blob {root.hex()}")
     write_atomically(path, data)
     return data
 

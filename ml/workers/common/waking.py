@@ -1,4 +1,4 @@
-"""When a worker looks at the chain again: not before something may have become due.
+"""A worker's wake-ups: it reads the chain again only when something may be due.
 
 A turn depends on what it reads of the chain, and some of it on the clock. So a worker that finds nothing to do sleeps
 until its node tells of a change in the market or is asked for what the worker keeps (`News`), a job of its own has done

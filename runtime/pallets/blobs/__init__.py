@@ -1,4 +1,4 @@
-"""Blobs: full nodes that keep a task's data and states for others, so that nobody can win or stall by withholding them.
+"""Data availability: holders store a task's data and states, so that nobody can win or stall by withholding them.
 
 A *placement* names some blobs. A committee of holders is drawn for it by lot, weighted by bond; each fetches the blobs
 and signs a receipt on chain; enough receipts make the blobs *available* until the placement is released. A holder that

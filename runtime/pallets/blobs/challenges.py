@@ -1,4 +1,4 @@
-"""Chunk challenges: any chunk of what a holder signed for, asked of it on chain, and what silence costs.
+"""Chunk challenges: a holder must post any chunk that it signed for on chain, or be slashed.
 
 The challenger's bond goes to the holder that posts the chunk, so asking for nothing costs more than answering; the
 chunk is then on chain, for everybody to read. A holder that does not answer loses what its seat locked: half of it to

@@ -1,4 +1,4 @@
-"""What the chain keeps about holders and placements: records, storage, events and errors of the pallet."""
+"""The records, storage, events and errors of the blobs pallet."""
 
 from __future__ import annotations
 
@@ -270,17 +270,17 @@ class HolderBondTooSmall(DispatchError):
 
 @PALLET.error
 class HolderRosterFull(DispatchError):
-    """As many holders as the chain allows have registered."""
+    """All holder slots are taken. A larger bond can displace a holder without a seat."""
 
 
 @PALLET.error
 class NotAHolder(DispatchError):
-    """The account holds nothing for others."""
+    """The account is not registered as a holder."""
 
 
 @PALLET.error
 class AvailabilityOff(DispatchError):
-    """On this network nothing has to be placed."""
+    """This network does not use holders, so the data or checkpoint cannot be placed."""
 
 
 @PALLET.error
@@ -290,7 +290,7 @@ class NotEnoughHolders(DispatchError):
 
 @PALLET.error
 class PlacementTooLarge(DispatchError):
-    """The placement has too many blobs or bytes, or none."""
+    """The placement is empty, or exceeds the limit on blobs or bytes."""
 
 
 @PALLET.error
@@ -305,12 +305,12 @@ class UnknownPlacement(DispatchError):
 
 @PALLET.error
 class NotAsked(DispatchError):
-    """The account has no seat of which a receipt is asked now."""
+    """No receipt or report is due from this account for the placement."""
 
 
 @PALLET.error
 class NoSuchChunk(DispatchError):
-    """The placement has no such item, or the item no such chunk."""
+    """The placement has no such blob or chunk."""
 
 
 @PALLET.error
@@ -320,17 +320,17 @@ class NotHeld(DispatchError):
 
 @PALLET.error
 class TooManyChallenges(DispatchError):
-    """As many chunks of the placement as allowed are challenged now, or this very one is."""
+    """This chunk is already challenged, or the placement has too many open challenges."""
 
 
 @PALLET.error
 class UnknownChallenge(DispatchError):
-    """Nobody asks this chunk of this account."""
+    """This account has no open challenge for the chunk."""
 
 
 @PALLET.error
 class WrongChunk(DispatchError):
-    """The bytes with their path are not that chunk of the blob."""
+    """The chunk and its Merkle path do not match the blob's root."""
 
 
 # --- what every part of the pallet reads

@@ -1,4 +1,4 @@
-"""What people do in disputes that are open: play moves."""
+"""The call that plays a move in an open dispute."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Clocks: how long each party may think, and when it has lost by silence.
+"""Dispute clocks: each party's time budget, and when it loses by timeout.
 
 Each party has a budget of blocks, as the chain's clock counts them: slower while blocks are full (`system.CLOCK`). Time
 for replays comes on top. A root that is due takes one of both parties: of the defender to answer, of the challenger to

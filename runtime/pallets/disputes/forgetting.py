@@ -1,4 +1,4 @@
-"""Disputes are forgotten in the order of their numbers, a week after each has ended; so are demands for states."""
+"""Pruning: disputes are removed in order a week after they end, and so are demands for states."""
 
 from __future__ import annotations
 

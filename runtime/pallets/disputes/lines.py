@@ -1,6 +1,7 @@
-"""The open disputes about a proof stand in a line: a linked list, so that joining and leaving it take the same few
-reads and writes however long it is. Their number has no bound but the bonds: with one, a solver could fill the places
-with sham challengers and keep the honest ones out.
+"""The open disputes about a proof, as a linked list.
+
+Joining and leaving take constant time. Only the bonds limit its length: with a fixed limit, a solver could fill it with
+sham challengers and keep honest ones out.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Demanded states that not everybody may read: holders keep them sealed, and any reader can show that they are others.
+"""Demanded states of private tasks: holders store them encrypted, and any reader can prove that one is wrong.
 
 The solver names the state's tensors as for any demand, so that the chain knows what has to be there, and the blobs that
 the holders are to keep. As long as the proof is at stake, whoever can read the task may reject what they have

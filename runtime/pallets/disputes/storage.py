@@ -1,4 +1,4 @@
-"""What the chain keeps about disputes: records, storage, events and errors of the pallet."""
+"""The records, storage, events and errors of the disputes pallet."""
 
 from __future__ import annotations
 
@@ -317,12 +317,12 @@ class DisputeDecided(Record):
 
 @PALLET.error
 class AlreadyDemanded(DispatchError):
-    """The state was demanded of this proof, and is placed or about to be."""
+    """This checkpoint has already been demanded. Fetch it from its holders once it is placed."""
 
 
 @PALLET.error
 class NotDemanded(DispatchError):
-    """No demand waits for this state."""
+    """There is no open demand for this checkpoint."""
 
 
 @PALLET.error
@@ -332,12 +332,12 @@ class WrongState(DispatchError):
 
 @PALLET.error
 class WrongPart(DispatchError):
-    """This is not the part of the sealed state that it is said to be, or not the proof of its key."""
+    """The bytes or the key proof do not match that part of the encrypted checkpoint."""
 
 
 @PALLET.error
 class NothingWrong(DispatchError):
-    """The part of the sealed state is the one that has to be there."""
+    """That part of the encrypted checkpoint is correct, so it cannot be rejected."""
 
 
 PALLET.error(InvalidMove)
@@ -345,7 +345,7 @@ PALLET.error(InvalidMove)
 
 @PALLET.error
 class UnknownDispute(DispatchError):
-    """There is no dispute of this number."""
+    """There is no dispute with this number."""
 
 
 @PALLET.error
@@ -355,7 +355,7 @@ class DisputeEnded(DispatchError):
 
 @PALLET.error
 class NotAParty(DispatchError):
-    """Only the challenger and the defender of a dispute play in it."""
+    """Only the challenger and the defender can move in a dispute."""
 
 
 @PALLET.error
@@ -365,7 +365,7 @@ class ClockEmpty(DispatchError):
 
 @PALLET.error
 class UnknownCommitment(DispatchError):
-    """The account made no commitment of this number, or it is over."""
+    """The account has no open commitment with this number."""
 
 
 @PALLET.error
@@ -375,7 +375,7 @@ class WrongRevelation(DispatchError):
 
 @PALLET.error
 class StaleMove(DispatchError):
-    """The move answers another position: it was sent twice, or the game went on."""
+    """The move is out of date: it was sent twice, or the dispute has moved on."""
 
 
 # --- what every part of the pallet reads

@@ -1,4 +1,4 @@
-"""Jackpot: what is paid for finding out verifiers, and how their witnesses are challenged (``docs/incentives.md``).
+"""Jackpots: challenges of verifiers' witnesses, and the rewards for finding forced errors (``docs/incentives.md``).
 
 Once in a while a verifier must show a false witness (`proofs.witness`). Whistleblowers who replay its segments commit
 to what they find, in the window; when that has ended, the verifier opens the secret that says which witness it stands

@@ -1,4 +1,4 @@
-"""What whistleblowers and verifiers do about witnesses, and the pallet's invariants."""
+"""The calls that bet on, expose and reveal witnesses, and the pallet's invariants."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""How witnesses are decided: who stood, who is slashed, who is paid, and what becomes of the board."""
+"""The outcome of bets on witnesses: slashes, jackpots, and the proof's next phase."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What the chain keeps about witnesses under challenge: records, storage, events and errors of the pallet."""
+"""The records, storage, events and errors of the jackpot pallet."""
 
 from __future__ import annotations
 
@@ -125,32 +125,32 @@ class WitnessRefuted(Record):
 
 @PALLET.error
 class NotChallengeable(DispatchError):
-    """The verifier has no witness whose window is open."""
+    """The verifier has no witness or pass that can be challenged now."""
 
 
 @PALLET.error
 class NotRevealing(DispatchError):
-    """The window has not ended, or the time for opening has."""
+    """The reveal phase has not begun, or is over."""
 
 
 @PALLET.error
 class RoleConflict(DispatchError):
-    """Submitter, solver and verifiers of a task do not bet on its witnesses."""
+    """A task's submitter, solver and verifiers cannot bet on its witnesses."""
 
 
 @PALLET.error
 class AlreadyCommitted(DispatchError):
-    """One commitment for each account and audit."""
+    """This account has already challenged the audit."""
 
 
 @PALLET.error
 class RoundFull(DispatchError):
-    """As many whistleblowers as one audit has room for have committed."""
+    """The audit already has the maximum number of bets."""
 
 
 @PALLET.error
 class WrongOpening(DispatchError):
-    """What was opened is not what was committed to, or the two witnesses are one."""
+    """The revealed values do not match the commitment, or the two witnesses are equal."""
 
 
 @PALLET.error

@@ -109,7 +109,7 @@ def test_a_worker_without_money_says_once_where_to_send_some() -> None:
 def test_no_fee_is_paid_for_a_bond_that_the_chain_would_refuse() -> None:
     session = Script().session
     before = session.chain.read(balances.ACCOUNTS, session.account)
-    with pytest.raises(BondNotPossible, match="this network asks for 10 SOLV or more"):
+    with pytest.raises(BondNotPossible, match="minimum of 10 SOLV"):
         ensure_registered(session, "solver", Offer(1, 5))
     with pytest.raises(TooPoor, match=r"plus fees: send it 0\.05 SOLV or more"):
         ensure_registered(session, "solver", Offer(1, before.free))
@@ -129,7 +129,7 @@ def test_a_solver_that_cannot_raise_its_bond_says_so_once_and_does_its_task(tmp_
 
 
 @pytest.mark.parametrize(
-    ("offer", "advice"), [(Offer(1, BOND), "--bond above 10,000 SOLV"), (Offer(1, 2 * BOND, 9), "--capacity takes 8")]
+    ("offer", "advice"), [(Offer(1, BOND), "--bond above 10,000 SOLV"), (Offer(1, 2 * BOND, 9), "allows 8")]
 )
 def test_no_fee_is_paid_for_an_offer_that_has_no_place(tmp_path: Path, offer: Offer, advice: str) -> None:
     market = Market(tmp_path, DirectChain({"market": {"maximum_workers": 1, "maximum_capacity": 8}}))
@@ -197,6 +197,14 @@ def test_events_are_json_lines_for_programs_and_short_lines_for_people() -> None
     assert (event["level"], event["logger"], event["message"]) == ("info", "solvent.worker.solver", "checkpoint")
     assert re.fullmatch(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d\.\d{3}Z", event["time"])
     assert "step=3  loss=0.25  root=abababababab…" in streams[1].getvalue()
+
+
+def test_a_fine_is_logged_with_its_reason_and_in_tokens() -> None:
+    stream = io.StringIO()
+    Journal("solver", stream=stream).event(
+        "task_over", task="ab" * 32, status="pooled", earned=0, slashed=250_000, missed="accept"
+    )
+    assert stream.getvalue().endswith("Missed the deadline to accept task abababababab…; fined 0.00025 SOLV.\n")
 
 
 def chain_with_blobs() -> DirectChain:

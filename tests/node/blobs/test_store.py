@@ -112,7 +112,7 @@ def test_an_account_has_a_quota_that_uploads_count_against(tmp_path: Path) -> No
     blobs = store(tmp_path, capacity=1000, account=100)
     put(blobs, bytes(60))
     upload = blobs.begin(bytes(32), 40, "alice", 0)
-    with pytest.raises(BlobQuotaExceeded, match="one account"):
+    with pytest.raises(BlobQuotaExceeded, match="per account"):
         blobs.begin(bytes([1]) * 32, 1, "alice", 0)
     upload.discard()
     put(blobs, b"\x01" * 60, "bob")

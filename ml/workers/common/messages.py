@@ -1,0 +1,53 @@
+"""The sentences of a worker's text log. Events without one, such as training progress, print their fields."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+
+from solvent.amounts import show_amount
+
+AMOUNTS = frozenset({"bond", "max_stake", "earned", "slashed", "expected", "cost"})
+SIZES = frozenset({"memory", "disk"})
+"""Fields that hold units of balance, and bytes."""
+
+SENTENCES = {
+    "registered": "Registered {account} with a bond of {bond}, asking {price} per unit of gas.",
+    "bonded": "Raised the bond to {bond}.",
+    "bond_not_raised": "The bond stays at {bond}: {reason}",
+    "limits_stated": "Published limits of {memory} of memory and {disk} of disk.",
+    "terms_stated": "Published the terms. Maximum stake per job: {max_stake}. Private tasks: {private}.",
+    "rules_declared": "Declared support for runtime version {version}.",
+    "ask_resumed": "Taking jobs again; {reason}.",
+    "declined": "Declined task {task}: {reason}",
+    "joined": "Checking proofs: task {task} is expected to earn {expected} and cost {cost}.",
+    "left": "Not checking proofs: task {task} is expected to earn {expected} and cost {cost}.",
+    "states_skipped": "The solver of task {task} does not serve the checkpoints of segments {segments}.",
+    "state_demanded": "Demanded a checkpoint of task {task} on chain: {reason}",
+    "state_awaited": "Waiting for the checkpoint of segment {segment} of task {task}, which another worker demanded.",
+    "state_placed": "Answered the demand for the checkpoint of segment {segment} of task {task}.",
+    "holder_challenged": "Challenged holder {holder} to post chunk {chunk} of tensor {item}.",
+    "node_away": "Cannot reach the node; retrying: {error}",
+    "node_back": "Reconnected after {away_seconds} s.",
+}
+"""Event -> its sentence, with the event's fields."""
+
+
+def describe(event: str, fields: Mapping[str, object], shown: Mapping[str, str]) -> str:
+    """Return the text of an event. ``shown`` has its ``fields`` as short strings."""
+    words = {**shown, **{key: _quantity(key, value) for key, value in fields.items() if key in AMOUNTS | SIZES}}
+    with suppress(KeyError):  # a program may log an event of the same name with other fields
+        return (_end_sentence(fields) if event == "task_over" else SENTENCES[event]).format_map(words)
+    return "  ".join(f"{key}={value}" for key, value in words.items())
+
+
+def _quantity(key: str, value: object) -> str:
+    if not isinstance(value, int):
+        return "unlimited" if value is None else str(value)
+    return show_amount(value) if key in AMOUNTS else f"{value / 2**30:.4g} GiB"
+
+
+def _end_sentence(fields: Mapping[str, object]) -> str:
+    if "missed" in fields:
+        return "Missed the deadline to {missed} task {task}; fined {slashed}."
+    return "Task {task} is {status}; earned {earned}" + (" and was slashed {slashed}." if fields["slashed"] else ".")
