@@ -58,10 +58,10 @@ class Bettor:
         return True
 
     def _pays(self, task: Task, audit: Audit, found: Round | None) -> bool:
-        """Whether a bet can win its fee back, from the jackpot or the verifier's stake."""
+        """Whether a bet can win its fee back, from its share of the jackpot or of the verifier's stake."""
         taken, stake = len(found.sealed) if found is not None else 0, task.estimate.verifier_lock
         fee = compute_fee(self.session.chain.read(system.PARAMETERS).market.witness_fee, stake, taken)
-        return taken < CHEAP_BETS or fee <= max(audit.jackpot >> taken, stake // 2)
+        return taken < CHEAP_BETS or fee <= max(audit.jackpot, stake // 2) >> taken
 
     def _reveal(self, name: bytes, task: Task, proof: Proof, audit: Audit, found: Round) -> None:
         """Open the commitment; name the first leaf that differs, if there is one."""

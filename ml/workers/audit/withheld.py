@@ -38,6 +38,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import blobs, disputes, proofs, system, tasks
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import Task, TaskSpec, first_segment
+from solvent.runtime.pallets.tasks.pricing import LINE_SPEED
 
 AGAIN_SECONDS = 1.0
 """Between two tries to get a state."""
@@ -83,11 +84,14 @@ def fetch_start(session: Session, materials: Materials, proof: Proof, segment: i
     """
     name, spec, layout, size = materials.task, materials.spec, materials.layout, 0
     demand = _find_demand(session, name, proof.attempt, segment)
+    # Deadlines give each state this long. One that comes later may leave no time for its replay, unless it is demanded.
+    seconds, began = GRACE_SECONDS + sum(tensor_bytes(*kind) for kind in layout.values()) / LINE_SPEED, time.monotonic()
     if demand is not None and _status(session, demand) == blobs.PLACED:
-        return _fetch_placed(session, demand, layout, disputes.DemandKey(name, segment), proof.checkpoints[segment - 1])
-    began = time.monotonic()
+        key, root = disputes.DemandKey(name, segment), proof.checkpoints[segment - 1]
+        with limit_downloads(seconds if _can_appeal(session, demand.placement) else math.inf):
+            return _fetch_placed(session, demand, layout, key, root)
     try:
-        with limit_downloads(DEMANDED_SECONDS if demand is not None and demand.open else math.inf):
+        with limit_downloads(min(seconds, DEMANDED_SECONDS) if demand is not None and demand.open else seconds):
             shared = blobs_of(session, name)
             manifest = fetch_manifest(shared, proof.manifest, name, spec, proof.checkpoints)
             stored = manifest.states[segment - 1]
@@ -135,6 +139,12 @@ def _fetch_served(session: Session, url: str, stored: StoredState, materials: Ma
 def _find_demand(session: Session, name: bytes, attempt: int, segment: int) -> disputes.Demand | None:
     found: disputes.Demand | None = session.chain.read(disputes.DEMANDS, disputes.DemandKey(name, segment))
     return found if found is not None and found.attempt == attempt else None
+
+
+def _can_appeal(session: Session, placement: bytes) -> bool:
+    """Whether holders have a placement, and this chain lets validators hold its state instead."""
+    fallback = session.chain.read(blobs.FALLBACKS, placement) if placement else None
+    return fallback is not None and not fallback.validators
 
 
 def _status(session: Session, demand: disputes.Demand) -> str:
@@ -218,7 +228,11 @@ class Demander:
         is_early = self._is_early(name, attempt, missing)
         if isinstance(missing, StateForged):
             return self._reject(name, attempt, missing)
-        if missing.placement and (secret or not self._can_appeal(missing)) and self._challenge(missing):
+        if (
+            missing.placement
+            and (secret or not _can_appeal(self.session, missing.placement))
+            and self._challenge(missing)
+        ):
             return True
         if not self._allows_demands(name):
             if is_early:
@@ -228,7 +242,7 @@ class Demander:
         if demand is not None and demand.open:
             return bool(secret) and self._wait_for(name, missing.segment, secret, demand)
         is_lost = demand is not None and _status(self.session, demand) == blobs.LOST
-        if demand is not None and not is_lost and not self._can_appeal(missing):
+        if demand is not None and not is_lost and not _can_appeal(self.session, missing.placement):
             return False
         is_early = is_early or (bool(secret) and self._awaits_chunks(missing.placement))
         if (is_early and not self._is_urgent(deadline)) or self._is_doomed(name, attempt):
@@ -247,11 +261,6 @@ class Demander:
         lied would go free if the proof were void first."""
         keys = (key for key in self._challenged.values() if key.placement == placement)
         return any(self.session.chain.read(blobs.CHALLENGES, key) is not None for key in keys)
-
-    def _can_appeal(self, missing: StateMissing) -> bool:
-        """Whether holders signed for the state, and this chain lets validators hold it instead."""
-        fallback = self.session.chain.read(blobs.FALLBACKS, missing.placement) if missing.placement else None
-        return fallback is not None and not fallback.validators
 
     def _wait_for(self, name: bytes, segment: int, secret: bytes, demand: disputes.Demand) -> bool:
         """Have the chain give a verifier the time until a state is there that somebody else has demanded, once."""
@@ -298,24 +307,26 @@ class Demander:
 def deliver(session: Session, shared: Blobs, name: bytes, task: Task, store: CheckpointStore) -> bool:
     """Place the states of a task that are demanded of its solver; whether there was one. ``shared`` takes the blobs.
 
-    Holders fetch one state after the other, else all might come too late. Only what must be answered soon never waits.
+    Holders fetch one state after the other, across all the solver's tasks: else all might come too late. Only what must
+    be answered soon never waits.
     """
-    listed = session.chain.items(disputes.DEMANDS)
-    demands = [one for one in listed if one[0].task == name and one[1].attempt == task.attempt and one[1].open]
+    record = session.figures.record
+    mine = {name, *(record.jobs if record is not None else ())}
+    demands = [one for one in session.chain.items(disputes.DEMANDS) if one[0].task in mine and one[1].open]
     waiting = [one for one in demands if not one[1].answered]
     if not waiting:
         return False
     is_busy, done = len(waiting) < len(demands), False
     soon = session.clock() + session.chain.read(system.PARAMETERS).blobs.answer_blocks
-    for key, demand in sorted(waiting, key=lambda one: (one[1].deadline, one[0].segment)):
-        if is_busy and demand.deadline > soon:
+    for place, (key, demand) in enumerate(sorted(waiting, key=lambda one: (one[1].deadline, one[0].segment))):
+        if (key.task, demand.attempt) != (name, task.attempt) or ((is_busy or place) and demand.deadline > soon):
             continue
         step = checkpoint_steps(task.spec)[key.segment - 1]
         state = store.load(step, store.roots()[step])
         contents, roots = [tensor_content(state[tensor]) for tensor in sorted(state)], list_roots(state)
         session.call("disputes", _hand_over(session, shared, key, demand.placement, contents, roots))
         session.journal.event("state_placed", task=name.hex(), segment=key.segment, tensors=len(roots))
-        is_busy = done = True
+        done = True
     return done
 
 

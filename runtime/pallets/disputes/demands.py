@@ -9,10 +9,10 @@ validators report that it served no bytes. A committee that is full or silent de
 until they sign or report, and audits and settlement wait. If holders sign and do not serve, a second demand *appeals*
 to the validators.
 
-A solver pays the holders once for each state that an audit needs, whoever demands it. A third party gets those states
-for free, and no reward if the demand fails. For any other state it pays the holders itself, and a part of a dispute's
-bond (`TROUBLE`) on delivery. So nobody can load a solver beyond what its price covers, or profit from demanding states
-of every solver in the hope of finding one that is offline.
+A solver pays the holders once for each state that a verifier drew. A third party gets the states of passed audits for
+free: validators hold them unpaid, and it earns no reward if the demand fails. For any other state it pays the holders
+itself, and a part of a dispute's bond (`TROUBLE`) on delivery. So nobody can make a solver pay beyond what its price
+covers, or profit from free demands.
 
 Of a task that not everybody may read, its readers demand, and holders get sealed states
 (`solvent.runtime.pallets.disputes.sealed`).
@@ -74,9 +74,8 @@ from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 BEACON_BLOCKS = 64
 """Time allowed for the draw of a committee, whose beacon must become final first."""
 TROUBLE = 50_000_000
-"""Parts of its bond that a demander pays for an unaudited state. A dispute's bond is a fraction of most stakes, and a
-solver has an hour to answer: at a twentieth, to fish for those who are away loses. The solver gets its costs, up to
-half, and the treasury the rest: so its friends pay, too, and it gains nothing by making others demand."""
+"""Parts of its bond that a demander pays for an unaudited state. The solver gets its costs, up to half, and the
+treasury the rest: so its friends pay, too, and it gains nothing by making others demand."""
 ANSWER_BYTES, ANSWER_BYTES_EACH = 256, 68
 """The most that an answer's extrinsic takes, and each of its tensors."""
 DEMANDING_RULES = 4
@@ -260,8 +259,8 @@ def answer(
 def _fund(ctx: Context, task: Task, key: DemandKey, demand: Demand, pot: int) -> bytes | None:
     """Hold the committee's pay, and return its payer; None where validators hold the state unpaid. The solver pays only
     what its price covers: once for each state, and for no more states than the requested verifiers draw."""
-    if _is_bonded(ctx.state, demand):
-        return demand.demander
+    if not demand.by_verifier:  # nobody earns from a free demand
+        return demand.demander if _is_bonded(ctx.state, demand) else None
     earlier = placement_name(key, demand.attempt, demand.number - 1) if demand.number else None
     if earlier is not None and blobs.status(ctx.state, earlier):
         return blobs.charge_defaulter(ctx, earlier, demand.placement)

@@ -61,7 +61,7 @@ BACKLOG: Map[bytes, int] = PALLET.map("backlog", AccountId, U63)
 
 def list_audited_states(spec: tasks.TaskSpec, board: Board) -> list[int]:
     """Return the states that anybody may demand for free in the challenge window: those of the passed audits, or, if
-    there are none, of the board's required segments. The solver's price covers placing them."""
+    there are none, of the board's required segments."""
     if board.phase != WINDOW:
         return []
     passed = (segment for audit in board.audits if audit.status == PASSED for segment in audit.segments)

@@ -16,8 +16,8 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import TaskPlan, key_of
 from solvent.ml.privacy.keys import public_keys, seal_keys
 from solvent.ml.workers.audit import withheld
-from solvent.ml.workers.common.declining import SPARE_BLOCKS
-from solvent.runtime.pallets import balances, disputes, groups, jackpot, proofs, system, tasks
+from solvent.ml.workers.common.declining import SPARE_BLOCKS, downloading_before
+from solvent.runtime.pallets import balances, blobs, disputes, groups, jackpot, proofs, system, tasks
 from solvent.runtime.parameters import TOKEN
 from tests.blobs.test_markets import phase
 
@@ -66,9 +66,10 @@ def test_all_bets_on_an_audit_cost_more_than_its_verifiers_stake() -> None:
         assert gain(market, *FRIENDS) < -market.task(task).estimate.verifier_lock
 
 
-def test_a_whistleblower_makes_no_bet_that_costs_more_than_it_can_win() -> None:
+@pytest.mark.parametrize("fee", [10, 10_000])
+def test_a_whistleblower_makes_no_bet_that_costs_more_than_it_can_win(fee: int) -> None:
     with playing(verifier="false-alarm") as market:
-        task = market.submit(SUBMITTER, TaskPlan(fee=10 * TOKEN))
+        task = market.submit(SUBMITTER, TaskPlan(fee=fee * TOKEN))
         bet(market, task, FRIENDS[:13])
         market.run(lambda: phase(market, task) != "window")
         assert "finding" in market.log()
@@ -136,22 +137,42 @@ def test_a_misstated_magnitude_is_refuted_after_its_solver_has_stopped_serving_t
         assert gain(market, WATCHER) > 0
 
 
-def test_a_verifiers_downloads_end_in_time_for_a_demand(monkeypatch: pytest.MonkeyPatch) -> None:
-    limits: list[tuple[int, float]] = []
-
-    def fetch(*_: object) -> None:
-        (audit,) = proofs.AUDITS.get(market.state, task).audits
-        limits.append((audit.deadline - market.clock, downloads.seconds_left()))
-
-    monkeypatch.setattr(withheld, "_fetch_served", fetch)
+def test_a_download_ends_in_time_for_a_demand_or_a_decline(monkeypatch: pytest.MonkeyPatch) -> None:
+    limits: list[float] = []
+    monkeypatch.setattr(withheld, "_fetch_served", lambda *_: limits.append(downloads.seconds_left()))
     with playing() as market:
-        market.set_conduct(SOLVER, shares=False, delivers=False)
-        task = market.submit(SUBMITTER, TaskPlan())
-        market.run(lambda: len(limits) > 1)
-    (blocks, before), (_, while_demanded) = limits[:2]
-    assert before == pytest.approx(2 * (blocks - SPARE_BLOCKS), abs=30)
-    assert while_demanded <= withheld.DEMANDED_SECONDS
+        market.submit(SUBMITTER, TaskPlan())
+        market.run(lambda: bool(limits))
+        session = market.workers[VERIFIER].session
+        with downloading_before(session, session.clock() + 1_000):
+            assert downloads.seconds_left() == pytest.approx(2 * (1_000 - SPARE_BLOCKS), abs=30)
+    assert limits[0] < withheld.GRACE_SECONDS + 1, "a tiny state has no more, however far the deadline is"
     assert downloads.seconds_left() == math.inf
+
+
+def test_a_solver_delivers_the_states_of_two_tasks_one_after_the_other() -> None:
+    with playing() as market:
+        market.leave(WATCHER)
+        names = [market.submit(SUBMITTER, TaskPlan(salt=salt)) for salt in (1, 2)]
+        market.run(lambda: all(phase(market, name) == "window" for name in names))
+        market.step([(FRIENDS[0], disputes.DemandState(name, 2, b"")) for name in names])
+        most = 0
+        while demands := [one for _, one in disputes.DEMANDS.items(market.state) if one.open]:
+            most = max(most, sum(one.answered for one in demands))
+            market.step()
+        assert most == 1
+        assert [decide(market, name) for name in names] == ["done", "done"]
+
+
+def test_a_holder_earns_nothing_by_demanding_audited_states() -> None:
+    with playing() as market:
+        task = market.submit(SUBMITTER, TaskPlan())
+        market.run(lambda: phase(market, task) == "window")
+        free = proofs.list_audited_states(market.task(task).spec, proofs.AUDITS.get(market.state, task))
+        assert all(one.ok for one in market.step([(HOLDERS[0], disputes.DemandState(task, one, b"")) for one in free]))
+        market.run(lambda: not proofs.AUDITS.get(market.state, task).disputes)
+        placed = [blobs.PLACEMENTS.get(market.state, one.placement) for _, one in disputes.DEMANDS.items(market.state)]
+        assert [(one.status, one.pot) for one in placed] == [("placed", 0)] * 3
 
 
 def test_a_busy_solver_starts_an_accepted_task_before_its_deadline() -> None:
