@@ -59,7 +59,7 @@ class InvalidRequest(RpcError):
 
 class MethodNotFound(RpcError):
     def __init__(self, name: str, suggestion: str | None) -> None:
-        hint = "; call rpc_methods to list all methods" if suggestion else "; rpc_methods lists all"
+        hint = f"; did you mean {suggestion}?" if suggestion else "; call rpc_methods to list all methods"
         super().__init__(METHOD_NOT_FOUND, f"Method not found: {name[:80]}{hint}")
 
 

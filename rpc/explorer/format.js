@@ -41,6 +41,16 @@ export function roundedTokens(units, rounding = "nearest") {
   return tokens(whole < 0n ? -rounded : rounded);
 }
 
+/** Dispatch errors in whose messages every number is an amount in units. */
+const ABOUT_MONEY = /^(InsufficientBalance|KeepAlive|ExistentialDeposit|BondTooSmall|BondInUse|StakeTooSmall)$/;
+
+/** The message of a dispatch error, with its amounts in SOLV. They are exact, because the signer chose them. */
+export const errorText = ({ code, message }) =>
+  String(message).replace(
+    ABOUT_MONEY.test(code) ? /(\d+)(?: units)?/g : /(\d+) units(?! per)/g,
+    (_, units) => `${tokens(units)} SOLV`,
+  );
+
 /** A large count in four characters or so: 1234567 -> "1.23 M". */
 export function rough(value) {
   const number = Number(value);

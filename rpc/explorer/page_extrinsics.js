@@ -36,7 +36,7 @@ const failure = (error) =>
     ? p.notice(
         "error",
         [f.words(error.pallet), ": ", f.words(error.code)],
-        h("p", {}, h("bdi", {}, f.clean(error.message, 1000))),
+        h("p", {}, h("bdi", {}, f.clean(f.errorText(error), 1000))),
         h("p", { class: "dim" }, "The call's changes were reverted. The fee was still charged."),
       )
     : null;

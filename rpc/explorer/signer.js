@@ -2,7 +2,7 @@
 // open. The server of a page can read what is typed into it, so keys are accepted only on pages from a loopback address.
 
 import { Account } from "./client/index.js";
-import { tokens } from "./format.js";
+import { errorText } from "./format.js";
 
 const RATE_LIMITED = -32999;
 const UNAVAILABLE = -32002;
@@ -31,11 +31,6 @@ export function unitsOf(text) {
   return BigInt(whole) * 1_000_000_000n + BigInt(part.padEnd(9, "0"));
 }
 
-/** Errors in whose messages every number is an amount in units. */
-const ABOUT_MONEY = /^(InsufficientBalance|KeepAlive|ExistentialDeposit|BondTooSmall|BondInUse|StakeTooSmall)$/;
-const inTokens = ({ code, message }) =>
-  ABOUT_MONEY.test(code) ? message.replace(/(\d+)( units)?/g, (_, units) => `${tokens(units)} SOLV`) : message;
-
 /** Sign a call and have the node try it, so that nothing is sent that would fail. Gives {signed, fee}. */
 export async function prepare(rpc, name, args) {
   const signed = await rpc.sign(account, name, args);
@@ -43,11 +38,12 @@ export async function prepare(rpc, name, args) {
   try {
     tried = await rpc.call("author_tryExtrinsic", [signed.raw]);
   } catch (error) {
-    if (error.data?.code === "unaffordable") throw new Error(`The balance does not cover the fee. Send tokens to ${account.address}.`);
+    if (error.data?.code === "unaffordable")
+      throw new Error(`The balance does not cover the fee. Send tokens to ${account.address}.`);
     // A node may have no time for that, and has nothing to try it on before its first block.
     if (![RATE_LIMITED, UNAVAILABLE].includes(error.code)) throw error;
     return { signed, fee: await rpc.estimateFee(account.address, name, args) };
   }
-  if (!tried.ok) throw new Error(`The dry run failed: ${inTokens(tried.error)}`);
+  if (!tried.ok) throw new Error(`The dry run failed: ${errorText(tried.error)}`);
   return { signed, fee: tried.fee };
 }

@@ -58,7 +58,7 @@ class NodeCollector:
         state = node.round_state()
         if state is not None and state["best"] is not None:
             yield _gauge("finality_grandpa_round", "Current GRANDPA round", state["best"]["round"])
-            yield _gauge("Current GRANDPA authority set id", "The set of voters", state["setId"])
+            yield _gauge("finality_grandpa_set_id", "Current GRANDPA authority set id", state["setId"])
         yield from self._rules()
         yield _gauge("is_authority", "Whether the node authors blocks or votes", bool(node.session_keys()))
 

@@ -213,7 +213,7 @@ def test_stored_blocks_give_the_same_again_and_a_changed_record_shows(tmp_path: 
         assert outcome is not None
         check_block(chain.ledger, hash_)
         chain.database.write({OUTCOME + hash_: encode(Outcome(outcome.receipts, outcome.events[:-1]))})
-        with pytest.raises(CheckFailed, match=r"block 3 .* other events"):
+        with pytest.raises(CheckFailed, match=r"block 3 .* events that differ"):
             check_block(chain.ledger, hash_)
         old = chain.ledger.hash_at(1)
         assert old is not None

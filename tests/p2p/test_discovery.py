@@ -148,4 +148,4 @@ async def test_a_node_of_another_chain_is_left_and_tells_its_owner(caplog: pytes
         await until(lambda: not boot.peers())
         with pytest.raises(PeerBanned):
             await boot.dial(stranger.addresses()[0])
-    assert f"{boot.id} is on another chain, /solvent/test, not /solvent/other" in caplog.text
+    assert f"{boot.id} is on another chain (/solvent/test, not /solvent/other)" in caplog.text

@@ -19,7 +19,7 @@ def test_a_solver_hears_that_verifiers_are_missing_and_that_nobody_got_the_task(
     market = Market(solvers=1, verifiers=0).to_pooled()
     assert f"waiting for verifiers: it needs {SPEC.verifiers}, and 0 could" in why(market, SOLVERS[0])
     market.submit(SUBMITTER, tasks.Cancel(market.task))
-    assert why(market, SOLVERS[0]) == "it ended without a solver: cancelled"
+    assert why(market, SOLVERS[0]) == "the task ended without a solver: cancelled"
 
 
 def test_the_lot_is_blamed_only_where_the_worker_took_part_in_it() -> None:

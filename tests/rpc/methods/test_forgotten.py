@@ -56,7 +56,7 @@ def test_a_settled_task_is_shown_fetched_and_continued_when_most_of_it_is_forgot
     wait(market)
     assert shown(base) == {**before, **GONE}, "the index knows what was paid, and how far the solver came"
     refused = ask(view, "proofs_get", "0x" + base.hex())["error"]
-    assert (refused["code"], "forgotten" in refused["message"]) == (-32001, True)
+    assert (refused["code"], "pruned" in refused["message"]) == (-32001, True)
     assert compute_state_root(market.final_state(base)) == final
     assert is_audited(market.chain, base)  # type: ignore[arg-type]
     after = market.submit(last_part(market, base))
@@ -70,7 +70,7 @@ def test_a_task_that_came_to_nothing_is_known_as_forgotten(market: Market, view:
     wait(market)
     refused = ask(view, "tasks_get", "0x" + name.hex())["error"]
     assert refused["code"] == -32001
-    assert "cancelled in the end" in refused["message"]
+    assert "status was cancelled" in refused["message"]
     assert ask(view, "tasks_timeline", "0x" + name.hex())["result"]["items"]
     assert ask(view, "tasks_get", "0x" + "12" * 32)["result"] is None
     assert not list(proofs.RESULTS.keys(market.chain.state))  # type: ignore[attr-defined]
