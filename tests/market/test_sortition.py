@@ -191,6 +191,8 @@ def test_a_private_task_takes_neither_the_bond_nor_the_capacity_that_a_public_au
     assert until(chain, "VerifierDrawn").verifier == account(who)
     send(chain, second)
     assert can_audit(chain, chain.task(public), who, TOKEN)
+    lock = chain.task(private).estimate.verifier_lock
+    assert [can_audit(chain, chain.task(private), who, stake) for stake in (lock, lock + 1)] == [False, True]
 
 
 @pytest.mark.parametrize("event", ["Submitted", "CommitteeDrawn", "Placed", "ProofRegistered"])

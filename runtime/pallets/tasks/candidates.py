@@ -86,14 +86,14 @@ class Candidates:
         return min(spare, worker.bond // 2 - worker.locked)
 
     def _outweighs_jobs(self, worker: workers.Worker) -> bool:
-        """Return whether a verifier takes a public audit beyond its capacity: if that is larger than all its public
-        jobs together. Otherwise tiny or private tasks could cheaply keep every honest verifier out of a draw."""
+        """Return whether a verifier takes an audit beyond its capacity: if that is larger than all its jobs together,
+        of which a public audit counts only public ones. Otherwise tiny or private tasks could keep it out of a draw."""
         state, who = self._ctx.state, worker.account
-        if self._is_private or self._role != workers.VERIFIER or not consent.can_resume(state, who, self._role):
+        if self._role != workers.VERIFIER or not consent.can_resume(state, who, self._role):
             return False
         self._ctx.consume(2 * CALLS["workers.ask"] * len(worker.jobs))
-        public = (job for job in worker.jobs if not groups.is_closed(state, job))
-        return self._stake > sum(workers.locked(state, who, job) for job in public)
+        counted = (job for job in worker.jobs if self._is_private or not groups.is_closed(state, job))
+        return self._stake > sum(workers.locked(state, who, job) for job in counted)
 
     def _committed_stake(self, account: bytes) -> int:
         return workers.STAKES[self._role].offer(self._ctx.state, self._since, account).stake
