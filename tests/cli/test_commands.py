@@ -163,7 +163,7 @@ def test_what_is_in_a_nodes_way_is_named_with_exit_code_1(tmp_path: Path) -> Non
     other = solvent("dev", "--base-path", str(tmp_path / "a"), "--rpc-port", "0", "--chain", str(genesis))
     genesis.write_text("{}")
     broken = solvent("dev", "--tmp", "--rpc-port", "0", "--chain", str(genesis))
-    for done, message in ((taken, "--rpc-port"), (held, "held by process"), (other, "genesis"), (broken, "fields")):
+    for done, message in ((taken, "--rpc-port"), (held, "locked by process"), (other, "genesis"), (broken, "fields")):
         assert done.returncode == 1
         assert message in done.stderr
         assert done.stderr.count("\n") == 1

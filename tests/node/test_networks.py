@@ -224,4 +224,4 @@ def test_known_validators_take_the_file_of_their_network(tmp_path: Path) -> None
     (tmp_path / "genesis.json").write_text(canonical_json({**local_genesis(), "upgrades": {"2": 100}}))
     chain = str(tmp_path / "genesis.json")
     done = solvent("node", "--chain", chain, "--alice", "--tmp", "--rpc-port", "0", "--listen-addr", "nonsense")
-    assert "'nonsense' is not like /ip4/" in done.stderr
+    assert "'nonsense' is not a multiaddress" in done.stderr

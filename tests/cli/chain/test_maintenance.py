@@ -38,7 +38,7 @@ def chain(tmp_path_factory: pytest.TempPathFactory) -> Path:
         ]
         for done in held:
             assert done.returncode == 1
-            assert f"held by process {process.pid} (" in done.stderr, done.stderr
+            assert f"locked by process {process.pid} (" in done.stderr, done.stderr
             assert "dev --rpc-port" in done.stderr
         process.terminate()
         process.wait()
