@@ -186,7 +186,8 @@ def test_a_unanimous_council_needs_voters_to_get_around_its_budget(town: Town, d
     town.reject("//Alice", Move(PutToVote(decision, True)), "NotUrgent")
     town.author(("//Alice", Move(PutToVote(decision, False))), ("//Bob", Speak(0, True)), ("//Charlie", Speak(0, True)))
     (began,) = town.events(ReferendumBegan)
-    assert (began.threshold, began.end - town.clock) == (democracy.MAJORITY, town.figures.voting_blocks)
+    assert (began.threshold, began.end - town.clock) == (democracy.APPROVE, town.figures.voting_blocks)
+    town.author(("//Eve", democracy.Vote(0, False, 1, 100 * TOKEN)), ("//Dave", democracy.Vote(0, True, 6, 17 * TOKEN)))
     assert not town.until(ReferendumEnded).carried
 
 

@@ -87,7 +87,7 @@ def speak(ctx: Context, origin: AccountId, args: Speak) -> None:
 
 def _widens_power(decision: democracy.Decision) -> bool:
     """Whether a decision could get around the council's budget or its election: a payment, or a change of the spend
-    period, the term, the seats or another governance parameter. Voters must approve those themselves."""
+    period, the term, the seats or another governance parameter. Voters must approve those as a public proposal."""
     is_governance = isinstance(decision, democracy.SetParameters) and decision.group == GOVERNANCE
     return is_governance or isinstance(decision, payments.Pay)
 
@@ -167,9 +167,9 @@ def _consider(ctx: Context, number: int, motion: Motion, is_over: bool = False) 
 def _carry_out(ctx: Context, action: Action, is_unanimous: bool, is_urgent: bool) -> None:
     if isinstance(action, PutToVote):
         democracy.require_possible(ctx, action.decision)
-        if _widens_power(action.decision):
-            is_unanimous = is_urgent = False
         threshold = democracy.OBJECT if is_unanimous and not is_urgent else democracy.MAJORITY
+        if _widens_power(action.decision):
+            threshold, is_urgent = democracy.APPROVE, False
         democracy.begin_referendum(ctx, action.decision, threshold, "council", is_urgent)
     elif isinstance(action, ApprovePayment):
         payments.approve_request(ctx, action.request)
