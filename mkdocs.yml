@@ -60,6 +60,7 @@ nav:
           - docs/workloads.md
           - docs/tolerance.md
           - docs/private-data.md
+          - docs/certificates.md
       - Operate:
           - docs/running-a-validator.md
           - docs/running-a-network.md
@@ -73,6 +74,7 @@ nav:
           - docs/javascript.md
   - Explanation:
       - ARCHITECTURE.md
+      - docs/guarantees.md
       - SECURITY.md
       - docs/substrate.md
       - docs/litepaper.md

@@ -26,6 +26,7 @@ FAMILIES = {
     "examples": ("examples", "Copy the files that the guides use to a folder."),
     "validator": ("client.validator", "Manage a validator's stake, session keys and candidacy."),
     "task": ("task.main", "Estimate, submit and follow training tasks."),
+    "verify": ("verify", "Verify a trained model's certificate, offline."),
     "worker": ("worker.main", "Run a solver, verifier or whistleblower."),
     "group": ("client.group", "Manage worker allowlists for private tasks."),
     "tx": ("client.tx", "Sign and send transactions."),

@@ -65,7 +65,7 @@ HOMES: dict[str, set[str]] = {
 ROOMS: dict[str, tuple[str, ...]] = {
     "ml": (
         "exact", "training", "privacy", "samples", "capture", "tolerant", "dispute", "workers", "submitter",
-        "workloads", "adversaries",
+        "workloads", "certificates", "adversaries",
     ),
     "rpc": ("answers", "index", "views", "methods", "transport"),
     "node": ("blobs", "simulation"),

@@ -11,6 +11,7 @@ from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
+from shlex import quote
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -31,6 +32,8 @@ if TYPE_CHECKING:
 EXAMPLE = ROOT / "solvent" / "examples" / "mnist.py"
 BATCH_SIZE = 128
 """More samples than a group has operations, so that the dispute also descends into an element's registers."""
+CERTIFIED = "certified"
+"""The subfolder of the output that gets the last task's model with its certificate."""
 CHEATED, VOTED = "cheat", "governance"
 STORIES = {
     CHEATED: "An honest task, then a solver that falsifies one multiplication and loses the fraud proof.",
@@ -148,16 +151,42 @@ def tell(
             document, place = tell_votes(stage)
         else:
             document, place = tell_cheat(stage, steps) if story == CHEATED else tell_tale(stage, story, steps)
+        if document["tasks"]:
+            write_certificate(stage, bytes.fromhex(document["tasks"][-1]["id"].removeprefix("0x")))
         stage.timings["total"] = time.monotonic() - stage.began
         timings = {name: round(seconds, 2) for name, seconds in stage.timings.items()}
         document = {"ok": True, "story": story, **document, "timings": timings}
         if stay:
             wait_for_visitor(console, stage.url, place)
+    if document["tasks"]:
+        document["certificate"] = check_certificate(stage, document["chain"]["genesis"])
     height = document["chain"]["height"]
     console.print(f"\nDone in {stage.timings['total']:.0f} seconds, {height} blocks, every process stopped.")
     if kept:
         console.print(f"Chain and logs are in {folder}")
     return document
+
+
+def write_certificate(stage: Stage, name: bytes) -> None:
+    """Write a task's model with its certificate."""
+    from solvent.ml.submitter.files import open_compiled
+    from solvent.ml.submitter.results import fetch_trained
+
+    with Client(stage.url) as client:
+        fetch_trained(client, name, open_compiled(stage.folder / "bundle")).certify(stage.output / CERTIFIED, client)
+
+
+def check_certificate(stage: Stage, genesis: str) -> dict[str, Any]:
+    """Verify the certificate as `solvent verify` does, print the result, and return it as JSON."""
+    from solvent.certificates import verify_folder
+    from solvent.cli import verify
+
+    folder = stage.output / CERTIFIED
+    verified = verify_folder(folder, bytes.fromhex(genesis.removeprefix("0x")))
+    stage.console.rule("[bold]The certificate, verified with the chain stopped", align="left")
+    command = f"solvent verify {quote(str(folder))} --genesis {genesis}"
+    stage.console.print(f"$ {command}\n{verify.format_findings(verified.findings)}", markup=False, soft_wrap=True)
+    return {"folder": str(folder), **verify.build_document(verified)}
 
 
 def wait_for_visitor(console: Console, url: str, place: str) -> None:

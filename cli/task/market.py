@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pathlib import Path
+from shlex import quote
 from typing import Any
 
 import click
@@ -147,20 +148,25 @@ def lineage(name: bytes, url: str, as_json: bool) -> None:
 @click.command()
 @task_command
 @shared.model_option(help="Write the model to this file.")
+@option("--folder", metavar="DIR", type=Path, help="Write the model with a certificate to DIR, instead of to --out.")
 @option("--state", type=OUTPUT_FILE, help="Also write the training state with the optimizer, for --continue.")
 @option("--bundle", type=click.Path(path_type=Path), help="Score on this compiled folder. Default: the submitted one.")
 @shared.threads_option(help="Threads for scoring the model.")
 def result(
-    name: bytes, out: Path, state: Path | None, bundle: Path | None, threads: int, url: str, as_json: bool
+    name: bytes, out: Path, folder: Path | None, bundle: Path | None, url: str, as_json: bool, **options: Any
 ) -> None:
     """Download TASK's model as safetensors, verify it against the chain, and score it."""
     compiled = open_compiled(bundle) if bundle else kept_bundle(name)
     with Client(url) as client:
-        found, audited = fetch_result(client, name, compiled, out, threads, state), is_audited(client, name)
+        found = fetch_result(client, name, compiled, out, options["threads"], options["state"], folder)
+        audited, genesis = is_audited(client, name), client.genesis_hash()
+    out = folder / "model.safetensors" if folder else out
     if as_json:
         print_json({"task": "0x" + name.hex(), "model": str(out), **found._asdict(), "audited": audited})
         return
     say(f"Wrote {found.tensors} tensors to {escape(str(out))}; the state matches the root that the chain settled.")
+    if folder:
+        say(f"Anybody can check it: solvent verify {escape(quote(str(folder)))} --genesis 0x{genesis.hex()}")
     if not audited:
         say("No verifier audited the training, and nobody refuted it. Test the model before you use it.")
     if found.accuracy is not None:

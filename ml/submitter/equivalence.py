@@ -117,7 +117,8 @@ def _run(bundle: Bundle, spec: TaskSpec, start: Tensors, steps: int) -> Run:
     losses: list[float] = []
     state = {name: start.get(name, zeros) for name, zeros in bundle.blank_state().items()}
     executor, inputs = Executor(_train_of(bundle)), _inputs(bundle, spec)
-    return Run(losses, run_segment(executor, inputs, state, lambda _, got: losses.append(float(got["loss"])), steps))
+    state = run_segment(executor, inputs, state, lambda _, got: losses.append(float(got.get("loss", 0))), steps)
+    return Run(losses, state)
 
 
 def _are_equal(ours: Tensors, theirs: Tensors, names: Iterable[str]) -> bool:

@@ -75,6 +75,10 @@ class Trained:
         training.tensor_files.write_tensors(Path(path), model)
         return len(model)
 
+    def certify(self, folder: Path | str, client: Client) -> int:
+        """Write the model with its certificate and model card to a folder, and return its number of tensors."""
+        return training.model_folder.write_model_folder(client, self.name, self.state, self.bundle, Path(folder))
+
     def accuracy(self, threads: int = 1) -> float | None:
         """Return the test accuracy, from 0 to 1; None if this machine has no test set with class labels."""
         return self.bundle.accuracy(self.state, threads) if self.bundle else None
@@ -101,11 +105,12 @@ class Result(NamedTuple):
 
 
 def fetch_result(
-    client: Client, name: bytes, bundle: Bundle | None, out: Path, threads: int = 1, whole: Path | None = None
-) -> Result:
-    """Fetch the settled model and write it, and the ``whole`` state where that is asked for. Raises `SolventError`."""
+    client: Client, name: bytes, bundle: Bundle | None, out: Path, threads: int = 1, whole: Path | None = None,
+    folder: Path | None = None,
+) -> Result:  # fmt: skip
+    """Write the model to ``out``, or certified to ``folder``, and the ``whole`` state. Raises `SolventError`."""
     trained = fetch_trained(client, name, bundle)
-    count, accuracy = trained.save(out), trained.accuracy(threads)
+    count, accuracy = trained.certify(folder, client) if folder else trained.save(out), trained.accuracy(threads)
     if whole is not None:
         training.tensor_files.write_tensors(whole, trained.state)
     loss = bundle.held_out_loss(trained.state, threads, SCORED) if bundle and accuracy is None else None

@@ -257,6 +257,11 @@ class Run:
             raise WaitTimedOut(f"run {self.name!r} is not finished after {timeout:g} seconds")
         return self.trained(self.journal.rounds[-1].ranking[0])
 
+    def certify(self, folder: Path | str, timeout: float | None = None) -> Trained:
+        """Return the `result`, after writing the model with its certificate and model card to a folder."""
+        (trained := self.result(timeout)).certify(folder, self.client)
+        return trained
+
     def trained(self, finished: Finished) -> Trained:
         """Return the model of a finished task."""
         bundle = kept_bundle(finished.task) or keep_bundle(self.builder.bundles[finished.job.variant], finished.task)

@@ -36,9 +36,10 @@ def encode_tensors(tensors: Mapping[str, np.ndarray]) -> bytes:
     return safetensors.numpy.save(contiguous)
 
 
-def encode_header(layout: Layout, alignment: int = 8) -> bytes:
+def encode_header(layout: Layout, alignment: int = 8, metadata: Mapping[str, str] | None = None) -> bytes:
     """Encode a safetensors header for tensors in the order of ``layout``, padded to a multiple of ``alignment``."""
-    header, end = {}, 0
+    header: dict[str, object] = {"__metadata__": dict(metadata)} if metadata else {}
+    end = 0
     for name, (dtype, shape) in layout.items():
         begin, end = end, end + tensor_bytes(dtype, shape)
         header[name] = {"dtype": dtype.upper(), "shape": list(shape), "data_offsets": [begin, end]}
@@ -47,13 +48,13 @@ def encode_header(layout: Layout, alignment: int = 8) -> bytes:
     return struct.pack("<Q", len(text)) + text
 
 
-def write_tensors(path: Path, tensors: Mapping[str, np.ndarray]) -> None:
+def write_tensors(path: Path, tensors: Mapping[str, np.ndarray], metadata: Mapping[str, str] | None = None) -> None:
     """Write what `encode_tensors` gives, but piece by piece: the tensors may be larger than the memory."""
     layout = layout_of(tensors)
     order = sorted(layout, key=lambda name: (FILE_ORDER.index(layout[name][0]), name))
 
     def pieces() -> Iterator[bytes | memoryview]:
-        yield encode_header({name: layout[name] for name in order})
+        yield encode_header({name: layout[name] for name in order}, metadata=metadata)
         for name in order:
             content = np.ascontiguousarray(tensors[name]).reshape(-1).view("u1")
             yield from (content[at : at + PIECE_BYTES].data for at in range(0, len(content), PIECE_BYTES))

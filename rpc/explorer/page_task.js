@@ -114,6 +114,17 @@ function money(task) {
   );
 }
 
+function certificatePanel(task) {
+  if (task.status !== "settled") return null;
+  const command = `solvent task result ${task.task} --folder model --url ${location.origin}`;
+  return p.section(
+    "Certificate",
+    "checked offline with solvent verify",
+    h("p", {}, "This command downloads the model with its certificate and a model card:"),
+    h("p", {}, h("code", { class: "mono wrap" }, command), p.copyButton(command, "command")),
+  );
+}
+
 function proofPanel(task) {
   if (!task.proof && task.result)
     return p.section(
@@ -301,6 +312,7 @@ function view({ task, points, entries, data, demands, reports, origins }) {
             ),
         isWaiting(task) ? dataPanel(data) : null,
         proofPanel(task),
+        certificatePanel(task),
         distancePanel(reports),
         task.proof ? witnessPanel(task.proof, entries) : null,
         demandPanel(demands),

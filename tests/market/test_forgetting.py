@@ -146,7 +146,7 @@ def test_a_demand_for_a_state_is_forgotten_with_its_task() -> None:
         market.give_verdict(one)
     market.until("settled")
     market.skip(60)
-    assert stored(market) == {"tasks", "results"}
+    assert stored(market) == {"tasks", "results", "settlement_hashes"}
 
 
 def test_tolerant_tasks_are_forgotten_with_their_profiles_and_reports() -> None:
@@ -157,7 +157,7 @@ def test_tolerant_tasks_are_forgotten_with_their_profiles_and_reports() -> None:
     settled = Tolerant().to_settled()
     assert {"profiles", "findings", "reports"} <= stored(settled)
     settled.skip(30)
-    assert stored(settled) == {"tasks", "results"}
+    assert stored(settled) == {"tasks", "results", "settlement_hashes"}
 
 
 def test_the_program_of_a_dispute_about_a_magnitude_goes_with_its_task() -> None:
@@ -172,7 +172,7 @@ def test_the_program_of_a_dispute_about_a_magnitude_goes_with_its_task() -> None
     market.until_decided()
     market.until("settled", 90)
     market.skip(40)
-    assert stored(market) == {"tasks", "results"}
+    assert stored(market) == {"tasks", "results", "settlement_hashes"}
 
 
 def test_tasks_of_version_1_are_taken_over_a_few_in_each_block(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -177,6 +177,7 @@ def test_the_demo_tells_the_whole_story(tmp_path: Path) -> None:
     assert dispute["leaf"]["claimed"] != dispute["leaf"]["computed"]
     assert [level["level"] for level in dispute["level_sizes"]] == ["segment", "step", "tensor", "trace"]
     assert document["chain"]["height"] == document["chain"]["finalized"] > 0
+    assert (document["certificate"]["ok"], document["certificate"]["task"]) == (True, document["tasks"][1]["id"])
 
 
 @pytest.mark.slow

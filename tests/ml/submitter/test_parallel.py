@@ -58,6 +58,10 @@ def test_several_train_one_model_and_the_chain_knows_what_it_was_made_of(
         solvent, (*common, "--continue", report["rounds"][0]["tasks"][0]), catch_exceptions=False
     )
     assert json.loads(again.stdout)["task"] == report["task"], "nothing is trained or paid for twice"
+    folder = str(tmp_path / "certified")
+    CliRunner().invoke(solvent, ("task", "result", report["task"], "--folder", folder, "--url", url))
+    checked = CliRunner().invoke(solvent, ("verify", folder, "--url", url, "--task", str(file), "--json"))
+    assert "certified program, data and merge of every shard" in checked.stdout, checked.output
 
 
 KILLED_OVER_A_SHARD = """

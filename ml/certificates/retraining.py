@@ -1,0 +1,110 @@
+"""Training a certified model again with the certificate's programs, and comparing state roots.
+
+A folder has the roots of the checkpoints, but not their states. So a replay runs forward from the first state.
+"""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import numpy as np
+
+from solvent.certificates import Verified
+from solvent.certificates.evidence import require, show_hash
+from solvent.certificates.findings import count, describe_trust_in_workers
+from solvent.certificates.records import SettledTask, list_programs
+from solvent.ml.certificates.inputs import list_parts, load_samples
+from solvent.ml.progress import stage
+from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.hashing import compute_state_root
+from solvent.ml.training.replay import Inputs, StepRunner, replay
+from solvent.ml.training.tensor_files import parse_tensors
+from solvent.ml.training.tensors import Tensors
+from solvent.runtime.commitments import tensor_root
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import tasks
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.spec import segment_count, segment_job
+
+
+class CannotReplay(SolventError):
+    """A replay lacks an input, or the task is not exact. This says nothing against the certificate."""
+
+
+def retrain(
+    verified: Verified, limit: int | None, bundle: Bundle | None, data: Path | None, base: Path | None, threads: int
+) -> int:
+    """Replay the first ``limit`` segments, or all, and add the result to the findings. Return how many matched.
+
+    The samples and the first state come from the files ``data`` and ``base``, or else from the ``bundle``.
+
+    :raises InvalidCertificate: An input is not the certified one, or a replayed state differs.
+    :raises CannotReplay: An input is missing, or the task is tolerant.
+    """
+    parts = list_parts(verified.certified)
+    if parts[0].origins:
+        raise CannotReplay("a training in shards cannot be replayed; leave out --replay")
+    state = parse_tensors(base.read_bytes()) if base else bundle.start if bundle and not parts[0].spec.base else {}
+    if (start := compute_state_root(state)) in (starts := [one.spec.start for one in parts]):
+        parts = parts[starts.index(start) :]
+    elif base is None:
+        raise CannotReplay(f"pass the state that training started from, with root {show_hash(starts[0])}, as --base")
+    require(start in starts, f"the base is not a state that training started from: its root is {show_hash(start)}")
+    _require_replayable(verified, parts, limit)
+    inputs = _load_inputs(verified, parts[0].spec, bundle, data)
+    total, matched = sum(len(one.segments) for one in parts), 0
+    wanted = min(limit or total, total)
+    with stage("replaying", wanted, "segments") as advance:
+        for one in parts:
+            runners: dict[bytes, StepRunner] = {}
+            for segment in one.segments[: wanted - matched]:
+                state = _replay_segment(verified, one, segment, state, runners, inputs, threads)
+                advance(matched := matched + 1)
+    if matched < total:
+        outcome = f"the first {matched:,} of {count(total, 'segment')} gave the certified checkpoints bit for bit."
+    else:
+        outcome = f"all {count(total, 'segment')} gave this model bit for bit."
+        if len(parts) == len(verified.certified.lineage):
+            outcome += " So nothing is assumed about the solver or the verifiers."
+            for assumption in describe_trust_in_workers(verified.certified):
+                verified.findings.assumed.remove(assumption)
+    verified.findings.established.append(f"A replay of {outcome}")
+    return matched
+
+
+def _require_replayable(verified: Verified, parts: list[SettledTask], limit: int | None) -> None:
+    for one in parts:
+        if one.spec.mode != tasks.EXACT:
+            raise CannotReplay(f"task {show_hash(one.id)} is tolerant, so a replay would not give the same bits")
+        if not verified.certified.programs.keys() >= set(list_programs(one.spec)):
+            raise CannotReplay(f"the certificate lacks the programs of task {show_hash(one.id)}")
+        if limit and one.checkpoints is None:
+            raise CannotReplay("the certificate lacks the checkpoint roots, so only `--replay all` can be compared")
+
+
+def _load_inputs(verified: Verified, spec: tasks.TaskSpec, bundle: Bundle | None, data: Path | None) -> Inputs:
+    if (path := data or (bundle.data_file if bundle else None)) is None:
+        raise CannotReplay("a replay needs the training data: pass --task or --data")
+    tables = (verified.scalars or b"", bundle.scalars if bundle else b"")
+    table = next((one for one in tables if tensor_root(one) == spec.scalars_root), None)
+    if table is None:
+        raise CannotReplay("the folder lacks the learning rates (scalars.bin): pass the file that has them as --task")
+    scalars = np.frombuffer(table, "<f4").reshape(spec.scalar_rows, len(spec.scalar_names))
+    return Inputs(load_samples(path, spec.data), scalars)
+
+
+def _replay_segment(
+    verified: Verified, one: SettledTask, segment: int, state: Tensors, runners: dict[bytes, StepRunner],
+    inputs: Inputs, threads: int,
+) -> Tensors:  # fmt: skip
+    """Replay a segment from ``state``, and compare its end with the checkpoint root if the certificate has that."""
+    roots = one.checkpoints or (*[b""] * (segment_count(one.spec) - 1), one.task.final_root)
+    job = segment_job(one.spec, roots, segment)
+    if job.program not in runners:
+        runners[job.program] = StepRunner(check_bytes(verified.certified.programs[job.program]), job, inputs, threads)
+    state = replay(runners[job.program], job, state)
+    require(
+        not roots[segment] or compute_state_root(state) == roots[segment],
+        f"the replay differs after segment {segment} of task {show_hash(one.id)}: the chain settled a false result",
+    )
+    return state

@@ -1,0 +1,121 @@
+"""Collecting a certificate's evidence from a node. It needs only RPC methods that every release serves."""
+
+from __future__ import annotations
+
+import json
+import time
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from typing import Any
+
+from solvent.certificates.evidence import Archived, Entries, Evidence, Finalized, show_hash, verify_entries
+from solvent.certificates.finality import CHAIN_KEYS, FOUNDER_KEYS
+from solvent.certificates.records import TASK_MAPS, NotSettled, hash_program, list_bases, list_programs, read_lineage
+from solvent.client import Client
+from solvent.errors import RpcFailed, WaitTimedOut
+from solvent.light import MAX_ROUNDS
+from solvent.outcomes import bytes_of_hex
+from solvent.runtime import merkle
+from solvent.runtime.block import Header, NextAuthorities, genesis_header, header_hash
+from solvent.runtime.codec import decode
+from solvent.runtime.genesis import build_genesis, parse_genesis
+from solvent.runtime.pallets import proofs, system, tasks
+from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES, SETTLEMENTS
+from solvent.runtime.state import Map, State
+
+POLL_SECONDS = 0.5
+
+
+def collect_evidence(client: Client, name: bytes, programs: Iterable[bytes] = (), timeout: float = 120.0) -> Evidence:
+    """Collect the evidence for a settled task, once its settlement is final.
+
+    :param client: The connection to a node. An archive node also has the records that others have pruned.
+    :param name: The task's id.
+    :param programs: Canonical programs that the caller has, for when the chain has pruned them.
+    :param timeout: How long to wait for finality, in seconds.
+    :raises NotSettled: The task or one of its ancestors has not settled.
+    :raises WaitTimedOut: The settlement is not final in time.
+    """
+    first = build_genesis(parse_genesis(json.dumps(client.call("chain_getGenesis"))))
+    tree = merkle.update(lambda path: None, first.changes())
+    values = tuple((key, first.get(key) or b"") for key in FOUNDER_KEYS)
+    founders = Entries(values, merkle.prove(tree.nodes.get, list(FOUNDER_KEYS)))
+    deadline, blocks = time.monotonic() + timeout, list[Finalized]()
+    while True:
+        blocks = _follow(client, first, blocks)
+        head = blocks[-1].header if blocks else genesis_header(tree.root)
+        entries = (_prove(client, head, CHAIN_KEYS), *prove_lineage(client, head, name))
+        state = verify_entries(head, entries)
+        try:
+            lineage = read_lineage(state, name)
+            break
+        except NotSettled as error:
+            _wait_for_finality(client, error.task, deadline)
+    pruned = [one.id for one in lineage.values() if one.record and one.replays is None]
+    archived = tuple(filter(None, (_read_archived(client, state, task) for task in pruned)))
+    known = {hash_program(data): data for data in programs}
+    named = {root: one.id for one in lineage.values() for root in list_programs(one.spec)}
+    found = (
+        known.get(root) or client.read(tasks.PROGRAMS, root) or _read_pruned(client, state, task, tasks.PROGRAMS, root)
+        for root, task in named.items()
+    )
+    genesis = genesis_header(tree.root)
+    return Evidence(name, genesis, founders, tuple(blocks), entries, archived, tuple(filter(None, found)))
+
+
+def prove_lineage(client: Client, head: Header, name: bytes) -> list[Entries]:
+    """Fetch the entries of a task and of each of its ancestors in the state of a block, with their proofs."""
+    names, groups = [name], []
+    for one in names:
+        groups.append(_prove(client, head, [stored.key(one) for stored in TASK_MAPS]))
+        state = verify_entries(head, groups[-1:])
+        task = tasks.TASKS.get(state, one)
+        bases = list_bases(task.spec, proofs.ORIGINS.get(state, one) or ()) if task else []
+        names += [base for base in dict(bases) if base not in names]
+    return groups
+
+
+def _prove(client: Client, head: Header, keys: Sequence[bytes]) -> Entries:
+    asked = [[show_hash(key) for key in keys], show_hash(header_hash(head))]
+    [found], answer = client.batch([("state_queryStorageAt", asked), ("state_getReadProof", asked)])
+    values = tuple((bytes_of_hex(key), bytes_of_hex(value or "0x")) for key, value in found["changes"])
+    return Entries(values, decode(bytes_of_hex(answer["proof"][0]), merkle.Proof))
+
+
+def _follow(client: Client, first: State, known: list[Finalized]) -> list[Finalized]:
+    """Return the blocks that changed the validator set and the latest finalized one, reusing the ``known`` ones."""
+    if system.has_one_author(first):
+        return [Finalized(client.header(client.finalized_hash()), b"")]
+    blocks = list(known)
+    for _ in range(MAX_ROUNDS):
+        answer = client.call("grandpa_proveAuthorities", blocks[-1].header.number if blocks else 0)
+        for step in answer["steps"]:
+            blocks.append(Finalized(decode(bytes_of_hex(step["header"]), Header), bytes_of_hex(step["justification"])))
+        if answer["complete"] or not answer["steps"]:
+            break
+    changes = [one for one in blocks[:-1] if any(isinstance(item, NextAuthorities) for item in one.header.digest)]
+    return changes + blocks[-1:]
+
+
+def _wait_for_finality(client: Client, name: bytes, deadline: float) -> None:
+    """Pause if the best block has the task settled, and there is time left. Raise otherwise."""
+    task = client.read(tasks.TASKS, name)
+    if task is None or task.status != tasks.TaskStatus.SETTLED:
+        raise NotSettled(name, task.status if task else "unknown") from None
+    if time.monotonic() >= deadline:
+        raise WaitTimedOut(f"the settlement of task {show_hash(name)} is not final yet; try again later") from None
+    time.sleep(POLL_SECONDS)
+
+
+def _read_archived(client: Client, state: State, name: bytes) -> Archived | None:
+    settlement, proof = (_read_pruned(client, state, name, stored, name) for stored in (SETTLEMENTS, proofs.PROOFS))
+    return Archived(settlement, proof) if settlement and proof else None
+
+
+def _read_pruned(client: Client, state: State, name: bytes, stored: Map[bytes, Any], key: bytes) -> Any:
+    """Read an entry from the state of the block that settled a task. Return None if the node no longer has it."""
+    permanent = SETTLEMENT_HASHES.get(state, name)
+    with suppress(RpcFailed):
+        if permanent and (block := client.block_hash(permanent.block)):
+            return client.read(stored, key, at=block)
+    return None

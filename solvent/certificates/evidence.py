@@ -1,0 +1,96 @@
+"""The evidence in a certificate: headers, finality votes, storage entries with their proofs, and programs.
+
+These records are a file format. Like the runtime's, they never change.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from solvent.runtime import merkle
+from solvent.runtime.block import Header
+from solvent.runtime.codec import Hash, Record
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets.proofs import Proof
+from solvent.runtime.pallets.proofs.settlements import Settlement
+from solvent.runtime.state import State
+
+
+class InvalidCertificate(SolventError):
+    """A certificate is malformed, or does not prove what it or its folder claims. The message names the cause."""
+
+
+def require(condition: object, cause: str) -> None:
+    """Raise `InvalidCertificate` with this cause unless the condition holds."""
+    if not condition:
+        raise InvalidCertificate(cause)
+
+
+def show_hash(data: bytes) -> str:
+    return "0x" + data.hex()
+
+
+class Entries(Record):
+    """Storage keys with their values, and one proof of them all. An empty value stands for an absent key."""
+
+    values: tuple[tuple[bytes, bytes], ...]
+    proof: merkle.Proof
+
+
+class Finalized(Record):
+    """A header and the encoded GRANDPA justification that finalizes it, which is empty on a single-author chain."""
+
+    header: Header
+    justification: bytes
+
+
+class Archived(Record):
+    """A pruned settlement record and its proof-of-learning. The hash that the chain keeps authenticates both."""
+
+    settlement: Settlement
+    proof: Proof
+
+
+class Evidence(Record):
+    """Everything that proves how ``task`` settled.
+
+    ``founders`` are entries of the ``genesis`` state that name the first validators. ``blocks`` are the blocks that
+    changed the validator set, and lastly the *proof block*. ``entries`` are from its state: first the chain's, then one
+    group for each task of the lineage. ``programs`` are canonical bytes, which the specs name by their hashes.
+    """
+
+    task: Hash
+    genesis: Header
+    founders: Entries
+    blocks: tuple[Finalized, ...]
+    entries: tuple[Entries, ...]
+    archived: tuple[Archived, ...]
+    programs: tuple[bytes, ...]
+
+
+class _Proven:
+    """A storage backend that has only the keys whose value or absence was proven."""
+
+    def __init__(self, values: dict[bytes, bytes | None]) -> None:
+        self._values = values
+
+    def get(self, key: bytes, /) -> bytes | None:
+        require(key in self._values, f"the certificate has no proof of storage key {show_hash(key)}")
+        return self._values[key]
+
+    def keys(self, prefix: bytes, after: bytes = b"") -> Iterator[bytes]:
+        raise InvalidCertificate("a storage proof cannot list keys")
+
+
+def verify_entries(header: Header, groups: Iterable[Entries]) -> State:
+    """Verify storage proofs against a header, and return a state with their entries. Raises `InvalidCertificate`."""
+    proven: dict[bytes, bytes | None] = {}
+    for group in groups:
+        values = {key: value or None for key, value in group.values}
+        require(
+            len(values) == len(group.values) and merkle.verify_multiproof(header.state_root, values, group.proof),
+            f"a storage proof does not match the state root of block {header.number}: a record, such as a spec or an "
+            "audit, was changed or comes from another chain",
+        )
+        proven |= values
+    return State(_Proven(proven))

@@ -1,0 +1,164 @@
+"""What a certificate establishes, assumes and lacks, in sentences for `solvent verify` and the model card."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+
+from solvent.amounts import show_amount
+from solvent.certificates.evidence import show_hash
+from solvent.certificates.records import Certified, SettledTask
+from solvent.certificates.weights import Weights
+from solvent.runtime.commitments import EMPTY_STATE_ROOT
+from solvent.runtime.crypto import to_ss58
+from solvent.runtime.pallets import tasks
+from solvent.runtime.vm.check import decode_program
+
+LACKING = {
+    "record": "a permanent settlement record (runtime versions 1 and 2 store none)",
+    "stakes": "the amounts that the workers had locked",
+    "replays": "who replayed which segments",
+    "checkpoints": "the checkpoint roots",
+    "programs": "the programs",
+}
+MOST_LISTED = 12
+
+
+@dataclass
+class Findings:
+    """The result of a verification, as sentences. Mutable: further checks add to it."""
+
+    established: list[str] = field(default_factory=list)
+    assumed: list[str] = field(default_factory=list)
+    warnings: list[str] = field(default_factory=list)
+
+
+def describe_training(certified: Certified, weights: Weights) -> Findings:
+    """Describe what the chain's records show about a model, and what they do not."""
+    return Findings([*_establish(certified, weights)], [*_assume(certified)], [*_warn(certified, weights)])
+
+
+def count(number: int, noun: str) -> str:
+    return f"{number:,} {noun}{'' if number == 1 else 's'}"
+
+
+def show_some(items: Iterable[object]) -> str:
+    """List the first few items. Names come from untrusted files, so they are quoted and escaped."""
+    listed = [f"{item!r:.80}" for item in items]
+    return ", ".join(listed[:MOST_LISTED]) + (f" and {len(listed) - MOST_LISTED:,} more" * (len(listed) > MOST_LISTED))
+
+
+def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
+    chain, last, lineage = certified.chain, certified.last, list(certified.lineage.values())
+    yield (
+        f"Task {show_hash(last.id)} settled with these weights: {count(len(weights.certified), 'tensor')} of the state "
+        f"{show_hash(last.task.final_root)}."
+    )
+    signed = (
+        f"finalized by a set of {count(chain.validators, 'validator')}"
+        if chain.validators
+        else "signed by its one author"
+    )
+    yield f"Block {chain.number:,} of the chain {chain.id!r} shows that settlement, and was {signed}."
+    if len(lineage) == 1:
+        yield from _describe_task(last)
+    else:
+        yield from _describe_lineage(lineage)
+    for start in dict.fromkeys(one.spec.start for one in lineage if not one.spec.base and not one.origins):
+        is_empty = start == EMPTY_STATE_ROOT
+        yield "Training started from " + (
+            "weights that its init program generated." if is_empty else f"uploaded weights, root {show_hash(start)}."
+        )
+    if known := [one for one in lineage if one.replays is not None]:
+        replayed, total = sum(len(one.replayed) for one in known), sum(len(one.segments) for one in known)
+        yield f"Verifiers vouched for {replayed:,} of {count(total, 'segment')}, and no dispute refuted the result."
+
+
+def _describe_task(one: SettledTask) -> Iterator[str]:
+    spec, estimate = one.spec, one.task.estimate
+    yield (
+        f"The task specifies {count(spec.steps, 'step')} in batches of {spec.data.batch_size:,}, on "
+        f"{count(spec.data.sample_count, 'sample')} with the root {show_hash(spec.data.root)}."
+    )
+    yield f"Solver {to_ss58(one.task.solver)} trained it{_show_stake(one.stake)}."
+    for verifier, segments, stake in one.replays or ():
+        yield f"Verifier {to_ss58(verifier)} passed segments {show_some(segments)}{_show_stake(stake)}."
+    if one.replays is None and one.is_audited:
+        yield "At least one verifier passed its audit."
+    if one.stake is None:
+        yield (
+            f"At its price limit, the task required stakes of {show_amount(estimate.solver_lock)} from the solver and "
+            f"{show_amount(estimate.verifier_lock)} from each verifier."
+        )
+
+
+def _show_stake(units: int | None) -> str:
+    return "" if units is None else f", with {show_amount(units)} at stake"
+
+
+def _describe_lineage(lineage: list[SettledTask]) -> Iterator[str]:
+    solvers = {one.task.solver for one in lineage}
+    verifiers = {replay.verifier for one in lineage for replay in one.replays or ()}
+    continued, merged = sum(bool(one.spec.base) for one in lineage), sum(bool(one.origins) for one in lineage)
+    yield (
+        f"The model was made in {len(lineage):,} tasks, all settled: {continued:,} continued another task, and "
+        f"{merged:,} started from tensors of others. They specify {sum(one.spec.steps for one in lineage):,} steps."
+    )
+    stakes = [one.stake for one in lineage if one.stake is not None]
+    least = f" The smallest solver stake was {show_amount(min(stakes))}." if len(stakes) == len(lineage) else ""
+    yield f"The certificate names {count(len(solvers), 'solver')} and {count(len(verifiers), 'verifier')}.{least}"
+
+
+def _assume(certified: Certified) -> Iterator[str]:
+    if certified.chain.validators:
+        yield "More than two thirds of the stake in each validator set followed the protocol."
+    yield from describe_trust_in_workers(certified)
+    yield "The program, the data and any uploaded weights are benign. The chain fixes them, but does not judge them."
+
+
+def describe_trust_in_workers(certified: Certified) -> Iterator[str]:
+    """Yield the assumptions that a replay of the whole training makes unnecessary."""
+    lineage = certified.lineage.values()
+    yield "The verifiers replayed the segments that they passed, and did not collude with the solver."
+    if unchecked := sum(len(one.segments) - len(one.replayed) for one in lineage if one.replays is not None):
+        yield (
+            f"The solver computed the {count(unchecked, 'segment')} that no verifier replayed. One false segment is "
+            "enough to plant any weights; the risk of losing the stake deters that, but does not rule it out."
+        )
+    if any(one.replays is None for one in lineage):
+        yield "The solver computed the segments that no verifier replayed. Their number is unknown."
+    if any(one.spec.mode == tasks.TOLERANT for one in lineage):
+        yield "Deviations within the tolerance are harmless: in tolerant mode, replays do not compare bits."
+    if any(one.is_private for one in lineage):
+        yield "The submitter's choice of workers was fair: nobody else could audit or challenge a private task."
+
+
+def _warn(certified: Certified, weights: Weights) -> Iterator[str]:
+    lineage = list(certified.lineage.values())
+
+    def which(chosen: list[SettledTask]) -> str:
+        if len(chosen) < len(lineage):
+            return f"{len(chosen):,} of the {len(lineage):,} tasks"
+        return "the task" if len(lineage) == 1 else f"all {len(lineage):,} tasks"
+
+    if certified.chain.is_development:
+        yield "This is a development chain. One party controls it, so it proves nothing about independence."
+    if weights.uncertified:
+        yield f"Uncertified tensors, which the submitter made or converted locally: {show_some(weights.uncertified)}."
+    if unaudited := [one for one in lineage if not one.is_audited]:
+        yield f"No verifier audited {which(unaudited)}."
+    if own := [one for one in lineage if one.task.submitter in {one.task.solver, *(x[0] for x in one.replays or ())}]:
+        yield f"The submitter's own account trained or audited {which(own)}."
+    if mixed := [one for one in lineage if one.origins and not _is_fully_traced(certified, one)]:
+        yield f"Some starting tensors of {which(mixed)} are not shown to come from other tasks."
+    if reduced := [one for one in lineage if certified.list_lacking(one)]:
+        lacking = {part for one in reduced for part in certified.list_lacking(one)}
+        named = "; ".join(words for part, words in LACKING.items() if part in lacking)
+        yield f"Reduced certificate. For {which(reduced)} it lacks: {named}."
+
+
+def _is_fully_traced(certified: Certified, one: SettledTask) -> bool:
+    """Return whether the origins cover every tensor that the task's init program reads."""
+    init = certified.programs.get(one.spec.init_program)
+    traced = sum(origin.tensors for origin in one.origins)
+    return init is not None and traced == sum(given.kind == "state" for given in decode_program(init).inputs)

@@ -1,0 +1,169 @@
+"""What proven storage entries show about a task and its lineage: the tasks that it continues or merges."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass
+from typing import NamedTuple
+
+from solvent.certificates.evidence import Archived, Evidence, InvalidCertificate, require, show_hash
+from solvent.certificates.finality import Chain, verify_chain
+from solvent.runtime.pallets import groups, proofs, tasks
+from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES, SETTLEMENTS, hash_record
+from solvent.runtime.pallets.proofs.storage import PASSED
+from solvent.runtime.pallets.tasks.spec import first_segment, segment_count
+from solvent.runtime.state import State
+from solvent.runtime.trees import hash_tagged
+
+TASK_MAPS = (
+    tasks.TASKS, proofs.PROOFS, proofs.AUDITS, proofs.RESULTS, proofs.ORIGINS, groups.READERS, SETTLEMENTS,
+    SETTLEMENT_HASHES,
+)  # fmt: skip
+"""The maps whose entry for each task a certificate proves, or proves absent."""
+
+
+class NotSettled(InvalidCertificate):
+    """The task, or one that it was made of, has not settled."""
+
+    def __init__(self, task: bytes, status: str) -> None:
+        super().__init__(f"task {show_hash(task)} is {status}; a certificate needs it and its whole lineage settled")
+        self.task = task
+
+
+class Replayed(NamedTuple):
+    """The segments that one verifier replayed and passed. ``stake`` is in units, or None if it was not recorded."""
+
+    verifier: bytes
+    segments: tuple[int, ...]
+    stake: int | None
+
+
+@dataclass(frozen=True)
+class SettledTask:
+    """One settled task. A field is None if the chain has pruned it, or never recorded it.
+
+    :ivar record: The permanent hash of its settlement record.
+    :ivar stake: What its solver had locked, in units.
+    :ivar origins: The tasks whose final tensors it starts from, besides the one that it continues.
+    """
+
+    id: bytes
+    task: tasks.Task
+    is_private: bool
+    is_audited: bool
+    origins: tuple[proofs.Origin, ...]
+    record: bytes | None
+    checkpoints: tuple[bytes, ...] | None
+    replays: tuple[Replayed, ...] | None
+    stake: int | None
+
+    @property
+    def spec(self) -> tasks.TaskSpec:
+        return self.task.spec
+
+    @property
+    def segments(self) -> range:
+        """The numbers of its segments; 0 is the initialisation."""
+        return range(first_segment(self.spec), segment_count(self.spec))
+
+    @property
+    def replayed(self) -> set[int]:
+        """The segments that a verifier is known to have replayed."""
+        return {segment for replay in self.replays or () for segment in replay.segments}
+
+
+@dataclass(frozen=True)
+class Certified:
+    """What a certificate's evidence proves, if its chain is trusted.
+
+    :ivar lineage: The tasks by id: the certified one first, then its ancestors, the nearest first.
+    :ivar programs: The canonical bytes of their programs, by root.
+    """
+
+    chain: Chain
+    lineage: Mapping[bytes, SettledTask]
+    programs: Mapping[bytes, bytes]
+
+    @property
+    def last(self) -> SettledTask:
+        """The task whose model is certified."""
+        return next(iter(self.lineage.values()))
+
+    def list_lacking(self, one: SettledTask) -> list[str]:
+        """Return the names of the parts of a full certificate that are missing for a task."""
+        has_programs = all(root in self.programs for root in list_programs(one.spec))
+        parts = {"record": one.record, "stakes": one.stake, "replays": one.replays, "checkpoints": one.checkpoints}
+        return [name for name, part in parts.items() if part is None] + ([] if has_programs else ["programs"])
+
+
+def verify_evidence(evidence: Evidence) -> Certified:
+    """Verify a certificate's evidence, and return what it proves. Raises `SolventError`."""
+    chain, state = verify_chain(evidence)
+    lineage = read_lineage(state, evidence.task, evidence.archived)
+    programs = {hash_program(data): data for data in evidence.programs}
+    named = {root for one in lineage.values() for root in list_programs(one.spec)}
+    require(programs.keys() <= named, "a program in the certificate is not one that its tasks name")
+    return Certified(chain, lineage, programs)
+
+
+def hash_program(data: bytes) -> bytes:
+    """Return the root of a program's canonical bytes, without the cost of checking it."""
+    return hash_tagged(b"solvent:program", data)
+
+
+def list_programs(spec: tasks.TaskSpec) -> list[bytes]:
+    return [root for root in (spec.program, spec.init_program) if root]
+
+
+def list_bases(spec: tasks.TaskSpec, origins: Iterable[proofs.Origin]) -> list[tuple[bytes, bytes]]:
+    """Return the tasks that a task starts from, each with the root of the state that it took."""
+    return ([(spec.base, spec.start)] if spec.base else []) + [(origin.base, origin.end) for origin in origins]
+
+
+def read_lineage(state: State, name: bytes, archived: Iterable[Archived] = ()) -> dict[bytes, SettledTask]:
+    """Read a task and all its ancestors, which must have settled in the states that were taken from them."""
+    copies = {copy.settlement.task: copy for copy in archived}
+    lineage = {name: _read_task(state, name, copies.pop(name, None))}
+    heirs = [lineage[name]]
+    for heir in heirs:
+        for base, taken in list_bases(heir.spec, heir.origins):
+            if base not in lineage:
+                lineage[base] = _read_task(state, base, copies.pop(base, None))
+                heirs.append(lineage[base])
+            require(
+                lineage[base].task.final_root == taken,
+                f"task {show_hash(heir.id)} started from a proof of task {show_hash(base)} that was refuted",
+            )
+    require(not copies, "a settlement record in the certificate belongs to none of its tasks")
+    return lineage
+
+
+def _read_task(state: State, name: bytes, copy: Archived | None) -> SettledTask:
+    task = tasks.TASKS.get(state, name)
+    if task is None or task.status != tasks.TaskStatus.SETTLED:
+        raise NotSettled(name, task.status if task else "unknown")
+    proof, board = proofs.PROOFS.get(state, name), proofs.AUDITS.get(state, name)
+    settlement, permanent = SETTLEMENTS.get(state, name), SETTLEMENT_HASHES.get(state, name)
+    if copy is not None:
+        settlement, proof = copy.settlement, copy.proof
+        require(
+            permanent and permanent.record == hash_record(settlement) and settlement.proof == hash_record(proof),
+            f"the settlement record of task {show_hash(name)} does not match the hash that the chain keeps",
+        )
+    replays: tuple[Replayed, ...] | None = None
+    if settlement is not None:
+        replays = tuple(Replayed(one.verifier, one.segments, one.stake) for one in settlement.replays)
+    elif board is not None:
+        replays = tuple(Replayed(one.verifier, one.segments, None) for one in board.audits if one.status == PASSED)
+    result = proofs.RESULTS.get(state, name)
+    return SettledTask(
+        id=name,
+        task=task,
+        is_private=groups.READERS.contains(state, name),
+        is_audited=result.audited if result else bool(replays),
+        origins=proofs.ORIGINS.get(state, name) or (),
+        record=permanent.record if permanent else None,
+        checkpoints=proof.checkpoints if proof else None,
+        replays=replays,
+        stake=settlement.stake if settlement else None,
+    )

@@ -1,0 +1,72 @@
+"""Tying a certificate's chain to something that the reader trusts: a genesis hash, a checkpoint, or a node."""
+
+from __future__ import annotations
+
+import math
+
+from solvent.certificates.collecting import prove_lineage
+from solvent.certificates.evidence import InvalidCertificate, require, show_hash, verify_entries
+from solvent.certificates.findings import Findings
+from solvent.certificates.records import Certified, read_lineage
+from solvent.client import Client
+from solvent.light import LightClient
+from solvent.runtime.pallets import system
+
+DAY = 86_400
+
+
+def anchor_offline(certified: Certified, trusted: bytes | None, now: float, findings: Findings) -> None:
+    """Require that the evidence leads from a ``trusted`` block to the proof block. Raises `InvalidCertificate`."""
+    chain = certified.chain
+    if trusted is None:
+        raise InvalidCertificate(
+            "the certificate is consistent, but anybody can start a chain: pass a genesis hash or checkpoint that you "
+            f"trust, or a node's URL. The certificate claims the genesis hash {show_hash(chain.genesis)}"
+        )
+    require(
+        trusted in chain.anchors,
+        f"the certificate does not contain the checkpoint {show_hash(trusted)}. Offline, a checkpoint must be its "
+        f"proof block (number {chain.number}) or a validator set change before it; any other needs a node's URL",
+    )
+    findings.assumed.insert(0, f"Block {show_hash(trusted)} belongs to the network that you mean.")
+    age = now - chain.anchors[trusted]
+    if chain.validators and trusted != chain.block and age > chain.slashable:
+        findings.warnings.append(
+            f"The proof starts {age / DAY:,.1f} days ago, longer than the unbonding period of "
+            f"{chain.slashable / DAY:,.1f} days. Former validators could have signed it at no risk. Renew it with "
+            f"--url, or pass the hash of block {chain.number} from a source that you trust as --checkpoint."
+        )
+
+
+def renew(certified: Certified, client: Client, checkpoint: bytes | None, now: float, findings: Findings) -> None:
+    """Confirm a certificate against a node's latest finalized block. Raises `SolventError`."""
+    chain = certified.chain
+    checkpoint = None if checkpoint == chain.genesis else checkpoint
+    oldest = chain.slashable if chain.validators else math.inf
+    head = LightClient(client, chain.genesis, checkpoint, max_age_seconds=oldest, now=lambda: now).follow()
+    if checkpoint is not None:
+        genesis = client.verify_storage(system.GENESIS_HASH, at=checkpoint)
+        require(genesis == chain.genesis, f"the checkpoint is on another chain than {show_hash(chain.genesis)}")
+    require(head.number >= chain.number, f"the node has not finalized the proof block {chain.number}; try another")
+    name, unconfirmed = certified.last.id, False
+    fresh = read_lineage(verify_entries(head, prove_lineage(client, head, name)), name)
+    require(fresh.keys() == certified.lineage.keys(), f"block {head.number} shows another lineage than the certificate")
+    for old, new in ((one, fresh[one.id]) for one in certified.lineage.values()):
+        lasting = [
+            (one.spec, one.task.final_root, one.task.submitter, one.task.solver, one.task.estimate, one.record,
+             one.origins, one.is_private, one.is_audited)
+            for one in (old, new)
+        ]  # fmt: skip
+        details = [(one.replays, one.checkpoints, one.stake) for one in (old, new)]
+        is_same = lasting[0] == lasting[1] and (None in (old.replays, new.replays) or details[0] == details[1])
+        require(is_same, f"block {head.number} shows another settlement of task {show_hash(old.id)}")
+        unconfirmed |= old.replays is not None and new.replays is None and old.record is None
+    findings.established.append(f"Finalized block {head.number:,}, from {client.url}, confirms the settlement.")
+    findings.assumed.insert(
+        0,
+        f"Block {show_hash(checkpoint)} is a recent block of the network that you mean."
+        if checkpoint
+        else f"The node at {client.url} follows the network that you mean.",
+    )
+    if unconfirmed:
+        findings.warnings.append("The chain has pruned the audits and checkpoints, so the node cannot confirm them.")
