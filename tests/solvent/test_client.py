@@ -24,6 +24,7 @@ from solvent.client import (
     Submitted,
     WaitTimedOut,
 )
+from solvent.ml import progress
 from solvent.node.config import NodeConfig
 from solvent.node.service import Node
 from solvent.runtime.block import Extrinsic, decode_extrinsic
@@ -244,6 +245,19 @@ def test_blobs_go_and_come_back(client: Client, tmp_path: Path, size: int) -> No
     path = tmp_path / "file"
     path.write_bytes(data)
     assert client.put_blob(path, ALICE) == root
+
+
+def test_transfers_report_their_bytes(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(progress, "INTERVAL", 0.0)
+    data, seen = b"counted" * 100_000, list[progress.Progress]()
+    with progress.reporting(seen.append):
+        with progress.transferring("uploading", len(data)):
+            root = client.put_blob(data, ALICE)
+        with progress.transferring("downloading"):
+            client.get_blob(root)
+    assert "uploading: 262,144 of 700,000 bytes" in map(str, seen)
+    ends = [str(one) for one in seen if one.is_over]
+    assert ends == ["uploading: 700,000 of 700,000 bytes", "downloading: 700,000 bytes"]
 
 
 def test_a_broken_upload_is_continued(both: tuple[Node, Client]) -> None:
