@@ -134,7 +134,7 @@ def test_a_card_that_is_not_there_is_named(
     monkeypatch.setattr("solvent.ml.exact.cuda.driver.LIBRARY", "libcuda-that-is-not-there.so.1")
     spoken = CliRunner().invoke(command, ["run", str(compiled[0]), "--device", "cuda"])
     assert spoken.exit_code == 1
-    assert "no CUDA device" in spoken.output
+    assert "no CUDA device" in str(spoken.exception)
 
 
 @pytest.mark.extended
