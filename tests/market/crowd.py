@@ -56,7 +56,7 @@ MARKET = SHORT | {
     "largest_audits": 1,
 }
 BLOBS = {"receipts": 3, "placement_blocks": 16, "answer_blocks": 16}
-"""Of every other crowd: the others' network asks for no availability."""
+"""Of every other crowd. In the others' network the validator holds demanded states."""
 PROGRAMS = {"program": checked(training_program()).root, "init_program": checked(init_program()).root}
 
 Act = tuple[str, Record]

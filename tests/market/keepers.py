@@ -21,12 +21,16 @@ FORGED = bytes(16)
 
 def keepers(crowd: Crowd) -> Iterator[Act]:
     """All that is asked of people now about what somebody must keep."""
-    if not blobs.is_on(crowd.state):
-        return
     for name, task in crowd.live():
-        if task.status in ("profiling", "pooled") and blobs.status(crowd.state, name) in ("", blobs.LOST):
+        is_waiting = blobs.is_on(crowd.state) and task.status in ("profiling", "pooled")
+        if is_waiting and blobs.status(crowd.state, name) in ("", blobs.LOST):
             yield SUBMITTER, tasks.PlaceData(name, 10_000)
         yield from demands(crowd, name, task)
+    yield from receipts(crowd)
+
+
+def receipts(crowd: Crowd) -> Iterator[Act]:
+    """Holders sign for what they are asked to keep, and so does the validator, for which a demand waits for ever."""
     for name, placement in blobs.PLACEMENTS.items(crowd.state):
         for seat in placement.seats:
             who = NAMES[seat.holder]

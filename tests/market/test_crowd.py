@@ -22,6 +22,7 @@ from solvent.runtime.pallets import (
 from solvent.runtime.parameters import PARTS
 from tests.market import referee
 from tests.market.crowd import Crowd, heights
+from tests.market.keepers import receipts
 from tests.market.people import everybody, mischief
 from tests.support.finality import finalized_by
 
@@ -44,7 +45,7 @@ STRETCH = 16
 
 
 def play(seed: int, blocks: int) -> Crowd:
-    """So many blocks of a crowd's doings, and then silence until everything is over."""
+    """So many blocks of a crowd's doings, and then silence of all but the validator until everything is over."""
     crowd = Crowd(seed)
     room = system.parameters(crowd.state).block.normal_share
     for number in range(blocks):
@@ -58,7 +59,7 @@ def play(seed: int, blocks: int) -> Crowd:
     for _ in range(600):
         if not any(True for _ in crowd.live()) and not is_awaited(crowd):
             return crowd
-        crowd.skip(1)
+        crowd.author(*(act for act in receipts(crowd) if act[0] == "//Alice"))
     raise AssertionError(f"not over: {[task.status for _, task in crowd.live()]}")
 
 
@@ -106,7 +107,10 @@ def test_a_longer_crowd_does_no_wrong_either(seed: int) -> None:
 @pytest.mark.slow
 @pytest.mark.timeout(1800)  # alone, it has to run all crowds itself
 def test_many_crowds_meet_with_everything_that_the_market_tells_of() -> None:
-    seen = frozenset[str]().union(*map(told_to, MANY))
+    """Some events take a rare coincidence, so more crowds are run as long as one is missing."""
     pallets = (tasks, profiles, proofs, disputes, reports, jackpot)
     told = {name for pallet in pallets for name in pallet.PALLET.events}
-    assert told - seen <= {"Progressed", "Located", "MovePlayed", "WitnessForfeited"}, "the last one is rare"
+    missing = told - {"Progressed", "Located", "MovePlayed", "WitnessForfeited"}  # no crowd aims at these
+    for seed in range(MANY.start, MANY.start + 4 * len(MANY)):
+        missing -= told_to(seed) if missing else set()
+    assert not missing
