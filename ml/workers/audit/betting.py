@@ -50,7 +50,7 @@ class Bettor:
         is_shown = witness == (found.claim if found is not None and found.exposed else audit.witness)
         if is_shown or self.session.clock() >= board.window or not self._pays(task, audit, found):
             return False
-        require_bond(self.session, name)
+        require_bond(self.session, name, audit.gas * task.spec.price_limit)
         salt = self._salt(name, proof.attempt, audit)
         hidden = jackpot.commitment_of(name, audit.verifier, witness, salt, self.session.account)
         self.session.call("jackpot", jackpot.Commit(name, audit.verifier, hidden))

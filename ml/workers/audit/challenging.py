@@ -33,16 +33,17 @@ def salt_of(session: Session, name: bytes, attempt: int) -> bytes:
     return hash_tagged(b"solvent:secret", session.seed + name + attempt.to_bytes(4, "big") + b"challenge")
 
 
-def require_bond(session: Session, name: bytes) -> None:
+def require_bond(session: Session, name: bytes, least: int = 0) -> None:
     """Check that the account can post a dispute bond on a task, and still pay for the moves: else a cheat could size
     the bond to its balance, and win it. The smallest bond is kept free for fees.
 
+    :param least: the bond in units, if that may be more than a dispute's.
     :raises TooPoor: if it cannot.
     """
     task: Task = session.chain.read(tasks.TASKS, name)
     network = session.chain.read(system.PARAMETERS)
     bond = tasks.dispute_bond(network, task.spec.price_limit * tasks.longest_replay(task.spec, task.estimate))
-    require_means(session.chain, session.account, bond + network.disputes.bond, "a dispute")
+    require_means(session.chain, session.account, max(bond, least) + network.disputes.bond, "a dispute")
 
 
 def commit_challenge(session: Session, name: bytes, attempt: int, segment: int) -> None:

@@ -106,7 +106,7 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
         raise RoundFull(f"{MAXIMUM_COMMITMENTS} have committed about this audit")
     market = workers.parameters(ctx.state)
     longest = max(tasks.replayed_gas(task.spec, task.estimate, (segment,)) for segment in audit.segments)
-    bond = disputes.compute_bond(ctx.state, task.price * longest)
+    bond = max(disputes.compute_bond(ctx.state, task.price * longest), audit.gas * task.spec.price_limit)
     fee = compute_fee(market.witness_fee, task.estimate.verifier_lock, len(found.sealed))
     balances.transfer(ctx, origin, groups.pot_of(ctx.state, args.task), fee)
     balances.hold(ctx, origin, bond_reason(key), bond)

@@ -78,7 +78,7 @@ def test_a_whistleblower_makes_no_bet_that_costs_more_than_it_can_win(fee: int) 
 
 def test_a_bet_that_finds_nothing_costs_the_audits_fee() -> None:
     with playing() as market:
-        task, friend, who = market.submit(SUBMITTER, TaskPlan(fee=100 * TOKEN, audits=1)), FRIENDS[0], account(VERIFIER)
+        task, friend, who = market.submit(SUBMITTER, TaskPlan(audits=8)), FRIENDS[0], account(VERIFIER)
         market.run(lambda: phase(market, task) == "window")
         shown = proofs.AUDITS.get(market.state, task).audits[0].witness
         market.step(
