@@ -158,7 +158,7 @@ def test_who_has_left_reads_nothing_that_is_stored_from_then_on(market: Market) 
     market.solver("//Solver1")
     name, client = submit_for(market, tiny_task()), cast(Client, market.chain)
     mallory = open_keys(market.chain.read(groups.READERS, name), seed("//Mallory"))
-    with pytest.raises(WrongRequest, match="none of the workers"):
+    with pytest.raises(WrongRequest, match="not on the allowlist"):
         change_keys(client, seed(SUBMITTER), name, [account("//Whistle")])
     assert change_keys(client, seed(SUBMITTER), name, [account("//Mallory")]) == len(CHOSEN) - 1
     assert kept_keys(name)[:1] == mallory
