@@ -14,7 +14,7 @@ from solvent.ml.progress import stage
 from solvent.ml.submitter.equivalence import Verdict, compare_programs
 from solvent.ml.submitter.files import open_task
 from solvent.ml.submitter.results import SCORED
-from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.bundle import Bundle, stays_at_home
 from solvent.ml.training.data import data_root_of
 from solvent.ml.training.tensor_files import map_tensors, parse_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
@@ -51,7 +51,8 @@ def load_samples(path: Path, data: DataSource) -> Tensors:
         raise InvalidCertificate(f"the data is not what the task was trained on: {error}") from None
     with stage("hashing the samples", data.sample_count, "samples") as advance:
         root = data_root_of(samples, data.fields, advance)
-    require(root == data.root, f"the data is not what the task was trained on: its root is {show_hash(root)}")
+    local = "; the submitter preprocessed it locally, so pass its compiled folder" if stays_at_home(data.fields) else ""
+    require(root == data.root, f"the data is not what the task was trained on: its root is {show_hash(root)}{local}")
     return samples
 
 

@@ -65,10 +65,10 @@ def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
     else:
         yield from _describe_lineage(lineage)
     for start in dict.fromkeys(one.spec.start for one in lineage if not one.spec.base and not one.origins):
-        is_empty = start == EMPTY_STATE_ROOT
-        yield "Training started from " + (
-            "weights that its init program generated." if is_empty else f"uploaded weights, root {show_hash(start)}."
-        )
+        if start == EMPTY_STATE_ROOT:
+            yield "No weights were uploaded: the init program draws the first ones at random, or contains them."
+        else:
+            yield f"Training started from uploaded weights with the root {show_hash(start)}."
     if known := [one for one in lineage if one.replays is not None]:
         replayed, total = sum(len(one.replayed) for one in known), sum(len(one.segments) for one in known)
         yield f"Verifiers vouched for {replayed:,} of {count(total, 'segment')}, and no dispute refuted the result."

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from solvent.certificates.evidence import Archived, Evidence, InvalidCertificate, require, show_hash
 from solvent.certificates.finality import Chain, verify_chain
@@ -12,10 +12,10 @@ from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.proofs.settlements import SETTLEMENT_HASHES, SETTLEMENTS, hash_record
 from solvent.runtime.pallets.proofs.storage import PASSED
 from solvent.runtime.pallets.tasks.spec import first_segment, segment_count
-from solvent.runtime.state import State
+from solvent.runtime.state import Map, State
 from solvent.runtime.trees import hash_tagged
 
-TASK_MAPS = (
+TASK_MAPS: tuple[Map[bytes, Any], ...] = (
     tasks.TASKS, proofs.PROOFS, proofs.AUDITS, proofs.RESULTS, proofs.ORIGINS, groups.READERS, SETTLEMENTS,
     SETTLEMENT_HASHES,
 )  # fmt: skip
