@@ -316,7 +316,7 @@ export function trail(dispute) {
         "li",
         { key: String(place) },
         h("span", {}, f.clean(step.name, 60)),
-        h("span", { class: "num dim" }, ` 1 of ${f.grouped(step.of)}`),
+        h("span", { class: "num dim" }, ` (one of ${f.grouped(step.of)})`),
       ),
     ),
   );

@@ -108,9 +108,9 @@ function parts(account) {
 }
 
 const earningsFacts = (earnings) => [
-  ["blocks authored", f.count(earnings.blocks, "block")],
-  ["from task fees", p.amount(earnings.taskFees)],
-  ["from transaction fees", p.amount(earnings.transactionFees)],
+  ["blocks authored", p.number(earnings.blocks)],
+  ["task fees earned", p.amount(earnings.taskFees)],
+  ["tx fees earned", p.amount(earnings.transactionFees)],
   ["due at session end", p.amount(earnings.pending)],
 ];
 

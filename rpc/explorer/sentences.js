@@ -30,7 +30,6 @@ const SHAPES = {
   dispute: (number) => h("a", { href: p.href("dispute", number) }, `dispute #${number}`),
   placement: (name) => h("a", { href: p.href("placement", name) }, "the blobs"),
   candidates: (number) => f.count(number, "candidate"),
-  verifiers: (number) => f.count(number, "verifier"),
   checkpoints: (number) => f.count(number, "checkpoint"),
   tensors: (number) => f.count(number, "tensor"),
   blobs: (number) => f.count(number, "blob"),
@@ -58,7 +57,7 @@ const SENTENCES = {
   "tasks.Named": "The submitter named the task {called:name}.",
   profile_sought: "Waiting for a verifier to calibrate the task's rounding noise{because:reason}.{until:deadline}",
   profiler_drawn:
-    "{who:verifier} was drawn from {verifiers:candidates} to calibrate the task, and stakes {amount:lock}.{until:deadline}",
+    "{who:verifier} was drawn from {candidates:candidates} to calibrate the task, and stakes {amount:lock}.{until:deadline}",
   profile_accepted: "{who:verifier} accepted the calibration.",
   profile_opened: "The beacon that seeds the calibration by {who:verifier} is known.{until:deadline}",
   task_profiled:
@@ -84,7 +83,7 @@ const SENTENCES = {
 
   proof: "{who:solver} posted the proof: {checkpoints:checkpoints}, ending in {root:final_root}.",
   verifier_drawn:
-    "{who:verifier} was drawn as verifier from {verifiers:candidates}, and stakes {amount:lock}.{until:deadline}",
+    "{who:verifier} was drawn as verifier from {candidates:candidates}, and stakes {amount:lock}.{until:deadline}",
   audit_accepted: "{who:verifier} accepted the audit and committed to a secret.",
   audit_opened: "The beacon for {who:verifier} is known. Together with the secret, it selects the segments to audit.{until:deadline}",
   verdict: "{who:verifier} replayed {segments:segments}: every checkpoint matches bit for bit.",
