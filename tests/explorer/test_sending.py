@@ -67,7 +67,7 @@ def test_a_reader_sends_tokens_votes_and_bonds(client: Client, window: Browser) 
     before = free(client, BOB)
     for amount, words in {
         "1,5": "at most 9 decimals",
-        "999999999": "999 SOLV where",
+        "999999999": "999 SOLV are needed",
         "1.25": "fee of",
     }.items():
         fill(window, "send-transfer", amount=amount)
