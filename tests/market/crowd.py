@@ -17,6 +17,7 @@ from solvent.runtime.codec import Record, encode, replace
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import blobs, jackpot, proofs, system, tasks, workers
+from solvent.runtime.pallets.workers.consent import ANY_STAKE
 from solvent.runtime.trees import hash_tagged
 from tests.market.market import BOND, PEOPLE, SHORT, SPEC, SUBMITTER, TOKEN, WHISTLEBLOWERS, bits, checked
 from tests.market.market import SOLVERS as ALL_SOLVERS
@@ -88,6 +89,8 @@ class Crowd(CountedChain):
         self.author(*[(suri, workers.Register("verifier", BOND, 400_000, 8)) for suri in VERIFIERS])
         self.author(*[(suri, workers.Declare("solver", system.RULES_VERSION)) for suri in SOLVERS])
         self.author(*[(suri, workers.Declare("verifier", system.RULES_VERSION)) for suri in VERIFIERS])
+        for role, names in (("solver", SOLVERS), ("verifier", VERIFIERS)):  # or nobody is drawn for private tasks
+            self.author(*[(suri, workers.SetTerms(role, ANY_STAKE, True)) for suri in names])
         self.author(*[(suri, blobs.RegisterHolder(10_000 * TOKEN)) for suri in HOLDERS])
 
     def finish_block(self, ctx: Context, author: str = "//Alice") -> Any:

@@ -39,11 +39,11 @@ def receipts(crowd: Crowd) -> Iterator[Act]:
 
 
 def demands(crowd: Crowd, name: bytes, task: Task) -> Iterator[Act]:
-    """Verifiers now and then miss a state, and solvers are asked for it."""
+    """Verifiers miss a state, now and then of an honest solver and mostly of another, and solvers are asked for it."""
     board = crowd.board(name)
     for audit in board.audits if board else ():
         who = NAMES[audit.verifier]
-        if audit.status == "opened" and crowd.dice.random() < 0.1:
+        if audit.status == "opened" and crowd.dice.random() < (0.1 if NAMES[task.solver] in HONEST else 0.9):
             drawn = [one for one in proofs.audit_segments(task.spec, audit, secret_of(who)) if one]
             yield who, disputes.DemandState(name, crowd.dice.choice(drawn), secret_of(who))
     for key, demand in disputes.DEMANDS.items(crowd.state):
