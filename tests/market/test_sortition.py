@@ -18,6 +18,7 @@ from solvent.runtime.pallets.tasks.storage import DRAWABLE
 from solvent.runtime.pallets.workers.auction import draw_solver
 from solvent.runtime.pallets.workers.consent import ANY_STAKE
 from solvent.runtime.pallets.workers.draws import Ask, choose_solver
+from solvent.runtime.pallets.workers.storage import GAS
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.sortition import Stakes
 from solvent.runtime.state import MemoryBackend, State
@@ -172,6 +173,26 @@ def test_tiny_audits_keep_no_verifier_out_of_the_draw_for_a_larger_one(rules, ca
     send(chain, [(who, workers.SetAsk("verifier", PRICE, capacity))])
     lock = task.estimate.verifier_lock
     assert [can_audit(chain, task, who, stake) for stake in (lock, lock + 1)] == [False, is_drawn]
+
+
+@pytest.mark.parametrize(("rules", "capacity", "is_drawn"), [(DRAFT, 1, True), (2, 1, False), (DRAFT, 0, False)])
+def test_a_full_solver_is_drawn_for_more_gas_than_its_jobs_have_whatever_the_stakes(rules, capacity, is_drawn):
+    chain, who = network(preset="testnet"), SOLVERS[0]
+    send(chain, [(name, workers.SetAsk("solver", PRICE, int(name == who))) for name in SOLVERS])
+    send(chain, [(who, workers.Declare("solver", rules))])
+    send(chain, order(chain)[1])
+    name = until(chain, "Assigned").task
+    send(chain, [(who, workers.SetAsk("solver", PRICE, capacity))])
+    task, ctx = chain.task(name), Context(chain.state, chain.number, chain.clock, b"", b"")
+
+    def can_solve(gas, stake):
+        other = replace(task, estimate=replace(task.estimate, gas=gas))
+        return tasks.Candidates(ctx, other, "solver", chain.number, Reservation(stake, 0), ()).qualifies(account(who))
+
+    assert not can_solve(task.estimate.gas, task.estimate.solver_lock + 1)
+    assert can_solve(task.estimate.gas + 1, 1) == is_drawn
+    GAS.delete(ctx.state, (account(who), name))
+    assert not can_solve(task.estimate.gas + 1, 1), "a job from before the upgrade"
 
 
 def can_audit(chain, task, who, stake):

@@ -38,6 +38,7 @@ from solvent.runtime.pallets.tasks.storage import (
     Turn,
 )
 from solvent.runtime.pallets.tasks.wages import least_solver_price
+from solvent.runtime.pallets.workers.storage import GAS
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -192,6 +193,7 @@ def _draw_solver(ctx: Context, name: bytes, task: Task, randomness: bytes) -> bo
         return False
     lock, deadline = reservation_of(ctx.state, task, workers.SOLVER), accept_by(ctx, task, ACCEPT_TASK)
     workers.lock(ctx, choice.account, workers.SOLVER, name, *lock)
+    GAS.put(ctx.state, (choice.account, name), task.estimate.gas)
     price = max(choice.price, min(_least_price(ctx.state, task), task.spec.price_limit))
     drawn = replace(task, status=ASSIGNED, attempt=task.attempt + 1, solver=choice.account, price=price)
     put_task(ctx.state, drawn, deadline)

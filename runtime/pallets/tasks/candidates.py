@@ -15,6 +15,7 @@ from solvent.runtime.pallets.tasks.spec import task_id
 from solvent.runtime.pallets.tasks.storage import VALUES, Task
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.auction import draw_solver
+from solvent.runtime.pallets.workers.storage import GAS
 from solvent.runtime.weights import CALLS
 
 
@@ -38,6 +39,7 @@ class Candidates:
         state, name = ctx.state, task_id(task.spec)
         self._ctx, self._role, self._since, self._stake = ctx, role, since, lock.stake
         self._limit, self._barred = task.spec.price_limit, frozenset(barred)
+        self._size = task.estimate.gas if role == workers.SOLVER else lock.stake
         self._least = lock.total if least is None else least
         self._rules, self._footprint = needed_rules(state, name), FOOTPRINTS.get(state, name)
         if role == workers.SOLVER and VALUES.contains(state, name):  # earlier releases cannot limit their stake
@@ -86,14 +88,25 @@ class Candidates:
         return min(spare, worker.bond // 2 - worker.locked)
 
     def _outweighs_jobs(self, worker: workers.Worker) -> bool:
-        """Return whether a verifier takes an audit beyond its capacity: if that is larger than all its jobs together,
-        of which a public audit counts only public ones. Otherwise tiny or private tasks could keep it out of a draw."""
-        state, who = self._ctx.state, worker.account
-        if self._role != workers.VERIFIER or not consent.can_resume(state, who, self._role):
+        """Return whether a worker takes a job beyond its capacity: if that is larger than all its jobs together, of
+        which a public job counts only public ones. Otherwise tiny or private tasks could keep it out of a draw."""
+        state, who, left = self._ctx.state, worker.account, self._size
+        if not consent.can_resume(state, who, self._role):
             return False
-        self._ctx.consume(2 * CALLS["workers.ask"] * len(worker.jobs))
-        counted = (job for job in worker.jobs if self._is_private or not groups.is_closed(state, job))
-        return self._stake > sum(workers.locked(state, who, job) for job in counted)
+        for job in worker.jobs:
+            self._ctx.consume(2 * CALLS["workers.ask"])
+            if self._is_private or not groups.is_closed(state, job):
+                left -= self._size_of(who, job)
+            if left <= 0:
+                return False
+        return True
+
+    def _size_of(self, who: bytes, job: bytes) -> int:
+        """Return a job's size by a measure that its submitter pays for. A verifier is paid the price limit, so its
+        stake will do. A solver may be paid far less, so its gas counts; a job of unknown gas is never outweighed."""
+        if self._role == workers.VERIFIER:
+            return workers.locked(self._ctx.state, who, job)
+        return GAS.get(self._ctx.state, (who, job)) or self._size
 
     def _committed_stake(self, account: bytes) -> int:
         return workers.STAKES[self._role].offer(self._ctx.state, self._since, account).stake

@@ -9,6 +9,7 @@ from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import balances, system, treasury
 from solvent.runtime.pallets.workers.draws import Ask
 from solvent.runtime.pallets.workers.storage import (
+    GAS,
     KNOWLEDGE,
     LOCKS,
     PALLET,
@@ -174,6 +175,7 @@ def unlock(ctx: Context, who: bytes, job: bytes, completed: bool = False) -> Non
     total = found.amount + (RESERVED.get(ctx.state, (who, job)) or 0)
     LOCKS.delete(ctx.state, (who, job))
     RESERVED.delete(ctx.state, (who, job))
+    GAS.delete(ctx.state, (who, job))
     left = tuple(other for other in worker.jobs if other != job)
     done = worker.completed + int(completed)
     put_worker(ctx.state, replace(worker, locked=worker.locked - total, jobs=left, completed=done))
@@ -240,6 +242,8 @@ def check(state: State) -> None:
         sums[key], counts[key] = sums.get(key, 0) + total, counts.get(key, 0) + 1
     if reserves:
         raise InvariantBroken(f"{len(reserves)} reserves of jobs that lock nothing")
+    if any(not LOCKS.contains(state, job) for job in GAS.keys(state)):
+        raise InvariantBroken("the gas of a job is kept that locks nothing")
     everybody, rosters = dict(WORKERS.items(state)), {role: frozenset(roster(state, role)) for role in ROLES}
     for role in ROLES:
         STAKES[role].check(

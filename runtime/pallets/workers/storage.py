@@ -93,6 +93,8 @@ LOCKS: Map[tuple[bytes, bytes], Lock] = PALLET.map("locks", tuple[AccountId, Has
 """(account, job) -> lock. A key never has two roles on the same job."""
 RESERVED: Map[tuple[bytes, bytes], int] = PALLET.map("reserved", tuple[AccountId, Hash], U63)
 """(account, job) -> what the job locks besides its `Lock`, for what its duties can cost; it is never slashed."""
+GAS: Map[tuple[bytes, bytes], int] = PALLET.map("gas", tuple[AccountId, Hash], U63)
+"""(solver, job) -> the gas of its training. Jobs from before runtime version 4 have no entry."""
 UNBONDING: Map[tuple[bytes, str], tuple[Chunk, ...]] = PALLET.map("unbonding", tuple[AccountId, str], tuple[Chunk, ...])
 KNOWLEDGE: Map[tuple[bytes, str], Knowledge] = PALLET.map("knowledge", tuple[AccountId, str], Knowledge)
 """What workers have said that they know. Those without an entry know runtime version 1."""
