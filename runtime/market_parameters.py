@@ -82,7 +82,7 @@ class MarketParameters(Record):
     """What finding a forced error pays, in parts of what the replay is worth, as far as a tenth of the pot reaches."""
     jackpot_share: U63
     """What the submitter pays into the pot for each audit, in parts of the same. With `jackpot` / `forced_rarity`, the
-    pot keeps its level."""
+    pot keeps its level; runtime version 4 then lowers `jackpot` by a tenth, for a margin."""
     witness_bond: U63
     """What a whistleblower puts up for each bet under runtime version 1; later ones hold what a dispute takes."""
     witness_fee: U63

@@ -7,9 +7,11 @@ from typing import Any
 
 import pytest
 
+from solvent.bench.market.harness.chain import MemoryChain
+from solvent.bench.market.harness.rules import Rules
 from solvent.runtime.codec import replace
-from solvent.runtime.market_parameters import DEV_MARKET
-from solvent.runtime.pallets import balances, disputes, jackpot, proofs, tasks, treasury
+from solvent.runtime.market_parameters import DEV_MARKET, PARTS
+from solvent.runtime.pallets import balances, disputes, jackpot, proofs, system, tasks, treasury, workers
 from tests.market.market import FALSE, SALT, SPEC, SUBMITTER, TOKEN, WHISTLEBLOWERS, Market
 from tests.market.test_takeover import take_over
 from tests.support.chain import account
@@ -25,8 +27,8 @@ class Lottery(Market):
 
     __test__ = False
 
-    def __init__(self, spec: tasks.TaskSpec, spare: int = 0) -> None:
-        super().__init__(1, spec.verifiers + spare, spec, forced_rarity=2**31, challenge_blocks=8)
+    def __init__(self, spec: tasks.TaskSpec, spare: int = 0, solvers: int = 1) -> None:
+        super().__init__(solvers, spec.verifiers + spare, spec, forced_rarity=2**31, challenge_blocks=8)
         self.submit("//Alice", balances.Transfer(treasury.POT, 5_000 * TOKEN))
         self.to_opened()
         self.author(*[(who, self.verdict(who)) for who in self.auditors("opened")])
@@ -87,6 +89,30 @@ def test_the_pot_is_paid_for_every_jackpot_on_offer(spec: tasks.TaskSpec, leave:
     assert market.pot - market.before[0] - bets == market.due > 0
     if leave is void_the_proof:
         assert market.owned(SUBMITTER) == market.before[1], "the slash pays"
+
+
+@pytest.mark.extended
+def test_a_proof_that_is_void_without_a_slash_does_not_raise_the_price_of_the_model() -> None:
+    market = Lottery(LIGHT, spare=1, solvers=2)
+    void_without_a_slash(market)
+    market.to_opened()
+    market.author(*[(who, market.verdict(who)) for who in market.auditors("opened")])
+    while market.auditors("sealed"):
+        market.skip(1)
+    market.open_witnesses()
+    market.until("settled", 200)
+    assert market.due <= market.pot - market.before[0] <= market.record.estimate.jackpot_fee
+    assert market.before[1] - market.owned(SUBMITTER) <= market.record.estimate.escrow
+
+
+@pytest.mark.parametrize("preset", ["dev", "testnet", "mainnet"])
+def test_the_pot_outlasts_a_validator_that_withholds_blocks_with_a_tenth_of_the_slots(preset: str) -> None:
+    rules = Rules.of(system.RULES_VERSION)
+    market = workers.parameters(MemoryChain(rules, rules.genesis(preset, {"//Alice": 10**6 * TOKEN}), 1).state)
+    assert (market.jackpot, market.jackpot_share, market.forced_rarity) == (45 * PARTS, 25 * PARTS // 10, 20)
+    chance = 1 / market.forced_rarity
+    assert market.jackpot * chance / (1 - (1 - chance) / 10) < market.jackpot_share
+    assert proofs.rewards.jackpot_share(market.jackpot, 2) * chance > PARTS, "two finders earn more than a replay costs"
 
 
 def test_a_lightly_audited_task_offers_the_full_jackpot() -> None:

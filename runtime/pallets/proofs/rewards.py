@@ -11,8 +11,10 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import MarketParameters, parts_of
-from solvent.runtime.pallets.proofs.storage import Audit
+from solvent.runtime.pallets import system
+from solvent.runtime.pallets.proofs.storage import PALLET, Audit
 from solvent.runtime.pallets.tasks import VALUES, Task, task_id
 from solvent.runtime.pallets.tasks.money import pot_budget, predates_upgrade, spoils_share
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
@@ -22,6 +24,16 @@ from solvent.runtime.state import State
 __all__ = ["funded_jackpot", "jackpot_share", "offered_jackpot", "pot_due", "refuted_share", "spoils_share"]
 
 
+@PALLET.on_upgrade(4)
+def leave_margin(state: State) -> None:
+    """Lower the jackpot by a tenth if the pot expects to pay out exactly what it takes in, as on every preset. A
+    validator that withholds blocks gets more forced errors than others, and would drain a pot without a margin."""
+    network = system.PARAMETERS.get(state)
+    market = network.market
+    if market.jackpot == market.jackpot_share * market.forced_rarity:
+        system.PARAMETERS.put(state, replace(network, market=replace(market, jackpot=market.jackpot * 9 // 10)))
+
+
 def offered_jackpot(fee: int, spare: int, market: MarketParameters) -> int:
     """Return what a forced error of an audit with that fee pays: so many times the fee, and at most a tenth of the
     pot."""
@@ -29,7 +41,7 @@ def offered_jackpot(fee: int, spare: int, market: MarketParameters) -> int:
 
 
 def pot_due(state: State, task: Task, audits: Sequence[Audit]) -> int:
-    """Return what the pot is owed for the jackpots of these audits: their expected value."""
+    """Return what the pot is owed for the jackpots of these audits: their expected value and its margin."""
     market, offered = terms_of(state, task_id(task.spec)), sum(audit.jackpot for audit in audits if audit.seals)
     if not offered or predates_upgrade(state, task):
         return 0
