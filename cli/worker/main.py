@@ -268,7 +268,13 @@ def verifier(friend: bytes | None, **options: Any) -> None:
     help="Assume this compute cost, in units (10^-9 SOLV) per gas, and skip proofs whose expected reward is lower, "
     "given the chain's rate of refuted proofs. 0 checks every proof.",
 )
-def whistleblower(extra_segments: int, price: int, **options: Any) -> None:
+@click.option(
+    "--private-tasks/--no-private-tasks",
+    default=True,
+    show_default=True,
+    help="Check private tasks whose allowlist includes this account.",
+)
+def whistleblower(extra_segments: int, price: int, private_tasks: bool, **options: Any) -> None:
     """Run a whistleblower: recheck passed proofs, and challenge wrong ones.
 
     It does not register. It risks only the bond of each dispute, and can win half of the solver's stake.
@@ -277,7 +283,9 @@ def whistleblower(extra_segments: int, price: int, **options: Any) -> None:
     from solvent.ml.workers.whistleblower import Whistleblower
 
     strategy = whistleblower_strategy(options["strategy"])
-    _serve("whistleblower", options, lambda session: Whistleblower(session, extra_segments, price, strategy))
+    _serve(
+        "whistleblower", options, lambda session: Whistleblower(session, extra_segments, price, strategy, private_tasks)
+    )
 
 
 @command.command()

@@ -20,7 +20,7 @@ from solvent.ml.workers.audit.betting import Bettor
 from solvent.ml.workers.audit.challenging import commit_challenge, commit_report_challenge, reveal_challenges
 from solvent.ml.workers.audit.vetting import question_profile
 from solvent.ml.workers.audit.withheld import Demander, StateForged, StateMissing
-from solvent.ml.workers.common.closed import can_read
+from solvent.ml.workers.common.closed import can_read, find_readers
 from solvent.ml.workers.common.declining import downloading_before
 from solvent.ml.workers.common.notebook import Notebook
 from solvent.ml.workers.common.session import Session
@@ -48,11 +48,14 @@ class Whistleblower(HasStrategy):
         extra_segments: int = 1,
         price: int = 1,
         strategy: Strategy | None = None,
+        private: bool = True,
     ) -> None:
         self.session = session
         self.extra_segments = extra_segments
         self.price = price
         """What a unit of gas costs this worker: it checks what is expected to bring more."""
+        self.private = private
+        """Whether it checks other accounts' private tasks that name it."""
         self._is_in: bool | None = None
         self._records = Records()
         self._history = History(session.chain)
@@ -73,7 +76,7 @@ class Whistleblower(HasStrategy):
             if task.solver:
                 proved.add(name)
             if task.status == PROFILING and not task.deadline:
-                is_worth_it = self._is_profile_worth_it(task)
+                is_worth_it = self._is_profile_worth_it(task) and self._has_agreed(name, task)
                 if self.session.jobs.run(name, partial(question_profile, self.auditor, name, is_worth_it), is_worth_it):
                     return True
             heavy = self._may_check(name, task)
@@ -122,7 +125,11 @@ class Whistleblower(HasStrategy):
 
     def _may_check(self, name: bytes, task: Task) -> bool:
         mine = self.session.account in (task.solver, task.submitter)
-        return not mine and not self._has_checked(name, task)
+        return not mine and not self._has_checked(name, task) and self._has_agreed(name, task)
+
+    def _has_agreed(self, name: bytes, task: Task) -> bool:
+        """Whether this worker's terms let it begin a check. It finishes its disputes in any case."""
+        return self.private or task.submitter == self.session.account or find_readers(self.session, name) is None
 
     def _has_checked(self, name: bytes, task: Task) -> bool:
         return self.notebook.read(name, f"checked-{task.attempt}") is not None

@@ -127,6 +127,19 @@ def test_a_whistleblower_that_is_taken_off_a_private_tasks_allowlist_finishes_it
         assert gain(market, WATCHER) > market.task(task).estimate.solver_lock // 2 - FEES
 
 
+@pytest.mark.parametrize("readers", [(SOLVER, VERIFIER, WATCHER), ()], ids=["private", "public"])
+def test_a_whistleblower_that_refuses_private_tasks_checks_only_public_ones(readers: tuple[str, ...]) -> None:
+    with playing(verifier="rubber-stamp") as market:
+        market.workers[WATCHER].private = False
+        market.set_conduct(SOLVER, trains=False)
+        task = market.submit(SUBMITTER, TaskPlan(segments=1, audits=1, readers=readers))
+        assert decide(market, task) == ("done" if readers else "void")
+        if readers:
+            assert gain(market, WATCHER) == 0
+        else:
+            assert gain(market, WATCHER) > market.task(task).estimate.solver_lock // 2 - FEES
+
+
 def test_a_misstated_magnitude_is_refuted_after_its_solver_has_stopped_serving_the_states() -> None:
     with playing(solver="understate") as market:
         market.set_conduct(VERIFIER, filter=lambda _, call: None if isinstance(call, disputes.Commit) else call)
