@@ -62,7 +62,7 @@ CALLS = {
     "proofs.beacon": 1_800_000,
     "proofs.beacon_verifier": 520_000,
     "proofs.decline": 2_500_000,
-    "proofs.deadline": 6_100_000,
+    "proofs.deadline": 7_000_000,
     "proofs.deadline_audit": 850_000,
     "magnitudes.reveal": 7_700_000,
     "magnitudes.reveal.root": 12_000,
