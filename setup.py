@@ -1,4 +1,4 @@
-"""Compiles the training kernels, and the hashes of many messages at once. The rest is in pyproject.toml.
+"""Build script for the C extensions: the training kernels and batched hashing. The rest is in pyproject.toml.
 
 Both are optional. A machine without a C compiler still gets a working node, and workers that compute the same bits with
 NumPy, much more slowly (``solvent.ml.exact.devices`` says so when one starts). SOLVENT_WITHOUT_KERNELS=1 leaves them

@@ -8,7 +8,7 @@ Recent reads and writes are cached, up to `REMEMBERED_BYTES`: a block reads and 
 before it, and LevelDB takes ten times as long as a dict.
 
 Reads are checked for corruption: every block of LevelDB carries a checksum. A log or a manifest that lost its tail
-still looks whole to LevelDB, so each batch also raises a counter, and the file ``WRITES`` holds a value that it had
+still looks intact to LevelDB, so each batch also raises a counter, and the file ``WRITES`` holds a value that it had
 once reached on the disk: a database below that has lost something, and is refused.
 """
 

@@ -1,9 +1,9 @@
 """Finality in a node: one GRANDPA voter per authority set, with its stored votes and encoded messages.
 
-The voter itself (`solvent.chain.grandpa.voter`) knows neither disk nor peers nor the next authority set. Here its
-records become one `Commit` that precedes everything else, its messages become gossip, and when the block that ends a
-set is final a voter for the next set takes over, with the key of the ring that is in it. Votes, and what they rested
-on, live in the database until then (`solvent.chain.vote_memory`).
+The voter itself (`solvent.chain.grandpa.voter`) knows nothing of the disk, peers or the next authority set. This module
+turns its records into one `Commit` that precedes all other effects, and its messages into gossip. When the block that
+ends a set is final, a voter for the next set takes over, with the keyring's key that is in that set. Until then, votes
+and the votes they rest on stay in the database (`solvent.chain.vote_memory`).
 """
 
 from __future__ import annotations

@@ -1,11 +1,11 @@
 """Block sync: download missing blocks from several untrusted peers in parallel.
 
-Far behind, it downloads *ranges* of heights above its own head, from several peers at once, and hands them to the
-importer in order and only as fast as that has room (back-pressure). Near the head it fetches *wanted* blocks by hash:
-announced ones, missing parents, what voters voted for. A range that does not attach to a known block is asked of
-another peer; when none has one that does, this node's own branch is what is wrong, and it steps back, twice as far
-each time, down to the finalized block, which every honest chain contains. Late, empty, unlinked and invalid answers
-cost their sender points, and are asked of somebody else.
+Far behind, the node downloads *ranges* of heights above its head from several peers at once. It passes them to the
+importer in order, as fast as that accepts them (back-pressure). Near the head it fetches *wanted* blocks by hash:
+announced blocks, missing parents and vote targets. A range that does not attach to a known block is requested from
+another peer. If no peer's range attaches, the node is on the wrong branch: it steps back, twice as far each time, down
+to the finalized block, which every honest chain contains. Late, empty, unlinked and invalid responses lower their
+sender's score, and the request goes to another peer.
 """
 
 from __future__ import annotations

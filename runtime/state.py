@@ -52,9 +52,11 @@ class MemoryBackend:
         self.entries: dict[bytes, bytes] = dict(entries or {})
 
     def get(self, key: bytes, /) -> bytes | None:
+        """Return the value at ``key``, or None."""
         return self.entries.get(key)
 
     def keys(self, prefix: bytes, after: bytes = b"") -> Iterator[bytes]:
+        """Yield the keys that start with ``prefix`` and are greater than ``after``, in ascending order."""
         return iter(sorted(key for key in self.entries if key.startswith(prefix) and key > after))
 
     def apply(self, changes: Mapping[bytes, bytes | None]) -> None:
@@ -84,10 +86,12 @@ class State:
         return self._backend.get(key)
 
     def put(self, key: bytes, value: bytes) -> None:
+        """Write ``value`` at ``key``."""
         self._layers[-1][key] = value
         self._written.setdefault(key[:PREFIX_BYTES], set()).add(key)
 
     def delete(self, key: bytes) -> None:
+        """Delete the value at ``key``, if there is one."""
         self._layers[-1][key] = None
 
     def keys(self, prefix: bytes, after: bytes = b"") -> Iterator[bytes]:
@@ -143,16 +147,20 @@ class Value(Generic[T]):
         self._last: tuple[bytes, T] | None = None
 
     def get(self, state: State) -> T:
+        """Return the stored value, or ``default``."""
         data = state.get(self.key)
         return self.default if data is None else self.decode_value(data)
 
     def put(self, state: State, value: T) -> None:
+        """Store ``value``."""
         state.put(self.key, encode(value))
 
     def delete(self, state: State) -> None:
+        """Delete the stored value, so that `get` returns ``default``."""
         state.delete(self.key)
 
     def decode_value(self, data: bytes) -> T:
+        """Decode the raw bytes of this storage value. Raises `CodecError`."""
         if self._last is None or self._last[0] != data:
             self._last = (data, decode(data, self.kind))
         return self._last[1]
@@ -171,19 +179,24 @@ class Map(Generic[K, V]):
         return self.prefix + blake2b(encoded, digest_size=16).digest() + encoded
 
     def get(self, state: State, key: K) -> V | None:
+        """Return the entry at ``key``, or None."""
         data = state.get(self.key(key))
         return None if data is None else self.decode_value(data)
 
     def put(self, state: State, key: K, value: V) -> None:
+        """Store ``value`` at ``key``."""
         state.put(self.key(key), encode(value))
 
     def delete(self, state: State, key: K) -> None:
+        """Delete the entry at ``key``, if there is one."""
         state.delete(self.key(key))
 
     def contains(self, state: State, key: K) -> bool:
+        """Return whether there is an entry at ``key``."""
         return state.get(self.key(key)) is not None
 
     def keys(self, state: State) -> Iterator[K]:
+        """Yield every key, in storage order."""
         for storage_key in state.keys(self.prefix):
             yield self.decode_key(storage_key)
 
@@ -195,7 +208,9 @@ class Map(Generic[K, V]):
                 yield self.decode_key(storage_key), self.decode_value(data)
 
     def decode_key(self, storage_key: bytes) -> K:
+        """Decode an entry's key from its full storage key. Raises `CodecError`."""
         return decode(storage_key[PREFIX_BYTES + 16 :], self.key_kind)  # type: ignore[no-any-return]
 
     def decode_value(self, data: bytes) -> V:
+        """Decode the raw bytes of an entry's value. Raises `CodecError`."""
         return decode(data, self.value_kind)  # type: ignore[no-any-return]

@@ -100,6 +100,7 @@ class Tree:
 
     @property
     def root(self) -> bytes:
+        """The root hash."""
         return self.node(self.depth, 0)
 
     def node(self, height: int, index: int) -> bytes:

@@ -195,7 +195,7 @@ def new_name(old: str) -> str:
 
 
 def forward(old: str) -> Callable[[str], Any]:
-    """Make the ``__getattr__`` of a module of 0.2.0, which finds a name where `SINCE_0_2` says it is now."""
+    """Return a ``__getattr__`` for a module of 0.2.0, which resolves moved names through `SINCE_0_2`."""
 
     def find_name(name: str) -> Any:
         for new in () if name.startswith("__") else SINCE_0_2.get(old, "").split():
@@ -223,7 +223,7 @@ class MovedModules(MetaPathFinder, Loader):
 
 
 def install() -> None:
-    """Let `MovedModules` answer after all other finders."""
+    """Install `MovedModules` as the last import finder."""
     if not any(isinstance(finder, MovedModules) for finder in sys.meta_path):
         sys.meta_path.append(MovedModules())
 

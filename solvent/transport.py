@@ -41,6 +41,7 @@ class Transport:
         self._identities = itertools.count(1)
 
     def close(self) -> None:
+        """Close the open connections."""
         self.http.close()
 
     def retry(self, attempt: Callable[[], T]) -> T:

@@ -3,7 +3,7 @@
 After Jia et al. 2021, "Proof-of-Learning: Definitions and Practice" (arXiv 2103.05633): the prover publishes its
 weights every few steps, with the batches and learning rates that led from one to the next. The verifier checks that the
 first weights look freshly drawn, replays in each epoch the ``top_q`` segments whose weights moved most, and accepts an
-error of up to a threshold, since hardware may round otherwise. The prover supplies all inputs of the replay.
+error of up to a threshold, since hardware may round differently. The prover supplies all inputs of the replay.
 """
 
 from __future__ import annotations

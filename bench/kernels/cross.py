@@ -2,8 +2,8 @@
 
 The self-test of every operator and whole training steps (``bench/kernels/cross_suite.py``) are replayed by a program
 without Python (``bench/kernels/cross.c``), compiled by gcc, clang and zig for x86-64, aarch64 and riscv64; other
-architectures are emulated by qemu. What it prints must equal, byte for byte, what the kernels of this machine gave,
-which passed the committed self-test.
+architectures are emulated by qemu. Its output must equal, byte for byte, that of this machine's kernels, which passed
+the committed self-test.
 
 If a tool is missing, the run names the package to install and fails; nothing is skipped silently.
 """

@@ -1,8 +1,8 @@
 """The load generator of `solvent.bench.network.rpc`, in its own process so that its work is not counted as the node's.
 
-Reads jobs from standard input, one JSON object a line, and answers each with one line. A job is either ``calls``: some
-connections, each of which asks again as soon as it is answered; or ``heads``: many subscriptions over few connections,
-and when each heard of each block.
+It reads jobs from standard input, one JSON object per line, and answers each with one line. A ``calls`` job opens
+several connections, each of which sends its next request as soon as it has a response. A ``heads`` job opens many
+subscriptions over few connections, and records when each is notified of each block.
 """
 
 from __future__ import annotations

@@ -1,12 +1,13 @@
 """Sync benchmark: the speed of full sync and warp sync, and of state tree updates.
 
-A network of four validators has made empty blocks, as far as blocks are ever empty: each has a seal, a VRF proof, the
-inherents, the bookkeeping of sessions and eras, and every change of the authority set has its justification. A full
-node gets them over the messages of the network, without sockets: it decodes and checks everything, and commits each
-block with ``sync=True`` to LevelDB. Only its own time counts, not that of the peer who serves. One such node takes
-blocks high on the chain and another one blocks low on it, in turns, so that a busy machine slows both alike. What
-libsodium verifies in a second is measured in between, for comparison. A third node has a database as large as that of
-a far longer chain, for what LevelDB then spends on merging its files.
+Four validators have authored blocks without extrinsics. Each block still has a seal, a VRF proof, the inherents and the
+bookkeeping of sessions and eras, and every change of the authority set has its justification. A full node receives them
+as network messages, without sockets. It decodes and verifies everything, and commits each block with ``sync=True`` to
+LevelDB. Only its own time counts, not the serving peer's.
+
+Two such nodes alternate, one importing late blocks and one early blocks, so that a busy machine slows both alike.
+libsodium's verification rate is measured in between, for comparison. A third node has the database size of a far longer
+chain, to measure the cost of LevelDB's compaction.
 """
 
 from __future__ import annotations

@@ -1,10 +1,8 @@
-"""Network throughput benchmark: signed transfers per second through four validators and a full node, as local
-processes.
+"""Network throughput benchmark: signed transfers per second through four validators and a full node, all local.
 
-Transfers are signed before the clock starts and handed to the validators at a steady rate. What counts is how many are
-in finalized blocks per second, how far finality lags behind the best block, and what a transfer costs each node in CPU
-time, which other work on the machine disturbs least. The generator's CPU time is counted apart. All five nodes share
-this machine's cores.
+Transfers are signed before the clock starts and sent to the validators at a steady rate. The results are finalized
+transfers per second, the lag of finality behind the best block, and each node's CPU time per transfer, which depends
+least on other load. The generator's CPU time is counted separately. All five nodes share this machine's cores.
 """
 
 from __future__ import annotations

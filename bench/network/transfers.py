@@ -3,7 +3,7 @@
 Every transfer has a sender of its own and was signed before the clock starts. Blocks are as full as the development
 chain's limits allow, and every one is committed to LevelDB with ``sync=True`` and finalized. *Cold* import verifies
 each signature, either here or in a second process that runs ahead; *warm* import finds them verified, as a node does
-whose pool held the transfers. Of several runs the least disturbed counts.
+whose pool held the transfers. The least disturbed of several runs is reported.
 """
 
 from __future__ import annotations

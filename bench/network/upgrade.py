@@ -1,7 +1,7 @@
 """End-to-end check of a runtime upgrade on a network of containers, in which one validator lacks the new runtime.
 
-The network of ``docker-compose.yml`` begins on release 0.1.0 and trains a task there. Then its operators install
-today's code on one node after the other, with the block of the upgrade in the genesis file; one of the four validators
+The network of ``docker-compose.yml`` begins on release 0.1.0 and trains a task there. Then its operators install the
+current code on one node after the other, with the block of the upgrade in the genesis file; one of the four validators
 stays behind until the others have passed that block. The workers stay on 0.1.0 throughout.
 """
 

@@ -1,8 +1,8 @@
 """Leap benchmark: how a forged jump ranks by magnitude among a proof's segments, and so how many must be audited.
 
 Tasks are trained with PyTorch. Then one segment is replaced by a leap, at some point of the training, and what follows
-is trained honestly from there. A leap leads to a model that is nearly dead, every number a thousandth of what it was,
-so that what is left to train can be cut short; or to the very model that the whole training ends in.
+is trained honestly from there. A leap leads either to the training's final model, or to a nearly dead one (every value
+scaled by 0.001), whose remaining training can be cut short.
 """
 
 from __future__ import annotations

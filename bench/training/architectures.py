@@ -1,6 +1,6 @@
 """The models that ``solvent bench exact`` trains on both sides, each with its data, loss and optimizer.
 
-Samples are random: what a step costs does not depend on what the numbers are.
+Samples are random: a step's cost does not depend on their values.
 """
 
 from __future__ import annotations

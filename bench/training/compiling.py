@@ -1,9 +1,8 @@
 """Compile-time benchmark: compiling a task, compared with ``torch.export`` of the same model in the same run.
 
-``torch.export`` traces the forward pass, here down to simple operators (``run_decompositions``: it would else leave a
-recurrent layer whole); a task is that, the backward pass and the optimizer's update, lowered to operators of the chain,
-and the evaluation. The comparison with PyTorch's own training is counted apart: it happens once
-for a compiled task.
+``torch.export`` traces the forward pass, here down to simple operators (without ``run_decompositions`` it would leave a
+recurrent layer whole). A task also has the backward pass, the optimizer's update and the evaluation, lowered to the
+chain's operators. The comparison with PyTorch's own training is timed separately: it runs once per compiled task.
 """
 
 from __future__ import annotations

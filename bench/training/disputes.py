@@ -1,9 +1,9 @@
 """Dispute benchmark: moves, bytes and chain time of whole games, by model size and the position of the error.
 
-Real games are played by the workers' own players on kernels, with one wrong number planted in the last step of a
-segment. The longest way to be wrong is a *misread operand*: the arithmetic is then right everywhere, so that the game
-goes on to the opening of a single operand. The count of moves follows from the widths of the trees alone; it is
-computed for every model, and every game played must have exactly that many.
+The workers' own players play real games on the kernels, with one wrong value planted in the last step of a segment. A
+*misread operand* gives the longest game: all arithmetic is then correct, so the game continues to the opening of a
+single operand. The number of moves follows from the widths of the trees alone. It is computed for every model, and
+every game must have exactly that many.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """Models and data that the benchmarks share: multilayer perceptrons on bytes shaped like MNIST's.
 
-What a step costs, and how long a dispute about it gets, does not depend on what the numbers are, so weights and samples
+A step's cost and a dispute's length do not depend on the values, so weights and samples
 are random.
 """
 

@@ -1,1 +1,1 @@
-"""The worst case of every call, measured for the table of weights."""
+"""Weight benchmarks: the worst case of every call, measured for the table in `solvent.runtime.weights`."""

@@ -1,4 +1,4 @@
-"""Worst cases of availability: rosters that are nearly full, placements of thousands of blobs, the longest paths."""
+"""Worst cases of the blobs pallet: nearly full rosters, placements of thousands of blobs, and the longest paths."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Worst cases of every call and hook, each with the name of its entry in the table; moves are in `disputes`."""
+"""The list of weight benchmarks: the worst case of every call and hook, by table entry. Moves are in `disputes`."""
 
 from __future__ import annotations
 

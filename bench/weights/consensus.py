@@ -1,4 +1,4 @@
-"""Worst cases of what validators do: the largest set, a full list of candidates, stakes with many withdrawals."""
+"""Worst cases of validators' calls: the largest set, a full list of candidates, and stakes with many withdrawals."""
 
 from __future__ import annotations
 

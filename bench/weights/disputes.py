@@ -1,4 +1,4 @@
-"""Worst cases of every kind of move: whole games over a wide step, played once, then each position weighed alone."""
+"""Worst cases of dispute moves: whole games over a wide step are played once, then each position is weighed alone."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The most awkward task that the chain accepts: every bounded part of its records near the bound.
+"""The worst-case task for weight benchmarks: every bounded field of its records is near its bound.
 
 Long names in the spec, 1,024 segments, 64 audits on the board, hundreds of reviewers, full rosters, workers with 64
 jobs. Weights are measured on it.

@@ -1,4 +1,4 @@
-"""Worst cases of votes: full lists, voters in every referendum, with as many convictions to serve as there may be."""
+"""Worst cases of governance: full lists, and voters in every referendum with the most conviction locks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Worst cases of groups: full lists, and tasks for as many readers as there may be, with all keys that one may have."""
+"""Worst cases of the groups pallet: full lists, and private tasks with the most readers and keys."""
 
 from __future__ import annotations
 

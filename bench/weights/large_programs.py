@@ -1,7 +1,7 @@
-"""Programs whose check takes longest for their size: of distinct nodes, of nodes that are all alike, and of tensors.
+"""Programs that take longest to check for their size: of distinct nodes, of identical nodes, and of tensors.
 
-A distinct node is one of an operator, attributes and types of inputs that no node before it has together. The chain
-looks at each closely, so they are what a program can be filled with to cost most.
+A node is *distinct* if no earlier node has the same operator, attributes and input types. The chain checks each
+distinct node in full, so they make a program most expensive.
 """
 
 from __future__ import annotations

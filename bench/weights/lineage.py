@@ -1,4 +1,4 @@
-"""What it costs to show where the tensors come from that a task starts from."""
+"""Worst cases of lineage proofs, which show where a task's initial tensors come from."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Worst cases of the profiles pallet: a tolerant task with a long past, and states of many tensors with long names."""
+"""Worst cases of the profiles pallet: a tolerant task with a long history, and states of many long-named tensors."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Worst cases of the sortition, and of the roster: a role with as many workers as there can be."""
+"""Worst cases of the sortition and the roster: a role with the maximum number of workers."""
 
 from __future__ import annotations
 

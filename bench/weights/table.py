@@ -1,8 +1,8 @@
-"""The table of weights: each call's worst case measured, its 99th percentile doubled, against what is committed.
+"""``solvent bench weights``: measure each call's worst case, and compare it with the committed table of weights.
 
-Weights are integer nanoseconds that everyone must agree on, so nothing is measured while a chain runs: ``--write`` puts
-the figures of this machine into ``runtime/weights.py``, and they count from the next release on. Every entry needs a
-case (`solvent.bench.weights.cases`).
+A weight is twice the 99th percentile, in integer nanoseconds. All nodes must agree on it, so nothing is measured while
+a chain runs: ``--write`` puts this machine's results into ``runtime/weights.py``, and they apply from the next release.
+Every entry needs a case (`solvent.bench.weights.cases`).
 """
 
 from __future__ import annotations

@@ -1,10 +1,10 @@
-"""How the cost of one call is measured: on a real database, with everything that the call causes.
+"""Measurement of one call's weight, on a real database and including everything that the call causes.
 
 A sample is the CPU time of the call's own code in a transaction, of hashing, staging and writing what it changed and
 of encoding its events. The state tree is updated once for a whole block, so each changed key adds a *tree share*: one
 key's part (the median) of an update of many.
 
-Figures are nanoseconds of the *reference core*: CPU time of the thread, scaled by how long a fixed piece of work takes
+Results are nanoseconds of the *reference core*: CPU time of the thread, scaled by how long a fixed piece of work takes
 right before and after. So a machine that is slower, or busy with something else, gives the same table.
 """
 

@@ -1,5 +1,4 @@
-"""Worst cases of the jackpot pallet: eight verifiers with the longest witnesses, and as many bets on each as there is
-room for."""
+"""Worst cases of the jackpot pallet: eight verifiers with the longest witnesses, and the most bets on each."""
 
 from __future__ import annotations
 

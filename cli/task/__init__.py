@@ -1,1 +1,1 @@
-"""``solvent task``: a submitter's side of a training task."""
+"""``solvent task``: the commands that compile, price, submit and follow training tasks."""

@@ -97,7 +97,7 @@ class Curves:
             self._points[event.key][event.snapshot.task.spec.first_step + event.snapshot.step] = event.snapshot.loss
 
     def draw(self, run: Run) -> str:
-        """Return them as SVG, with the heartbeats that were missed if the node has an index."""
+        """Return the curves as SVG, including missed heartbeats if the node has an index."""
         first = {name: schedule.start for name, schedule in run.builder.schedules.items()}
         for key, one in [item for done in run.journal.rounds for item in done.tasks.items()]:
             with suppress(RpcFailed):

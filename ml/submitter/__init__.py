@@ -1,7 +1,6 @@
-"""The submitter's side of a training: `Run` prices, submits, follows and resumes it, and `Submitter` adapts that.
+"""Submitting trainings: `Run` prices, submits, follows and resumes one, and `Submitter` does so for single tasks.
 
-Errors are a `SubmitterError` or a `ClientError`. Warnings go to the loggers ``solvent.capture`` and
-``solvent.run``.
+Errors are a `SubmitterError` or a `ClientError`. Warnings go to the loggers ``solvent.capture`` and ``solvent.run``.
 """
 
 from solvent.ml.submitter.continuing import Start

@@ -49,7 +49,7 @@ class Budget:
         self._client, self._journal, self._save = client, journal, save
 
     def require(self, escrow: int, fees: int, what: str) -> None:
-        """Raise `TooDear` if so much more could exceed the budget."""
+        """Raise `TooDear` if these further costs could exceed the budget."""
         journal = self._journal
         held = sum(one.escrow if one.paid is None else one.paid for one in journal.entries if not one.is_adopted)
         left, units = journal.limit - held - journal.fees * journal.covers_fees, escrow + fees * journal.covers_fees
@@ -60,8 +60,8 @@ class Budget:
             )
 
     def recover(self) -> bool:
-        """Resolve calls whose outcome was missed; return False while the mempool still has one. Those that reached no
-        block cost nothing, and the others stay counted at their most."""
+        """Resolve calls of unknown outcome; return False while the mempool still has one. Calls that reached no block
+        cost nothing, and the others stay counted at their maximum."""
         journal = self._journal
         if journal.pending:
             queued, nonce = self._client.call("system_accountNextIndex", to_ss58(journal.account)), self._nonce()
@@ -109,8 +109,8 @@ class Budget:
 def estimate_fees(
     client: Client, request: Request, bundle: Bundle, init: bytes, shards: int = 1, more: Sequence[tuple[int, int]] = ()
 ) -> int:
-    """Return the most that the chain and its holders take for submitting a bundle with an ``init`` program, on the
-    samples of one of so many ``shards``. ``more`` has the bytes and the weight of other calls for the task."""
+    """Return the maximum transaction and holder fees for submitting a bundle with an ``init`` program, on the samples
+    of one of ``shards`` shards. ``more`` has the bytes and weight of the task's other calls."""
     from solvent.ml.privacy.sealing import sealed_size
 
     network, multiplier = client.read(system.PARAMETERS), client.read(MULTIPLIER)

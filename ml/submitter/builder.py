@@ -81,7 +81,7 @@ class Builder:
 
     @property
     def bundle(self) -> Bundle:
-        """The first variant's."""
+        """The bundle of the first variant."""
         return next(iter(self.bundles.values()))
 
     @cached_property
@@ -90,11 +90,11 @@ class Builder:
         return {name: range(part.first_step, part.first_step + part.steps) for name, part in parts.items()}
 
     def name(self, job: Job, number: int) -> str:
-        """Return what a task is called after its run's name."""
+        """Return the suffix that a job's task adds to the run's name."""
         return "" if isinstance(self.plan, Single) else f".{number + 1}{job.key and '.' + job.key}"
 
     def title(self, number: int, done: Round) -> str:
-        """Return what people call a round."""
+        """Return a round's title for display."""
         best = done.ranking[0]
         return f"step {best.step:,}" + (f", best with {best.job.key}," if best.job.key else "")
 
@@ -165,7 +165,7 @@ class Builder:
         return Round(scored, Round(scored).ranking[0].score)
 
     def release(self, done: Sequence[Round]) -> None:
-        """Forget the states that the next round cannot start from."""
+        """Drop the states that the next round cannot start from."""
         self._ends = {one.root: self._ends[one.root] for one in done[-1].tasks.values() if one.root in self._ends}
 
 

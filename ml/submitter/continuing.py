@@ -99,7 +99,7 @@ def require_same_map(bundle: Bundle, before: bytes, spec: TaskSpec) -> None:
 
 
 def _maps_of(bundle: Bundle | None) -> dict[str, bytes]:
-    """The secret maps of a task's samples."""
+    """Return the secret maps of a task's samples."""
     home = bundle.home if bundle else {}
     return {name: matrix.tobytes() for name, matrix in home.items() if name.startswith(training.bundle.MAP)}
 
@@ -125,7 +125,7 @@ def _start_from(bundle: Bundle, start: Start, theirs: Layout, whose: str) -> Bun
 
 
 def with_init(bundle: Bundle, init: bytes) -> Bundle:
-    """The bundle with another init program, or with none."""
+    """Return the bundle with another init program, or with none."""
     return training.bundle.Bundle(bundle.folder, codec.replace(bundle.record, init=init))
 
 
@@ -145,7 +145,7 @@ def choose_part(client: Client, bundle: Bundle, start: Start) -> Part:
 
 
 def choose_steps(whole: int, start: Start) -> tuple[int, int]:
-    """The first step of a schedule of ``whole`` steps that is to be done, and the first that is not."""
+    """Return the first step to train and the end step (exclusive), in a schedule of ``whole`` steps."""
     first, last = start.first_step or 0, start.until or whole
     if not 0 <= first < last <= whole:
         raise WrongRequest(f"steps {first} to {last} of a schedule of {whole}: `first_step` < `until` <= {whole}")
@@ -173,7 +173,7 @@ def choose_course(url: str, bundle: Bundle, start: Start) -> tuple[Bundle, Cours
 
 
 def is_same_course(bundle: Bundle, before: TaskSpec) -> bool:
-    """Whether a bundle says the same of every step as the task before did."""
+    """Return whether a bundle defines every step as the previous task did."""
     record = bundle.record
     ours = (check_bytes(record.train).root, record.data_root, record.batch_size)
     theirs = (before.program, before.data.root, before.data.batch_size)
@@ -181,8 +181,8 @@ def is_same_course(bundle: Bundle, before: TaskSpec) -> bool:
 
 
 def resumes(bundle: Bundle, task: bytes, before: TaskSpec) -> bool:
-    """Whether a bundle continues the schedule of a task, which another release may have compiled. Raises `WrongRequest`
-    where that cannot be told: to begin again would pay for the same steps twice."""
+    """Return whether a bundle continues a task's schedule, which another release may have compiled. Raises
+    `WrongRequest` if that is undecidable, since starting again would pay twice for the same steps."""
     from solvent.ml.submitter.equivalence import Verdict, compare_programs
 
     record, data = bundle.record, before.data
@@ -204,7 +204,7 @@ def resumes(bundle: Bundle, task: bytes, before: TaskSpec) -> bool:
 
 
 def _settled(client: Client, base: bytes) -> Task:
-    """The task to go on from. Raises `DoesNotFit` where it has not settled."""
+    """Return the task to continue. Raises `DoesNotFit` if it has not settled."""
     task = take_snapshot(client, base).task
     if task.status != "settled":
         raise DoesNotFit(f"task 0x{base.hex()} is {task.status}; it can be continued once it is settled")
@@ -221,7 +221,7 @@ def _layout_of(client: Client, base: bytes, bundle: Bundle) -> Layout:
 
 
 def require_fit(bundle: Bundle, theirs: Layout, whose: str) -> None:
-    """Raises `DoesNotFit` where a bundle trains other tensors than those that were left before."""
+    """Raise `DoesNotFit` if a bundle trains other tensors than the previous state has."""
     ours = training.proof.state_layout(check_bytes(bundle.record.train))
     for name in sorted({*ours, *theirs}):
         if ours.get(name) != theirs.get(name):
@@ -262,7 +262,7 @@ def fetch_start(client: Client, bundle: Bundle, spec: TaskSpec, hosting: Hosting
 
 
 def trace_lineage(client: Client, name: bytes) -> list[tuple[bytes, Task]]:
-    """The tasks that a task descends from, itself first, then the nearest. Raises `UnknownTask`."""
+    """List a task and its ancestors, the nearest first. Raises `UnknownTask`."""
     found, ahead = dict[bytes, Task](), [name]
     while ahead:
         one = ahead.pop(0)

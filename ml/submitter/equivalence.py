@@ -67,7 +67,7 @@ def compare_programs(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
 
 
 def starts_alike(old: Bundle, new: Bundle, spec: TaskSpec) -> bool:
-    """Whether two bundles make the same first state from the seed of ``spec``."""
+    """Return whether two bundles produce the same initial state from the seed of ``spec``."""
     if old.start_root == new.start_root and old.record.init == new.record.init:
         return True
     ours, theirs = _initialise(old, spec), _initialise(new, spec)
@@ -79,13 +79,13 @@ def _train_of(bundle: Bundle) -> CheckedProgram:
 
 
 def _model_of(bundle: Bundle) -> dict[str, object]:
-    """The types of the model's tensors, by their names in the state."""
+    """Return the types of the model's tensors, by their names in the state."""
     names = {tensor.state for tensor in bundle.record.model_tensors}
     return {name: kind for name, _, kind in _train_of(bundle).state if name in names}
 
 
 def _scalars_differ(old: Bundle, new: Bundle) -> bool:
-    """Whether a column that both tables of step scalars have holds other numbers."""
+    """Return whether the two tables of step scalars differ in a column that both have."""
 
     def columns(bundle: Bundle) -> dict[str, np.ndarray]:
         names = bundle.record.scalar_names
@@ -96,7 +96,7 @@ def _scalars_differ(old: Bundle, new: Bundle) -> bool:
 
 
 def _draws(train: CheckedProgram) -> bool:
-    """Whether a step uses random numbers, which another compiler may draw in another order."""
+    """Return whether a step uses random numbers, which another compiler may draw in another order."""
     keys = {value for value, source in enumerate(train.program.inputs) if source.kind == "key"}
     return any(keys.intersection(node.inputs) for node in train.program.nodes)
 
@@ -113,7 +113,7 @@ def _initialise(bundle: Bundle, spec: TaskSpec) -> Tensors:
 
 
 def _run(bundle: Bundle, spec: TaskSpec, start: Tensors, steps: int) -> Run:
-    """The first steps from ``start``; what that lacks of the optimizer's state is zero."""
+    """Run the first steps from ``start``. Missing optimizer state is zero."""
     losses: list[float] = []
     state = {name: start.get(name, zeros) for name, zeros in bundle.blank_state().items()}
     executor, inputs = Executor(_train_of(bundle)), _inputs(bundle, spec)

@@ -33,7 +33,7 @@ class TaskSubmitted:
 
 @dataclass(frozen=True)
 class TaskProgress:
-    """The state of a task, when it changes and every two seconds. ``key`` is its job's."""
+    """A task's state, reported on each change and every two seconds. ``key`` is its job's key."""
 
     name: str
     key: str
@@ -45,7 +45,7 @@ class TaskProgress:
 
 @dataclass(frozen=True)
 class TaskReplaced:
-    """A task is given up. If its proof was refuted, what was built on it is done again."""
+    """A task was abandoned. If its proof was refuted, the later rounds are repeated."""
 
     name: str
     reason: str

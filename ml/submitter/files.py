@@ -75,7 +75,7 @@ def fetch_bundle(url: str, folder: Path, reach: Reach) -> Bundle:
 
 
 def file_url(url: str, name: str) -> str:
-    """The URL of a file in a hosted folder."""
+    """Return the URL of a file in a hosted folder."""
     return f"{url.rstrip('/')}/{name}"
 
 
@@ -103,7 +103,7 @@ ROOT = Path(__file__).parents[3]
 
 
 def tasks_folder() -> Path:
-    """Where submitted bundles are kept, one folder a task."""
+    """Return the directory of submitted bundles, which has one folder per task."""
     return data_path("tasks")
 
 
@@ -111,8 +111,8 @@ def capture(
     file: Path, folder: Path, steps: int | None = None, batch_size: int | None = None,
     archive: Mapping[str, Any] | None = None, shards: int = 1, figures: Sequence[str] = (),
 ) -> Bundle:  # fmt: skip
-    """Compile a task file or model archive in a subprocess, with overrides (``figures``) such as lr=0.001, for one of
-    ``shards`` shards. ``archive`` has an archive's `Settings`. Raises `CaptureFailed`."""
+    """Compile a task file or archive (with its `Settings`, ``archive``) in a subprocess, for one of ``shards`` shards.
+    ``figures`` are overrides such as lr=0.001. Raises `CaptureFailed`."""
     for library in ("torch", "numpy"):
         if importlib.util.find_spec(library) is None:
             raise ModuleNotFoundError(f"no {library}", name=library)
@@ -130,7 +130,7 @@ def capture(
 
 
 def is_url(source: Source) -> bool:
-    """Whether a task is to be read from below a URL."""
+    """Return whether a task's source is a URL."""
     return isinstance(source, str) and "://" in source
 
 
@@ -152,8 +152,7 @@ def compile_into(
     source: Source | TrainingConfig, reach: Reach, steps: int | None, batch_size: int | None, folder: Path, shards: int,
     overrides: Sequence[str],
 ) -> Bundle:  # fmt: skip
-    """Put the bundle of any source into a run's folder, for one of so many shards and with overrides such as lr=0.1.
-    Raises `WrongRequest`, or as `open_task`."""
+    """Compile a source into a run's folder, per shard and with overrides. Raises `WrongRequest`, or as `open_task`."""
     if not isinstance(source, str | Path | training.bundle.Bundle):
         from solvent.ml.capture.compiler import compile_task
 
@@ -198,7 +197,7 @@ def _copy_bundle(bundle: Bundle, folder: Path, *ignored: str) -> Path:
 
 
 def kept_bundle(task: bytes) -> Bundle | None:
-    """The bundle of a task that was submitted from this machine."""
+    """Return the bundle of a task that was submitted from this machine."""
     try:
         return open_compiled(tasks_folder() / task.hex())
     except training.tensors.ArtifactError:

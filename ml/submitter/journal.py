@@ -82,7 +82,7 @@ class Journal:
         write_atomically(folder / JOURNAL_FILE, json.dumps(msgspec.to_builtins(self)).encode())
 
     def get_round(self, number: int) -> dict[str, Entry]:
-        """Return the tasks of a round that are not given up, by key."""
+        """Return the tasks of a round that were not abandoned, by key."""
         return {one.key: one for one in self.entries if one.round == number and not one.is_dropped}
 
     @property
@@ -113,7 +113,7 @@ def find_run(task: bytes) -> Path | None:
 
 @contextmanager
 def locked(folder: Path, name: str) -> Iterator[None]:
-    """Keep others from advancing a run, which would pay twice. Raises `RunBusy`."""
+    """Lock a run, since two processes that advance it would pay twice. Raises `RunBusy`."""
     with (folder / "lock").open("w") as file:
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

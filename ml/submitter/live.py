@@ -57,7 +57,7 @@ class Setup:
 
     @classmethod
     def of(cls, *objects: Any, **settings: Any) -> Setup:
-        """Take the arguments of `from_objects`. Raises `WrongRequest`, and what that raises."""
+        """Build a setup from the arguments of `from_objects`. Raises `WrongRequest`, or as `from_objects`."""
         try:
             return cls(from_objects(*objects, **settings))
         except WrongLength as error:
@@ -86,7 +86,7 @@ class Setup:
         return Training(model, objective, trainer.optimizer)
 
     def take_fingerprint(self, account: bytes, request: Request, given: Bundle, initial: Any) -> Fingerprint:
-        """The digests of this training, which was compiled to ``given``. ``initial`` is the user's keyword."""
+        """Return the digests of this training, which compiled to ``given``. ``initial`` is the user's keyword."""
         config, model = self.config, self.trainer.model
         with stage("fingerprinting the training"):
             with on_cpu(model, self.trainer.loss), seeing_through():
@@ -106,7 +106,7 @@ class Setup:
             )
 
     def _describe(self, training: Training) -> dict[str, Any]:
-        """All that the user gave, except code and weights. What is at its default is left out."""
+        """Describe the user's arguments, except code, weights and default values."""
         config = self.config
         schedule: Any = learning_rates(config.learning_rates, config.steps)
         if self.trainer.schedulers:
@@ -122,7 +122,7 @@ class Setup:
         }
 
     def measure(self, metrics: Mapping[str, Callable[..., Any]]) -> dict[str, float]:
-        """What functions of (outputs, targets) give on the samples that were held out."""
+        """Evaluate functions of (outputs, targets) on the held-out samples."""
         config, model = self.config, self.trainer.model
         if not metrics or not len(config.test):
             return {}
@@ -145,7 +145,7 @@ class Setup:
 
 
 def digest_of(model: nn.Module) -> str:
-    """What tells a model's weights and buffers from others."""
+    """Return a digest of a model's weights and buffers."""
     digest = hashlib.blake2b(digest_size=32)
     for name, tensor in sorted((*model.named_parameters(), *model.named_buffers())):
         digest.update(f"{name} {tuple(tensor.shape)} {tensor.dtype}".encode())
@@ -154,7 +154,7 @@ def digest_of(model: nn.Module) -> str:
 
 
 def _describe_optimizer(training: Training) -> list[Any]:
-    """Its class, and of each group the parameters that it trains and the options that differ from their defaults."""
+    """Describe an optimizer: its class, and each group's parameters and non-default options."""
     kind: Any = type(training.optimizer)
     usual = kind([torch.zeros(1, 1)]).defaults
     names = {id(tensor): name for name, tensor in training.tensors.items() if tensor.requires_grad}
@@ -167,7 +167,7 @@ def _describe_optimizer(training: Training) -> list[Any]:
 
 
 def _digest(value: Any) -> str:
-    """Of what JSON holds, and of arrays and tensors; any other object counts by its ``repr``."""
+    """Hash JSON values, arrays and tensors. Any other object is hashed by its ``repr``."""
 
     def plain(one: Any) -> Any:
         return one.tolist() if hasattr(one, "tolist") else repr(one)
@@ -177,7 +177,7 @@ def _digest(value: Any) -> str:
 
 @cache
 def digest_sources(*patterns: str) -> str:
-    """The digest of PyTorch's version and of some of Solvent's files."""
+    """Return a digest of PyTorch's version and of some of Solvent's source files."""
     digest = hashlib.blake2b(torch.__version__.encode(), digest_size=32)
     for pattern in patterns:
         for path in sorted((ROOT / "solvent").glob(pattern)):
@@ -186,6 +186,6 @@ def digest_sources(*patterns: str) -> str:
 
 
 def stand_ins(model: nn.Module) -> dict[str, tuple[float, float]]:
-    """Draws for all weights of a model that starts from a task: they are taken over from there."""
+    """Return placeholder distributions for the weights of a model that inherits them from a task."""
     tensors = (*model.named_parameters(), *model.named_buffers())
     return {name: (-1.0, 1.0) for name, tensor in tensors if tensor.is_floating_point()}

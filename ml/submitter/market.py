@@ -34,7 +34,7 @@ USUAL_LIMIT = 100
 
 
 def going_price(client: Client) -> int | None:
-    """The least price at which a draw has a choice of solvers and of verifiers; None where a role has nobody."""
+    """Return the lowest price at which a draw has a choice of solvers and verifiers; None if a role has no worker."""
     least, prices = client.read(system.PARAMETERS).market.minimum_bond, list[int]()
     there = [one for _, one in client.items(workers.WORKERS) if one.bond >= least and one.capacity]
     for role in workers.ROLES:
@@ -46,7 +46,7 @@ def going_price(client: Client) -> int | None:
 
 
 def usual_limit(client: Client) -> int:
-    """The limit of a submitter who names none: the going price, and never more than `USUAL_LIMIT`."""
+    """Return the default price limit: the market price, at most `USUAL_LIMIT`."""
     return min(going_price(client) or USUAL_LIMIT, USUAL_LIMIT)
 
 
@@ -62,7 +62,7 @@ class Needs(NamedTuple):
 
 
 def needs_of(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> Needs:
-    """What a submission would need, and who is there for it."""
+    """Return a submission's requirements, and how many workers meet them."""
     rules, footprint = _measure(client, bundle, spec)
     solvers, verifiers = (len(find_knowing(client, role, rules)) for role in workers.ROLES)
     obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate), footprint)
@@ -70,7 +70,7 @@ def needs_of(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate)
 
 
 def _measure(client: Client, bundle: Bundle, spec: TaskSpec) -> tuple[int, tasks.Footprint]:
-    """The version of the rules that a task needs, and the room."""
+    """Return the runtime version that a task needs, and its memory and disk footprint."""
     record = bundle.record
     program, init = check_bytes(record.train), check_bytes(record.init) if record.init else None
     derived = derive_programs(spec, program, client.read(system.PARAMETERS).market.noise_replays)
@@ -112,7 +112,7 @@ def find_value(client: Client, spec: TaskSpec, estimate: Estimate, wanted: int) 
 
 
 def reserves_for(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> Reserves:
-    """What the client's network would lock for the duties of a task's workers."""
+    """Return what the client's network would lock for the duties of a task's workers."""
     if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
         return NO_RESERVES
     return compute_reserves(spec, estimate, check_bytes(bundle.record.train), client.read(system.PARAMETERS))
@@ -158,13 +158,13 @@ ADVICE = "use fewer layers, or shorter sequences for recurrent layers"
 
 
 class Load(NamedTuple):
-    """What a submission takes of a block: nanoseconds of work, and bytes."""
+    """A submission's share of a block: its weight in nanoseconds, and its bytes."""
 
     weight: int
     length: int
 
     def excess(self, block: BlockParameters) -> str:
-        """What is too much for such blocks, with both figures; empty where it fits."""
+        """Describe which block limit is exceeded, with both values; empty if the submission fits."""
         weight, length = (limit * block.normal_share // PARTS for limit in (block.weight_limit, block.length_limit))
         if self.weight > weight:
             return f"checking its programs takes {self.weight / 1e6:,.0f} ms, and a block has {weight // 10**6:,}"
@@ -174,13 +174,13 @@ class Load(NamedTuple):
 
 
 def load_of(submission: tasks.Submit, distinct: int) -> Load:
-    """What a submission takes whose programs have so many distinct nodes."""
+    """Return the load of a submission, given the number of distinct nodes in its programs."""
     length = len(encode(submission)) + ENVELOPE_BYTES
     return Load(compute_extrinsic_weight(length, tasks.weigh_submission(submission, distinct)), length)
 
 
 def describe_refusals(load: Load) -> str:
-    """Which networks have no room for it, by preset, and why; empty where all have."""
+    """Describe which presets have blocks too small for a submission, and why; empty if none has."""
     reasons: dict[str, list[str]] = {}
     for name, preset in PRESETS.items():
         reasons.setdefault(load.excess(preset.block), []).append(name)

@@ -29,7 +29,7 @@ USUAL_NAME = "task"
 
 @dataclass(frozen=True)
 class Note:
-    """What this machine knows of a task that was submitted from here."""
+    """The local record of a task that was submitted from this machine."""
 
     name: str
     chain: str
@@ -45,17 +45,17 @@ class Note:
 
 
 def write_note(task: bytes, note: Note) -> None:
-    """Keep a note with the task's bundle."""
+    """Store a note with the task's bundle."""
     write_atomically(tasks_folder() / task.hex() / NOTE_FILE, json.dumps(asdict(note)).encode())
 
 
 def read_note(task: bytes) -> Note | None:
-    """What is known here of a task."""
+    """Return a task's local note, if it has one."""
     return read_record(tasks_folder() / task.hex() / NOTE_FILE, Note)
 
 
 def read_record(path: Path, kind: type[Stored]) -> Stored | None:
-    """A dataclass from a JSON file, without fields that a later release added; None if it is missing or damaged."""
+    """Read a dataclass from a JSON file, ignoring unknown fields; None if the file is missing or damaged."""
     try:
         found = json.loads(path.read_text(encoding="utf-8"))
         return kind(**{name: found[name] for name in signature(kind).parameters if name in found})
@@ -64,20 +64,20 @@ def read_record(path: Path, kind: type[Stored]) -> Stored | None:
 
 
 def read_notes() -> Iterator[tuple[bytes, Note]]:
-    """All notes with their tasks, the latest first."""
+    """Return all notes with their tasks, the latest first."""
     found = ((path.parent.name, read_record(path, Note)) for path in tasks_folder().glob(f"*/{NOTE_FILE}"))
     known = [(bytes.fromhex(task), note) for task, note in found if note is not None and TASK_ID.fullmatch(task)]
     yield from sorted(known, key=lambda one: one[1].written, reverse=True)
 
 
 def free_name(wanted: str, client: Client) -> str:
-    """The name, or with a number after it where another task of this chain is called so."""
+    """Return the name, with a number appended if another task of this chain has it."""
     plain = re.sub(r"\s+", " ", wanted).strip() or USUAL_NAME
     runs, notes = list_runs().values(), list(read_notes())
     names = (plain if number == 1 else f"{plain}-{number}" for number in count(1))
 
     def is_taken(name: str) -> bool:
-        """Development chains share a genesis, and forget their tasks."""
+        """Return whether a name is in use. Development chains share a genesis, and lose their tasks."""
         named = [task for task, note in notes if note.name == name]
         named += [entry.task for run in runs if run.name == name for entry in run.entries[-1:] + run.entries[:1]]
         return any(client.read(tasks.TASKS, task) is not None for task in named)
@@ -86,13 +86,12 @@ def free_name(wanted: str, client: Client) -> str:
 
 
 def suggest_name(source: object) -> str:
-    """What a task is called that was made of this: as its file or folder."""
+    """Return the default name of a task: that of its file or folder."""
     return Path(source).stem if isinstance(source, str | Path) else USUAL_NAME
 
 
 def find_task(text: str, client: Client | None = None) -> bytes:
-    """The task behind an id in hex digits or a name: one that is known here, else one that the client's chain keeps.
-    Raises `UnknownTask`, or `WrongRequest` where several are called so."""
+    """Resolve a hex id, or a local or else public name. Raises `UnknownTask`, or `WrongRequest` if it is ambiguous."""
     if TASK_ID.fullmatch(text):
         return bytes.fromhex(text.removeprefix("0x"))
     chain, names = _ask(client)
@@ -120,12 +119,12 @@ def _ask(client: Client | None) -> tuple[str, dict[bytes, str]]:
 
 
 def list_names(client: Client) -> dict[bytes, str]:
-    """What the tasks of a chain are called: here, or else on the chain."""
+    """Return the names of a chain's tasks: the local name, or else the public one."""
     return _ask(client)[1] | {task: note.name for task, note in read_notes()}
 
 
 def require_public_name(client: Client, name: str) -> None:
-    """Raises `WrongRequest` where the chain would not keep a name, before anything is paid."""
+    """Raise `WrongRequest` if the chain would reject a name, before anything is paid."""
     if not is_name(name):
         raise WrongRequest(f"`name` is {name!r}; it must be 1 to {MAXIMUM_NAME} printable ASCII characters")
     if not is_public(client, name):
@@ -133,5 +132,5 @@ def require_public_name(client: Client, name: str) -> None:
 
 
 def is_public(client: Client, name: str) -> bool:
-    """Whether the chain would keep a name."""
+    """Return whether the chain would accept a name."""
     return is_name(name) and client.read(system.RUNTIME_VERSION) >= tasks.NAMES_SINCE

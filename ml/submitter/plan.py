@@ -76,7 +76,7 @@ class Finished:
 
 @dataclass(frozen=True)
 class Round:
-    """The tasks of a round that arrived, by key, and the score of the best model or of their merge."""
+    """A round's finished tasks by key, the score of the best model or of their merge, and its duration."""
 
     tasks: dict[str, Finished]
     score: Score = UNSCORED
@@ -101,6 +101,7 @@ class Rule(NamedTuple):
         return Score(accuracy, bundle.held_out_loss(state, threads) if needs_loss else None)
 
     def is_met(self, score: Score) -> bool:
+        """Return whether a score meets either condition."""
         return (self.accuracy is not None and score.accuracy is not None and score.accuracy >= self.accuracy) or (
             self.loss is not None and score.loss is not None and score.loss < self.loss
         )
@@ -131,7 +132,7 @@ class Plan(ABC):
 
     @abstractmethod
     def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
-        """Return the jobs of the round after ``done``, or none to end the run with the best model of the last."""
+        """Return the jobs of the round after ``done``, or none to end the run with the last round's best model."""
 
     @property
     def variants(self) -> Mapping[str, Sequence[str]]:
@@ -140,11 +141,11 @@ class Plan(ABC):
 
     @property
     def rule(self) -> Rule:
-        """What the test set must be able to measure."""
+        """The early-stopping rule, whose metric the test set must provide."""
         return NEVER
 
     def count_required(self, jobs: int) -> int:
-        """Return how many of a round's tasks must arrive. The others then get as long again as those took."""
+        """Return how many of a round's ``jobs`` must finish. Stragglers then get as long again as those took."""
         return jobs
 
 

@@ -67,7 +67,7 @@ def find_chosen(client: Client, named: Sequence[str], submitter: bytes = b"") ->
 
 
 def who_stayed(client: Client, chosen: Chosen) -> tuple[bytes, ...]:
-    """Those who are chosen, and belong to their group still. Raises `WrongRequest` where nobody does."""
+    """Return the allowlisted workers that are still in their group. Raises `WrongRequest` if none is."""
     if not chosen.group:
         return chosen.accounts
     group: groups.Group | None = client.read(groups.GROUPS, chosen.group)
@@ -78,7 +78,7 @@ def who_stayed(client: Client, chosen: Chosen) -> tuple[bytes, ...]:
 
 
 def find_lacking(client: Client, chosen: Chosen | None, wanted: int) -> str:
-    """Why none of the chosen workers could take a task that ``wanted`` verifiers audit; empty where some can."""
+    """Explain why no allowlisted worker could take a task that ``wanted`` verifiers audit; empty if some can."""
     if chosen is None:
         return ""
     able, unwilling = dict.fromkeys(workers.ROLES, 0), dict[str, None]()
@@ -98,12 +98,12 @@ def find_lacking(client: Client, chosen: Chosen | None, wanted: int) -> str:
 
 
 def stays_at_home(bundle: Bundle) -> bool:
-    """Whether the network sees something else than the samples."""
+    """Return whether the raw samples stay local, so that the network sees only preprocessed data."""
     return bool(training.bundle.stays_at_home(bundle.record.fields))
 
 
 def describe_readers(chosen: Chosen | None, features: bool = False) -> str:
-    """One sentence that says who will be able to read what."""
+    """Describe in one sentence who will be able to read what."""
     what = "what the network sees of the data" if features else "the data"
     if chosen is None:
         return f"Everybody can read {what}, and the trained model."
@@ -115,19 +115,19 @@ def describe_readers(chosen: Chosen | None, features: bool = False) -> str:
 
 
 def keys_folder() -> Path:
-    """Where the keys of tasks lie that were submitted from this machine."""
+    """Return the directory with the keys of tasks that were submitted from this machine."""
     return tasks_folder().parent / "task-keys"
 
 
 def keep_keys(task: bytes, keys: Keys) -> None:
-    """Write a task's keys where nobody else on this machine can read them."""
+    """Store a task's keys in a file that only this user can read."""
     folder = keys_folder()
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     write_atomically(folder / task.hex(), "".join(f"{key.hex()}\n" for key in keys).encode(), PRIVATE)
 
 
 def kept_keys(task: bytes) -> Keys:
-    """The keys of a task that lie on this machine. Raises `NoResult`."""
+    """Return a task's locally stored keys. Raises `NoResult`."""
     try:
         lines = (keys_folder() / task.hex()).read_text(encoding="ascii").split()
         return tuple(map(bytes.fromhex, lines))
@@ -140,7 +140,7 @@ def kept_keys(task: bytes) -> Keys:
 
 
 def restore_keys(client: Client, seed: bytes, task: bytes) -> Keys:
-    """Get a task's keys back from the chain, and keep them here. Raises `SolventError`."""
+    """Recover a task's keys from the chain, and store them locally. Raises `SolventError`."""
     from solvent.ml.privacy.keys import open_keys
 
     keys = open_keys(_require_readers(client, task), seed)
@@ -149,7 +149,7 @@ def restore_keys(client: Client, seed: bytes, task: bytes) -> Keys:
 
 
 def find_leavers(client: Client, readers: groups.Readers) -> set[bytes]:
-    """The readers of a task who have left its group; none where all have, since a key must be for somebody."""
+    """Return a task's readers that have left its group; none if all have, since a key needs a reader."""
     group: groups.Group | None = client.read(groups.GROUPS, readers.group) if readers.group else None
     chosen = {one.account for one in readers.keys} - {readers.submitter}
     leavers = chosen - set(group.members if group else ())
@@ -170,7 +170,7 @@ def change_keys(client: Client, seed: bytes, task: bytes, without: Collection[by
 
 
 def _add_key(client: Client, line: Line, seed: bytes, task: bytes, without: Collection[bytes]) -> int | None:
-    """None where another program of the submitter's is giving the task a key at the same time."""
+    """Add a key to a task; return None if another process of the submitter is adding one at the same time."""
     from solvent.ml.privacy.keys import make_key, open_keys, public_keys, seal_keys
 
     readers = _require_readers(client, task)
@@ -191,7 +191,7 @@ def _add_key(client: Client, line: Line, seed: bytes, task: bytes, without: Coll
 
 
 def _keep_more(task: bytes, keys: Keys) -> None:
-    """Keep keys beside those that lie here: nobody knows yet which of them the chain will take."""
+    """Store keys in addition to the local ones, since it is not yet known which the chain will accept."""
     kept = kept_keys(task) if (keys_folder() / task.hex()).exists() else ()
     keep_keys(task, tuple(dict.fromkeys((*keys, *kept))))
 
@@ -204,7 +204,7 @@ def _require_readers(client: Client, task: bytes) -> groups.Readers:
 
 
 def readable_blobs(client: Client, task: bytes) -> PlainBlobs:
-    """The blobs of a task as who may read it sees them."""
+    """Return a task's blob store as its readers see it, decrypted."""
     from solvent.ml.privacy.blobs import SealedBlobs
 
     if client.read(groups.READERS, task) is None:
@@ -217,7 +217,7 @@ logger = logging.getLogger("solvent.keys")
 
 
 def find_exposed(client: Client, group: str, submitter: bytes) -> Iterator[tuple[bytes, set[bytes]]]:
-    """A submitter's open tasks for a group, each with its readers who have left, where some have and some have not."""
+    """Return a submitter's open tasks for a group that some but not all readers have left, with those readers."""
     for name, readers in client.items(groups.READERS):
         if (readers.group, readers.submitter) == (group, submitter) and (leavers := find_leavers(client, readers)):
             task = client.read(tasks.TASKS, name)
@@ -226,8 +226,8 @@ def find_exposed(client: Client, group: str, submitter: bytes) -> Iterator[tuple
 
 
 def is_audited_by(client: Client, task: bytes, leavers: Collection[bytes]) -> bool:
-    """Whether one of these audits a task. It keeps its keys until that is over: it would lose its stake else, and the
-    states that it is about are stored already."""
+    """Return whether one of these workers audits a task. It keeps its keys until the audit ends, or it would lose its
+    stake; the audited states are already stored."""
     locks = (client.read(workers.LOCKS, (who, task)) for who in leavers)
     return any(lock is not None and lock.role == workers.VERIFIER for lock in locks)
 
@@ -245,13 +245,13 @@ class KeyWatch:
 
     @classmethod
     def of_readers(cls, client: Client, seed: bytes, named: Sequence[str], line: Line | None = None) -> KeyWatch:
-        """For what is submitted with these ``readers`` in its request."""
+        """Return the watch for tasks whose request has these ``readers``."""
         group = named[0] if len(named) == 1 and groups.is_name(named[0]) else ""
         return cls(client, group, public_key(seed), seed, line)
 
     @classmethod
     def of_task(cls, client: Client, task: bytes, seed: bytes = b"") -> KeyWatch:
-        """For a task on chain and its like. Another ``seed`` than the submitter's is as good as none."""
+        """Return the watch for a task on chain and its group. A ``seed`` other than the submitter's is ignored."""
         readers: groups.Readers | None = client.read(groups.READERS, task)
         if readers is None:
             return cls(client, "", b"")
@@ -259,7 +259,7 @@ class KeyWatch:
         return cls(client, readers.group, readers.submitter, seed if is_submitter else b"")
 
     def look(self) -> None:
-        """Change the keys of the tasks that a leaver can read, as soon as none audits them."""
+        """Rotate the keys of tasks that a former member can read, as soon as no former member audits them."""
         listed = self._client.read(groups.GROUPS, self._group) if self._group else None
         if listed is not None and listed.members != self._members:
             self._due, self._members = dict(find_exposed(self._client, self._group, self._submitter)), listed.members

@@ -118,7 +118,7 @@ def fetch_result(
 
 
 def fetch_final_state(client: Client, name: bytes, have: Tensors | None = None) -> Tensors:
-    """The state that a settled task ended in, checked against the chain. Raises `SolventError`."""
+    """Download a settled task's final state, and verify it against the chain. Raises `SolventError`."""
     record = take_snapshot(client, name).task
     if record.status != "settled":
         raise NoResult(f"task {name.hex()} is {record.status}; there is a model once it is settled")
@@ -129,7 +129,7 @@ def fetch_final_state(client: Client, name: bytes, have: Tensors | None = None) 
 
 
 class End(NamedTuple):
-    """Where the ``manifest`` of a task's proof is, the root of the state in which it ended, and if that is final."""
+    """A proof's end: the location of its ``manifest``, its final state root, and whether it has settled."""
 
     manifest: bytes
     root: bytes
@@ -137,7 +137,7 @@ class End(NamedTuple):
 
 
 class Base(NamedTuple):
-    """A task that is merged, the state in which it ended, and the roots of the tensors of that."""
+    """A task that is merged, its final state root, and the roots of that state's tensors."""
 
     task: bytes
     end: Tensors
@@ -145,7 +145,7 @@ class Base(NamedTuple):
 
 
 def find_end(client: Client, name: bytes) -> End | None:
-    """How a task ended by the proof that stands, settled or not; None without any."""
+    """Return the end of a task's current proof, settled or not; None if it has no proof."""
     record: Task | None = client.read(tasks.TASKS, name)
     if record is None or record.status not in PROVEN:
         return None
@@ -171,7 +171,7 @@ def fetch_end(
 
 
 def _read_brought(name: bytes) -> Tensors:
-    """The weights that a task brought, as far as they still lie here."""
+    """Read those of a task's uploaded weights that are still on this machine."""
     bundle = kept_bundle(name)
     try:
         return bundle.start if bundle else {}
@@ -180,6 +180,6 @@ def _read_brought(name: bytes) -> Tensors:
 
 
 def is_audited(client: Client, name: bytes) -> bool:
-    """Whether verifiers have audited the training that a settled task paid for."""
+    """Return whether verifiers audited the training of a settled task."""
     board, left = client.read(proofs.AUDITS, name), client.read(proofs.RESULTS, name)
     return left.audited if board is None and left is not None else board is not None and not proofs.is_unaudited(board)

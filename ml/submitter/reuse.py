@@ -75,14 +75,14 @@ class Fingerprint:
 
 
 def describe_terms(request: Request) -> str:
-    """A request without its start, as a text that a new field changes only where it is given."""
+    """Describe a request without its start, as text that a new field changes only if it is set."""
     chosen = _find_chosen(replace(request, start=FRESH))
     later = "".join(f" {name}={chosen[name]!r}" for name in sorted(chosen.keys() - REQUEST_DEFAULTS.keys()))
     return REQUEST_TEXT.format_map(REQUEST_DEFAULTS | chosen) + later
 
 
 def _find_chosen(options: Any) -> dict[str, Any]:
-    """The fields of a dataclass, and of those inside it, that differ from their defaults."""
+    """Return the fields of a dataclass, and of nested ones, that differ from their defaults."""
     chosen, usual = dict[str, Any](), type(options)()
     for field in fields(options):
         value = getattr(options, field.name)
@@ -92,7 +92,7 @@ def _find_chosen(options: Any) -> dict[str, Any]:
 
 
 def digest_compiled(account: bytes, request: Request, bundle: Bundle) -> str:
-    """The digest of a compiled training without its first weights, as `Note.training` has it."""
+    """Return the digest of a compiled training without its initial weights, as in `Note.training`."""
     record, digest = bundle.record, hashlib.blake2b(account, digest_size=32)
     terms = str((record.batch_size, record.steps, describe_terms(request))).encode()
     for part in (record.train, record.data_root, terms, bundle.scalars):
@@ -109,7 +109,7 @@ def write_fingerprint(folder: Path, fingerprint: Fingerprint) -> None:
 
 
 def spec_in(note: Note) -> TaskSpec:
-    """What `solvent.train` submitted."""
+    """Return the spec that `solvent.train` submitted."""
     spec: TaskSpec = decode(bytes.fromhex(note.spec), TaskSpec)
     return spec
 
@@ -124,7 +124,7 @@ class Call:
     fingerprint: Fingerprint
 
     def compare(self, task: bytes, note: Note) -> Verdict:
-        """Whether an earlier task is this training, whatever its first weights, as far as digests tell."""
+        """Decide from digests whether an earlier task is this training, ignoring its initial weights."""
         if not note.spec or not self._has_same_part(spec_in(note)):
             return Verdict.DIFFERENT
         ours, theirs = self.fingerprint, read_fingerprint(task)
@@ -139,7 +139,7 @@ class Call:
         return Verdict.DIFFERENT if is_comparable or ours.settings != theirs.settings else Verdict.UNKNOWN
 
     def _has_same_part(self, spec: TaskSpec) -> bool:
-        """Whether a task does the steps that are asked for, from the task that is named, if one is."""
+        """Return whether a task trains the requested steps, from the requested base if there is one."""
         start, steps = self.request.start, self.given.record.steps
         if (spec.scalar_rows, spec.first_step + spec.steps) != (steps, start.until or steps):
             return False
@@ -148,7 +148,7 @@ class Call:
         return start.before is None or asked == (spec.base, not spec.init_program, spec.first_step)
 
     def replay(self, task: bytes, note: Note) -> Verdict:
-        """Where `compare` cannot tell: the verdict of the earlier task's program, run beside this one."""
+        """Compare an earlier task's program with this one by running both, for when `compare` cannot decide."""
         spec, record, kept = spec_in(note), self.given.record, kept_bundle(task)
         if (spec.data.root, spec.data.batch_size) != (record.data_root, record.batch_size):
             return Verdict.DIFFERENT
@@ -161,8 +161,8 @@ class Call:
         return verdict if is_replayed or verdict is Verdict.DIFFERENT else Verdict.UNKNOWN
 
     def begins_as(self, task: bytes, note: Note, base: bytes) -> bool:
-        """Whether the model has the first weights of an earlier task of this training, or its last. ``base`` is the
-        task whose state the call would start from, if any."""
+        """Return whether the model has the initial or final weights of an earlier task of this training. ``base`` is
+        the task whose state the call would start from, if any."""
         theirs, kept, spec = read_fingerprint(task), kept_bundle(task), spec_in(note)
         if base == task or (theirs is not None and theirs.weights == self.fingerprint.weights):
             return True
@@ -185,7 +185,7 @@ class Known(NamedTuple):
 
 @dataclass(frozen=True)
 class Wanted:
-    """A training that somebody wants. ``request`` is the call's, with the task that gave the model its weights."""
+    """A requested training. ``request`` is the call's, plus the task that gave the model its weights."""
 
     seed: bytes
     client: Client
@@ -197,8 +197,8 @@ class Wanted:
 
     @cached_property
     def known(self) -> Known | None:
-        """The task that an earlier call submitted. Raises `WrongRequest` where its name is another training's, or where
-        it cannot be told whether a task that was paid for is this training."""
+        """The task that an earlier call submitted. Raises `WrongRequest` if its name belongs to another training, or if
+        it is undecidable whether a paid task is this training."""
         chain = self.client.genesis_hash().hex()
         notes = {task: note for task, note in read_notes() if note.chain == chain}
         if self.is_named:
@@ -226,17 +226,17 @@ class Wanted:
         return None
 
     def _replay(self, task: bytes, note: Note) -> Verdict:
-        """The programs' verdict; where they have none, the user's, who gives the task's id as the name."""
+        """Return the programs' verdict. If they give none, the user decides by passing the task's id as the name."""
         verdict = self.call.replay(task, note)
         return Verdict.SAME if verdict is Verdict.UNKNOWN and self.name == f"0x{task.hex()}" else verdict
 
     def _find_alive(self, task: bytes) -> Task | None:
-        """A task on chain, if it came to something or still may."""
+        """Return a task on chain, if it has a result or may still get one."""
         found: Task | None = self.client.read(tasks.TASKS, task)
         return None if found is None or found.status in LOST else found
 
     def find(self) -> tuple[bytes, str] | None:
-        """Id and name of an earlier call's task that is on chain, if it came to something or still may."""
+        """Return the id and name of an earlier call's task, if it has a result or may still get one."""
         found = self.known and self._find_alive(self.known.task)
         if not self.known or not found:
             return None
@@ -256,8 +256,8 @@ class Wanted:
         return task, note.name
 
     def open(self, most: int | None) -> Run:
-        """Return the run of an earlier call, or start one if the price suits. What an interrupted call may have sent
-        is sent again unchanged, so that the chain takes it once."""
+        """Return an earlier call's run, or start one if the price is accepted. An interrupted call is resent as is, so
+        that the chain accepts it only once."""
         (client, seed), known, found = (self.client, self.seed), self.known, self.find()
         if found and (folder := find_run(found[0])) and isinstance(read_plan(Journal.read(folder)), Single):
             return Run.open(folder, seed, client)
@@ -279,7 +279,7 @@ class Wanted:
 
 
 def _agree(offer: Offer, most: int | None, chosen: Chosen | None) -> None:
-    """Show the price, and ask where no limit was given. Raises `TooDear` or `WrongRequest`."""
+    """Show the price, and ask for confirmation if no limit was given. Raises `TooDear` or `WrongRequest`."""
     escrow, steps, size = offer.estimate.escrow, offer.spec.steps, offer.bundle.record.batch_size
     what = f"{steps:,} steps of {size:,} samples"
     if most is not None and escrow > most:

@@ -1,4 +1,4 @@
-"""`Run`: a training from its price to its model, whatever its plan.
+"""`Run`: the engine that prices, submits, follows and resumes a training, for any plan.
 
 Each step compares the journal with the chain and does what is missing. So a step can be repeated at any point: after
 an error of the node, or by another process after a crash.
@@ -92,12 +92,14 @@ def submit(
     """Start a run, and return it once its first tasks are on chain. Iterate over it, or call `Run.result`.
 
     :param source: a `TrainingConfig`, a task file, or a compiled folder or its URL.
-    :param budget: in SOLV, as ``2`` or ``"2 SOLV"``. It covers tasks, transaction fees and holders.
+    :param budget: the most to pay, in SOLV, as ``2`` or ``"2 SOLV"``. It covers tasks, transaction fees and holders.
     :param plan: `Single`, `Parts`, `Shards`, `Sweep`, or one of your own.
-    :param name: by default the file's. If it is taken, a number is added.
+    :param request: the terms of each task, such as audits, mode and readers.
+    :param name: the run's name, by default the file's. If it is taken, a number is added.
     :param account: the secret of the account that pays; on a development chain ``//Submitter`` by default.
-    :param node: its address; by default ``SOLVENT_URL``, or the node on this machine.
-    :raises SolventError: such as `TooDear`, before anything is paid, if the plan may cost more than the budget.
+    :param node: a node's URL or a `Client`; by default ``SOLVENT_URL``, or the node on this machine.
+    :raises TooDear: before anything is paid, if the plan may cost more than the budget.
+    :raises SolventError: the other errors of `Submitter.submit`.
     """
     limit = parse_solv(budget, "budget")
     run = Run.create(*connect(account, node), source, plan, request, name)
@@ -111,8 +113,10 @@ def submit(
 
 
 class Run:
-    """A training on the network. Iterating advances it and yields its events; between two events nothing is paid.
-    Tasks on chain continue without a process, and `Run.open` resumes from there. Mutable."""
+    """A training on the network, from `submit` or `Run.open`. Iterating advances it and yields its events.
+
+    Nothing is paid between two events. Tasks on chain continue without a process, and `Run.open` resumes. Mutable.
+    """
 
     def __init__(self, seed: bytes, client: Client, folder: Path, journal: Journal, compile_for: Compile) -> None:
         self.client, self.folder, self.journal, self._seed = client, folder, journal, seed
@@ -133,7 +137,11 @@ class Run:
         cls, seed: bytes, client: Client, source: Source | TrainingConfig | Compile, plan: Plan = SINGLE,
         request: Request = USUAL, name: str = "", steps: int | None = None, batch_size: int | None = None,
     ) -> Run:  # fmt: skip
-        """Compile a run, to read its `quote` and `start` it. If it is never started, nothing of it stays."""
+        """Compile a run without paying; read its `quote`, then `start` it, or it is discarded.
+
+        ``seed`` is the payer's, and ``steps`` and ``batch_size`` override the file's. The other arguments are those of
+        `submit`. Raises `WrongRequest`, `CaptureFailed` or `NotMeasurable`.
+        """
         if not isinstance(plan, Plan) or not isinstance(plan.rule, Rule):
             raise WrongRequest(f"`plan` is {plan!r}; it must be a plan, such as Parts(200, until=Rule(accuracy=0.9))")
         if isinstance(source, str) and is_url(source):
@@ -159,9 +167,10 @@ class Run:
 
     @classmethod
     def open(cls, name: str | Path, account: str | bytes | None = None, node: Client | str | None = None) -> Run:
-        """Open a run of this machine by its name or folder, by default at the node where it began.
+        """Open a local run by its name or folder. ``account`` is as in `submit`; ``node`` defaults to the run's own.
 
-        :raises WrongRequest: if there is none, or it is of another account or chain.
+        :raises WrongRequest: if there is no such run, or it belongs to another account or chain.
+        :raises JournalUnreadable: if its journal is damaged.
         """
         folder = name if isinstance(name, Path) else next((k for k, v in list_runs().items() if v.name == name), None)
         if folder is None:
@@ -179,11 +188,12 @@ class Run:
 
     @property
     def name(self) -> str:
+        """The run's local name, which `open` takes."""
         return self.journal.name
 
     @cached_property
     def quote(self) -> Quote:
-        """What the run may cost, without tasks that it has adopted."""
+        """The run's maximum cost, round by round, excluding adopted tasks."""
         begun = [one for one in self.journal.get_round(0).values() if one.is_adopted]
         specs = [take_snapshot(self.client, one.task).task.spec for one in begun]
         done = [Round({"": Finished(Job(0), b"", spec.first_step + spec.steps)}) for spec in specs]
@@ -191,8 +201,7 @@ class Run:
             return patiently(self.client, partial(self.builder.quote, done))
 
     def adopt(self, task: bytes, spec: TaskSpec, earlier: Mapping[bytes, int] | None = None) -> None:
-        """Before `start`: make a task that was sent before, or may have been, the first one. ``earlier`` has what the
-        tasks that it continues have cost."""
+        """Before `start`, adopt a task that may be on chain. ``earlier`` has its ancestors' costs, in nano-SOLV."""
         entries, is_known = self.journal.entries, self.client.read(tasks.TASKS, task) is not None
         entries += [Entry(-1, "", "", one, 0, paid=paid, is_adopted=True) for one, paid in (earlier or {}).items()]
         entries.append(Entry(0, "", self.name, task, 0, b"" if is_known else codec.encode(spec), is_adopted=is_known))
@@ -203,26 +212,26 @@ class Run:
         self.journal.request = describe_request(replace(self.request, start=start))  # in case it must be done again
 
     def start(self, limit: int, covers_fees: bool = True, **extras: str) -> None:
-        """Write the journal, with a budget of ``limit`` nano-SOLV."""
+        """Write the journal with a budget of ``limit`` nano-SOLV, which includes fees if ``covers_fees``."""
         journal = self.journal
         journal.limit, journal.covers_fees, journal.extras = limit, covers_fees, extras
         self._save()
 
     @contextmanager
     def editing(self) -> Iterator[Journal]:
-        """Lock the journal, and write what the block changes in it. Raises `RunBusy`."""
+        """Lock and yield the journal, and save it when the ``with`` block ends. Raises `RunBusy`."""
         with locked(self.folder, self.name):
             self.journal = Journal.read(self.folder)
             yield self.journal
             self._save()
 
     def set_budget(self, budget: float | str) -> None:
-        """Change the budget to an amount in SOLV, which includes what has been paid."""
+        """Set the budget, in SOLV, including what has been paid. Raises `WrongRequest` or `RunBusy`."""
         with self.editing() as journal:
             journal.limit = parse_solv(budget, "budget")
 
     def retry(self) -> None:
-        """Give up the current tasks that have failed, expired or were cancelled, so that they are submitted again."""
+        """Mark the current round's failed, expired or cancelled tasks for resubmission. Raises `RunBusy`."""
         with self.editing() as journal:
             for entry in journal.get_round(len(journal.rounds)).values():
                 task = self.client.read(tasks.TASKS, entry.task)
@@ -232,11 +241,14 @@ class Run:
         return self.follow()
 
     def follow(self, timeout: float | None = None) -> Generator[Event, None, None]:
-        """Advance the run and yield its events, until it ends or ``timeout`` seconds pass. Raises `SolventError`."""
+        """Advance the run and yield its events, until it ends or ``timeout`` seconds pass.
+
+        Raises `PartFailed`, `RunBusy`, `TooDear`, or the other errors of `submit`.
+        """
         return self._repeat(self._advance, timeout)
 
     def submit_round(self) -> list[bytes]:
-        """Submit the current round without waiting for it, and return its tasks."""
+        """Submit the current round without waiting for it, and return its task ids. Raises as `follow`."""
         for event in self._repeat(self._submit_round, None):
             if isinstance(event, Waiting):
                 log(event)
@@ -251,7 +263,7 @@ class Run:
                 log(event)
 
     def result(self, timeout: float | None = None) -> Trained:
-        """Advance the run to its end, and return the model. Raises `WaitTimedOut`, `PartFailed` or `TooDear`."""
+        """Finish the run, and return the model. Raises `WaitTimedOut` after ``timeout`` seconds, or as `follow`."""
         deque(self.rounds(timeout), maxlen=0)
         if not self.journal.is_finished:
             raise WaitTimedOut(f"run {self.name!r} is not finished after {timeout:g} seconds")
@@ -311,7 +323,7 @@ class Run:
         return True
 
     def _submit_once(self, job: Job, entry: Entry | None) -> Entry:
-        """Put a job's task on chain, or complete that if it has an ``entry`` already."""
+        """Submit a job's task, or complete its submission if it already has an ``entry``."""
         client, journal, done = self.client, self.journal, self.journal.rounds
         fees = self.builder.price(job, done)[1] if entry is None and journal.covers_fees else 0
         bundle, (offer, locations, state), seed = self.builder.prepare(job, done, journal.seed)
@@ -358,7 +370,7 @@ class Run:
             yield TaskProgress(entry.name, entry.key, snapshot)
 
     def _collect(self, jobs: Sequence[Job]) -> Steps:
-        """Look at the tasks of the current round, and return whether that has finished it."""
+        """Poll the current round's tasks, and return whether the round has finished."""
         number, required = len(self.journal.rounds), self.plan.count_required(len(jobs))
         entries, arrived, lost = self.journal.get_round(number), dict[str, Finished](), dict[Job, str]()
         self._keys.look()
@@ -416,7 +428,7 @@ class Run:
         return False
 
     def _note_costs(self) -> None:
-        """Journal what the tasks have cost that are over, which frees the rest of their escrow in the budget."""
+        """Journal the costs of ended tasks, which frees the rest of their escrow in the budget."""
         for entry in [one for one in self.journal.entries if one.paid is None and (one.is_dropped or not one.spec)]:
             task = self.client.read(tasks.TASKS, entry.task)
             if task is not None and task.status in tasks.OVER and look(self.client, entry.task):
@@ -424,8 +436,7 @@ class Run:
                 self._save()
 
     def _check_proofs(self) -> Generator[Event, None, list[Entry]]:
-        """Return the tasks of finished rounds that have not settled. If the proof of one no longer stands, go back to
-        its round, and cancel the later tasks that nobody has begun."""
+        """Return finished rounds' unsettled tasks. On a refuted proof, roll back and cancel later unstarted tasks."""
         self._note_costs()
         journal, unsettled = self.journal, []
         entries = {entry.task: entry for entry in journal.entries}

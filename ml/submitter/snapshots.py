@@ -42,6 +42,7 @@ class Snapshot:
 
     @property
     def over(self) -> bool:
+        """Whether the task has ended, with any status."""
         return self.task.status not in LIVE
 
     @property
@@ -90,7 +91,7 @@ class Snapshot:
 
 
 def take_snapshot(client: Client, name: bytes, at: bytes | None = None) -> Snapshot:
-    """Read a task after block ``at``, the best one without. Raises `UnknownTask`."""
+    """Read a task at block ``at``, by default the best block. Raises `UnknownTask`."""
     task: Task | None = client.read(tasks.TASKS, name, at)
     if task is None:
         raise UnknownTask(f"the chain has no task 0x{name.hex()}; is this the right node?")
@@ -108,8 +109,7 @@ def take_snapshot(client: Client, name: bytes, at: bytes | None = None) -> Snaps
 
 
 def look(client: Client, name: bytes) -> Snapshot | None:
-    """Return a snapshot that is over only if a finalized block says so; None while just the best block does, which
-    another fork may replace. Raises `UnknownTask`."""
+    """Return a snapshot, or None while the task has ended only in an unfinalized block. Raises `UnknownTask`."""
     snapshot = take_snapshot(client, name)
     if not snapshot.over:
         return snapshot

@@ -40,8 +40,8 @@ class Submission(NamedTuple):
 def prepare(
     client: Client, given: Bundle, request: Request = USUAL, state: Tensors | None = None, offer: Offer | None = None
 ) -> Submission:
-    """Return what a request makes of a bundle, with the first ``state`` and the ``offer`` if these are known. Raises
-    `SolventError` if it does not fit what it is to continue, or a URL does not give what it should."""
+    """Prepare a bundle's submission under a request, reusing the start ``state`` and the ``offer`` if given. Raises
+    `SolventError` if it does not match the task to continue, or a URL serves the wrong content."""
     offer = offer or make_offer(client, given, request)
     with stage("preparing the task"):
         locations = locate(request.hosting, offer.bundle, offer.spec)
@@ -53,12 +53,12 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     state: Tensors | None = None, chosen: Chosen | None = None, line: Line | None = None,
     record: Callable[[TaskSpec], None] = lambda _: None, value: int = 0,
 ) -> bytes:  # fmt: skip
-    """Upload a task's blobs, submit it by a ``line``, and have holders keep its data; return its id.
+    """Upload a task's blobs, submit it through ``line``, and have holders keep its data; return its id.
 
-    What the chain or the node has already is not sent again, so a call that was interrupted can be repeated. If only
-    ``chosen`` workers may read the task, it is encrypted for them. If somebody else has taken its id, it gets another
-    salt, which ``record`` hears of first. A slashed solver pays the submitter ``value``.
-    Raises `TooPoor`, before anything is uploaded, or `ChainRefused`.
+    What the chain or the node has already is not sent again, so a call that was interrupted can be repeated. A private
+    task is encrypted for its allowlist, ``chosen``. If somebody else has taken its id, it gets another salt, and
+    ``record`` is called first. A slashed solver pays the submitter ``value``. Raises `TooPoor`, before anything is
+    uploaded, or `ChainRefused`.
     """
     from solvent.ml.privacy.sealing import sealed_size
 

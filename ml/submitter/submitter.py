@@ -108,8 +108,11 @@ class Submitter:
     def compile(
         self, source: Source, steps: int | None = None, batch_size: int | None = None, reach: Reach = PUBLIC_ONLY
     ) -> Bundle:
-        """Compile a task file in a subprocess; other methods accept the result as ``source``. ``steps`` and
-        ``batch_size`` override the file's. Raises `CaptureFailed`, or `AlreadyCompiled` if they cannot."""
+        """Compile a task file in a subprocess. Other methods accept the result as ``source``.
+
+        ``steps`` and ``batch_size`` override the file's, and ``reach`` is the policy for a ``source`` that is a URL.
+        Raises `CaptureFailed`, or `AlreadyCompiled` if a compiled task is given overrides.
+        """
         return open_task(source, Path(tempfile.mkdtemp(dir=self._folder.name)), steps, batch_size, reach=reach)
 
     def price(self, source: Source, request: Request = USUAL) -> Offer:
@@ -122,6 +125,7 @@ class Submitter:
         """Submit one task, and return once it is on chain.
 
         :param source: a task file, a compiled folder or its URL, or the result of `compile`.
+        :param request: the task's terms, such as audits, mode and readers.
         :param max_fee: the maximum escrow, in nano-SOLV. Transaction fees come on top.
         :param name: a public name on chain.
         :raises WrongRequest: if the arguments conflict or are out of range.
@@ -168,8 +172,7 @@ def create_in_parts(
     seed: bytes, client: Client, source: Source, plan: Parts, request: Request, steps: int | None = None,
     batch_size: int | None = None,
 ) -> Run:  # fmt: skip
-    """Create a run in parts. If the request continues a part of the same schedule, which need not have settled, that
-    is the run's first task."""
+    """Create a run in parts. A part of the same schedule that it continues, settled or not, is its first task."""
     run = Run.create(seed, client, source, plan, request, "", steps, batch_size)
     base, given = request.start.base, run.builder.bundle
     if base is not None and request.start.continues is not None and request.start.first_step is None:

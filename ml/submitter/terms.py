@@ -116,7 +116,7 @@ def usable_interval(request: Request, usual: int, steps: int) -> int:
 
 
 def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Terms:
-    """The terms of a submission that does ``part`` of the schedule, with the defaults that depend on the task."""
+    """Return the terms for training ``part`` of the schedule, with the defaults that depend on the task."""
     precision, most = request.tolerance
     steps, market = part.steps, market_of(client)
     usual = max(USUAL_STEPS, -(-steps // market.maximum_segments)) if precision else thrifty_interval(bundle, steps)
@@ -143,7 +143,7 @@ def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Te
 
 
 def with_limit(client: Client, request: Request) -> Request:
-    """The request with a price limit, so that all parts of a training have the same."""
+    """Return the request with a price limit, so that all parts of a training share it."""
     return request if request.price_limit else fixed(request, price_limit=usual_limit(client))
 
 
@@ -155,7 +155,7 @@ def spec_of(client: Client, bundle: Bundle, request: Request, part: Part | None 
 
 
 def allow_time(client: Client, bundle: Bundle, spec: TaskSpec) -> TaskSpec:
-    """The spec with thrice the shortest training deadline that the chain accepts, where that is more than it has."""
+    """Return the spec with at least three times the shortest training deadline that the chain accepts."""
     market = market_of(client)
     init = check_bytes(bundle.record.init) if bundle.record.init else None
     least = tasks.minimum_training_blocks(spec, check_bytes(bundle.record.train), init, market)
@@ -190,7 +190,7 @@ def price_fairly(client: Client, bundle: Bundle, spec: TaskSpec) -> tuple[TaskSp
 
 
 def market_of(client: Client) -> MarketParameters:
-    """The figures of the market on the client's network."""
+    """Return the market parameters of the client's network."""
     return cast(MarketParameters, client.read(system.PARAMETERS).market)
 
 
@@ -213,7 +213,7 @@ def make_offer(client: Client, given: Bundle, request: Request = USUAL) -> Offer
 
 
 def require_affordable(fee: int, max_fee: int | None) -> None:
-    """Raises `TooDear` where a submission may cost more than was allowed."""
+    """Raise `TooDear` if a submission may cost more than allowed."""
     if max_fee is not None and fee > max_fee:
         raise TooDear(f"it may cost {show_amount(fee, 'up')}, more than `max_fee` {format_amount(max_fee)}")
 
@@ -225,5 +225,5 @@ def paid_for(task: Task) -> int:
 
 
 def most_of(estimate: Estimate) -> int:
-    """What a task costs at most if it settles: the listing fee then comes back."""
+    """Return a task's maximum cost if it settles, which refunds the listing fee."""
     return estimate.escrow - estimate.listing_fee

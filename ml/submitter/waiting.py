@@ -34,7 +34,7 @@ class Waiting:
 
 
 def log(event: object) -> None:
-    """Report an event where no caller takes events. Unless logging is configured, it appears on stderr."""
+    """Log an event that no caller receives. Unless logging is configured, it appears on stderr."""
     logging.getLogger("solvent.run").warning("%s", event)
 
 
@@ -88,7 +88,7 @@ def repeat(
 
 
 def _await_block(client: Client, heads: Subscription | None, seconds: float) -> Subscription | None:
-    """Wait for a new block, or for so many seconds if the node gives no subscription. Return the subscription."""
+    """Wait for a new block, or for a fixed time if the node offers no subscription. Return the subscription."""
     try:
         heads = heads or client.subscribe("chain_subscribeNewHeads")
         heads.next_within(max(seconds, 0.01))
@@ -104,7 +104,7 @@ def _await_block(client: Client, heads: Subscription | None, seconds: float) -> 
 
 
 def patiently(client: Client, read: Callable[[], T]) -> T:
-    """Return what ``read`` does, which pays nothing, waiting while the node is busy."""
+    """Call ``read``, which must pay nothing, and retry while the node is busy."""
     found = []
 
     def step() -> Generator[Waiting, None, bool]:

@@ -44,8 +44,8 @@ End = TypeVar("End")
 
 @dataclass(frozen=True)
 class Scheme:
-    """How a training is divided: ``rounds`` of so many ``shards``, after steps that one trainer does ``alone``, if any.
-    With ``momentum``, what a round starts from lies beyond the mean, but for the last merge. Raises `WrongRequest`."""
+    """The division of a training into ``rounds`` of ``shards``, after optional steps that one worker trains ``alone``.
+    With ``momentum``, every merge but the last extrapolates beyond the mean. Raises `WrongRequest`."""
 
     shards: int
     rounds: int
@@ -58,44 +58,44 @@ class Scheme:
 
     @property
     def numbers(self) -> range:
-        """Of all rounds, that of one trainer included."""
+        """The numbers of all rounds, including the single-worker round."""
         return range(self.rounds + bool(self.alone))
 
     def is_start(self, number: int) -> bool:
-        """Whether a round is that of one trainer."""
+        """Return whether a round is the initial single-worker round."""
         return self.alone > 0 and number == 0
 
     def shards_of(self, number: int) -> range:
-        """The shards that train in a round."""
+        """Return the shards that train in a round."""
         return range(1 if self.is_start(number) else self.shards)
 
     def title(self, number: int) -> str:
-        """What people call a round."""
+        """Return a round's title for display."""
         return "the start" if self.is_start(number) else f"round {self.count(number)}"
 
     def count(self, number: int) -> int:
-        """Rounds count from 1 for people; the start is number 0."""
+        """Return a round's number for display: from 1, with 0 for the single-worker round."""
         return number + (not self.alone)
 
     def steps_of(self, number: int, steps: int) -> tuple[int, int]:
-        """First and last step of a round, in a schedule of so many."""
+        """Return a round's first and last step, given the schedule's length."""
         if self.is_start(number):
             return 0, self.alone
         shared, place = steps - self.alone, number - bool(self.alone)
         return self.alone + shared * place // self.rounds, self.alone + shared * (place + 1) // self.rounds
 
     def read_by(self, number: int) -> range:
-        """The rounds whose ends the merge before a round reads, the latest first."""
+        """Return the rounds whose final states the merge before a round reads, the latest first."""
         return range(number - 1, max(-1, number - 2 - (self.momentum > 0)), -1)
 
     def seed(self, first: int, number: int, shard: int) -> int:
-        """Of a shard in a round. All draw the same first weights. What they draw later, such as dropout, differs."""
+        """Return a shard's seed in a round. All shards share initial weights; later draws, such as dropout, differ."""
         return (first + number * (self.shards * number + shard)) % 2**64
 
 
 class Course:
-    """The bundles of every round, made in a folder as they are needed. ``whole`` is the task, compiled with the batch
-    of a shard; ``undivided`` with the whole one, for the steps that one trainer does alone."""
+    """The bundles of every round, built in a folder on demand. ``whole`` is the task compiled with a shard's batch
+    size, and ``undivided`` with the full one, for the single-worker round."""
 
     def __init__(self, whole: Bundle, scheme: Scheme, folder: Path, undivided: Bundle | None = None) -> None:
         steps = whole.record.steps - scheme.alone
@@ -111,7 +111,7 @@ class Course:
 
     @cached_property
     def layout(self) -> Layout:
-        """Of the training state."""
+        """The layout of the training state."""
         return layout_of_state(self.whole)
 
     @cached_property
@@ -120,19 +120,19 @@ class Course:
 
     @cached_property
     def brought(self) -> Tensors:
-        """The weights that the file brings, hashed once."""
+        """The task file's uploaded weights, hashed once."""
         return note_roots(self.whole.start)
 
     @cached_property
     def is_dealt(self) -> bool:
-        """Whether every task is dealt the very samples that it trains on: where a round is less than a pass over them.
-        A task draws its own order, so that of all a shard's samples it would see some again before others at all."""
+        """Whether each task gets exactly the samples that it trains on, because a round is shorter than an epoch. Each
+        task draws its own order, so with all of a shard's samples it would repeat some before seeing others."""
         longest = max(map(self.length_of, self.scheme.numbers[bool(self.scheme.alone) :]))
         return longest * self.whole.record.batch_size * self.scheme.shards < self.whole.record.samples
 
     @cached_property
     def start(self) -> Bundle:
-        """The task for one trainer: the same samples and first weights, in whole batches."""
+        """The single-worker task: the same samples and initial weights, in full batches."""
         if self.undivided is None:
             raise WrongRequest(f"one trainer is to do {self.scheme.alone} steps, and no task is compiled for it")
         if layout_of_state(self.undivided) != self.layout:
@@ -141,23 +141,23 @@ class Course:
         return Bundle(self.whole.folder, replace(self.whole.record, train=given.train, batch_size=given.batch_size))
 
     def steps_of(self, number: int) -> tuple[int, int]:
-        """First and last step of a round, which counts from 0."""
+        """Return the first and last step of a round. Rounds count from 0."""
         return self.scheme.steps_of(number, self.whole.record.steps)
 
     def length_of(self, number: int) -> int:
-        """Steps of a round; some have one more than others."""
+        """Return a round's number of steps. Rounds may differ by one."""
         first, last = self.steps_of(number)
         return last - first
 
     def bundle(self, number: int, shard: int, *ends: Ends) -> Bundle:
-        """What a shard trains in a round, after the ``ends`` of those that `Scheme.read_by` names."""
+        """Return a shard's bundle for a round, given the ``ends`` of the rounds that `Scheme.read_by` names."""
         first, last = self.steps_of(number)
         folder = self.folder / f"shard-{shard}" / f"round-{number}"
         merge, start = self._merge(self.layout, ends, shard) if any(ends) else (None, self.brought)
         return next_steps(self._samples_of(number, shard), folder, first, last - first, merge, start)
 
     def _samples_of(self, number: int, shard: int) -> Bundle:
-        """The task with the samples that a shard has in a round."""
+        """Return the task with a shard's samples for a round."""
         is_start, shards = self.scheme.is_start(number), self.scheme.shards
         if not self.is_dealt:
             return self.start if is_start else self.shards[shard]
@@ -167,13 +167,13 @@ class Course:
         return deal_samples(self.whole, self.folder, range(first * batch + shard, last * batch, shards))
 
     def merged(self, ends: Ends) -> Tensors:
-        """The mean of a round, with the optimizer of shard 0: to be scored."""
+        """Return a round's mean state, with the optimizer of shard 0, for scoring."""
         program, start = self._merge(self.layout, [ends], 0)
         checked = check_program(program)
         return Executor(checked).run_step(start, standalone_job(checked), 0, {}, ()).state
 
     def final_bundle(self, ends: Ends) -> Bundle:
-        """The last merge as a task of its own: one empty step follows. It keeps the model alone."""
+        """Return the last merge as a separate task, with one empty step. It keeps only the model."""
         layout = {name: kind for name, kind in self.layout.items() if name.startswith(MODEL)}
         program, start = self._merge(layout, [ends], 0)
         record, folder = self.whole.record, self.folder / "merge"
@@ -193,8 +193,8 @@ class Course:
         return merge_program(layout, mix), merge_start(layout, states, mix)
 
     def order(self, ends: Sequence[Mapping[int, End]], shard: int) -> tuple[list[End], Mix]:
-        """The ends that a merge reads, in its order, and how much each counts: all of a round the same, as they do the
-        same number of steps. A shard goes on with its own optimizer, or with the first one's if it was late."""
+        """Return the final states that a merge reads, in order, and their weights, which are equal within a round. A
+        shard continues with its own optimizer state, or with the first shard's if it was late."""
         latest = sorted(ends[0])
         found = [one[number] for one in ends for number in sorted(one)]
         own = latest.index(shard) if shard in latest else 0
@@ -202,17 +202,17 @@ class Course:
 
 
 def layout_of_state(bundle: Bundle) -> Layout:
-    """The tensors of a task's training state."""
+    """Return the layout of a task's training state."""
     return state_layout(check_bytes(bundle.record.train))
 
 
 def find_frozen(bundle: Bundle) -> frozenset[str]:
-    """The tensors of that state which no step changes."""
+    """Return the tensors of the training state that no step changes."""
     return find_untouched(check_bytes(bundle.record.train))
 
 
 def _standing_still(layout: Layout) -> Program:
-    """A training step that changes nothing."""
+    """Return a training step that changes nothing."""
     names = sorted(layout)
     read = tuple(Input("state", name, layout[name][0], tuple(layout[name][1])) for name in names)
     return Program(1, read, (), tuple(Named(name, value) for value, name in enumerate(names)), ())
@@ -241,15 +241,14 @@ Compile = Callable[[Path, int], Bundle]
 def plan_course(
     compile_for: Compile, folder: Path, shards: int, rounds: int | None = None, merging: Merging | None = None
 ) -> Course:
-    """The course of a training whose files lie in ``folder``. Without ``merging``, what
-    suits the training, and without ``rounds`` as many as suit that. Raises `WrongRequest`."""
+    """Plan a training in ``folder``, choosing ``merging`` and ``rounds`` if omitted. Raises `WrongRequest`."""
     whole = compile_for(folder / WHOLE, shards)
     scheme = make_scheme(whole.record.steps, shards, rounds, merging or suited_merging(whole, shards))
     return Course(whole, scheme, folder, compile_for(folder / UNDIVIDED, 1) if scheme.alone else None)
 
 
 def make_scheme(steps: int, shards: int, rounds: int | None, merging: Merging) -> Scheme:
-    """Divide so many steps into rounds. Raises `WrongRequest`."""
+    """Divide a schedule's steps into rounds. Raises `WrongRequest`."""
     if merging not in ROUNDS:
         raise WrongRequest(f"`merging` is {merging!r}; it must be {MEAN} or {MOMENTUM}")
     rounds = rounds or min(ROUNDS[merging], max(1, steps // LEAST_STEPS))
@@ -261,8 +260,7 @@ def make_scheme(steps: int, shards: int, rounds: int | None, merging: Merging) -
 
 
 def suited_merging(whole: Bundle, shards: int) -> Merging:
-    """Momentum for optimizers that divide by the gradients' size, in a training that goes over the samples a few times,
-    if a merge has room for twice as many models."""
+    """Choose momentum for adaptive optimizers in a training of a few epochs, if a merge can read twice the models."""
     layout, record = layout_of_state(whole), whole.record
     read = read_by_merge(layout, Mix(shards, before=shards, momentum=_momentum(shards), frozen=find_frozen(whole)))
     has_room = 2 * shards <= MOST_ORIGINS and len(read) <= MAX_INPUTS
@@ -272,5 +270,5 @@ def suited_merging(whole: Bundle, shards: int) -> Merging:
 
 
 def _momentum(shards: int) -> float:
-    """Of a merge: the more shards there are, the smaller are their batches, and the further their mean lags behind."""
+    """Return a merge's momentum. More shards have smaller batches, so their mean lags further behind."""
     return 1 - 1 / shards

@@ -22,21 +22,19 @@ from solvent.runtime.vm.program import Input, Program
 
 
 def is_averaged(name: str, layout: Layout) -> bool:
-    """Whether a tensor of the state is the mean of all: a weight, or statistics of a layer."""
+    """Return whether a merge averages a tensor: weights and layer statistics are averaged."""
     return name.startswith(MODEL) and layout[name][0] == "f32"
 
 
 def optimized(layout: Layout) -> set[str]:
-    """The weights of which the optimizer remembers something. Statistics of a layer are none, and must not go beyond
-    their mean: a variance could fall below 0."""
+    """Return the weights with optimizer state. Layer statistics get no momentum, or a variance could fall below 0."""
     kept = {name.partition(".")[2] for name in layout if not name.startswith(MODEL)}
     return {name for name in layout if name.startswith(MODEL) and name.removeprefix(MODEL) in kept}
 
 
 class Mix(NamedTuple):
-    """How much each task of a merge counts: first the ``latest`` ones, then those that the merge before was made of,
-    where this one has ``momentum``. All that is not averaged comes from number ``own``. So does what is ``frozen``:
-    all have the same, and a mean would round it."""
+    """The weight of each task in a merge: the ``latest`` ones, then with ``momentum`` those of the previous merge.
+    Tensors that are not averaged come from task ``own``, as do ``frozen`` ones, which a mean would only round."""
 
     latest: int
     own: int = 0
@@ -45,7 +43,7 @@ class Mix(NamedTuple):
     frozen: frozenset[str] = frozenset()
 
     def shares(self, layout: Layout) -> dict[str, dict[int, float]]:
-        """The tasks that a merge reads each tensor of, and how much each counts: 1 together."""
+        """Return the tasks from which a merge reads each tensor, with weights that sum to 1."""
         moving = optimized(layout) if self.before else set()
         averaged = {name for name in layout if is_averaged(name, layout)} - self.frozen
         return {
@@ -61,13 +59,12 @@ class Mix(NamedTuple):
 
 
 def read_by_merge(layout: Layout, mix: Mix) -> list[tuple[str, int, str]]:
-    """The tensors that a merge reads, in the order of the names that it calls them: that name, the task's number, and
-    the task's name for it."""
+    """List a merge's inputs, sorted by name, as (name in the merge, task number, name in that task)."""
     return sorted((prefixed(part, name), part, name) for name, shares in mix.shares(layout).items() for part in shares)
 
 
 def merge_program(layout: Layout, mix: Mix) -> Program:
-    """The init program that leaves a state of this layout."""
+    """Build the init program that merges into a state of this layout."""
     read = read_by_merge(layout, mix)
     builder = Builder([Input("state", full, layout[name][0], tuple(layout[name][1])) for full, _, name in read])
     places = {(part, name): Ref(value) for value, (_, part, name) in enumerate(read)}
@@ -82,7 +79,7 @@ def merge_program(layout: Layout, mix: Mix) -> Program:
 
 
 def _weigh(builder: Builder, tensors: Sequence[Ref], shares: Sequence[float]) -> Ref:
-    """The sum of the tensors, each times its share, from the first to the last."""
+    """Return the weighted sum of the tensors, added from first to last."""
     first, *others = [
         builder.emit("mul", [tensor, builder.constant(share)]) for tensor, share in zip(tensors, shares, strict=True)
     ]
@@ -92,18 +89,18 @@ def _weigh(builder: Builder, tensors: Sequence[Ref], shares: Sequence[float]) ->
 
 
 def prefixed(part: int, name: str) -> str:
-    """What a merge calls a tensor of one of its tasks."""
+    """Return a merge's name for a tensor of one of its tasks."""
     return f"{part}/{name}"
 
 
 def merge_start(layout: Layout, ends: Sequence[Tensors], mix: Mix) -> Tensors:
-    """The tensors that the merge reads, from the states in which its tasks ended."""
+    """Collect a merge's input tensors from its tasks' final states."""
     return {full: ends[part][name] for full, part, name in read_by_merge(layout, mix)}
 
 
 def trace_ends(task: bytes, layout: Layout, bases: Sequence[Base], mix: Mix) -> list[proofs.TraceStart]:
-    """What shows the chain that a merge starts from the ends of its ``bases``: a call for each of them, in the order in
-    which the chain takes them. ``layout`` is of what the merge leaves."""
+    """Return the calls that prove that a merge starts from the final states of its ``bases``, one each, in the order
+    that the chain requires. ``layout`` is that of the merge's output."""
     roots = [base.roots for base in bases]
     read = read_by_merge(layout, mix)
     start = Tree([state_leaf(full, *layout[name], roots[part][name]) for full, part, name in read])

@@ -26,8 +26,8 @@ DRAWS = 32
 
 
 class Outlook(NamedTuple):
-    """How many ``solvers`` would take a shard now, what everything is expected to cost, in units, for how many seconds
-    it will go on, and for how many it would with one trainer ``alone``; None without solvers."""
+    """A forecast: how many ``solvers`` would take a shard now, the expected cost in nano-SOLV, and the duration in
+    seconds, in shards and with one worker ``alone``; None without solvers."""
 
     solvers: int
     fee: int | None = None
@@ -36,9 +36,8 @@ class Outlook(NamedTuple):
 
 
 def seconds_of_round(network: Parameters, shards: int = 1) -> float:
-    """What a round waits for on a network, whatever it trains. Its shards are submitted one after the other, each with
-    a block for itself, one for where it came from, and one for its holders if there are any; a development chain makes
-    those blocks at once."""
+    """Return a round's chain latency in seconds. Shards are submitted in sequence. Each takes a block for its task, one
+    for its lineage, and one for its holders if any; a development chain makes those blocks at once."""
     blocks = LATENCY_BLOCKS
     if not network.block.instant_finality:
         blocks += network.consensus.beacon_outputs + (shards - 1) * (2 + bool(network.blobs.receipts))
@@ -46,19 +45,19 @@ def seconds_of_round(network: Parameters, shards: int = 1) -> float:
 
 
 def seconds_waited(network: Parameters, scheme: Scheme) -> float:
-    """What all rounds of a training wait for, and its last merge."""
+    """Return the chain latency of all rounds and the last merge, in seconds."""
     return sum(seconds_of_round(network, count) for count in (*map(len, map(scheme.shards_of, scheme.numbers)), 1))
 
 
 def standing_asks(client: Client, offers: Sequence[Offer]) -> list[Ask]:
-    """What solvers ask for who could take any of these tasks now, whichever it is."""
+    """Return the asks of the solvers that could now take every one of these tasks."""
     kinds = {one.spec: one for one in offers}.values()
     first, *others = (find_solvers(client, one.bundle, one.spec, one.estimate) for one in kinds)
     return [ask for ask in first if all(ask in asks for asks in others)]
 
 
 def expected_fee(estimate: Estimate, asks: list[Ask], limit: int) -> int:
-    """What a task will cost if one of these solvers is drawn for it, by the very rule of the draw."""
+    """Return a task's expected cost under the chain's draw among these solvers."""
     drawn = (choose_solver(asks, limit, hash_tagged(b"solvent:outlook", bytes([number]))) for number in range(DRAWS))
     prices = [choice.price for choice in drawn if choice is not None]
     return most_of(estimate) - estimate.solver_fee * (limit - sum(prices) // len(prices)) // limit
@@ -67,9 +66,9 @@ def expected_fee(estimate: Estimate, asks: list[Ask], limit: int) -> int:
 def look_ahead(
     client: Client, course: Course, offers: Sequence[Offer], among: Collection[bytes] | None = None
 ) -> Outlook:
-    """What to expect of a workload whose shards are these tasks, round by round, and last the last merge, of all
-    solvers or those ``among`` some accounts. Shards that find no solver of their own wait for each other. A step is
-    timed here, as on a solver's core."""
+    """Forecast a training from its tasks, round by round and then the last merge, for all solvers or those ``among``
+    some accounts. Shards without a solver of their own queue. A step is timed locally, standing in for a solver's core.
+    """
     network: Parameters = client.read(system.PARAMETERS)
     *rounds, last = (one.estimate for one in offers)
     limit = rounds[0].solver_fee // rounds[0].gas

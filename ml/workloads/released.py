@@ -27,8 +27,8 @@ from solvent.runtime.pallets import tasks
 
 
 class Division(NamedTuple):
-    """How a training is divided. By default there are four ``shards``, ``rounds`` and ``merging`` suit the training,
-    and ``steps`` and ``batch_size`` are the file's."""
+    """The shape of a data-parallel training for `train_together`. By default it has four ``shards``, automatic
+    ``rounds`` and ``merging``, and the file's ``steps`` and ``batch_size``."""
 
     shards: int | None = None
     rounds: int | None = None
@@ -55,8 +55,10 @@ def train_together(
     me: Submitter, source: Path | str, division: Division = SUITED, rule: Rule = NEVER, request: Request = USUAL,
     max_fee: int | None = None, tell: Callable[[Round], None] = lambda _: None,
 ) -> Trained:  # fmt: skip
-    """Train with `Shards` for at most ``max_fee`` nano-SOLV, fees included, and call ``tell`` after each merged round.
-    To resume, give any of its tasks as `Start.continues`. Raises `SubmitterError`."""
+    """Train with `Shards` for at most ``max_fee`` nano-SOLV, fees included; call ``tell`` after each merged round.
+
+    To resume, give any of its tasks as `Start.continues`. Raises `SubmitterError`.
+    """
     run = resume_shards(me.seed, me.client, division, rule, request, max_fee)
     if run is None:
         run = create_shards(me.seed, me.client, source, division, rule, request)
@@ -84,7 +86,7 @@ def create_shards(
 def resume_shards(
     seed: bytes, client: Client, asked: Division, rule: Rule, request: Request, max_fee: int | None
 ) -> Run | None:
-    """Open the run in shards whose task a request continues, if there is one. What is not given stays as it began."""
+    """Open the sharded run whose task a request continues, if any. Omitted settings keep their original values."""
     task = request.start.continues
     folder = find_run(task) or _migrate(seed, client, task, request) if isinstance(task, bytes) else None
     if folder is None or not isinstance(shards := read_plan(Journal.read(folder)), Shards):

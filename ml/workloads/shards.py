@@ -41,8 +41,10 @@ MERGED = "merged"
 
 @dataclass(frozen=True)
 class Shards(Plan):
-    """Train data-parallel on ``count`` solvers, and stop once the rule ``until`` is met. By default the number of
-    ``rounds`` and their ``merging``, ``"mean"`` or ``"momentum"``, suit the optimizer. Raises `WrongRequest`."""
+    """Train data-parallel on ``count`` solvers, and stop once the rule ``until`` is met.
+
+    By default, ``rounds`` and ``merging`` (``"mean"`` or ``"momentum"``) suit the optimizer. Raises `WrongRequest`.
+    """
 
     count: int = 4
     rounds: int | None = None
@@ -93,7 +95,7 @@ class ShardBuilder(Builder):
 
     @cached_property
     def _blank(self) -> Base:
-        """Stands for the end of any task, in prices."""
+        """A placeholder for any task's final state, for pricing."""
         state = note_roots(self.bundle.blank_state())
         return Base(bytes(32), state, dict.fromkeys(state, bytes(32)))
 

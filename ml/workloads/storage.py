@@ -33,7 +33,7 @@ DEALT = "dealt"
 
 @dataclass(frozen=True)
 class Held(Bundle):
-    """A bundle whose start is in memory: a round's tasks share most of it, which is written and hashed for none."""
+    """A bundle whose start state stays in memory, since a round's tasks share most of it."""
 
     tensors: Tensors = field(compare=False)
 
@@ -43,8 +43,8 @@ class Held(Bundle):
 
 
 def cut_samples(whole: Bundle, folder: Path, parts: int) -> list[Bundle]:
-    """The bundle in ``parts``, each in a folder of its own: part k has every ``parts``-th sample from the k-th on, so
-    that samples which lie in order are spread evenly. Raises `WrongRequest` where there are too few."""
+    """Split a bundle into ``parts`` folders. Part k has every ``parts``-th sample from the k-th, so that sorted samples
+    are spread evenly. Raises `WrongRequest` if there are too few."""
     record = whole.record
     least = record.samples // parts
     if least < record.batch_size:
@@ -56,8 +56,7 @@ def cut_samples(whole: Bundle, folder: Path, parts: int) -> list[Bundle]:
 
 
 def deal_samples(whole: Bundle, folder: Path, places: range) -> Bundle:
-    """The bundle with the samples at some ``places`` of one order, in which pass follows pass, each shuffled. It lasts
-    until others are dealt in that folder."""
+    """Return the bundle with the samples at ``places`` in a sequence of shuffled epochs, until the next call."""
     record = whole.record
     passes, within = np.divmod(np.arange(places.start, places.stop, places.step), record.samples)
     rows = [_shuffle(record.data_root, record.samples, int(one))[within[passes == one]] for one in np.unique(passes)]
@@ -81,8 +80,8 @@ def _cut(whole: Bundle, folder: Path, rows: slice | np.ndarray) -> Bundle:
 
 
 def next_steps(shard: Bundle, folder: Path, first: int, steps: int, merge: Program | None, start: Tensors) -> Bundle:
-    """The bundle of a shard's next round: ``steps`` of the schedule from step ``first`` on, after the state that a
-    ``merge`` program makes of the tensors ``start``; without one, these are the weights that the file brings."""
+    """Return a shard's bundle for ``steps`` steps from step ``first``. It starts from the output of the ``merge``
+    program on the tensors ``start``; without a merge, these are the task file's uploaded weights."""
     record, width = shard.record, len(shard.record.scalar_names)
     rows = np.frombuffer(shard.scalars, "<f4").reshape(record.steps, width)[first : first + steps]
     folder.mkdir(parents=True, exist_ok=True)
@@ -98,22 +97,21 @@ def next_steps(shard: Bundle, folder: Path, first: int, steps: int, merge: Progr
 
 
 def link_common(bundle: Bundle, folder: Path, *others: str) -> None:
-    """Have in a folder what scores a task's model and makes it whole, and ``others`` of its files."""
+    """Link into a folder the files that score and complete a task's model, and ``others``."""
     at_home = [HOME_FILE] if (bundle.folder / HOME_FILE).exists() else []
     for name in (TEST_FILE, *at_home, *others):
         link(bundle.folder / name, folder / name)
 
 
 def make_room(bundle: Bundle, kept: Bundle) -> None:
-    """Drop the samples of a task that is on chain, also where it is ``kept``: the workload has them, and they would lie
-    there for every shard of every round."""
+    """Delete a submitted task's samples, also from its ``kept`` copy, or every shard of every round would keep them."""
     for one in (bundle, kept):
         (one.folder / DATA_FILE).unlink(missing_ok=True)
     link_common(bundle, kept.folder)
 
 
 def link(source: Path, target: Path) -> None:
-    """The same file in another folder; nobody writes to it."""
+    """Link a read-only file into another folder."""
     target.unlink(missing_ok=True)
     try:
         os.link(source, target)
@@ -125,15 +123,14 @@ FROZEN_FILE = "frozen"
 
 
 class KeptEnds:
-    """A folder of states, each named by its root in hex digits. Mutable. ``frozen`` names the tensors that no training
-    changes."""
+    """A folder of states, named by their roots in hex. ``frozen`` names the tensors that never change. Mutable."""
 
     def __init__(self, folder: Path, frozen: Collection[str]) -> None:
         self.folder, self._frozen = folder, frozen
 
     @cached_property
     def common(self) -> Tensors:
-        """The frozen tensors of the first end that was kept, which all files leave out."""
+        """The frozen tensors of the first stored state, which all files omit."""
         return self._read(FROZEN_FILE)
 
     def _read(self, name: str) -> Tensors:
@@ -143,13 +140,13 @@ class KeptEnds:
             return {}
 
     def read(self, task: bytes, root: str) -> Base | None:
-        """The end of a task; None if it is not here, or not as it was."""
+        """Read a task's final state; None if it is missing or damaged."""
         state = dict(sorted((self.common | self._read(root)).items()))
         roots = hash_tensors(state)
         return Base(task, state, roots) if state and join_roots(state, roots).hex() == root else None
 
     def keep(self, base: Base, root: str) -> None:
-        """Write the end of a task."""
+        """Store a task's final state."""
         if self._frozen and not self.common:
             self.common.update({name: array for name, array in base.end.items() if name in self._frozen})
             write_tensors(self.folder / FROZEN_FILE, self.common)
@@ -158,7 +155,7 @@ class KeptEnds:
         write_tensors(self.folder / root, own)
 
     def leave(self, roots: Collection[str]) -> None:
-        """Delete all but these."""
+        """Delete all states except these."""
         for path in self.folder.glob("*"):
             if path.name not in (*roots, FROZEN_FILE):
                 path.unlink()

@@ -17,8 +17,10 @@ SHORT_NAMES = {"learning_rate": "lr"}
 
 @dataclass(frozen=True)
 class Sweep(Plan):
-    """Train every combination of some values, as in ``Sweep({"lr": [0.01, 0.1]})``; after each round only the better
-    half continues. A name is an option of the optimizer or a constant of the task file. Values are kept as text."""
+    """Train every combination of values, as in ``Sweep({"lr": [0.01, 0.1]})``, halving the candidates each round.
+
+    A name is an option of the optimizer or a constant of the task file. Values are kept as text.
+    """
 
     values: Mapping[str, Sequence[int | float | str]]
 
@@ -34,7 +36,7 @@ class Sweep(Plan):
 
     @classmethod
     def parse(cls, choices: Sequence[str]) -> Sweep:
-        """Read texts of the form ``NAME=VALUE,VALUE``. Raises `WrongRequest`."""
+        """Parse arguments of the form ``NAME=VALUE,VALUE``. Raises `WrongRequest`."""
         values: dict[str, list[str]] = {}
         for one in choices:
             name, _, listed = one.partition("=")

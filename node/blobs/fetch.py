@@ -1,10 +1,10 @@
 """One blob fetched from peers, by its root: verified unit by unit, from several peers at once, and readable meanwhile.
 
-Every connected peer is asked whether it holds the blob; if none does, some more nodes are dialled and asked. The first
-that does proves the size with the last unit (`solvent.node.blobs.units`); then each holder is given runs of units, one
-at first and twice as many after each that came. A unit that is not the blob's costs its sender points and its part in
-this fetch, and what others sent is kept. A fetch lives while somebody reads it and it makes progress: `IDLE_SECONDS`
-without either ends it, and what came is kept on disk for the next try. Peers that connect meanwhile are asked, too.
+Every connected peer is asked whether it has the blob; if none does, more nodes are dialled and asked. The first that
+has it proves the size with the last unit (`solvent.node.blobs.units`). Each source is then asked for runs of units: one
+at first, and twice as many after each success. An invalid unit lowers its sender's score and excludes it from this
+fetch; units from others are kept. A fetch lasts while it has readers and makes progress. It ends after `IDLE_SECONDS`
+without either, and its data stays on disk for the next attempt. Peers that connect meanwhile are asked too.
 """
 
 from __future__ import annotations

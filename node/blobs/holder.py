@@ -1,9 +1,9 @@
 """A node's storage provider (holder): it registers, fetches blobs, signs receipts, and answers challenges.
 
-It looks at the chain after every block and does what its account owes. Nothing is remembered that the chain does not
-know, so a restart costs nothing. It signs only for what lies on its own disk with the size that the placement names
-and, of a task's data, holds the samples that the task names (`solvent.node.blobs.samples`). What it signed for stays
-there, whatever room is needed, until the placement is released (`solvent.node.blobs.pins`).
+It reads the chain after every block and performs its account's duties. It keeps no state of its own, so a restart costs
+nothing. It signs only for blobs on its disk that have the size in the placement and, for a task's data, contain the
+task's samples (`solvent.node.blobs.samples`). A blob that it signed for is never evicted until the placement is
+released (`solvent.node.blobs.pins`).
 """
 
 from __future__ import annotations

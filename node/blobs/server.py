@@ -1,7 +1,7 @@
 """Serving blobs to peers: their sizes, and their units with Merkle proofs.
 
-Only whole blobs are handed out, and asking for one that is not here makes this node ask nobody. Every unit is hashed
-before it leaves, so that a disk that rots costs the blob, not this node's good name.
+Only complete blobs are served, and a request for a missing one is not forwarded. Every unit is hashed before it is
+sent, so that disk corruption loses the blob but does not lower this node's peer score.
 """
 
 from __future__ import annotations

@@ -1,13 +1,13 @@
-"""Blobs: big files that the chain knows by their root, under ``<base-path>/blobs`` and never in LevelDB.
+"""The blob store: large files named by their Merkle root, under ``<base-path>/blobs`` and never in LevelDB.
 
 A blob's *identity* is the root of the hash tree over its 4 KiB chunks (`solvent.runtime.commitments.tensor_root`). An
 *upload* writes into ``incoming/`` and may be resumed where it broke off; a *fetch* from peers writes into
 ``fetching/``. Only when all bytes are there and hash to the name does the file move to its place, so a file under its
-root is always whole and true. The *owner* of a blob is the account whose quota it counts against; a *cached* one was
-fetched and has none. A *pinned* blob is named by the chain and stays; of the rest, cached ones go first when room is
-needed, the least recently used before others. A fetch makes room among cached blobs alone, so that strangers cannot
-push out what users stored. The exception is a *reserved* blob, which a validator owes to the chain: it stays, and its
-fetch evicts any blob that is not pinned.
+root is always complete and correct. The *owner* of a blob is the account whose quota it counts against; a *cached* one
+was fetched and has none. A *pinned* blob is named by the chain and stays; of the rest, cached ones go first when space
+is needed, the least recently used before others. A fetch evicts only cached blobs, so that third parties cannot evict
+what users stored. The exception is a *reserved* blob, which a validator owes to the chain: it stays, and its fetch
+evicts any blob that is not pinned.
 """
 
 from __future__ import annotations

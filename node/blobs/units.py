@@ -1,4 +1,4 @@
-"""The units in which nodes hand blobs to one another: 256 KiB of bytes, each with its path to the blob's root.
+"""Blob transfer units: 256 KiB of bytes, each with its Merkle path to the blob's root.
 
 A *unit* is 64 consecutive chunks, the last one of a blob less; its *unit root* is their node in the blob's hash tree
 (`solvent.runtime.commitments`), at height 6, or at the top of a tree that is lower. A node that keeps the unit roots of

@@ -1,7 +1,7 @@
 """Wanted blobs: those that were requested from this node and not found, so that their owner can upload them.
 
-So a solver need not hand over the states of a training before somebody wants them. Whether a user of this node asked or
-a peer does not matter, nor how often.
+A solver therefore need not upload a checkpoint until somebody requests it. Requests from this node's users and from
+peers count alike, however often they are made.
 """
 
 from __future__ import annotations

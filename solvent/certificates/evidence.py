@@ -27,6 +27,7 @@ def require(condition: object, cause: str) -> None:
 
 
 def show_hash(data: bytes) -> str:
+    """Format a hash as ``0x`` and hex digits."""
     return "0x" + data.hex()
 
 

@@ -39,6 +39,7 @@ def describe_training(certified: Certified, weights: Weights) -> Findings:
 
 
 def count(number: int, noun: str) -> str:
+    """Format a number with its noun, in the singular or plural."""
     return f"{number:,} {noun}{'' if number == 1 else 's'}"
 
 

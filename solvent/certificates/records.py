@@ -59,6 +59,7 @@ class SettledTask:
 
     @property
     def spec(self) -> tasks.TaskSpec:
+        """The task's specification."""
         return self.task.spec
 
     @property
@@ -112,6 +113,7 @@ def hash_program(data: bytes) -> bytes:
 
 
 def list_programs(spec: tasks.TaskSpec) -> list[bytes]:
+    """Return the roots of the programs that a spec names."""
     return [root for root in (spec.program, spec.init_program) if root]
 
 

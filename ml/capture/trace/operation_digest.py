@@ -1,7 +1,7 @@
-"""A digest of what a user's model and loss compute: the operators that PyTorch runs for one batch, forward and back.
+"""A digest of what a user's model and loss compute: the operators that PyTorch runs in a forward and backward pass.
 
-It covers all that the code reaches, be it a global, a closure or a library, and owes nothing to Solvent's compiler.
-Weights and samples appear by name, any other tensor by its numbers.
+It covers everything that the code reaches (globals, closures, libraries), and does not depend on Solvent's compiler.
+Weights and samples enter by name, and any other tensor by its values.
 """
 
 from __future__ import annotations

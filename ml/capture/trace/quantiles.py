@@ -1,4 +1,4 @@
-"""``torch.quantile`` and ``torch.nanquantile`` in operators that a program has.
+"""``torch.quantile`` and ``torch.nanquantile``, decomposed into operators that programs support.
 
 From release 2.14 on PyTorch computes the positions of quantiles in float64, which programs lack. Here they are float32,
 so that every release gives the same program.

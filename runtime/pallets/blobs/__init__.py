@@ -1,10 +1,11 @@
-"""Data availability: holders store a task's data and states, so that nobody can win or stall by withholding them.
+"""Blobs pallet: data availability for a task's data and states, so that nobody can win or stall by withholding them.
 
-A *placement* names some blobs. A committee of holders is drawn for it by lot, weighted by bond; each fetches the blobs
-and signs a receipt on chain; enough receipts make the blobs *available* until the placement is released. A holder that
-signed must post any chunk of them that is challenged, or loses what its seat locks. `storage` is what is kept,
-`holders` who keeps blobs, `validators` who stands in for them, `placements` how a committee comes and goes,
-`challenges` how its word is tested.
+A *placement* names some blobs. A committee of holders is drawn for it at random, weighted by bond. Each fetches the
+blobs and signs a receipt on chain, and enough receipts make the blobs *available* until the placement is released. A
+holder that signed must post any challenged chunk, or loses what its seat locks.
+
+`storage` has the records, `holders` the storage providers, `validators` the fallback committee, `placements` a
+committee's lifecycle, and `challenges` the chunk challenges.
 """
 
 # Every import is a re-export.

@@ -1,4 +1,4 @@
-"""Holders: full nodes that stake a bond, and the seats of committees that lock it."""
+"""Holders (storage providers): full nodes that stake a bond, and the committee seats that lock it."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Placements: from the draw of a committee to the release of its seats, and what other pallets call."""
+"""Placements: their lifecycle from a committee's draw to the release of its seats, and the API for other pallets."""
 
 from __future__ import annotations
 

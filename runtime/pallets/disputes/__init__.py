@@ -1,16 +1,16 @@
-"""Disputes: the referee of the dispute game (`solvent.runtime.dispute`), its clocks, and what it costs to lose.
+"""Disputes pallet: runs the interactive fraud proof (`solvent.runtime.dispute`), with its clocks and penalties.
 
-A *challenger* opens a dispute about one segment of a proof and puts up a *bond*; the solver is the *defender*. They
-play moves in turn. Each has a *clock*: a budget of blocks, which does not run until it can have done the replays that
-it owes. An empty clock loses. A challenger who wins dooms the proof; when all disputes about it have ended, those who
-won share what the defender loses. One who loses pays the bond, most of it to the defender, and clears nothing for
-others.
+A *challenger* opens a dispute about one segment of a proof and posts a *bond*; the solver is the *defender*. They move
+in turn. Each has a *clock*: a budget of blocks, which is paused until the party has had time for its replays. A party
+whose clock runs out loses. If a challenger wins, the proof is doomed, and once all its disputes have ended, the winners
+share what the defender loses. A losing challenger pays its bond, mostly to the defender, and others can still dispute
+the segment.
 
-A *demand* makes a solver place a state that it withholds, or go unpaid.
+A *demand* makes a solver place a withheld state with holders, or go unpaid.
 
-`storage` is what is kept, and `lines` lists what is open; `opening` is how people begin a dispute, `calls` how they
-play it, `clocks` keeps time, `outcome` says how disputes end, `demands` what becomes of withheld states, `sealed` of
-those that not everybody may read, and `forgetting` how long one can read of either.
+`storage` has the records, and `lines` lists the open disputes. `opening` starts a dispute, `calls` plays it, `clocks`
+keeps time, and `outcome` ends it. `demands` handles withheld states, `sealed` those of private tasks, and `forgetting`
+prunes.
 """
 
 # Every import is a re-export.

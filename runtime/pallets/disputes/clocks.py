@@ -1,9 +1,9 @@
 """Dispute clocks: each party's time budget, and when it loses by timeout.
 
-Each party has a budget of blocks, as the chain's clock counts them: slower while blocks are full (`system.CLOCK`). Time
-for replays comes on top. A root that is due takes one of both parties: of the defender to answer, of the challenger to
-compare. A party does its replays one after the other, and until it can have done all that it owes, no clock of it runs.
-Else a few dozen sham disputes about different segments would ask more of an honest worker than its machine can do.
+Each party has a budget of blocks on the chain's clock, which runs slower while blocks are full (`system.CLOCK`). Time
+for replays comes on top. Each root that is due costs both parties a replay: the defender to answer, and the challenger
+to compare. A party replays sequentially, and none of its clocks runs until it has had time for all that it owes.
+Otherwise a few dozen sham disputes about different segments would overload an honest worker.
 """
 
 from __future__ import annotations

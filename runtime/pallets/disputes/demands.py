@@ -1,4 +1,4 @@
-"""Demands: a worker that cannot get the state that a segment starts from makes the solver place it, or go unpaid.
+"""Demands for withheld checkpoints: the solver must place a segment's start state with holders, or go unpaid.
 
 Any segment's start may be *demanded* while its proof is at stake. The solver answers with the roots of the state's
 tensors, which must hash to the registered checkpoint. A committee of holders or validators then fetches the tensors and
@@ -14,7 +14,7 @@ free: validators hold them unpaid, and it earns no reward if the demand fails. F
 itself, and a part of a dispute's bond (`TROUBLE`) on delivery. So nobody can make a solver pay beyond what its price
 covers, or profit from free demands.
 
-Of a task that not everybody may read, its readers demand, and holders get sealed states
+In a private task only its readers can demand, and holders get encrypted states
 (`solvent.runtime.pallets.disputes.sealed`).
 """
 

@@ -1,9 +1,9 @@
-"""How a dispute begins: a challenger commits to a false claim, and reveals it when nobody can commit any more.
+"""Opening a dispute by commit-reveal: a challenger commits to a segment, and reveals it once commitments are closed.
 
-A *commitment* is the hash of the segment, a salt and the challenger's account. It says nothing to others, and copied it
-opens nothing. It is made while the challenge window is open, and revealed in the hearing after that. So nobody can see
-a challenge and join it, and nobody gains by being earlier than others. A commitment holds the bond of a dispute and
-must be revealed in time, else the bond is lost. It keeps the task from settling meanwhile. Verifiers need none: they
+A *commitment* is the hash of the segment, a salt and the challenger's account. It reveals nothing, and a copy is
+useless to others. It is made while the challenge window is open, and revealed in the hearing after that. So nobody can
+see a challenge and join it, and nobody gains by being earlier than others. A commitment holds the bond of a dispute and
+must be revealed in time, or the bond is lost. It keeps the task from settling meanwhile. Verifiers need none: they
 were drawn for their segments, and their own verdict names those that failed.
 """
 

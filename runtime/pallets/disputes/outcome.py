@@ -1,4 +1,4 @@
-"""How disputes end: by a verdict of the game, or by an empty clock."""
+"""The end of a dispute: by a verdict of the game, or by timeout."""
 
 from __future__ import annotations
 

@@ -1,9 +1,9 @@
 """Demanded states of private tasks: holders store them encrypted, and any reader can prove that one is wrong.
 
-The solver names the state's tensors as for any demand, so that the chain knows what has to be there, and the blobs that
-the holders are to keep. As long as the proof is at stake, whoever can read the task may reject what they have
-(`solvent.runtime.sealed_tensors`): the solver has lost by that as if it had placed nothing. So a friend of its who
-demands a state early, and does not look at it, hides nothing from the verifiers who come later.
+As for any demand, the solver names the state's tensors, so that the chain knows the expected content, and the blobs
+that holders must store. While the proof is at stake, any reader can reject those blobs
+(`solvent.runtime.sealed_tensors`), and the solver then loses as if it had placed nothing. So an accomplice that demands
+a state early and ignores it hides nothing from later verifiers.
 """
 
 from __future__ import annotations

@@ -3,7 +3,7 @@
 An account *bonds* part of its balance as its *stake*. With a session key it may *validate*, that is stand for
 election; `chill` withdraws that. Each era the accounts with the largest own stakes are elected, and the stake they
 have at that moment is their weight everywhere: in the lottery for slots, in votes and in slashes. Equal stakes are
-ranked by account id. If nobody stands, the set goes on and its era does not end.
+ranked by account id. If nobody stands, the set continues and its era does not end.
 
 *Unbonded* stake backs nothing new, but can be slashed until it is withdrawn, eras later: longer than an offence of any
 set that it was part of can be reported (`session.is_punishable`). Eras, not blocks, are counted, and an era ends only
