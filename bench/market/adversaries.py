@@ -101,13 +101,24 @@ def describe(outcome: Outcome, honest: dict[str, int]) -> dict[str, Any]:
 
 
 def write_page(target: Path, played: Sequence[Sequence[str]]) -> None:
-    """Replace the ``played`` rows in the outcomes table of a documentation page."""
+    """Replace the ``played`` rows in the outcomes table of a documentation page. Equal outcomes share a row."""
     before, _, rest = target.read_text(encoding="utf-8").partition(BEGIN)
     table, _, after = rest.partition(END)
-    known = {row[0]: row for row in (line.strip("| ").split(" | ") for line in table.splitlines() if " | " in line)}
-    known |= {row[0]: list(row) for row in played}
-    rows = [known[case.title] for case in CASES if case.title in known]
-    lines = [" | ".join(column.removeprefix(">") for column in COLUMNS), "|".join("---" for _ in COLUMNS)]
-    lines += [" | ".join(row) for row in rows]
-    table = "".join(f"| {line} |\n" if "---" not in line else f"|{line}|\n" for line in lines)
+    rows = (line.strip("| ").split(" | ") for line in table.splitlines() if " | " in line)
+    known = {title: cells for titles, *cells in rows for title in titles.split("; ")}
+    known |= {row[0]: page_cells(row) for row in played}
+    groups = dict[str, list[str]]()
+    for case in CASES:
+        if case.title in known:
+            groups.setdefault(" | ".join(known[case.title]), []).append(case.title)
+    head = [COLUMNS[0], *(column.removeprefix(">") for column in page_cells(COLUMNS))]
+    table = f"| {' | '.join(head)} |\n|{'---|' * len(head)}\n"
+    table += "".join(f"| {'; '.join(titles)} | {cells} |\n" for cells, titles in groups.items())
     target.write_text(f"{before}{BEGIN}\n{table}\n{END}{after}", encoding="utf-8")
+
+
+def page_cells(row: Sequence[str]) -> list[str]:
+    """Return the cells that the page shows after a row's title. It does not tell the two honest verifiers apart."""
+    first, second = HONEST_PEOPLE[VERIFIER]
+    cells = dict(zip(COLUMNS, row, strict=True))
+    return [cells[column].replace(second, first) for column in COLUMNS[1:] if column not in (">seconds", "rewarded")]
