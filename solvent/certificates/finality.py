@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from solvent.certificates.evidence import Evidence, InvalidCertificate, require, show_hash, verify_entries
-from solvent.runtime.block import Header, header_hash, slot_of
+from solvent.runtime.block import Header, NextAuthorities, header_hash, slot_of
 from solvent.runtime.errors import SolventError
 from solvent.runtime.finality import TrustedSet, follow_step
 from solvent.runtime.known_answers import validate_library
@@ -91,6 +91,10 @@ def _verify_votes(evidence: Evidence, first: State) -> int:
     if founding is None:
         raise InvalidCertificate("the genesis state has no validator set")
     trusted = TrustedSet(0, genesis, founding.set_id, session.authorities_of(session.MEMBERS.get(first)))
+    for header in (block.header for block in evidence.blocks[:-1]):
+        # Any other block names no validators: a forger's own could "finalize" a real checkpoint, and then anything.
+        is_change = any(isinstance(item, NextAuthorities) for item in header.digest)
+        require(is_change, f"block {header.number} is neither the proof block nor a validator set change")
     for block in evidence.blocks:
         trusted = follow_step(trusted, block.header, block.justification, genesis)
     return len(trusted.authorities)

@@ -165,6 +165,16 @@ def test_a_changed_certificate_is_refused(network: Settled, tmp_path: Path, part
             verify_folder(folder, network.site.genesis)
 
 
+def test_a_checkpoint_that_names_no_validators_vouches_for_no_later_block(network: Settled, tmp_path: Path) -> None:
+    """A forger starts a chain, has its validators sign a real checkpoint, and then a proof block of its own."""
+    folder, checkpoint = network.copy(tmp_path / "model"), network.site.ledger.hash_at(1)
+    evidence = read_evidence(folder)
+    trusted = replace(evidence.blocks[0], header=network.site.ledger.header(checkpoint))
+    write_evidence(folder, replace(evidence, blocks=(trusted, *evidence.blocks)))
+    with pytest.raises(InvalidCertificate, match="block 1 is neither the proof block nor a validator set change"):
+        verify_folder(folder, checkpoint=checkpoint)
+
+
 def test_the_proof_of_another_chain_is_refused(dev: Settled, network: Settled, tmp_path: Path) -> None:
     assert dev.task == network.task, "the same task with the same weights"
     with pytest.raises(InvalidCertificate, match="from another chain"):
