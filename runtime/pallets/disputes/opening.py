@@ -142,7 +142,7 @@ def hold_commitment(
     balances.hold(ctx, who, commitment_reason(number), bond)
     COMMITMENTS.put(ctx.state, number, Commitment(name, attempt, who, commitment, bond))
     NEXT_COMMITMENT.put(ctx.state, number + 1)
-    REVELATIONS.schedule(ctx.state, window, NotRevealed(number, could_be=False))
+    REVELATIONS.schedule(ctx.state, _next_look(ctx, window), NotRevealed(number, could_be=False))
     ctx.deposit(CommitmentMade(number, name, who, bond))
 
 
@@ -252,11 +252,17 @@ def process_commitments(ctx: Context) -> None:
         ctx.consume(CALLS["disputes.commit"])
         opens = HEARINGS.get(found.attempt, proofs.hearing_opens)(ctx, found.task)
         if opens or not item.could_be:
-            again = opens or ctx.clock + parameters(ctx.state).reveal_blocks
-            REVELATIONS.schedule(ctx.state, again, replace(item, could_be=not opens))
+            REVELATIONS.schedule(ctx.state, _next_look(ctx, opens), replace(item, could_be=not opens))
             continue
         balances.move_held(ctx, found.challenger, commitment_reason(item.number), treasury.ACCOUNT, found.bond)
         _forget(ctx, item.number, found, "forfeited")
+
+
+def _next_look(ctx: Context, opens: int) -> int:
+    """Return when to look at a commitment whose hearing ``opens`` then, or is open (0). A window that demands have
+    lengthened may end sooner, so no look is further away than the time to reveal."""
+    latest = ctx.clock + parameters(ctx.state).reveal_blocks
+    return min(opens or latest, latest)
 
 
 def _forget(ctx: Context, number: int, found: Commitment, how: str) -> None:
