@@ -21,7 +21,7 @@ from solvent.runtime.pallets import (
 )
 from solvent.runtime.parameters import PARTS
 from tests.market import referee
-from tests.market.crowd import Crowd, heights
+from tests.market.crowd import LAG, Crowd, heights
 from tests.market.keepers import receipts
 from tests.market.people import everybody, mischief
 from tests.support.finality import finalized_by
@@ -57,16 +57,21 @@ def play(seed: int, blocks: int) -> Crowd:
     crowd.narrow_blocks(normal_share=room)
     crowd.is_watched = False
     for _ in range(600):
-        if not any(True for _ in crowd.live()) and not is_awaited(crowd):
+        if not any(True for _ in crowd.live()) and not last_due(crowd):
             return crowd
         crowd.author(*(act for act in receipts(crowd) if act[0] == "//Alice"))
-    raise AssertionError(f"not over: {[task.status for _, task in crowd.live()]}")
+    assert not [task.status for _, task in crowd.live()], "not over"
+    end = last_due(crowd) + LAG  # deadlines that demands had put off stay queued after their task's end
+    while crowd.number <= end:
+        crowd.author()
+    assert not last_due(crowd), "a deadline of a task that is over is renewed"
+    return crowd
 
 
-def is_awaited(crowd: Crowd) -> bool:
-    """Whether anything is due but to be forgotten, which takes a week."""
+def last_due(crowd: Crowd) -> int:
+    """The last height at which anything is due but to be forgotten, which takes a week; 0 if nothing is."""
     soon = crowd.number + tasks.storage.RETENTION // 2
-    return any(when < soon for queue in QUEUES for when, _ in queue.pending(crowd.state))
+    return max((when for queue in QUEUES for when, _ in queue.pending(crowd.state) if when < soon), default=0)
 
 
 def run(seed: int, blocks: int) -> Crowd:
