@@ -12,7 +12,11 @@ from tests.test_architecture import ARROWS, ROOT, by_folder
 
 SLOWER = re.compile(r"mark\.(story|slow|extended(?!\(except_cases))\b")
 IMPORT = re.compile(r"^(?:from|import) (solvent[\w.]*)(?: import (\([^)]*\)|.*))?", re.MULTILINE)
-TESTED_THROUGH = {"ml.capture.lowering": "ml.capture.task"}
+TESTED_THROUGH = {
+    "ml.capture.lowering": "ml.capture.task",
+    "ml.certificates": "cli.verify",
+    "solvent.certificates": "cli.verify",
+}
 """Packages that tests reach only through a module that uses them."""
 WHOLE_TASKS = {
     "test_honest_life.py": "test_an_honest_task_is_trained_audited_rechecked_and_paid",

@@ -20,7 +20,6 @@ from solvent.runtime.vm.program import Node
 from tests.certificates.chains import PLAN, Site, start_development
 from tests.certificates.conftest import Settled
 
-pytestmark = pytest.mark.extended
 WEIGHTS = {"w": np.eye(32, dtype="f4")}
 
 
@@ -32,6 +31,7 @@ def verify(site: Site, folder: Path, *options: object) -> dict[str, Any]:
     return document
 
 
+@pytest.mark.extended
 def test_verification_needs_no_socket_numpy_or_torch(network: Settled) -> None:
     script = (
         "import socket, sys; sys.modules.update(numpy=None, torch=None, safetensors=None); "
@@ -59,6 +59,7 @@ def test_a_task_is_confirmed_and_other_data_or_another_base_is_refused(dev: Sett
     assert "the data is not what the task was trained on" in verify(site, folder, "--task", task)["error"]
 
 
+@pytest.mark.extended
 def test_another_compiler_cannot_be_confirmed_and_other_learning_rates_are_refused(
     dev: Settled, tmp_path: Path
 ) -> None:
@@ -72,6 +73,7 @@ def test_another_compiler_cannot_be_confirmed_and_other_learning_rates_are_refus
     assert "describes another training" in verify(dev.site, dev.original, "--task", tmp_path)["error"]
 
 
+@pytest.mark.extended
 def test_a_replay_runs_through_the_parts_of_a_training(dev: Settled, tmp_path: Path) -> None:
     folder = dev.site.certify(dev.site.settle(PLAN._replace(salt=11, base=dev.task)), tmp_path / "model")
     some, whole = (
@@ -84,6 +86,7 @@ def test_a_replay_runs_through_the_parts_of_a_training(dev: Settled, tmp_path: P
     assert "Of the schedule's 8 steps, the training ran 0 to 8, 0 to 8." in repeated["warnings"]
 
 
+@pytest.mark.extended
 def test_a_replay_exposes_a_false_segment_that_the_chain_settled(tmp_path: Path) -> None:
     site = start_development(tmp_path, false_step=5)
     folder = site.certify(site.settle(), tmp_path / "model")
