@@ -64,7 +64,7 @@ class Contents:
 
 
 def export_blocks(ledger: Ledger, first: int, last: int) -> Iterator[BlockData]:
-    """Blocks of the best chain with the justifications kept for them. Raises `ArchiveError` for one that is missing."""
+    """Yield blocks of the best chain with their stored justifications. Raises `ArchiveError` if one is missing."""
     for number in range(first, last + 1):
         hash_ = ledger.hash_at(number)
         block = None if hash_ is None else ledger.block(hash_)
@@ -115,7 +115,7 @@ def _write_line(file: BinaryIO, document: dict[str, Any]) -> None:
 
 
 def read_archive(file: BinaryIO) -> tuple[ArchiveHead, Iterator[BlockData]]:
-    """The head of an archive of either form, and its blocks. Both raise `ArchiveError`."""
+    """Return the head of an archive of either form, and its blocks. Reading either raises `ArchiveError`."""
     records = _records(file)
     head = _decode(next(records, b""), ArchiveHead, "the file header")
     return head, _blocks(head, records)
@@ -184,10 +184,10 @@ def survey(file: BinaryIO) -> Contents:
 
 
 class ArchiveImport:
-    """Takes the blocks of an archive into a ledger, one by one. Mutable. Commit the effects of each at once."""
+    """The import of an archive's blocks into a ledger, one by one. Mutable. Commit each block's effects at once."""
 
     def __init__(self, ledger: Ledger, contents: Contents) -> None:
-        """Raises `ArchiveError` when the file is of another chain, or starts above what is known here."""
+        """Start an import. Raises `ArchiveError` if the file is of another chain, or starts above the known blocks."""
         if contents.head.genesis != ledger.genesis_hash:
             raise ArchiveError(
                 f"the file is for the chain with genesis 0x{contents.head.genesis.hex()[:16]}..., but this chain has "
@@ -205,7 +205,7 @@ class ArchiveImport:
         self.imported = 0
 
     def take(self, data: BlockData, now: float) -> list[Effect] | None:
-        """Check and execute a block that is not known yet; None when this one has to come from the network.
+        """Verify and execute a new block. Return None if it has to come from the network instead.
 
         Raises `ArchiveError` or `InvalidBlock`.
         """
@@ -238,8 +238,8 @@ class ArchiveImport:
         return execution.finish()
 
     def _may_follow(self, data: BlockData, now: float) -> bool:
-        """Check the claim on the slot, as for a block of a peer. A fresh block whose note of what is final nothing in
-        the file proves could mislead, and is left to the network."""
+        """Verify the slot claim as for a peer's block, and return whether to import the block. A recent block whose
+        finality note the file does not prove could mislead, and is left to the network."""
         header = data.block.header
         number = header.number
         if number - self._ledger.finalized_number > MAX_UNPROVEN:

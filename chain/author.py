@@ -39,10 +39,10 @@ class Signer(Protocol):
 
     @property
     def public(self) -> bytes:
-        """The account."""
+        """The account's public key."""
 
     def sign(self, message: bytes) -> bytes:
-        """The account's signature of ``message``."""
+        """Return the account's signature of ``message``."""
 
 
 class BlockBuilder:
@@ -60,8 +60,8 @@ class BlockBuilder:
     ) -> None:
         """Start a block on the best one. Its time is ``milliseconds``, or just after its parent's if that is later.
 
-        Where there are several authors, ``output`` is what proves the claim on the slot, and ``report`` gives an
-        inherent that reports an equivocation, if a block with that state can carry one.
+        With several authors, ``output`` proves the slot claim, and ``report`` returns an inherent that reports an
+        equivocation, if a block with that state can carry one.
         """
         self._pool, self._now = pool, now
         self._parent, self._genesis_hash = ledger.head_header(), ledger.genesis_hash
@@ -82,11 +82,11 @@ class BlockBuilder:
         self._misfits = 0
 
     def _noted_final(self, ledger: Ledger) -> int:
-        """What this node knows to be final, or what the chain knows already where that is more."""
+        """Return the finalized height to note: this node's, or the chain's if that is higher."""
         return max(ledger.finalized_number, system.FINALIZED.get(self._state))
 
     def step(self) -> bool:
-        """Try the pool's next extrinsic; False when the block is as full as it gets."""
+        """Apply the pool's next extrinsic. Return False once no more can be added."""
         entry = next(self._candidates, None)
         if entry is None or self._misfits >= MAX_MISFITS:
             return False

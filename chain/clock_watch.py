@@ -22,7 +22,7 @@ class ClockWatch:
         self._ages: dict[str, float] = {}
 
     def note(self, peer: str, header: Header, now: float) -> None:
-        """A peer was the first to bring a header; one without a slot says nothing."""
+        """Record the age of a header that a peer delivered first. One without a slot is ignored."""
         with suppress(InvalidBlock):
             self._ages[peer] = now - self._clock.start_of(slot_of_header(header))
 
@@ -31,13 +31,12 @@ class ClockWatch:
         self._ages.pop(peer, None)
 
     def offset(self) -> float:
-        """By how many seconds this machine is ahead of its peers, or behind them if it is below 0. What a header may
-        take on its way, a slot, counts as no difference."""
+        """Return how many seconds this machine is ahead of its peers (negative: behind), beyond one slot."""
         age, slot = median(self._ages.values()) if self._ages else 0.0, self._clock.slot_milliseconds / 1000
         return age if age < 0 else max(age - slot, 0.0)
 
     def is_behind(self) -> bool:
-        """Whether the newest blocks seem to come from the future, so that this node stays behind its peers."""
+        """Return whether the newest blocks seem to come from the future, so that this node stays behind its peers."""
         return -self.offset() * 1000 > self._clock.slot_milliseconds
 
     def describe(self) -> str:

@@ -40,12 +40,12 @@ class Replaced(Record):
 
 
 def height_key(number: int) -> bytes:
-    """A height, so that keys sort as heights do."""
+    """Encode a height so that keys sort by height."""
     return number.to_bytes(8, "big")
 
 
 class Column:
-    """Keys with a present value and, inside the window, a past.
+    """A key-value column with current values and, within the pruning window, past ones.
 
     Past values lie under key and height. That works because no storage key, and no path of a tree node, is a prefix of
     another: a hash stands before what varies in length, and a path starts with its depth.
@@ -55,24 +55,24 @@ class Column:
         self._database, self._live, self._past = database, live, past
 
     def get(self, key: bytes) -> bytes | None:
-        """The present value."""
+        """Return a key's current value."""
         return self._database.get(self._live + key)
 
     def get_at(self, key: bytes, number: int) -> bytes | None:
-        """The value after block ``number``: what the first later block that changed it replaced, else the present."""
+        """Return a key's value after block ``number``: what the next change replaced, or else the current value."""
         prefix = self._past + key
         for _, stored in self._database.range(prefix, prefix + height_key(number + 1)):
             return stored[1:] if stored[:1] == b"\1" else None
         return self.get(key)
 
     def keys(self, prefix: bytes, after: bytes = b"") -> Iterator[bytes]:
-        """Present keys that start with ``prefix`` and come after ``after``."""
+        """Yield the current keys that start with ``prefix`` and come after ``after``."""
         start = self._live + after + b"\0" if after else b""
         for key, _ in self._database.range(self._live + prefix, start):
             yield key[1:]
 
     def keys_at(self, number: int, prefix: bytes, after: bytes = b"") -> Iterator[bytes]:
-        """Keys as they were after block ``number``."""
+        """Yield the keys as they were after block ``number``."""
         last = None
         for key in merge(self.keys(prefix, after), self._past_keys(prefix, after)):
             if key != last and self.get_at(key, number) is not None:
@@ -88,7 +88,7 @@ class Column:
     def stage(
         self, batch: Batch, changes: Mapping[bytes, bytes | None], number: int, window: int | None
     ) -> list[bytes]:
-        """Add a block's changes to ``batch``, and what they replace when the past is kept at all; the new keys."""
+        """Add a block's changes to ``batch``, with the replaced values if history is kept. Return the new keys."""
         live, past, height = self._live, self._past, height_key(number)
         if window == 0:
             batch.update((live + key, value) for key, value in changes.items())
@@ -107,7 +107,7 @@ class Column:
         return batch[live] if live in batch else self._database.get(live)
 
     def is_gone(self, batch: Batch, key: bytes) -> bool:
-        """Whether the key has no present value once the batch is written."""
+        """Return whether the key has no present value once the batch is written."""
         return self._pending(batch, key) is None
 
     def stage_pruning(self, batch: Batch, keys: tuple[bytes, ...], number: int) -> None:
@@ -117,7 +117,7 @@ class Column:
 
 
 class StateColumns:
-    """One generation: a whole state with its tree and its past. It only reads: writes are batches."""
+    """One generation: a whole state with its tree and history. It only reads; writes are batches."""
 
     def __init__(self, database: Database, generation: int) -> None:
         letters = GENERATIONS[generation]
@@ -130,16 +130,16 @@ class StateColumns:
         self.nodes = Column(database, nodes, past_nodes)
 
     def key_at(self, place: bytes) -> bytes | None:
-        """The storage key whose entry lies, or lay until it is pruned, at a place of the tree."""
+        """Return the storage key whose entry is at a place of the tree, or was there and is not yet pruned."""
         return self._database.get(self._places + place)
 
     def changed_by(self, number: int) -> tuple[bytes, ...] | None:
-        """The storage keys that a block changed, as long as its past is kept."""
+        """Return the storage keys that a block changed, as long as its past is kept."""
         data = self._database.get(self._replaced + height_key(number))
         return None if data is None else decode_stored(data, Replaced, f"the undo record of block {number}").state
 
     def oldest(self, finalized_number: int) -> int:
-        """The lowest block whose state can still be read: the one below the oldest that noted what it replaced."""
+        """Return the lowest block whose state can still be read: the parent of the oldest block with history."""
         for key, _ in self._database.range(self._replaced):
             return max(int.from_bytes(key[1:], "big") - 1, 0)
         return finalized_number
@@ -170,7 +170,7 @@ class StateColumns:
         self._note_places(batch, state)
 
     def stage_wipe(self, batch: Batch, limit: int) -> bool:
-        """Delete up to ``limit`` keys; whether there was anything to delete."""
+        """Delete up to ``limit`` keys, and return whether there were any."""
         for prefix in self._prefixes:
             batch.update((key, None) for key, _ in islice(self._database.range(prefix), limit - len(batch)))
             if len(batch) >= limit:
@@ -202,7 +202,7 @@ class StateColumns:
 
 
 def decode_stored(data: bytes, kind: type[T], what: str) -> T:
-    """A record of the database. Raises `DatabaseCorrupt`."""
+    """Decode a database record. Raises `DatabaseCorrupt`."""
     try:
         return decode(data, kind, MAX_STORED_BYTES)
     except CodecError as error:

@@ -49,7 +49,7 @@ def _is_table(name: str) -> bool:
 
 
 def _generation(folder: Path) -> tuple[str, int, tuple[str, ...]]:
-    """What changes whenever LevelDB starts another log or table."""
+    """Return a value that changes whenever LevelDB starts another log or table."""
     try:
         current = (folder / "CURRENT").read_text().strip()
         logs = tuple(name for name in _names(folder) if name.endswith(".log"))

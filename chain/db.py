@@ -81,7 +81,7 @@ class Memory:
         return len(self._young) + len(self._old)
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of ``key``, None when the database has none. Raises `KeyError` when it is not remembered."""
+        """Return the cached value of ``key``, or None if the database has none. Raises `KeyError` on a cache miss."""
         try:
             return self._young[key]
         except KeyError:
@@ -90,7 +90,7 @@ class Memory:
             return value
 
     def put(self, key: bytes, value: bytes | None) -> None:
-        """Remember what was read of a key that is not remembered."""
+        """Cache the value that was read after a miss."""
         size = 0 if value is None else len(value)
         if size > _LARGEST_REMEMBERED:
             return
@@ -100,7 +100,7 @@ class Memory:
             self._old, self._young, self._size = self._young, {}, 0
 
     def replace(self, batch: Mapping[bytes, bytes | None]) -> None:
-        """A batch was written: of keys that are remembered the new values are, too."""
+        """Update the cached keys that a written batch changed."""
         known = (self._young.keys() & batch.keys()) | (self._old.keys() & batch.keys())
         for key in known:
             if key in self._young:
@@ -114,7 +114,7 @@ class Database:
     """An open LevelDB directory. Mutable; one per process and directory; `close` it, or use it as a context."""
 
     def __init__(self, path: Path, create: bool = True) -> None:
-        """Open ``path``. Raises a `DatabaseError` that names the cause and the way out."""
+        """Open ``path``. Raises a `DatabaseError` that names the cause and the remedy."""
         self.path = path
         self._failure: DatabaseError | None = None
         self._memory = Memory()
@@ -145,7 +145,7 @@ class Database:
             (path / "OWNER").write_text(f"{os.getpid()}\n")
 
     def get(self, key: bytes) -> bytes | None:
-        """The value of ``key``, or None."""
+        """Return the value of ``key``, or None."""
         try:
             return self._memory.get(key)
         except KeyError:
@@ -158,7 +158,7 @@ class Database:
         return value
 
     def range(self, prefix: bytes, start: bytes = b"", reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """Pairs whose key begins with ``prefix``, in key order, from the key ``start`` (inclusive, a full key) on."""
+        """Yield the pairs whose key begins with ``prefix``, in key order, from the full key ``start`` (inclusive)."""
         stop = _next_prefix(prefix)
         try:
             with self._db.iterator(
@@ -169,7 +169,7 @@ class Database:
             raise _explain(error, self.path) from None
 
     def descend(self, prefix: bytes, before: bytes = b"") -> Iterator[tuple[bytes, bytes]]:
-        """Pairs whose key begins with ``prefix``, the last key first, from below the key ``before`` on."""
+        """Yield the pairs whose key begins with ``prefix``, in descending order, from below the key ``before``."""
         try:
             with self._db.iterator(
                 start=prefix, stop=before or _next_prefix(prefix), reverse=True, verify_checksums=True
@@ -179,9 +179,9 @@ class Database:
             raise _explain(error, self.path) from None
 
     def write(self, batch: Mapping[bytes, bytes | None], sync: bool = True) -> None:
-        """Commit ``batch`` atomically; on the disk before this returns when ``sync``.
+        """Commit ``batch`` atomically, and with ``sync`` flush it to disk before returning.
 
-        After one write has failed all others do: what LevelDB wrote of it may only be the end of its log.
+        After one write has failed, all later ones fail: its partial data must stay the end of LevelDB's log.
         """
         if self._failure is not None:
             raise self._failure
@@ -205,7 +205,7 @@ class Database:
                 self._note()
 
     def _note(self) -> None:
-        """Write down how many batches are surely on the disk."""
+        """Record how many batches are known to be on disk."""
         temporary = self.path / "WRITES.new"
         with contextlib.suppress(OSError):
             temporary.write_text(f"{self._synced}\n")
@@ -227,13 +227,13 @@ class Database:
 
 
 def _next_prefix(prefix: bytes) -> bytes:
-    """The smallest key above every key that begins with ``prefix``; the counter's when there is none."""
+    """Return the smallest key above every key that begins with ``prefix``; the counter's when there is none."""
     trimmed = prefix.rstrip(b"\xff")
     return trimmed[:-1] + bytes([trimmed[-1] + 1]) if trimmed else _COUNTER
 
 
 def _read_noted(path: Path) -> int:
-    """How many batches ``WRITES`` says there are; 0 when it says nothing."""
+    """Return the number of batches that ``WRITES`` records, or 0."""
     try:
         return int((path / "WRITES").read_text(encoding="ascii"))
     except (OSError, ValueError):

@@ -45,11 +45,11 @@ class EvidenceBook:
         return len(self._kept)
 
     def offenders(self) -> set[bytes]:
-        """The session keys of those whom the evidence accuses."""
+        """Return the session keys that the evidence accuses."""
         return {offences.offender_of(evidence) for evidence in self._kept.values()}
 
     def add(self, evidence: Evidence) -> list[Effect]:
-        """Keep a pair that does prove something, unless there is one like it."""
+        """Store a pair that proves an equivocation, unless an equivalent one is stored."""
         state = self._state()
         if system.has_one_author(state) or len(self._kept) >= MAX_KEPT:
             return []
@@ -64,7 +64,7 @@ class EvidenceBook:
         return [Commit({key: encode(evidence)})]
 
     def build_inherent(self, state: State) -> bytes | None:
-        """The first report that a block with this state can carry, None when there is none."""
+        """Return the first report that a block with this state can carry, or None."""
         for evidence in self._kept.values():
             try:
                 report = self._build_report(state, evidence)
@@ -76,14 +76,14 @@ class EvidenceBook:
         return None
 
     def _notice_set(self, state: State) -> None:
-        """Every set passes here while it is the present one, since its first block is finalized by itself."""
+        """Record the active set. None is missed, since each set's first block is finalized separately."""
         if not system.has_one_author(state):
             key = MEMBERS + session.current(state).set_id.to_bytes(8, "big")
             if key not in self._sets:
                 self._sets[key] = encode(session.MEMBERS.get(state))
 
     def on_finalized(self) -> list[Effect]:
-        """Drop what is punished for good, and what came too late."""
+        """Drop the evidence whose slash is final, or that has expired."""
         state, done = self._state(), []
         self._notice_set(state)
         for key, evidence in self._kept.items():
@@ -105,7 +105,7 @@ class EvidenceBook:
         return [Commit(batch)] if batch else []
 
     def _outdated_sets(self, state: State) -> list[bytes]:
-        """Sets in which nobody can be slashed any more."""
+        """Return the sets whose members can no longer be slashed."""
         oldest = session.SESSIONS.get(state, session.OLDEST.get(state))
         if oldest is None:
             return []
@@ -116,8 +116,8 @@ class EvidenceBook:
         return State(self._ledger.state_at(self._ledger.finalized))
 
     def _build_report(self, state: State, evidence: Evidence) -> ReportEquivocation | None:
-        """The evidence with its proof of ownership; None while the session that it belongs to has not begun. Raises
-        `UnknownSession` when its members are no longer known."""
+        """Return the evidence with its proof of ownership; None while the session that it belongs to has not begun.
+        Raises `UnknownSession` when its members are no longer known."""
         if offences.is_of_the_future(state, evidence):
             return None
         accused = offences.session_of(state, evidence)

@@ -26,8 +26,10 @@ class Execution:
         is_verified: Callable[[Context, bytes], bool] | None = None,
         is_sealed: bool = False,
     ) -> None:
-        """``is_sealed`` says that the caller has checked the seal. Raises `UnknownBlock` without the parent,
-        `InvalidBlock` when header or seal are wrong."""
+        """Start a block's execution. ``is_sealed`` says that the caller has verified the seal.
+
+        Raises `UnknownBlock` if the parent is unknown, or `InvalidBlock` for a wrong header or seal.
+        """
         parent = ledger.header(block.header.parent)
         if parent is None:
             raise UnknownBlock(f"the parent {block.header.parent.hex()} of block {block.header.number} is unknown")
@@ -40,7 +42,7 @@ class Execution:
         self._execution = rules.BlockExecution(self._state, parent, block, is_verified)
 
     def step(self) -> bool:
-        """Execute a little more; whether there is more to do. Raises `InvalidBlock`."""
+        """Execute the next part, and return whether more remains. Raises `InvalidBlock`."""
         return self._execution.step()
 
     def finish(self) -> Layer:

@@ -81,7 +81,7 @@ class Finality:
     def __init__(
         self, ledger: Ledger, clock: SlotClock, keys: Keyring, gossip_seconds: float = 1.0, is_silent: bool = False
     ) -> None:
-        """The key in ``keys`` that is in the set votes, unless ``is_silent``; without one this node only follows."""
+        """Create the voter. The key in ``keys`` that is in the set votes, unless ``is_silent``; else it observes."""
         self._ledger, self._clock, self._keys, self._gossip = ledger, clock, keys, gossip_seconds
         self._is_silent = is_silent
         self._tree = LedgerTree(ledger)
@@ -91,7 +91,7 @@ class Finality:
         self._start()
 
     def _start(self) -> None:
-        """A voter for the set that the finalized block left in charge, with what it signed before a restart."""
+        """Start a voter for the set after the finalized block, restoring what it signed before a restart."""
         state = State(self._ledger.state_at(self._ledger.finalized))
         current = session.current(state)
         first = session.SESSIONS.get(state, current.set_first)
@@ -116,23 +116,23 @@ class Finality:
     # --- events
 
     def wake_at(self, now: float) -> float:
-        """When to call `on_time` next."""
+        """Return when to call `on_time` next."""
         return self.voter.wake_at(now)
 
     def on_time(self, now: float) -> list[FinalityEffect]:
-        """Time has passed."""
+        """Run the voter's timers."""
         return self._translate(self.voter.on_time(now), now)
 
     def on_best_block(self, now: float) -> list[FinalityEffect]:
-        """Blocks were imported."""
+        """Notify the voter that blocks were imported."""
         return self._translate(self.voter.on_best_block(self._ledger.head, self._ledger.head_number, now), now)
 
     def on_finalized(self, now: float) -> list[FinalityEffect]:
-        """A block became final and is on the disk."""
+        """Handle a newly finalized block, after its commit."""
         return self.restart(now) if self.voter.ended else []
 
     def speak(self, now: float) -> list[FinalityEffect]:
-        """Vote from now on, after a time of listening."""
+        """Start voting, after the initial period of listening."""
         self._is_silent = self.voter.rounds.is_silent = False
         return self.on_time(now)
 
@@ -144,7 +144,7 @@ class Finality:
         return _merge([*cleanup, *self.on_time(now)])
 
     def on_gossip(self, message: Votes, now: float) -> tuple[bool | None, list[FinalityEffect]]:
-        """A gossiped message: whether to relay it (None: it is faulty), and what follows."""
+        """Handle a gossiped message. Return whether to relay it (None if it is faulty), and the effects."""
         try:
             content = decode_gossip(message.data)
         except CodecError:
@@ -187,7 +187,7 @@ class Finality:
         return True
 
     def on_justification(self, data: bytes, peer: str, now: float) -> list[FinalityEffect]:
-        """A justification that a peer sent with a block, or when asked."""
+        """Handle a justification that a peer sent with a block or on request."""
         try:
             effects = self.voter.on_justification(decode_justification(data), now)
         except CodecError as error:
@@ -195,12 +195,12 @@ class Finality:
         return self._translate(effects, now, peer)
 
     def on_catch_up_request(self, request: CatchUpRequest) -> bytes:
-        """The answer to a peer that is behind; empty when there is nothing for it."""
+        """Return the response to a peer that is behind; empty if there is nothing for it."""
         answers = [effect for effect in self.voter.on_catch_up_request(request) if isinstance(effect, SendCatchUp)]
         return encode(tuple(answer.catch_up for answer in answers)) if answers else b""
 
     def on_catch_up(self, data: bytes, peer: str, now: float) -> list[FinalityEffect]:
-        """A peer's answer to a catch-up request."""
+        """Handle a peer's response to a catch-up request."""
         try:
             catch_ups = decode_catch_ups(data)
         except CodecError as error:
@@ -211,7 +211,7 @@ class Finality:
     # --- effects
 
     def _translate(self, effects: list[VoterEffect], now: float, peer: str = "") -> list[FinalityEffect]:
-        """The voter's effects as the node's; everything that is recorded comes first, in one batch."""
+        """Convert the voter's effects to the node's. All records come first, in one batch."""
         batch: Batch = {}
         translated: list[FinalityEffect] = []
         for effect in effects:
@@ -247,7 +247,7 @@ def _set_of(content: Gossip) -> int:
 
 
 def _merge(effects: list[FinalityEffect]) -> list[FinalityEffect]:
-    """All commits as one, in front."""
+    """Merge all commits into one, ahead of the other effects."""
     batch: Batch = {}
     for effect in effects:
         if isinstance(effect, Commit):

@@ -37,11 +37,11 @@ class FinalityRequests:
         """Peers asked for votes so far: each time it is another one's turn."""
 
     def on_gone(self, peer: str) -> None:
-        """A peer left."""
+        """Drop a disconnected peer."""
         self._followed.pop(peer, None)
 
     def on_time(self, peers: dict[str, PeerState], now: float) -> list[Ask]:
-        """Ask one of those that say more is final."""
+        """Request a justification from a peer that reports a higher finalized block."""
         ahead = [
             peer
             for peer, state in peers.items()
@@ -53,7 +53,7 @@ class FinalityRequests:
         return self._ask_justification(ahead[int(now) % len(ahead)], now)
 
     def follow_later_set(self, peer: str, now: float) -> list[Ask]:
-        """A peer passed on what voters of a later set say, so it should know how this set ended."""
+        """Ask a peer that relayed votes of a later set how this set ended."""
         if self._followed.get(peer, 0.0) > now or not self._requests.has_room(peer):
             return []
         self._followed[peer] = now + FINALITY_SECONDS

@@ -19,7 +19,7 @@ class Rank:
     hash: bytes
 
     def is_better_than(self, other: Rank) -> bool:
-        """Whether this block should be the head rather than ``other``."""
+        """Return whether this block should be the head rather than ``other``."""
         if (self.primaries, self.number) != (other.primaries, other.number):
             return (self.primaries, self.number) > (other.primaries, other.number)
         return self.hash < other.hash

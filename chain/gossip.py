@@ -26,9 +26,9 @@ MAX_UNSIGNED = 4
 def judge_announcement(
     ledger: Ledger, importer: Importer, clock: SlotClock, data: bytes, now: float
 ) -> tuple[Verdict, tuple[bytes, int] | None]:
-    """What to do with an announced header, and (hash, number) of a block worth fetching. Raises `MalformedMessage`.
+    """Return the verdict on an announced header, and (hash, number) of a block to fetch. Raises `MalformedMessage`.
 
-    It is relayed only when it is fully verified, which takes the state of its parent.
+    It is relayed only once it is fully verified, which needs its parent's state.
     """
     header = decode_message(Announce, data).header
     hash_ = header_hash(header)
@@ -76,11 +76,10 @@ def take_extrinsics(ledger: Ledger, pool: Pool, items: Sequence[bytes], now: flo
 
 
 def _is_signed_for_ever(raw: bytes) -> bool:
-    """Whether the signature of an extrinsic means the same on every fork and at every height.
+    """Return whether an extrinsic is immortal, so that its signature means the same on every fork and height.
 
-    A mortal one covers the hash of the block that its era was born at: on another fork, or for a peer whose head is on
-    the other side of the era's end, it is good where it is wrong here. Blaming its bearer would have honest nodes ban
-    each other.
+    A mortal one covers the hash of its era's birth block. It may be invalid here but valid on another fork, or for a
+    peer whose head is across the era's end. Penalizing its sender would make honest nodes ban each other.
     """
     item = decode_extrinsic(raw)
     return isinstance(item, Extrinsic) and item.era.period == 0

@@ -41,7 +41,7 @@ class History:
         return 0 if gap is None else max(gap.high + 1 - self._lowest(gap), 0)
 
     def on_jump(self) -> None:
-        """A warp has left a gap."""
+        """Start on the gap that a warp sync has left."""
         self._gap = self._ledger.store.gap()
 
     def advance(self, now: float) -> list[Effect]:
@@ -72,7 +72,7 @@ class History:
         return gap.low if window is None else max(gap.low, self._ledger.finalized_number - window)
 
     def _choose(self, number: int, now: float) -> str | None:
-        """Who has these blocks, and owes the least."""
+        """Choose the peer that has these blocks and the fewest pending requests."""
         able = [
             (self._requests.count(peer), peer)
             for peer, state in self._peers.items()
@@ -109,7 +109,7 @@ class History:
         return self._move(max(blocks[0].block.header.number, gap.low) - 1, hash_, batch)
 
     def _step_over(self, gap: Gap, low: int) -> list[Effect]:
-        """Blocks that an earlier history has left."""
+        """Skip blocks that an earlier download has already stored."""
         number, hash_ = gap.high, gap.hash
         for _ in range(KNOWN_AT_ONCE):
             block = self._ledger.store.block(hash_)
@@ -119,7 +119,7 @@ class History:
         return self._move(number, hash_, {})
 
     def _move(self, high: int, hash_: bytes, batch: Batch) -> list[Effect]:
-        """The gap now ends at ``high``, or is closed."""
+        """Move the gap's upper end to ``high``, or close the gap."""
         assert self._gap is not None
         self._gap = Gap(self._gap.low, high, hash_) if high >= self._gap.low else None
         self._ledger.store.stage_gap(batch, self._gap)

@@ -80,7 +80,7 @@ ImportEffect = Effect | Imported | Missing | Equivocation
 
 @dataclass(frozen=True, slots=True)
 class Arrival:
-    """A block on its way in: who sent it, and how many bytes it holds here."""
+    """A block in the import queue, with its sender and its size in bytes."""
 
     hash: bytes
     block: Block
@@ -138,23 +138,23 @@ class Importer:
         return now - self._busy_since > self._clock.slot_milliseconds / 1000
 
     def is_bad(self, hash_: bytes) -> bool:
-        """Whether a block proved invalid here."""
+        """Return whether a block proved invalid here."""
         return hash_ in self._bad
 
     def is_pending(self, hash_: bytes) -> bool:
-        """Whether a block has arrived and is not executed yet."""
+        """Return whether a block has arrived and is not executed yet."""
         current = self._current is not None and self._current[0].hash == hash_
         return current or hash_ in self._waiting or hash_ in self._ready
 
     def wake_at(self, now: float) -> float:
-        """When the next early block is due; infinity when none waits."""
+        """Return when the next early block is due; infinity if none waits."""
         starts = (self._clock.start_of(slot_of_header(arrival.header)) for arrival in self._waiting.values())
         return min((start for start in starts if start > now), default=float("inf"))
 
     # --- events
 
     def submit(self, block: Block, peer: str, now: float, justification: bytes = b"") -> list[ImportEffect]:
-        """A peer sent a block, maybe with the justification of its finality."""
+        """Queue a block from a peer, with its justification if it has one."""
         hash_, header = header_hash(block.header), block.header
         if self.is_bad(hash_):
             return [Punish(peer, REPEATED_POINTS, f"block {header.number} is known to be invalid")]
@@ -179,7 +179,7 @@ class Importer:
         return [*effects, *self.on_promised(hash_, now)] if hash_ in self._promised else effects
 
     def observe(self, header: Header) -> list[Equivocation]:
-        """A header was announced. Its block may never be fetched, but it may contradict one that is known."""
+        """Check an announced header for an equivocation, even if its block is never fetched."""
         try:
             claim = slot_of(header.digest)
             known = self._authored.get((claim.slot, claim.author))
@@ -191,7 +191,7 @@ class Importer:
         return [Equivocation(known, header)]
 
     def on_promised(self, hash_: bytes, now: float) -> list[ImportEffect]:
-        """A block is final as soon as it is here: what lies below it may note what it likes."""
+        """Note a block that is final once it arrives, so that its ancestors are not held for their finality notes."""
         self._promised[hash_] = None
         has_grown = False
         while hash_ in self._waiting:
@@ -203,7 +203,7 @@ class Importer:
         return self._review(now) if has_grown else []
 
     def on_time(self, now: float) -> list[ImportEffect]:
-        """Early blocks may be due, held ones old enough, and what an orphan waits for may have got lost."""
+        """Release early blocks that are due and held ones that are old enough, and request orphans' parents again."""
         return [*self._review(now), *self._miss_again(now)]
 
     def on_finalized(self, now: float) -> list[ImportEffect]:
@@ -217,7 +217,7 @@ class Importer:
         return self._review(now)
 
     def work(self, now: float, out_of_time: Callable[[], bool]) -> list[ImportEffect]:
-        """Execute a little: whole extrinsics until ``out_of_time``, at most to the end of one block."""
+        """Execute whole extrinsics until ``out_of_time``, at most to the end of one block."""
         busy_since = self._busy_since
         effects = self._work(now, out_of_time)
         self._busy_since = busy_since if self.has_work else float("inf")
@@ -296,9 +296,9 @@ class Importer:
         return effects
 
     def _miss_again(self, now: float) -> list[ImportEffect]:
-        """Ask once more for one missing parent, each time another one's: nobody may have had it when it was asked for.
+        """Request one missing parent again, round-robin, since no peer may have had it the first time.
 
-        Without this an orphan would wait for ever, and whatever is downloaded on top of it with it.
+        Otherwise an orphan would wait for ever, and so would its descendants.
         """
         if now < self._next_missing:
             return []
@@ -325,7 +325,7 @@ class Importer:
         return []
 
     def _reject(self, arrival: Arrival, reason: str) -> list[ImportEffect]:
-        """Remember an invalid block with everything on top of it, and punish the peers that sent any of that."""
+        """Mark an invalid block and its descendants as bad, and penalize the peers that sent any of them."""
         effects: list[ImportEffect] = []
         rejected = [arrival]
         while rejected:
@@ -351,7 +351,7 @@ class Importer:
     # --- the waiting set
 
     def _wait(self, arrival: Arrival) -> None:
-        """Keep a block for later. A peer over its share loses its oldest, then the oldest of all goes."""
+        """Queue a block for later. A peer over its share loses its oldest block; then the oldest of all is dropped."""
         mine = [other for other in self._waiting.values() if other.peer == arrival.peer]
         if len(mine) >= self.limits.waiting_per_peer:
             self._stop_waiting(mine[0])
@@ -371,7 +371,7 @@ class Importer:
 
 
 def noted_finality(block: Block) -> int:
-    """The height that a block notes as final, 0 when it notes none. Raises `InvalidBlock` for malformed bytes."""
+    """Return the height that a block notes as final, or 0. Raises `InvalidBlock` for malformed bytes."""
     if not block.body:
         return 0
     try:

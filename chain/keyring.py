@@ -16,7 +16,7 @@ from solvent.runtime.block import Authority
 
 @dataclass(frozen=True, slots=True)
 class KeyInUse:
-    """Something was signed with a key of this node, and not by this node, as far as it remembers."""
+    """Another node has signed with one of this node's keys, as far as this node's history shows."""
 
     key: bytes
     what: str

@@ -71,10 +71,10 @@ class Ledger:
         verify: Verify = crypto.verify,
         upgrades: Upgrades = MappingProxyType({}),
     ) -> None:
-        """Over a database that holds a chain; blocks in its journal become layers again.
+        """Open the ledger of a database that holds a chain, and restore the layers of its journal.
 
-        Where ``is_primary`` knows no primaries, as on a chain with one author, the highest block is the best. Raises
-        `WrongGenesis`, and `WrongLibrary` where signatures would be judged otherwise than elsewhere.
+        If ``is_primary`` finds no primaries, as on a chain with one author, the highest block is the best. Raises
+        `WrongGenesis`, or `WrongLibrary` if the signature library disagrees with consensus.
         """
         validate_library()
         finalized = store.finalized()
@@ -131,12 +131,12 @@ class Ledger:
     # --- reading
 
     def block(self, hash_: bytes) -> Block | None:
-        """A block by its hash, None when it is unknown."""
+        """Return a block by its hash, or None if it is unknown."""
         layer = self._layers.get(hash_)
         return layer.block if layer else self.store.block(hash_)
 
     def header(self, hash_: bytes) -> Header | None:
-        """A header by the block's hash, None when it is unknown."""
+        """Return a header by its block's hash, or None if it is unknown."""
         if hash_ in self._layers:
             return self._layers[hash_].header
         known = self._headers.get(hash_)
@@ -150,12 +150,12 @@ class Ledger:
         return known
 
     def outcome(self, hash_: bytes) -> Outcome | None:
-        """Receipts and events of a block."""
+        """Return a block's receipts and events."""
         layer = self._layers.get(hash_)
         return layer.outcome if layer else self.store.outcome(hash_)
 
     def hash_at(self, number: int) -> bytes | None:
-        """The block of that height on the best chain."""
+        """Return the hash of the best chain's block at a height."""
         if number <= self.finalized_number:
             return self.store.hash_at(number)
         if number > self.head_number:
@@ -163,13 +163,13 @@ class Ledger:
         return next(layer.hash for layer in self._branch(self.head) if layer.header.number == number)
 
     def head_header(self) -> Header:
-        """The best block's header."""
+        """Return the best block's header."""
         header = self.header(self.head)
         assert header is not None
         return header
 
     def state_at(self, hash_: bytes) -> BlockState:
-        """The state after a block. Raises `UnknownBlock` or `StatePruned`."""
+        """Return the state after a block. Raises `UnknownBlock` or `StatePruned`."""
         if hash_ in self._layers:
             return BlockState(self.store, self._branch(hash_))
         if hash_ == self.finalized:
@@ -186,18 +186,18 @@ class Ledger:
         return BlockState(self.store, (), header.number)
 
     def changed_by(self, hash_: bytes) -> Collection[bytes] | None:
-        """The storage keys that a block changed; None where that is not known any more."""
+        """Return the storage keys that a block changed; None where that is not known any more."""
         if hash_ in self._layers:
             return self._layers[hash_].state.keys()
         header = self.header(hash_)
         return None if header is None else self.store.columns.changed_by(header.number)
 
     def oldest_state(self) -> int:
-        """The lowest finalized block whose state is kept."""
+        """Return the lowest finalized block whose state is kept."""
         return self.store.columns.oldest(self.finalized_number)
 
     def state(self) -> State:
-        """A throw-away overlay on the best block's state."""
+        """Return a disposable overlay on the best block's state."""
         return State(self.state_at(self.head))
 
     def plan_upgrade(self) -> int | None:
@@ -218,7 +218,7 @@ class Ledger:
         return target
 
     def _branch(self, hash_: bytes) -> list[Layer]:
-        """Layers from a block down to the finalized head, newest first."""
+        """Return the layers from a block down to the finalized head, newest first."""
         branch = []
         while hash_ in self._layers:
             layer = self._layers[hash_]
@@ -227,7 +227,8 @@ class Ledger:
         return branch
 
     def is_ancestor(self, ancestor: bytes, hash_: bytes) -> bool:
-        """Whether ``hash_`` is ``ancestor`` or descends from it; False when either is unknown or on a dead branch."""
+        """Return whether ``hash_`` is ``ancestor`` or descends from it; False when either is unknown or on a dead
+        branch."""
         while hash_ in self._layers:
             if hash_ == ancestor:
                 return True
@@ -238,11 +239,11 @@ class Ledger:
         return self.store.hash_at(header.number) == ancestor and self.store.hash_at(other.number) == hash_
 
     def is_live(self, hash_: bytes) -> bool:
-        """Whether a block can still be built upon: it is the finalized block, or descends from it."""
+        """Return whether a block can still be built upon: it is the finalized block, or descends from it."""
         return hash_ == self.finalized or hash_ in self._layers
 
     def best_containing(self, hash_: bytes) -> bytes:
-        """The best head of all branches through a block; the block itself when nothing follows it."""
+        """Return the best head of all branches through a block; the block itself when nothing follows it."""
         if self.is_ancestor(hash_, self.head):
             return self.head
         ranks = [self._rank(other) for other in self._layers if self.is_ancestor(hash_, other)]
@@ -256,7 +257,7 @@ class Ledger:
         return Rank(self._primaries[hash_], number, hash_)
 
     def validate(self, raw: bytes) -> Validity:
-        """What the pool should know about an extrinsic, judged for the next block. Raises `InvalidExtrinsic`."""
+        """Return an extrinsic's validity in the next block, for the pool. Raises `InvalidExtrinsic`."""
         state, head = self.state(), self.head_header()
         rules = rules_of_block(state, head.number + 1, self.upgrades)
         is_known = self.verified.knows(raw, state, head.number + 1, self.head)
@@ -266,13 +267,14 @@ class Ledger:
         return validity
 
     def is_verified(self, context: Context, raw: bytes) -> bool:
-        """Whether `validate` has found the signature of a body's item good, on the fork of the block being executed."""
+        """Return whether `validate` has found the signature of a body's item good, on the fork of the block being
+        executed."""
         return self.verified.knows(raw, context.state, context.number, context.parent_hash)
 
     # --- writing
 
     def on_executed(self, layer: Layer, finalize: bool = False, journal: bool = True) -> list[Effect]:
-        """Take in an executed block; with ``finalize`` it is final at once, as where one author makes every block.
+        """Add an executed block. With ``finalize`` it is final at once, as on a chain with one author.
 
         Without ``journal`` nothing is written: a restart loses the block, and fetches it again.
         """
@@ -331,7 +333,7 @@ class Ledger:
         return [*effects, NewFinalized(hash_, number)]
 
     def jump(self, header: Header, batch: Batch) -> list[Effect]:
-        """Make a block final that was never executed here; its whole state lies in the store's spare generation.
+        """Finalize a block that was never executed here, and whose whole state is in the store's spare generation.
 
         Everything not final is dropped, and the blocks left out become a gap. ``batch`` is the caller's part of the one
         batch, which is the first effect; as with `finalize`, commit it at once.
@@ -352,7 +354,7 @@ class Ledger:
         return [Commit(batch), NewBest(hash_, header.number, (), ()), NewFinalized(hash_, header.number)]
 
     def _leave_dead_branch(self, before: list[Layer], finalized: list[Layer]) -> NewBest:
-        """The best block was on a fork that lost: the best descendant of the finalized block takes its place."""
+        """Make the finalized block's best descendant the best block, after the previous one's fork was abandoned."""
         self.head, self.head_number = self.finalized, self.finalized_number
         for hash_, layer in self._layers.items():
             if self._is_better(layer.header.number, hash_):
@@ -361,7 +363,7 @@ class Ledger:
 
 
 def _compare(old: list[Layer], new: list[Layer]) -> NewBest:
-    """The change from one branch to another, both newest first and back to where they may part."""
+    """Return the change from one branch to another, both newest first and back to where they may part."""
     known, kept = {layer.hash for layer in old}, {layer.hash for layer in new}
     enacted = tuple(layer.hash for layer in reversed(new) if layer.hash not in known)
     retracted = [layer for layer in reversed(old) if layer.hash not in kept]
@@ -377,7 +379,7 @@ def open_ledger(
     verify: Verify = crypto.verify,
     block_window: int | None = None,
 ) -> Ledger:
-    """The ledger in a database, of the chain that ``config`` (a genesis file) starts; written there when it is fresh.
+    """Open the ledger of the chain that ``config`` (a genesis file) starts, initializing an empty database.
 
     ``window`` blocks of past state are kept, and ``block_window`` finalized blocks; None keeps all. Raises
     `WrongGenesis` when the database holds another chain.

@@ -52,10 +52,10 @@ def check_block(ledger: Ledger, hash_: bytes) -> Layer:
 
 
 def check_state(ledger: Ledger, hash_: bytes) -> int:
-    """Hold the state after a stored block against the invariants of every pallet: that all money is somewhere, every
-    stake and escrow covered, and nothing stuck. Returns all units that exist.
+    """Check the state after a stored block against every pallet's invariants, and return the total issuance.
 
-    Raises `UnknownBlock`, `StatePruned`, or `CheckFailed`.
+    All tokens must be accounted for, every stake and escrow covered, and nothing stuck. Raises `UnknownBlock`,
+    `StatePruned` or `CheckFailed`.
     """
     state = State(ledger.state_at(hash_))
     version = system.RUNTIME_VERSION.get(state)

@@ -68,7 +68,7 @@ class MalformedMessage(CodecError):
 
 
 class Announce(Record):
-    """The sender has checked this header, and has the block or is about to."""
+    """A block announcement: the sender has verified this header, and has the block or is about to."""
 
     header: Header
 
@@ -82,7 +82,7 @@ class Extrinsics(Record):
 class Votes(Record):
     """A message of the voters on finality (`solvent.chain.grandpa.messages`), as they encode it.
 
-    ``slot`` is when it is said: what got lost is said again, and gossip takes it for a new message then.
+    ``slot`` is when it was sent, so that gossip treats a rebroadcast as a new message.
     """
 
     data: bytes
@@ -237,7 +237,7 @@ class BlobSizeRequest(Record):
 
 
 class BlobSize(Record):
-    """The sender holds the blob, which has so many bytes."""
+    """A blob's size in bytes, from a peer that has it."""
 
     size: U63
 
@@ -286,12 +286,12 @@ MAX_BYTES: dict[type[Record], int] = {
 
 
 def encode_message(message: Record) -> bytes:
-    """The bytes of a message."""
+    """Encode a message."""
     return encode(message)
 
 
 def decode_message(kind: type[M], data: bytes) -> M:
-    """The message of that kind. Raises `MalformedMessage`, and nothing else, whatever the bytes are."""
+    """Decode a message of that kind. Raises only `MalformedMessage`, whatever the bytes are."""
     try:
         return decode(data, kind, MAX_BYTES[kind])
     except CodecError as error:

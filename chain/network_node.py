@@ -75,12 +75,12 @@ class ChainNode:
         warp: WarpOptions | None = None,
         quiet_slots: int = 0,
     ) -> None:
-        """A validator while one of its ``keys`` is in the set, else a full node.
+        """Create a node. It is a validator while one of its ``keys`` is in the set, and otherwise a full node.
 
-        For the first ``quiet_slots`` in which it has peers and is not behind them it signs nothing, but listens whether
-        another node signs with one of its keys. When it ever hears that, it says `KeyInUse`: then call `silence`.
-        With ``warp`` it begins by downloading the state of a final block, if its peers are far ahead; who may start
-        from what this node has is for the caller to know (`solvent.chain.warp.plan_warp`).
+        For the first ``quiet_slots`` in which it has peers and is in sync, it signs nothing, and listens for another
+        node that signs with one of its keys. Whenever it detects one, it emits `KeyInUse`; then call `silence`. With
+        ``warp`` it first downloads the state of a finalized block, if its peers are far ahead. The caller decides
+        whether that is safe (`solvent.chain.warp.plan_warp`).
         """
         self.ledger, self.pool = ledger, pool
         self.clock = SlotClock(system.parameters(ledger.state()).block.slot_milliseconds)
@@ -117,7 +117,7 @@ class ChainNode:
 
     @property
     def sync_state(self) -> SyncState:
-        """How far this node is."""
+        """This node's sync progress."""
         download = self.warp.download if self.warp is not None else None
         share = (0.0 if download is None else download.share) if self.is_warping else None
         head = self.ledger.head_number
@@ -131,7 +131,7 @@ class ChainNode:
         return bool(self._todo) or self._is_advance_due or self.author.has_work or warping or self.importer.has_work
 
     def wake_at(self, now: float) -> float:
-        """When to call `on_time` next, if nothing happens before."""
+        """Return when to call `on_time` next, if nothing happens before."""
         moments = [
             self.clock.start_of(self.clock.slot_at(now) + 1),
             self.requests.wake_at(),
@@ -143,7 +143,7 @@ class ChainNode:
         return max(min(moments), now)
 
     def work(self, now: float, out_of_time: Callable[[], bool] = lambda: False) -> list[NodeEffect]:
-        """Do a little of what waits: follow-ups first, then a block of this node's own, then an import."""
+        """Do a little pending work: follow-ups first, then authoring, then an import."""
         if not self._todo and not self._is_advance_due:
             if self.author.has_work:
                 self._todo.append(lambda later: self._author(later, out_of_time))
@@ -172,7 +172,7 @@ class ChainNode:
         return effects
 
     def _absorb(self, effect: NodeEffect) -> bool:
-        """Plan what follows from an effect inside; whether the outside sees it too."""
+        """Schedule an effect's internal follow-ups, and return whether the caller gets the effect too."""
         match effect:
             case NewBest():
                 self._todo.append(lambda now: self._on_new_best(effect, now))
@@ -246,13 +246,13 @@ class ChainNode:
     # --- peers
 
     def on_peer_connected(self, peer: str, now: float) -> list[NodeEffect]:
-        """A peer can be asked from now on."""
+        """Handle a new peer, which can now be sent requests."""
         self._statuses.on_peer_connected(peer, now)
         self.readiness.on_peer_connected(peer)
         return self._run(now, self._ask_statuses, lambda later: [*self.propagation.ask(peer, later)])
 
     def on_peer_disconnected(self, peer: str, now: float) -> list[NodeEffect]:
-        """A peer is gone."""
+        """Handle a peer's disconnection."""
         self._statuses.on_gone(peer)
         self.clock_watch.forget(peer)
         self._finality_requests.on_gone(peer)
@@ -260,7 +260,7 @@ class ChainNode:
         return self._run(now, lambda later: self.requests.on_gone(peer, later))
 
     def on_gossip(self, topic: str, data: bytes, peer: str, message: bytes, now: float) -> list[NodeEffect]:
-        """A gossiped message: one `Judge` with its id ``message`` comes back, with this call or a later one."""
+        """Handle a gossiped message. One `Judge` with its id ``message`` follows, from this call or a later one."""
         return self._run(now, lambda later: self._on_gossip(topic, data, peer, message, later))
 
     def _on_gossip(self, topic: str, data: bytes, peer: str, message: bytes, now: float) -> list[NodeEffect]:
@@ -290,7 +290,7 @@ class ChainNode:
         return [Judge(message, "ignore")]
 
     def on_request(self, peer: str, protocol: str, data: bytes, now: float) -> tuple[bytes | None, list[NodeEffect]]:
-        """A peer asks: the answer (None refuses), and what follows. The answer shows what is committed."""
+        """Return the response to a peer's request (None refuses it), from committed data, and the effects."""
         try:
             if protocol == STATUS:
                 effects = self._run(now, lambda later: [*self._statuses.on_status(peer, data, later)])
@@ -304,13 +304,13 @@ class ChainNode:
             return None, [Punish(peer, 50, f"a malformed request: {error}")]
 
     def on_response(self, ticket: int, data: bytes | None, now: float) -> list[NodeEffect]:
-        """The answer to an `Ask`, or None when there is none."""
+        """Handle the response to an `Ask`, or None if it failed."""
         return self._run(now, lambda later: self.requests.on_response(ticket, data, later))
 
     # --- the world
 
     def on_time(self, now: float) -> list[NodeEffect]:
-        """Time has passed: deadlines, early blocks, votes, and this node's own slot."""
+        """Run the timers: deadlines, early blocks, votes, and this node's own slot."""
         if self.is_warping:
             return self._run(now, self.requests.on_time, self._ask_statuses)
         steps: list[Step] = [
@@ -329,7 +329,7 @@ class ChainNode:
         return self._run(now, *steps)
 
     def _listen(self, now: float) -> list[NodeEffect]:
-        """Begin to sign when nobody else was heard to do so for long enough. What is old news proves nothing."""
+        """Start signing once no other node has used these keys for long enough. Old messages prove nothing."""
         slot = self.clock.slot_at(now)
         is_cut_off = not self._statuses.peers and len(self.finality.voter.voters) > 1
         if self.sync.is_behind or is_cut_off or self._quiet_until < 0:
@@ -345,7 +345,7 @@ class ChainNode:
         return self._run(now, lambda later: [*self.finality.restart(later)])
 
     def submit(self, raw: bytes, now: float) -> tuple[bytes, list[NodeEffect]]:
-        """An extrinsic of this node's own user: its hash. Raises `PoolError` or `InvalidExtrinsic`."""
+        """Submit an extrinsic of this node's user, and return its hash. Raises `PoolError` or `InvalidExtrinsic`."""
         hash_ = self.pool.submit(raw, self.ledger.head_number, now)
         return hash_, [*self.propagation.send(raw, now)]
 

@@ -68,7 +68,7 @@ class PoolEntry:
     missing: set[bytes] = field(default_factory=set)
 
     def rank(self) -> Rank:
-        """Sorts the extrinsic to include first to the front: operational ones, then by priority, the dying, the old."""
+        """Return the sort key for inclusion: operational first, then by priority, nearest expiry and age."""
         return (not self.validity.operational, -self.validity.priority, self.valid_until, self.order)
 
 
@@ -99,18 +99,18 @@ class Pool:
         return hash_ in self._entries
 
     def get(self, hash_: bytes) -> PoolEntry | None:
-        """The entry of that extrinsic, None when it does not wait here."""
+        """Return the entry of that extrinsic, None when it does not wait here."""
         return self._entries.get(hash_)
 
     def by_nonce(self, signer: bytes, nonce: int) -> PoolEntry | None:
-        """The entry that waits with that nonce of an account."""
+        """Return the entry that waits with that nonce of an account."""
         return self._by_nonce.get((signer, nonce))
 
     def __iter__(self) -> Iterator[PoolEntry]:
         return iter(list(self._entries.values()))
 
     def submit(self, raw: bytes, number: int, now: float) -> bytes:
-        """Take in an extrinsic and return its hash. ``number`` is the height of the best block.
+        """Add an extrinsic, and return its hash. ``number`` is the height of the best block.
 
         Raises `PoolError`, or the `InvalidExtrinsic` that explains why no block could include it.
         """
@@ -224,7 +224,7 @@ class Pool:
                 del self._requirers[tag]
 
     def _promote(self, tags: Iterable[bytes]) -> None:
-        """These tags are provided now: extrinsics that waited for them may become ready, and so on."""
+        """Promote the extrinsics that waited for these tags, and then those that waited for them."""
         provided = list(tags)
         while provided:
             tag = provided.pop()
@@ -235,7 +235,7 @@ class Pool:
                         provided.extend(entry.validity.provides)
 
     def _demote(self, gone: PoolEntry) -> None:
-        """What depended on a removed extrinsic waits again."""
+        """Move the dependents of a removed extrinsic back to the future queue."""
         lost = [tag for tag in gone.validity.provides if tag not in self._providers]
         while lost:
             tag = lost.pop()
@@ -248,7 +248,7 @@ class Pool:
         return list(self._requirers.get(tag, {}).values())
 
     def ready(self) -> Iterator[PoolEntry]:
-        """Ready extrinsics, best first, each after everything it depends on."""
+        """Yield the ready extrinsics, best first, each after everything that it depends on."""
         unlocked = [entry for entry in self._entries.values() if not entry.missing]
         waiting: dict[bytes, list[PoolEntry]] = {}
         needs: dict[bytes, int] = {}
@@ -276,13 +276,13 @@ class Pool:
         return any(not entry.missing for entry in self._entries.values())
 
     def next_nonce(self, account: bytes, nonce: int) -> int:
-        """The nonce after the account's own ``nonce`` in the state and its waiting extrinsics."""
+        """Return the nonce after the account's own ``nonce`` in the state and its waiting extrinsics."""
         while (account, nonce) in self._by_nonce:
             nonce += 1
         return nonce
 
     def ban(self, hash_: bytes, now: float) -> None:
-        """Do not look at this extrinsic again for a while."""
+        """Ban an extrinsic temporarily."""
         if len(self._banned) >= self.limits.ban_count:
             self._banned = {other: until for other, until in self._banned.items() if until > now}
         while len(self._banned) >= self.limits.ban_count:
@@ -290,7 +290,7 @@ class Pool:
         self._banned[hash_] = now + self.limits.ban_seconds
 
     def on_invalid(self, hash_: bytes, now: float) -> None:
-        """The author found that a block cannot include it: drop and ban it; what depended on it waits again."""
+        """Drop and ban an extrinsic that the author could not include. Its dependents wait again."""
         self.ban(hash_, now)
         entry = self._entries.get(hash_)
         if entry is not None:
@@ -298,7 +298,7 @@ class Pool:
             self._demote(entry)
 
     def on_block(self, body: Iterable[bytes], number: int) -> None:
-        """A block became the best: drop what it includes or makes stale, promote what it unlocks, drop the expired."""
+        """Handle a new best block: drop included, stale and expired extrinsics, and promote those that it unlocks."""
         for raw in body:
             extrinsic = decode_extrinsic(raw)
             if not isinstance(extrinsic, Extrinsic):
@@ -315,18 +315,18 @@ class Pool:
             self._demote(entry)
 
     def _on_unknown_nonce(self, extrinsic: Extrinsic) -> None:
-        """Another node's extrinsic used this nonce: the account's next one here, if any, need not wait for it."""
+        """Promote an account's next extrinsic, after one from another node has used this nonce."""
         following = self._by_nonce.get((extrinsic.signer, extrinsic.nonce + 1))
         if following is not None and following.missing:
             following.missing.clear()
             self._promote(following.validity.provides)
 
     def on_reorganisation(self, retracted: Iterable[bytes], number: int) -> None:
-        """The best chain changed: everything waiting, and the extrinsics of retracted blocks, are checked afresh.
+        """Revalidate the pool and the extrinsics of retracted blocks, after the best chain has changed.
 
-        What the new chain includes is stale now, but the chain may change back, so nothing is banned here, and what
-        a block held is let in again: an account's later extrinsics would wait for a lost one for ever. Lower nonces
-        go first, since only so many may wait for others.
+        What the new chain includes is stale now, but the chain may change back. So nothing is banned here, and
+        retracted extrinsics are readmitted, or an account's later ones would wait for ever. Lower nonces go first,
+        since the future queue is bounded.
         """
         waiting = sorted(self._entries.values(), key=lambda entry: entry.nonce)
         for entry in waiting:

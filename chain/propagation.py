@@ -46,7 +46,7 @@ _REMEMBERED = 1024
 
 
 class Propagation:
-    """Sends this node's extrinsics, asks for others', and answers who asks. Mutable, bounded."""
+    """Extrinsic propagation: gossips this node's own, and sends and serves pool requests. Mutable, bounded."""
 
     def __init__(self, ledger: Ledger, pool: Pool, requests: Requests[Any]) -> None:
         self._ledger, self._pool, self._requests = ledger, pool, requests
@@ -60,13 +60,13 @@ class Propagation:
         """Peer -> when it is answered again."""
 
     def wake_at(self) -> float:
-        """When the batch that waits has to leave."""
+        """Return when the pending batch must be sent."""
         return self._flush_time if self._waiting else float("inf")
 
     # --- gossip
 
     def send(self, raw: bytes, now: float) -> list[Effect]:
-        """An extrinsic of this node's own, which is in the pool: gossip it, now or with those that follow."""
+        """Gossip a local extrinsic that is in the pool, now or in the next batch."""
         effects: list[Effect] = []
         if self._waiting and self._waiting_bytes + len(raw) > BATCH_BYTES:
             effects += self._flush(now)
@@ -82,7 +82,7 @@ class Propagation:
         return [Publish(EXTRINSICS, frame)]
 
     def on_time(self, now: float, peers: Collection[str]) -> list[Effect]:
-        """Let the batch go when it has waited long enough, and ask the next peer when it is time."""
+        """Send the batch if it has waited long enough, and send the next pool request if it is due."""
         effects = self._flush(now) if self._waiting and now >= self._flush_time else []
         able = [peer for peer in peers if self._requests.has_room(peer)]
         if able and now >= self._next_ask:
@@ -115,7 +115,7 @@ class Propagation:
         return self.ask(peer, now) if verdict == "accept" and len(items) == MAX_BATCH else []
 
     def answer(self, peer: str, data: bytes, now: float) -> bytes | None:
-        """Extrinsics that the peer lacks, as many as fit; None when it asks too often. Raises `MalformedMessage`."""
+        """Return a batch of extrinsics that a peer lacks; None if it asks too often. Raises `MalformedMessage`."""
         request = decode_message(PoolRequest, data)
         if now < self._answered.get(peer, 0.0):
             return None

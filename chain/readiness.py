@@ -96,11 +96,11 @@ class ReadinessExchange:
     # --- events
 
     def on_peer_connected(self, peer: str) -> None:
-        """A peer came, perhaps with another release than when it refused."""
+        """Allow asking a peer that has connected, since it may have been upgraded after refusing."""
         self._asked.pop(peer, None)
 
     def on_time(self, now: float, peers: Collection[str], may_sign: bool) -> list[Effect]:
-        """Now and then: say what this node has, and ask the peer that was not asked for longest."""
+        """Periodically renew this node's statement, and query the peer that was asked least recently."""
         if now < self._next:
             return []
         self._next = now + ASK_SECONDS
@@ -115,7 +115,7 @@ class ReadinessExchange:
         return effects
 
     def answer(self, data: bytes) -> bytes | None:
-        """The statements that this node knows; None where nothing is to come. Raises `MalformedMessage`."""
+        """Return the statements that this node knows; None where nothing is to come. Raises `MalformedMessage`."""
         decode_message(ReadinessRequest, data)
         return None if self._height() is None else encode_message(self._known())
 

@@ -33,11 +33,11 @@ class Requests(Generic[E]):
         self._next_ticket = 0
 
     def has_room(self, peer: str) -> bool:
-        """Whether the peer may be asked one more thing."""
+        """Return whether a peer may be sent another request."""
         return self.count(peer) < PER_PEER
 
     def count(self, peer: str) -> int:
-        """What the peer has not answered yet."""
+        """Return the number of a peer's pending requests."""
         return sum(1 for request in self._open.values() if request.peer == peer)
 
     def ask(
@@ -49,26 +49,26 @@ class Requests(Generic[E]):
         now: float,
         on_answer: Callable[[bytes | None, float], list[E]],
     ) -> Ask:
-        """The effect that asks; its answer comes to `on_response` with the ticket."""
+        """Return the effect that sends a request. Its response comes to `on_response` with the ticket."""
         self._next_ticket += 1
         self._open[self._next_ticket] = _Open(peer, now + TIMEOUT, on_answer)
         return Ask(self._next_ticket, peer, protocol, encode_message(message), limit, TIMEOUT)
 
     def on_response(self, ticket: int, data: bytes | None, now: float) -> list[E]:
-        """An answer, or the news that there will be none. One that comes too late does nothing."""
+        """Handle a response, or a request's failure. A late response is ignored."""
         request = self._open.pop(ticket, None)
         return request.on_answer(data, now) if request else []
 
     def on_time(self, now: float) -> list[E]:
-        """Give up on what is overdue."""
+        """Fail the requests that have timed out."""
         late = [ticket for ticket, request in self._open.items() if request.deadline <= now]
         return [effect for ticket in late for effect in self.on_response(ticket, None, now)]
 
     def on_gone(self, peer: str, now: float) -> list[E]:
-        """A peer left: nothing it owes will come."""
+        """Fail the pending requests of a disconnected peer."""
         owed = [ticket for ticket, request in self._open.items() if request.peer == peer]
         return [effect for ticket in owed for effect in self.on_response(ticket, None, now)]
 
     def wake_at(self) -> float:
-        """When the next question is overdue; infinity when none is open."""
+        """Return when the next request times out; infinity if none is pending."""
         return min((request.deadline for request in self._open.values()), default=float("inf"))

@@ -41,16 +41,16 @@ class Executive(Protocol):
         """End a block."""
 
     def build_inherents(self, milliseconds: int, finalized: int | None = None) -> tuple[bytes, ...]:
-        """The first items of a body."""
+        """Build the inherents, the first items of a body."""
 
     def validate_extrinsic(self, state: State, parent: Header, raw: bytes, verified: bool = False) -> Validity:
-        """What the pool should know about an extrinsic."""
+        """Return an extrinsic's validity, for the pool."""
 
     def upgrade(self, state: State) -> None:
         """Migrate a state of the version before. Version 1 has no such function."""
 
     def is_upgrade_due(self, state: State, number: int) -> bool:
-        """Whether an upgrade that was voted for happens in that block. Version 1 has no votes."""
+        """Return whether an upgrade that was voted for happens in that block. Version 1 has no votes."""
 
 
 def executive_of(version: int) -> Executive:

@@ -59,11 +59,11 @@ class Catcher(Protocol):
     """An interface that answers a peer's request for the votes of a round."""
 
     def on_catch_up_request(self, request: CatchUpRequest) -> bytes:
-        """The answer, empty when there is none."""
+        """Return the answer, empty when there is none."""
 
 
 def answer(ledger: Ledger, voter: Catcher, protocol: str, data: bytes) -> bytes | None:
-    """The answer to a request of any protocol but status; None refuses it. Raises `MalformedMessage`."""
+    """Return the answer to a request of any protocol but status; None refuses it. Raises `MalformedMessage`."""
     response: Record | None = None
     if protocol == BLOCK_RANGE:
         response = answer_blocks(ledger, decode_message(BlockRequest, data))
@@ -79,7 +79,7 @@ def answer(ledger: Ledger, voter: Catcher, protocol: str, data: bytes) -> bytes 
 
 
 def answer_blocks(ledger: Ledger, request: BlockRequest) -> BlockResponse:
-    """The blocks asked for, as far as they are known and fit; ascending."""
+    """Return the requested blocks that are known and fit, in ascending order."""
     hashes = _descending(ledger, request) if isinstance(request.start, FromHash) else _ascending(ledger, request)
     chosen: list[BlockData] = []
     room = MAX_RESPONSE_BYTES - ENTRY_OVERHEAD
@@ -129,13 +129,13 @@ def _justification_of(ledger: Ledger, hash_: bytes, number: int) -> bytes:
 
 
 def answer_finality(ledger: Ledger, request: FinalityRequest) -> FinalityResponse:
-    """The first kept justification at that height or above."""
+    """Return the first kept justification at that height or above."""
     found = ledger.store.next_justification(request.number)
     return FinalityResponse(found[1] if found else b"")
 
 
 def answer_warp(ledger: Ledger, request: WarpRequest) -> WarpResponse:
-    """The changes of authorities after a height, each with its justification, then the last justification seen."""
+    """Return the authority set changes after a height with their justifications, then the last justification."""
     steps: list[WarpStep] = []
     number, room = request.number + 1, MAX_RESPONSE_BYTES - ENTRY_OVERHEAD
     latest: tuple[WarpStep, ...] = ()
@@ -163,7 +163,7 @@ def _final_header(ledger: Ledger, number: int) -> Header | None:
 
 
 def answer_state(ledger: Ledger, request: StateRequest) -> StateResponse | None:
-    """Entries of a state by place; None when this node does not keep that state, or the places are in disorder."""
+    """Return a state's entries by place; None if this node lacks that state, or the range is invalid."""
     first, last = int.from_bytes(request.first, "big"), int.from_bytes(request.last, "big")
     header = ledger.header(request.block)
     if first > last or header is None or header.number > ledger.finalized_number:

@@ -58,7 +58,7 @@ class SlotAuthor:
         return self._job is not None
 
     def on_time(self, now: float, is_swamped: bool = False) -> None:
-        """Look at the present slot, once. ``is_swamped``: this node has more blocks to execute than it manages."""
+        """Start authoring if the current slot is this node's. ``is_swamped`` says that the importer is overloaded."""
         slot = self._clock.slot_at(now)
         if slot <= self._last_slot or self._job is not None or not self._keys:
             return
@@ -83,7 +83,7 @@ class SlotAuthor:
         self._job = (builder, signer, slot)
 
     def observe(self, header: Header) -> list[KeyInUse]:
-        """A header was announced. Under a key of this node, after the last block made here, it is somebody else's."""
+        """Check an announced header for use of this node's key by another node, after the last block authored here."""
         try:
             claim = slot_of(header.digest)
             if claim.author not in self._keys or claim.slot <= self._authored:
@@ -94,12 +94,12 @@ class SlotAuthor:
         return [KeyInUse(claim.author, f"block {header.number}")]
 
     def _interval(self) -> int:
-        """Slots from one block to the next: one, and more the further finality lags."""
+        """Return the slots between two blocks: one, or more as finality lags."""
         excess = self._ledger.head_number - self._ledger.finalized_number - LAG_LIMIT
         return 1 if excess <= 0 else min(1 + excess // LAG_STEP, MAX_PAUSE_SLOTS)
 
     def work(self, now: float, out_of_time: Callable[[], bool]) -> tuple[Layer | None, list[Effect]]:
-        """Fill the block a little more, or finish it: the block when it is done, and what to do with it."""
+        """Continue or finish the block. Return it once it is done, and the effects."""
         assert self._job is not None
         builder, signer, slot = self._job
         deadline = self._clock.start_of(slot) + self._clock.slot_milliseconds / 1000 / BUILDING_SHARE

@@ -47,10 +47,10 @@ class SlotSigner(Protocol):
         """The session key."""
 
     def sign(self, message: bytes) -> bytes:
-        """The key's signature of ``message``."""
+        """Return the key's signature of ``message``."""
 
     def prove(self, alpha: bytes) -> bytes:
-        """The key's 80-byte VRF proof for ``alpha``."""
+        """Return the key's 80-byte VRF proof for ``alpha``."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -60,19 +60,19 @@ class SlotClock:
     slot_milliseconds: int
 
     def slot_at(self, now: float) -> int:
-        """The slot that ``now`` lies in."""
+        """Return the slot that ``now`` lies in."""
         return int(now * 1000) // self.slot_milliseconds
 
     def start_of(self, slot: int) -> float:
-        """When a slot begins."""
+        """Return when a slot begins."""
         return self.milliseconds_of(slot) / 1000
 
     def milliseconds_of(self, slot: int) -> int:
-        """The time that a block of this slot carries."""
+        """Return the time that a block of this slot carries."""
         return slot * self.slot_milliseconds
 
     def judge(self, slot: int, now: float) -> Timing:
-        """Whether a block of that slot may be looked at now, must wait for its slot, or comes from another time."""
+        """Return whether a block of that slot is due, is early and must wait, or is too early to keep."""
         ahead = slot - self.slot_at(now)
         if ahead <= 0:
             return "due"
@@ -102,7 +102,7 @@ def claim_slot(epoch: Epoch, consensus: ConsensusParameters, slot: int, signer: 
 
 
 def verify_slot(header: Header, parent: Header, epoch: Epoch, consensus: ConsensusParameters) -> bool:
-    """Whether a header's author was a primary of its slot. Raises `InvalidSlot` when it was no author at all.
+    """Return whether a header's author was a primary of its slot. Raises `InvalidSlot` when it was no author at all.
 
     The seal (`solvent.runtime.seals.validate_seal`) and the time are for the caller to check.
     """
@@ -129,7 +129,7 @@ def verify_slot(header: Header, parent: Header, epoch: Epoch, consensus: Consens
 
 
 def is_primary(header: Header, state: State) -> bool:
-    """Whether a *verified* header's author won its slot outright, judged on its parent's state; fork choice counts it.
+    """Return whether a *verified* header's author was a primary, by its parent's state. Fork choice counts these.
 
     Where the genesis names the one author there is no lottery, and no block is primary.
     """
@@ -169,5 +169,5 @@ def _threshold(epoch: Epoch, consensus: ConsensusParameters, weight: int) -> int
 
 @lru_cache(maxsize=1024)
 def _verify_lot(public: bytes, alpha: bytes, proof: bytes) -> bytes | None:
-    """`vrf.verify` remembered: a header is checked when announced and again when imported, and by simulated peers."""
+    """Call `vrf.verify` with a cache: a header is checked when announced, when imported, and by simulated peers."""
     return vrf.verify(public, alpha, proof)

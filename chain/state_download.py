@@ -42,7 +42,7 @@ DONE = b""
 
 
 class DownloadRecord(Record):
-    """A download as far as it got: the block, why it is final, and for each part the next place to ask for."""
+    """A download's progress: the block, its finality proof, and each part's next place to request."""
 
     target: Header
     justification: bytes
@@ -63,7 +63,7 @@ class Part:
 
 
 def cut_places(count: int = PARTS) -> list[Part]:
-    """All places in parts of one size."""
+    """Divide all places into parts of equal size."""
     size = (LAST_PLACE + 1) // count
     return [Part(number * size, (number + 1) * size - 1) for number in range(count)]
 
@@ -83,7 +83,7 @@ class StateDownload:
 
     @classmethod
     def resume(cls, ledger: Ledger, requests: Requests[Effect]) -> StateDownload | None:
-        """The download that the database holds the beginning of; None when there is none."""
+        """Resume the download that the database has begun; None if there is none."""
         data = ledger.store.database.get(DOWNLOAD)
         if data is None:
             return None
@@ -107,11 +107,11 @@ class StateDownload:
 
     @property
     def share(self) -> float:
-        """How much of the state is there, from 0 to 1: places are hashes, so entries spread evenly."""
+        """The downloaded share of the state, from 0 to 1. Places are hashes, so entries are spread evenly."""
         return 1 - sum(part.last + 1 - part.next for part in self._parts) / (LAST_PLACE + 1)
 
     def is_stuck(self, peers: list[str], now: float) -> bool:
-        """Whether none of the peers that should have this state gives it."""
+        """Return whether none of the peers that should have this state gives it."""
         is_asking = any(part.peer for part in self._parts)
         return not is_asking and all(self._refused.get(peer, 0.0) > now for peer in peers)
 
@@ -125,7 +125,7 @@ class StateDownload:
         return [Commit(batch)]
 
     def advance(self, peers: list[str], now: float) -> list[Effect]:
-        """Ask ``peers``, who say that they have this state, for pieces."""
+        """Request pieces from ``peers``, which report having this state."""
         effects: list[Effect] = []
         if not self._is_wiped:
             return effects
@@ -136,7 +136,8 @@ class StateDownload:
         return effects
 
     def finish(self) -> Batch:
-        """The part of the last batch that deletes the download record. Raises `DatabaseCorrupt` for another root."""
+        """Return the part of the last batch that deletes the download record. Raises `DatabaseCorrupt` for another
+        root."""
         root_node = self._spare.nodes.get(merkle.node_path(0, 0))
         root = merkle.EMPTY_ROOT if root_node is None else merkle.root_of_node(root_node)
         if root != self.target.state_root:

@@ -38,11 +38,11 @@ class Statuses:
 
     @property
     def peers(self) -> Collection[str]:
-        """Everybody who is connected."""
+        """All connected peers."""
         return self._due.keys()
 
     def on_peer_connected(self, peer: str, now: float) -> None:
-        """Let a new peer be asked with the next `on_time`."""
+        """Schedule a new peer for the next `on_time`."""
         self._due[peer], self._silences[peer] = now, 0
 
     def on_gone(self, peer: str) -> None:
@@ -51,14 +51,14 @@ class Statuses:
         self._silences.pop(peer, None)
 
     def on_time(self, now: float, is_warping: bool) -> list[Effect]:
-        """Ask those whose turn it is."""
+        """Poll the peers that are due."""
         due = [peer for peer, moment in self._due.items() if moment <= now]
         for peer in due:
             self._due[peer] = now + (WARPING_STATUS_SECONDS if is_warping else STATUS_SECONDS)
         return [self._ask(peer, now) for peer in due]
 
     def ask_all(self, now: float) -> None:
-        """Let everybody be asked with the next `on_time`."""
+        """Schedule all peers for the next `on_time`."""
         self._due = dict.fromkeys(self._due, now)
 
     def _ask(self, peer: str, now: float) -> Ask:
@@ -75,7 +75,7 @@ class Statuses:
         return [Leave(peer, "it did not send its status, so it may be on another chain")]
 
     def on_status(self, peer: str, data: bytes, now: float) -> list[Effect]:
-        """What a peer says it has, as an answer or with a question of its own."""
+        """Record a peer's status, from its response or its own request."""
         try:
             status = decode_message(Status, data)
         except MalformedMessage as error:

@@ -40,7 +40,7 @@ FORGOTTEN_AT_ONCE = 8
 
 
 class Outcome(Record):
-    """What executing a block gave: one receipt for each item of its body, and its events in order."""
+    """A block's execution result: one receipt for each item of its body, and its events in order."""
 
     receipts: tuple[Receipt, ...]
     events: tuple[EventRecord, ...]
@@ -105,7 +105,7 @@ def unpack_changes(changes: tuple[Changed, ...]) -> dict[bytes, bytes | None]:
 
 
 def changes_authorities(header: Header) -> bool:
-    """Whether finality of this block ends an authority set."""
+    """Return whether finality of this block ends an authority set."""
     return any(isinstance(item, NextAuthorities) for item in header.digest)
 
 
@@ -113,7 +113,7 @@ def changes_authorities(header: Header) -> bool:
 class Layer:
     """An executed block that is not final: its writes over its parent's state and tree. Never changed once made.
 
-    ``defects`` are what its execution met, for the ledger to tell of.
+    ``defects`` are the runtime's internal errors during its execution, which the ledger reports.
     """
 
     hash: bytes
@@ -136,7 +136,7 @@ class Store:
     def __init__(
         self, database: Database, window: int | None = DEFAULT_WINDOW, block_window: int | None = None
     ) -> None:
-        """States of so many blocks below the finalized head are kept, and ``block_window`` blocks; None keeps all."""
+        """Open a store that keeps a window of past states, and ``block_window`` blocks. None keeps all."""
         self.database = database
         self.window, self.block_window = window, block_window
         self.generation = int(database.get(META + b"generation") == b"\1")
@@ -162,12 +162,12 @@ class Store:
         batch[META + b"generation"] = bytes([1 - self.generation])
 
     def use_generation(self) -> None:
-        """The spare generation is the one in use from now on."""
+        """Switch to the spare generation."""
         self.generation = 1 - self.generation
         self.columns = StateColumns(self.database, self.generation)
 
     def finalized(self) -> Finalized | None:
-        """The finalized head; None in a fresh database."""
+        """Return the finalized head; None in a fresh database."""
         data = self.database.get(META + b"finalized")
         return None if data is None else decode_stored(data, Finalized, "the finalized head")
 
@@ -178,7 +178,8 @@ class Store:
         }
 
     def draft(self) -> int | None:
-        """The draft that this copy of a chain was kept to run. Release 0.2.0 wrote 2 or 3 here, which are no drafts."""
+        """Return the draft that this copy of a chain was kept to run. Release 0.2.0 wrote 2 or 3 here, which are no
+        drafts."""
         data = self.database.get(DRAFT)
         return None if data is None else decode(data, U32)
 
@@ -187,7 +188,7 @@ class Store:
         self.database.write({DRAFT: encode(version)}, sync=True)
 
     def hash_at(self, number: int) -> bytes | None:
-        """The finalized block of that height."""
+        """Return the hash of the finalized block at a height."""
         return self.database.get(HEIGHT + height_key(number))
 
     def block(self, hash_: bytes) -> Block | None:
@@ -195,7 +196,7 @@ class Store:
         return None if data is None else decode_stored(data, Block, f"block {hash_.hex()}")
 
     def header(self, hash_: bytes) -> Header | None:
-        """The header of a finalized block, or of one whose finality was proved."""
+        """Return the header of a finalized block, or of one whose finality was proved."""
         data = self.database.get(HEADER + hash_)
         if data is not None:
             return decode_stored(data, Header, f"header {hash_.hex()}")
@@ -207,7 +208,7 @@ class Store:
         return None if data is None else decode_stored(data, Outcome, f"the outcome of block {hash_.hex()}")
 
     def journal(self) -> list[tuple[bytes, JournalEntry]]:
-        """Blocks that were not final when the node stopped, parents first."""
+        """Return the blocks that were not final when the node stopped, parents first."""
         entries = [
             (key[1:], decode_stored(data, JournalEntry, f"journal {key[1:].hex()}"))
             for key, data in self.database.range(JOURNAL)
@@ -217,11 +218,11 @@ class Store:
     # --- justifications
 
     def justification(self, number: int) -> bytes | None:
-        """The kept proof that the finalized block of that height is final."""
+        """Return the kept proof that the finalized block of that height is final."""
         return self.database.get(JUSTIFICATION + height_key(number))
 
     def next_justification(self, number: int) -> tuple[int, bytes] | None:
-        """The first kept justification at or above a height, which proves that block final too."""
+        """Return the first kept justification at or above a height, which proves that block final too."""
         for key, data in self.database.range(JUSTIFICATION, JUSTIFICATION + height_key(number)):
             return int.from_bytes(key[1:], "big"), data
         return None
@@ -267,7 +268,7 @@ class Store:
         batch[HEADER + hash_] = None
 
     def gap(self) -> Gap | None:
-        """The blocks that a warp has left out and that are not downloaded yet."""
+        """Return the blocks that a warp has left out and that are not downloaded yet."""
         data = self.database.get(META + b"gap")
         return None if data is None else decode_stored(data, Gap, "the record of missing blocks")
 
@@ -275,7 +276,7 @@ class Store:
         batch[META + b"gap"] = None if gap is None else encode(gap)
 
     def oldest_block(self) -> int:
-        """From this height on all finalized blocks are kept (and genesis, whose body is empty)."""
+        """Return the height from which all finalized blocks are kept, besides genesis, whose body is empty."""
         gap = self.gap()
         return self._kept_from({}) if gap is None else gap.high + 1
 

@@ -130,8 +130,8 @@ class Sync:
 
     @property
     def credible_target(self) -> int:
-        """The height that at least half of the peers say they have, and can have: one liar cannot move it far, and not
-        even a crowd of them can have an up-to-date validator believe that it is behind, and make no blocks."""
+        """The height that at least half of the peers report and can have. One liar cannot move it far, and even many
+        cannot stop an up-to-date validator from authoring by making it seem behind."""
         heights = sorted(peer.best_number for peer in self.peers.values())
         return min(heights[(len(heights) - 1) // 2], self._ceiling) if heights else 0
 
@@ -142,8 +142,7 @@ class Sync:
 
     @property
     def oldest_wanted(self) -> int | None:
-        """Return the lowest block that peers ahead have, if it is too high to continue from. Only a warp sync helps
-        then."""
+        """The lowest block that peers ahead have, if it is too high to continue from. Only a warp sync helps then."""
         oldest = [peer.oldest_block for peer in self.peers.values() if peer.best_number > self._ledger.head_number]
         return min(oldest) if oldest and min(oldest) > self._ledger.head_number + 1 else None
 
@@ -153,7 +152,7 @@ class Sync:
         return not self._ranges and not self._wanted and not self._importer.has_work
 
     def wake_at(self, now: float) -> float:
-        """When a block is to be asked for again; infinity when none is."""
+        """Return when a block is next requested again; infinity if none is."""
         moments = (wanted.not_before for wanted in self._wanted.values() if not wanted.is_asked)
         return min((moment for moment in moments if moment > now), default=float("inf"))
 
@@ -173,7 +172,7 @@ class Sync:
             self.want(status.best_hash, status.best_number, peer)
 
     def on_announced(self, peer: str, hash_: bytes, number: int) -> None:
-        """A peer announced a block that it has."""
+        """Handle a peer's announcement of a block that it has."""
         known = self.peers.get(peer)
         if known is not None and number >= known.best_number:
             known.best_number, known.best_hash = number, hash_
@@ -203,7 +202,7 @@ class Sync:
             wanted.peers.append(peer)
 
     def want_ancestors(self, hash_: bytes, number: int, peer: str) -> None:
-        """A block's parent is missing: fetch it with what lies between it and the finalized block."""
+        """Fetch a missing parent, and its ancestors down to the finalized block."""
         self.want(hash_, number, peer)
         wanted = self._wanted.get(hash_)
         if wanted is not None:
@@ -242,7 +241,7 @@ class Sync:
         return self._ledger.header(parent) is not None or self._importer.is_pending(parent)
 
     def _detach(self, range_: Range, now: float) -> None:
-        """A range follows no block that is known here: ask another peer, else step back, else leave its peer alone."""
+        """Handle a range that attaches to no known block: ask another peer, or step back, or stop asking its peer."""
         if range_.start > self._ledger.head_number + 1 and not self._importer.has_work:
             self._restart()  # what came before it was refused
             return
@@ -301,7 +300,7 @@ class Sync:
         return [self._requests.ask(peer, BLOCK_RANGE, request, MAX_RESPONSE_BYTES, now, take)]
 
     def _able(self, number: int, refused: set[str], now: float) -> list[str]:
-        """Who says it has the block of that height, and was not found wanting."""
+        """Return the peers that report having the block at that height, and have not failed to serve it."""
         return [
             peer
             for peer, state in self.peers.items()
@@ -309,7 +308,7 @@ class Sync:
         ]
 
     def _choose_peer(self, number: int, refused: set[str], now: float) -> str | None:
-        """The least busy of those that may be asked now."""
+        """Choose the least busy peer that may be asked now."""
         free = [
             (self.peers[peer].ranges, peer)
             for peer in self._able(number, refused, now)
@@ -382,7 +381,7 @@ class Sync:
 def read_blocks(
     peer: str, data: bytes | None, is_what_was_asked: Callable[[tuple[BlockData, ...]], bool]
 ) -> tuple[tuple[BlockData, ...], Punish | None]:
-    """The blocks of an answer, each the parent of the next; or what is wrong with it."""
+    """Return the blocks of an answer, each the parent of the next; or what is wrong with it."""
     if data is None:
         return (), Punish(peer, USELESS_POINTS, "a block request timed out")
     try:

@@ -16,29 +16,29 @@ class LedgerTree:
         """From this block up to this height nothing final ends a set, so that nobody walks a long session again."""
 
     def is_descendant(self, ancestor: bytes, hash: bytes) -> bool:
-        """Whether ``hash`` is ``ancestor`` or comes after it on one chain."""
+        """Return whether ``hash`` is ``ancestor`` or comes after it on one chain."""
         return self._ledger.is_ancestor(ancestor, hash)
 
     def header_of(self, hash: bytes) -> Header | None:
-        """The header of a block."""
+        """Return the header of a block."""
         return self._ledger.header(hash)
 
     def number_of(self, hash: bytes) -> int | None:
-        """The number of a block."""
+        """Return the number of a block."""
         header = self._ledger.header(hash)
         return None if header is None else header.number
 
     def parent_of(self, hash: bytes) -> bytes | None:
-        """The parent of a block; None for genesis, and when either is unknown."""
+        """Return the parent of a block; None for genesis, and when either is unknown."""
         header = self._ledger.header(hash)
         return header.parent if header is not None and header.number else None
 
     def best_containing(self, hash: bytes) -> bytes:
-        """The head of the best chain through a block."""
+        """Return the head of the best chain through a block."""
         return self._ledger.best_containing(hash)
 
     def first_change(self, ancestor: bytes, hash: bytes) -> bytes | None:
-        """The first block after ``ancestor``, up to ``hash``, whose finality ends the authority set."""
+        """Return the first block after ``ancestor``, up to ``hash``, whose finality ends the authority set."""
         if not self.is_descendant(ancestor, hash):
             return None
         found, ledger = None, self._ledger

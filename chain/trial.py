@@ -69,7 +69,7 @@ def _upgrade(state: State, version: int) -> Executive:
 
 
 def try_migration(ledger: Ledger) -> Counter[str]:
-    """How many entries of the best block's state the upgrade itself changes, by storage item."""
+    """Return how many entries of the best block's state the upgrade itself changes, by storage item."""
     state = ledger.state()
     _upgrade(state, next_version(ledger))
     return Counter(name_of_entry(key) for key in state.changes())
@@ -113,7 +113,7 @@ def try_block(ledger: Ledger, hash_: bytes, version: int) -> BlockTrial:
 
 
 def _apply(rules: Executive, state: State, parent: Header, block: Block) -> Iterator[Receipt | str]:
-    """A receipt for each item of the body, or why there is no place for it."""
+    """Return a receipt for each item of the body, or the reason why it cannot be included."""
     context = rules.initialize_block(state, parent, block.header.digest)
     for raw in block.body:
         try:
@@ -128,14 +128,14 @@ def _fee(end: Receipt | str) -> int:
 
 
 def name_of_end(end: Receipt | str) -> str:
-    """How an extrinsic ended, in a word."""
+    """Describe an extrinsic's result in one word."""
     if isinstance(end, str):
         return end
     return "ok" if end.ok else f"{end.error.pallet}.{end.error.code}"
 
 
 def name_of_entry(key: bytes) -> str:
-    """The storage item that an entry of the state belongs to."""
+    """Return the storage item that an entry of the state belongs to."""
     for pallet in PALLETS:
         for name, item in pallet.storage.items():
             if key.startswith(item.key if isinstance(item, Value) else item.prefix):

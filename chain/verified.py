@@ -27,7 +27,7 @@ class VerifiedSignatures:
         return len(self._known)
 
     def remember(self, raw: bytes, state: State, number: int, parent_hash: bytes) -> None:
-        """The signature of these bytes is good in block ``number`` after that parent, whose state this is."""
+        """Record that the signature of these bytes is valid in block ``number``, on the parent with this state."""
         item = decode_extrinsic(raw)
         if not isinstance(item, Extrinsic):
             return
@@ -38,7 +38,7 @@ class VerifiedSignatures:
             del self._known[next(iter(self._known))]
 
     def knows(self, raw: bytes, state: State, number: int, parent_hash: bytes) -> bool:
-        """Whether the same bytes were found good on the very same birth block."""
+        """Return whether the same bytes were verified against the same birth block."""
         known = self._known.get(extrinsic_hash(raw))
         if known is None:
             return False

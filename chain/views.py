@@ -12,12 +12,12 @@ __all__ = ["BlockState", "Layer", "ReadCache", "entry_of", "layer_of"]
 
 
 def layer_of(hash_: bytes, entry: JournalEntry) -> Layer:
-    """A layer read back from the journal."""
+    """Restore a layer from its journal entry."""
     return Layer(hash_, entry.block, entry.outcome, unpack_changes(entry.state), unpack_changes(entry.nodes))
 
 
 def entry_of(layer: Layer) -> JournalEntry:
-    """What the journal keeps of a layer."""
+    """Return a layer's journal entry."""
     return JournalEntry(layer.block, layer.outcome, pack_changes(layer.state), pack_changes(layer.nodes))
 
 
@@ -49,7 +49,7 @@ class BlockState:
         return merge_keys(below, sorted(written), self.get)
 
     def get_node(self, path: bytes) -> bytes | None:
-        """A node of the state tree by its path."""
+        """Return a node of the state tree by its path."""
         for layer in self._layers:
             if path in layer.nodes:
                 return layer.nodes[path]

@@ -23,14 +23,14 @@ Signed = SignedVote | SignedProposal
 
 
 class VoteMemory:
-    """One key's memory in one set. Reads the database; what is to be written is returned."""
+    """One key's stored votes in one set. It reads the database, and returns the batches to write."""
 
     def __init__(self, database: Database, set_id: int, key: bytes) -> None:
         self._database, self._set_id, self._key = database, set_id, key
         self._place = set_id.to_bytes(8, "big") + key
 
     def recall(self) -> Memory:
-        """What was recorded before a restart."""
+        """Return what was recorded before a restart."""
         grounds = self._database.get(GROUNDS + self._place)
         signed = tuple(
             signed for _, signed in signed_in(self._database, set_id=self._set_id) if signed.voter == self._key
@@ -51,7 +51,7 @@ class VoteMemory:
         return {self._round_key(round_) + stage.encode(): encode(signed)}
 
     def record_grounds(self, grounds: Grounds) -> Batch:
-        """What the next vote rests on. This key's votes of rounds before that are of no use any more."""
+        """Record what the next vote rests on, and delete this key's votes of earlier rounds."""
         batch: Batch = {GROUNDS + self._place: encode(grounds)}
         last = self._round_key(grounds.completed.round)
         for key, _ in self._database.range(VOTE + self._place):
@@ -64,7 +64,7 @@ class VoteMemory:
 
 
 def signed_in(database: Database, set_id: int | None = None, first: int = 0) -> Iterator[tuple[bytes, Signed]]:
-    """All that any key signed in a set, or in all sets from ``first`` on."""
+    """Return all that any key signed in a set, or in all sets from ``first`` on."""
     prefix = VOTE if set_id is None else VOTE + set_id.to_bytes(8, "big")
     for key, data in database.range(prefix, VOTE + first.to_bytes(8, "big")):
         yield key, decode(data, SignedVote | SignedProposal)

@@ -65,7 +65,7 @@ class CheckpointNeeded(SolventError):
 
 @dataclass(frozen=True, slots=True)
 class WarpOptions:
-    """How to warp: the hash of a block to trust, and the distance from which on it is worth it."""
+    """Warp sync options: the hash of a trusted block, and the minimum distance at which to warp."""
 
     checkpoint: bytes | None = None
     least_gap: int = LEAST_GAP
@@ -79,7 +79,7 @@ class WarpRefused:
 
 
 class Proved(Record):
-    """How far the steps lead: a final block, and the authority set after it. ``anchored`` to that checkpoint."""
+    """A warp proof's progress: a finalized block, the authority set after it, and its checkpoint (``anchored``)."""
 
     number: U63
     hash: Hash
@@ -90,12 +90,12 @@ class Proved(Record):
 
 
 def slashable_seconds(state: State) -> float:
-    """How long after a block the set of its session can still be slashed (`session.is_punishable`)."""
+    """Return for how many seconds after a block its session's set can be slashed (`session.is_punishable`)."""
     return session.punishable_slots(state) * system.parameters(state).block.slot_milliseconds / 1000
 
 
 def plan_warp(ledger: Ledger, began: float | None, checkpoint: bytes | None, now: float) -> WarpOptions | None:
-    """How to warp from what this node has; None when it knows a final block so recent that it is not worth it.
+    """Plan a warp sync from what this node has; None if its finalized block is too recent for that to pay.
 
     ``began`` is when the network began, in Unix seconds, if its genesis file says so. Raises `CheckpointNeeded`.
     """
@@ -151,7 +151,7 @@ class Warp:
         self.download: StateDownload | None = StateDownload.resume(ledger, requests)
 
     def _begin(self) -> Proved:
-        """What this node has made final by itself."""
+        """Start from the block that this node has finalized itself."""
         ledger = self._ledger
         state = State(ledger.state_at(ledger.finalized))
         header = ledger.header(ledger.finalized)
@@ -162,7 +162,7 @@ class Warp:
         return Proved(header.number, ledger.finalized, set_id, members, checkpoint, not checkpoint)
 
     def _recall(self) -> Proved | None:
-        """What was proved before a restart, unless it is of no use any more."""
+        """Restore what was proven before a restart, unless it is obsolete."""
         store = self._ledger.store
         data = store.database.get(PROVED)
         known = None if data is None else decode(data, Proved)
@@ -192,7 +192,7 @@ class Warp:
     # --- events
 
     def work(self) -> list[Effect]:
-        """Make room for a download, or take over the state that is complete."""
+        """Clear space for a download, or adopt the state once it is complete."""
         download = self.download
         assert download is not None
         if download.has_work:
@@ -203,7 +203,7 @@ class Warp:
         return self._ledger.jump(download.target, batch)
 
     def advance(self, now: float) -> list[Effect | WarpRefused]:
-        """Ask for what is missing."""
+        """Request the missing proofs or state."""
         if self._settled_at is None and self._peers:
             self._settled_at = now + SETTLE_SECONDS
         if self._settled_at is None or now < self._settled_at or not self.is_active or self._is_refused:
@@ -220,7 +220,7 @@ class Warp:
         return [*effects, *self._ask_steps(now)]
 
     def _holders(self, number: int) -> list[str]:
-        """Who should have the state of that final block by now: a peer's status is a few seconds old."""
+        """Return the peers that should have that finalized block's state by now. A status is a few seconds old."""
         return [
             peer
             for peer, state in self._peers.items()
@@ -230,7 +230,7 @@ class Warp:
     # --- the anchor
 
     def _ask_anchor(self, now: float) -> list[Ask]:
-        """Walk from the checkpoint down to the block that brought its authority set."""
+        """Walk from the checkpoint down to the block that introduced its authority set."""
         free = [peer for peer in self._peers if self._paused.get(peer, 0) <= now and self._requests.has_room(peer)]
         if self._is_asking or not free:
             return []
@@ -256,7 +256,7 @@ class Warp:
         return [self._requests.ask(peer, BLOCK_RANGE, request, MAX_RESPONSE_BYTES, now, take)]
 
     def _climb_down(self, headers: list[Header], now: float) -> list[Effect | WarpRefused]:
-        """Headers that the checkpoint commits to, ascending."""
+        """Follow the headers that the checkpoint commits to, given in ascending order."""
         top, bottom = headers[-1], headers[0]
         if self._walk == self._options.checkpoint:
             try:
@@ -316,7 +316,7 @@ class Warp:
         return [self._requests.ask(peer, WARP, WarpRequest(position), MAX_RESPONSE_BYTES, now, take)]
 
     def _conclude(self) -> None:
-        """Nobody has more: download the last state, unless executing the blocks is quicker."""
+        """Download the last proven state once no peer has more proofs, unless executing the blocks is quicker."""
         if not self._proved.anchored:
             self._exhausted.clear()  # nobody has got to the checkpoint yet
         elif self._last is None or self._last[0].number - self._ledger.finalized_number < self._options.least_gap:
@@ -366,7 +366,7 @@ class Warp:
         self._ledger.store.stage_proved(batch, header, step.justification)
 
     def _require_anchor(self, header: Header, hash_: bytes) -> None:
-        """Before the anchor anything properly signed goes; past it only what went through it."""
+        """Require that steps past the anchor lead through it. Before it, any validly signed step is accepted."""
         if self._proved.anchored or self._anchor is None:
             return
         if header.number >= self._anchor[0] and (header.number, hash_) != self._anchor:

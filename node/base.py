@@ -52,9 +52,9 @@ class BaseNode:
     is_development = False
 
     def __init__(self, config: NodeConfig, is_primary: IsPrimary = lambda header, state: False) -> None:
-        """Take the RPC port and open the database, so that what is in the way is known before anything starts.
+        """Bind the RPC port and open the database, so that conflicts show before anything starts.
 
-        Raises `PortUnavailable`, `DatabaseError`, `WrongGenesis`, or `UnknownRules` where the next block needs a newer
+        Raises `PortUnavailable`, `DatabaseError`, `WrongGenesis`, or `UnknownRules` if the next block needs a newer
         release.
         """
         self.config = config
@@ -105,15 +105,15 @@ class BaseNode:
         raise NotImplementedError
 
     def may_upload(self, account: bytes) -> bool:
-        """Any account of the chain may store blobs here, within its quota."""
+        """Return whether an account may upload blobs. Any account of the chain may, within its quota."""
         return balances.ACCOUNTS.contains(self.ledger.state(), account)
 
     async def find_blob(self, root: bytes) -> FoundBlob:
-        """A blob that this node holds."""
+        """Return a blob that this node stores."""
         return StoredBlob(self.blobs, root)
 
     async def find_owed_blob(self, root: bytes) -> FoundBlob:
-        """A blob that this node is asked to hold."""
+        """Return a blob that this node is asked to hold."""
         return await self.find_blob(root)
 
     def peer_count(self) -> int:
@@ -145,7 +145,7 @@ class BaseNode:
         return {}
 
     def now(self) -> float:
-        """The pool's clock, in seconds."""
+        """Return the pool's clock, in seconds."""
         return trio.current_time()
 
     def wall_time(self) -> float:
@@ -200,14 +200,14 @@ class BaseNode:
             raise self._failure
 
     async def _hold_blobs(self, holder: BlobHolder) -> None:
-        """Keep blobs for others until `stop`."""
+        """Run the holder until `stop`."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(holder.run)
             await self._stop.wait()
             nursery.cancel_scope.cancel()
 
     def _start_metrics(self, nursery: trio.Nursery) -> None:
-        """Serve Prometheus. Another node on this machine may have the port: that is no reason not to run."""
+        """Serve Prometheus metrics. If another node on this machine has the port, run without them."""
         port = self.config.metrics_port
         if port is None:
             return
@@ -220,7 +220,7 @@ class BaseNode:
         nursery.start_soon(serve_metrics, self, self.server.gate, listener, self._stop.wait)
 
     async def _start(self, nursery: trio.Nursery) -> None:
-        """Start the tasks that bring blocks; they end after `stop`."""
+        """Start the tasks that produce or import blocks. They end after `stop`."""
         raise NotImplementedError
 
     async def stop_on_signals(
@@ -242,7 +242,7 @@ class BaseNode:
             raise
 
     def fail(self, error: SolventError) -> None:
-        """Stop because of an error, which may have come up in a peer's handler that contains it."""
+        """Stop the node with an error, even one raised inside a peer's handler, which would contain it."""
         self._failure = self._failure or error
         self.stop()
 
@@ -262,7 +262,7 @@ def log_defect(block: Block, defect: Defect) -> None:
 
 
 def slice_is_over(seconds: float = SLICE_SECONDS) -> Callable[[], bool]:
-    """A function that says when the slice that begins now is over."""
+    """Return a function that reports whether the time slice starting now has ended."""
     deadline = time.perf_counter() + seconds
     return lambda: time.perf_counter() >= deadline
 
@@ -270,10 +270,10 @@ def slice_is_over(seconds: float = SLICE_SECONDS) -> Callable[[], bool]:
 def run_node(
     node: BaseNode, on_start: Callable[[], None] = lambda: None, on_signal: Callable[[], None] = lambda: None
 ) -> None:
-    """Run a node in this thread until Ctrl-C, SIGTERM or an error, which is raised by itself and not in a group.
+    """Run a node in this thread until Ctrl-C, SIGTERM or an error, which is raised outside any exception group.
 
-    ``on_start`` is called once requests are answered and signals stop the node cleanly. ``on_signal`` is called in a
-    thread when one does, while requests are still answered.
+    ``on_start`` is called once the node serves requests and handles signals. ``on_signal`` is called in a thread on a
+    signal, while requests are still served.
     """
 
     async def main() -> None:

@@ -30,7 +30,7 @@ LEAST_WINDOW = 16
 
 
 def development_genesis() -> dict[str, Any]:
-    """The genesis configuration of ``solvent dev``: the same as the file ``genesis.json``."""
+    """Return the genesis configuration of ``solvent dev``: the same as the file ``genesis.json``."""
     addresses = [to_ss58(development_signer(name).public) for name in DEVELOPMENT_ACCOUNTS]
     return {
         "id": "dev",
@@ -43,12 +43,12 @@ def development_genesis() -> dict[str, Any]:
 
 
 def has_one_author(genesis: dict[str, Any]) -> bool:
-    """Whether a genesis configuration is one of a development chain, whose one author makes every block."""
+    """Return whether a genesis configuration is one of a development chain, whose one author makes every block."""
     return system.has_one_author(build_genesis(genesis))
 
 
 def require_development_genesis(genesis: dict[str, Any]) -> None:
-    """Raises `GenesisError` unless it is a chain whose one author is Alice, whose key this node has."""
+    """Raise `GenesisError` unless the chain's only author is Alice, whose key this node has."""
     state = build_genesis(genesis)
     if not system.has_one_author(state):
         raise GenesisError(f"{genesis['id']} is a network of several validators; run it with solvent node")

@@ -55,7 +55,7 @@ class SeedSigner:
         return sign(self.seed, message)
 
     def prove(self, alpha: bytes) -> bytes:
-        """The key's VRF proof for ``alpha``, which lotteries draw with."""
+        """Return the key's VRF proof for ``alpha``, which lotteries draw with."""
         return vrf.prove(self.seed, alpha)
 
     def __repr__(self) -> str:
@@ -63,7 +63,7 @@ class SeedSigner:
 
 
 def development_signer(name: str) -> SeedSigner:
-    """The signer of a development account such as ``Alice``; everybody knows its seed."""
+    """Return the signer of a development account such as ``Alice``; everybody knows its seed."""
     return SeedSigner(derive_seed(f"//{name}"))
 
 
@@ -90,16 +90,16 @@ class Keystore:
         return address
 
     def addresses(self) -> list[str]:
-        """The addresses that have a file here, sorted."""
+        """Return the addresses that have a file here, sorted."""
         return sorted(path.stem for path in self.folder.glob("*.json")) if self.folder.is_dir() else []
 
     def require(self, address: str) -> None:
-        """Raises `KeystoreError` where there is no file for a key."""
+        """Raise `KeystoreError` if a key has no file."""
         if not self._path(address).exists():
             raise KeystoreError(f"no key for {address} in {self.folder}; add it with `solvent key insert`")
 
     def open(self, address: str, password: str) -> SeedSigner:
-        """The signer of ``address``. Raises `KeystoreError`, or `WrongPassword`."""
+        """Return the signer of ``address``. Raises `KeystoreError`, or `WrongPassword`."""
         self.require(address)
         path = self._path(address)
         try:
@@ -128,7 +128,7 @@ class Keystore:
 
 
 def open_key(folder: Path, address: str | None, password_file: Path | None, ask: Callable[[], str]) -> SeedSigner:
-    """The key of that address in a keystore, or the only one; ``ask`` is asked for its password if no file holds it.
+    """Open the key of an address in a keystore, or the only key. ``ask`` prompts for a password that is in no file.
 
     Raises `KeystoreError` or `WrongPassword`.
     """
@@ -142,7 +142,7 @@ def open_key(folder: Path, address: str | None, password_file: Path | None, ask:
 
 
 def read_password(path: Path) -> str:
-    """The password in a file: its first line, which is all that a password file may hold. Raises `KeystoreError`."""
+    """Read a password file, which must have only one line. Raises `KeystoreError`."""
     try:
         lines = path.read_text(encoding="utf-8").splitlines()
     except (OSError, UnicodeDecodeError) as error:
@@ -155,7 +155,7 @@ def read_password(path: Path) -> str:
 
 
 def write_private(path: Path, data: bytes) -> None:
-    """Write a file of mode 0600 that appears whole or not at all, and is on the disk when this returns."""
+    """Write a file of mode 0600 atomically, and sync it to disk."""
     temporary = path.with_name(f".{path.name}.{os.getpid()}.new")
     descriptor = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     try:

@@ -79,7 +79,7 @@ class NetworkNode(BaseNode):
     """One node of a network, a validator when it has a session key. Mutable; `run` serves until it is told to stop."""
 
     def __init__(self, config: NetworkConfig, on_finalized: Callable[[int, bytes], None] = lambda *_: None) -> None:
-        """As `BaseNode`; may make a node key, too. ``on_finalized`` hears of every finalized head."""
+        """Open the node as `BaseNode` does, with a new node key if needed. ``on_finalized`` gets each final head."""
         super().__init__(config.node, is_primary)
         self._keys = config.keys
         self.chain = ChainNode(
@@ -123,8 +123,8 @@ class NetworkNode(BaseNode):
             raise
 
     def _quiet_slots(self, config: NetworkConfig) -> int:
-        """How long to listen whether another machine signs with the same key: by default only where this one never
-        has, as when a data directory was lost."""
+        """Return how many slots to listen for another machine that signs with the same key. By default it listens only
+        if this one has never signed, as after losing its data directory."""
         if config.quiet_slots is not None or config.keys is None:
             return config.quiet_slots or 0
         return 0 if signing_memory(self._database) else QUIET_SLOTS
@@ -139,7 +139,7 @@ class NetworkNode(BaseNode):
         return hash_
 
     async def find_blob(self, root: bytes) -> FoundBlob:
-        """A blob that this node holds, or one of its peers."""
+        """Return a blob that this node or one of its peers stores."""
         return await self.exchange.find(root)
 
     async def find_owed_blob(self, root: bytes) -> FoundBlob:
@@ -203,7 +203,7 @@ class NetworkNode(BaseNode):
         await nursery.start(self._join)
 
     async def _join(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Be on the network until `stop`."""
+        """Run the network host until `stop`."""
         async with trio.open_nursery() as nursery:
             await nursery.start(self.host.run)
             await nursery.start(self.exchange.run)
@@ -295,7 +295,7 @@ class NetworkNode(BaseNode):
         return self._latest
 
     def _dispatch(self, effects: Sequence[NodeEffect]) -> None:
-        """Carry effects out in order, then have `_drive` look what is to be done next."""
+        """Perform effects in order, then wake `_drive`."""
         for effect in effects:
             self._carry_out(effect)
         self._due = min(self._due, self.chain.wake_at(self._now()))

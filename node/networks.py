@@ -43,9 +43,9 @@ class Validator:
 def build_network_genesis(
     chain_id: str, name: str, validators: Sequence[Validator], launched: int | None = None
 ) -> dict[str, Any]:
-    """The genesis configuration of a network that these validators start; development accounts have balances too.
+    """Build the genesis configuration of a network with these validators. Development accounts have balances too.
 
-    ``launched`` is when, in Unix seconds: a young network can be warped to without a checkpoint.
+    ``launched`` is the start time in Unix seconds: a young network allows warp sync without a checkpoint.
     """
     balances = {to_ss58(development_signer(who).public): str(DEVELOPMENT_BALANCE) for who in DEVELOPMENT_ACCOUNTS}
     for validator in validators:
@@ -70,12 +70,12 @@ def build_network_genesis(
 
 
 def development_session(name: str) -> SeedSigner:
-    """The session key of a validator of the ``local`` network; everybody knows its seed."""
+    """Return the session key of a validator of the ``local`` network; everybody knows its seed."""
     return development_signer(f"{name}//session")
 
 
 def development_node_key(name: str) -> bytes:
-    """The node key of the same validator, so that its address on the network can be written down beforehand."""
+    """Return the node key of a ``local`` validator, so that its network address is known in advance."""
     return development_signer(f"{name}//node").seed
 
 
@@ -84,23 +84,23 @@ def _known(names: Sequence[str]) -> list[Validator]:
 
 
 def local_genesis() -> dict[str, Any]:
-    """The network of Alice, Bob, Charlie and Dave."""
+    """Return the genesis of the network of Alice, Bob, Charlie and Dave."""
     return build_network_genesis("local", "Solvent Local Network", _known(LOCAL_VALIDATORS))
 
 
 def upgraded_genesis(version: int) -> dict[str, Any]:
-    """The same network under a runtime version from its first block. `local_genesis` stays at version 1, since nodes of
-    release 0.1.0 may be in it."""
+    """Return the ``local`` genesis under a runtime version from its first block. `local_genesis` stays at version 1,
+    since its network may have nodes of release 0.1.0."""
     return {**local_genesis(), "upgrades": {str(version): 1}}
 
 
 def six_genesis() -> dict[str, Any]:
-    """The network of all six, Alice to Ferdie."""
+    """Return the genesis of the network of six validators, Alice to Ferdie."""
     return build_network_genesis("testnet", "Solvent Testnet", _known(KNOWN_VALIDATORS))
 
 
 def template_genesis(preset: str) -> dict[str, Any]:
-    """A network without authorities and balances, for its founder to fill in. It runs the newest sealed runtime."""
+    """Return a genesis without authorities and balances, for its founder to fill in, on the newest sealed runtime."""
     name = f"Solvent {preset.capitalize()}"
     empty: dict[str, Any] = {"parameters": {}, "authorities": [], "balances": {}}
     return {"id": preset, "name": name, "preset": preset, **empty, "upgrades": {str(newest_sealed()): 1}}
@@ -119,12 +119,12 @@ CHAINS: dict[str, Callable[[], dict[str, Any]]] = {
 
 @dataclass(frozen=True, slots=True)
 class NetworkConfig:
-    """How one node takes part in a network. ``keys`` are a validator's; a full node has none.
+    """A node's network configuration. ``keys`` are a validator's; a full node has none.
 
-    Without a ``node_key`` the one in `folder` counts, which is made on first use. With ``warp`` a node that is far
-    behind begins with the state of a final block; ``checkpoint`` is the hash of a block to trust for that, before the
-    genesis file's. A validator only listens for ``quiet_slots`` before it signs; by default for
-    `QUIET_SLOTS` where its database has signed nothing yet.
+    Without a ``node_key``, the one in `folder` is used, and created on first use. With ``warp``, a node that is far
+    behind starts from the state of a finalized block; ``checkpoint`` is a trusted block's hash for that, and overrides
+    the genesis file's. A validator listens for ``quiet_slots`` before it signs; by default for `QUIET_SLOTS` if its
+    database has no signing history.
     """
 
     node: NodeConfig
@@ -139,12 +139,12 @@ class NetworkConfig:
 
     @property
     def folder(self) -> Path:
-        """Where the node key and the addresses of peers lie."""
+        """The folder of the node key and the peers' addresses."""
         return self.node.base_path / "network"
 
 
 def load_node_key(folder: Path) -> bytes:
-    """The 32-byte secret from which the node's identity on the network follows; made on first use."""
+    """Load the 32-byte secret of the node's peer id, creating it on first use."""
     path = folder / "node_key"
     if not path.exists():
         folder.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -159,13 +159,13 @@ def load_node_key(folder: Path) -> bytes:
 
 
 def load_peers(folder: Path) -> bytes:
-    """The address book that `save_peers` wrote last; an empty one without it."""
+    """Load the address book that `save_peers` last wrote, or an empty one."""
     path = folder / "peers.json"
     return path.read_bytes() if path.exists() else b"[]"
 
 
 def save_peers(folder: Path, data: bytes) -> None:
-    """Keep the address book for the next start. What a crash loses of it is only asked for again."""
+    """Save the address book for the next start. Addresses lost in a crash are discovered again."""
     folder.mkdir(parents=True, exist_ok=True, mode=0o700)
     temporary = folder / ".peers.json.new"
     temporary.write_bytes(data)

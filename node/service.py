@@ -54,7 +54,7 @@ class Node(BaseNode):
     is_development = True
 
     def __init__(self, config: NodeConfig, on_block: Callable[[BlockReport], None] = lambda report: None) -> None:
-        """As `BaseNode`; ``on_block`` hears of every block."""
+        """Open the node as `BaseNode` does. ``on_block`` is called for every block."""
         super().__init__(config)
         self._on_block = on_block
         self._earliest = 0.0
@@ -76,7 +76,7 @@ class Node(BaseNode):
         nursery.start_soon(self._hold_blobs, ValidatorHolder(self, self.config.author))
 
     async def _seal(self) -> None:
-        """Make blocks. A block that could include none of the ready extrinsics does not call for another at once."""
+        """Author blocks. A block that could include none of the ready extrinsics does not trigger another at once."""
         fruitless = False
         while not self._stop.is_set():
             await self._wait_for_work(fruitless)
@@ -91,10 +91,11 @@ class Node(BaseNode):
             self._report(layer, included, time.perf_counter() - started)
 
     async def _wait_for_work(self, fruitless: bool) -> None:
-        """Return when an extrinsic is ready (after letting its neighbours arrive), or when a block is due anyway.
+        """Wait until an extrinsic is ready (and briefly for more), or until a block is due anyway.
 
-        All deadlines count blocks: were there one for each extrinsic, whoever sends one remark after the other would
-        have everybody's time run out."""
+        All deadlines count blocks. With one block per extrinsic, a stream of remarks would make everybody's time run
+        out.
+        """
         longest = self.config.seal_seconds
         if longest > WINDOW_SECONDS and self._is_window_closing():
             longest = WINDOW_SECONDS
@@ -108,8 +109,8 @@ class Node(BaseNode):
             await trio.sleep(max(self.config.coalesce_seconds, self._earliest - trio.current_time()))
 
     def _is_window_closing(self) -> bool:
-        """Whether the last blocks are due in which somebody can challenge a proof or a profile. A window has many, so
-        that others cannot make it short, and nobody wants to wait a second for each."""
+        """Return whether a challenge window of a proof or a profile is in its last blocks. A window has many blocks, so
+        that others cannot shorten it, and these are produced faster."""
         state = self.ledger.state()
         soon = system.CLOCK.get(state) + 2 * WINDOW_BLOCKS
         windows = [due for due, item in proofs.APPOINTMENTS.pending(state) if item.status == WINDOW]

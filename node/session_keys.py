@@ -25,7 +25,7 @@ class SessionKeys:
     """A validator's session keys. Mutable: `generate` adds one."""
 
     def __init__(self, signers: Sequence[SeedSigner], keystore: Keystore | None = None, password: str = "") -> None:
-        """Without a keystore these are all keys there will ever be."""
+        """Hold these keys. Without a keystore, no others can be generated."""
         self.signers = list(signers)
         self._keystore, self._password = keystore, password
 
@@ -49,9 +49,9 @@ class SessionKeys:
 def open_session_keys(
     folder: Path, address: str | None, password_file: Path | None, ask: Callable[[], str]
 ) -> SessionKeys:
-    """The key of that address in a keystore, or all of them, of which there may be none yet.
+    """Open the key of an address in a keystore, or all of its keys, possibly none.
 
-    ``ask`` is asked for the password if no file holds it. Raises `KeystoreError`, and `WrongPassword` if it opens none.
+    ``ask`` prompts for a password that is in no file. Raises `KeystoreError`, or `WrongPassword` if it opens none.
     """
     keystore = Keystore(folder)
     password = ask() if password_file is None else read_password(password_file)

@@ -95,8 +95,8 @@ def _hours_until(ledger: Ledger, upgrade: Upgrade) -> float:
 
 
 def _is_in_danger(ledger: Ledger, upgrade: Upgrade, heard: Heard) -> bool:
-    """Whether the genesis file brings it within a day, though too few are known to be ready. What the chain itself has
-    decided waits for them."""
+    """Return whether the genesis file schedules an upgrade within a day, although too few are known to be ready. An
+    upgrade that the chain has voted for waits for them."""
     ready, total = readiness(ledger.state(), upgrade.version, heard or {})
     is_dated = resolve_plan(ledger.state(), ledger.upgrades).get(upgrade.version) == upgrade.height
     is_known = ready > 0 or heard is not None

@@ -39,7 +39,7 @@ class Heard:
 
 
 def visit(genesis: str, listen: str, contacts: Contacts, slots: SlotClock) -> Heard:
-    """Join the network of that genesis for some slots, as nobody in particular. Raises `AddressInvalid`."""
+    """Join the network of a genesis for some slots, with a temporary identity. Raises `AddressInvalid`."""
     return trio.run(_visit, genesis, listen, contacts, slots)
 
 
@@ -64,7 +64,7 @@ async def _visit(genesis: str, listen: str, contacts: Contacts, slots: SlotClock
 
 
 async def _listen(host: SocketHost, heard: Heard, watch: ClockWatch, port: int) -> None:
-    """Until a peer has said whether it can reach this machine, and each has brought a block."""
+    """Listen until a peer has reported whether it can reach this machine, and each peer has announced a block."""
     async with trio.open_nursery() as nursery:
 
         async def ask(peer: str) -> None:

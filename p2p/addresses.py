@@ -49,7 +49,7 @@ class Address:
 
     @property
     def group(self) -> str:
-        """Addresses of one group probably belong to one owner."""
+        """The address's group. Addresses of one group probably belong to one owner."""
         if self.kind == "dns":
             return self.host
         return group_of(self.host)
@@ -144,7 +144,7 @@ class AddressBook:
         return None if entry is None else entry.address
 
     def learn(self, text: str, trusted: bool = False) -> bool:
-        """Take in an address that somebody named; ``trusted`` ones (boot nodes) are kept for ever. False if refused."""
+        """Add a reported address, and return whether it was accepted. ``trusted`` ones (boot nodes) stay for ever."""
         try:
             address = parse_address(text)
         except AddressInvalid:
@@ -168,7 +168,7 @@ class AddressBook:
         return True
 
     def learn_from(self, host: str, texts: Iterable[str]) -> None:
-        """Take in what a peer at the IP address ``host`` says of others, as far as such a one can know it."""
+        """Add the addresses that a peer at the IP address ``host`` reports, as far as they are within its reach."""
         for text in texts:
             try:
                 address = parse_address(text)
@@ -194,7 +194,7 @@ class AddressBook:
         return True
 
     def on_seen(self, peer: PeerId, named: Address | None) -> None:
-        """A peer has dialled this node, and ``named`` where it listens, at the IP address that it came from.
+        """Add the listen address that an inbound peer has ``named``, at the IP address that it came from.
 
         The address is worth passing on but is unverified, so it can be evicted like any address from an untrusted peer.
         """
@@ -207,7 +207,7 @@ class AddressBook:
             entry.failures = entry.next_try = 0
 
     def on_answered(self, peer: PeerId, address: Address | None, now: int) -> None:
-        """This node dialled a peer at ``address``, or where the book says, and it answered."""
+        """Record a successful dial of a peer, at ``address`` or at its stored one."""
         entry = self._entries.get(peer)
         if address is not None and address.peer == peer:
             if entry is None:
@@ -220,7 +220,7 @@ class AddressBook:
             self._save(self.dump())
 
     def on_failed(self, peer: PeerId, now: int) -> None:
-        """Nobody, or somebody else, answered there."""
+        """Record a failed dial: nobody, or another peer, answered."""
         entry = self._entries.get(peer)
         if entry is None:
             return
@@ -234,8 +234,8 @@ class AddressBook:
             del self._entries[peer]
 
     def on_left(self, peer: PeerId, stayed: int, now: int) -> None:
-        """The connection to a peer has ended after so many milliseconds. Who always hangs up, as a node of another
-        chain does, is no better than one who does not answer."""
+        """Record that a connection ended, with its duration in milliseconds. A peer that always hangs up, such as a
+        node of another chain, counts as one that does not answer."""
         entry = self._entries.get(peer)
         if entry is not None:
             entry.visits = entry.visits + 1 if stayed < SHORT_VISIT else 0
@@ -243,12 +243,12 @@ class AddressBook:
                 self._wait(entry, entry.visits, now)
 
     def _wait(self, entry: _Entry, times: int, now: int) -> None:
-        """Try an address again only after a while, which is longer each time."""
+        """Delay the next dial of an address, with increasing backoff."""
         delay = min(LAST_RETRY, FIRST_RETRY << min(times - 1, 20))
         entry.next_try = now + delay // 2 + self._random.randrange(delay)
 
     def is_trusted(self, peer: PeerId) -> bool:
-        """Whether the node's owner named the peer."""
+        """Return whether the node's owner named the peer."""
         entry = self._entries.get(peer)
         return entry is not None and entry.trusted
 
@@ -272,7 +272,7 @@ class AddressBook:
         return chosen
 
     def sample(self, count: int, reach: int = 0) -> list[str]:
-        """Return addresses of peers met in this run, for somebody who asks from an address of that reach."""
+        """Return addresses of peers seen in this run, for a requester whose address has that reach."""
         answered = [
             str(entry.address)
             for entry in self._entries.values()
@@ -286,7 +286,7 @@ class AddressBook:
         return json.dumps([str(entry.address) for entry in self._entries.values() if entry.answered]).encode()
 
     def load(self, data: bytes) -> None:
-        """Take in what `dump` returned; nothing when it is damaged."""
+        """Load the output of `dump`, unless it is damaged."""
         try:
             texts = json.loads(data)
         except ValueError:

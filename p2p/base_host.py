@@ -67,11 +67,11 @@ class BaseHost(ABC):
     ) -> AbstractAsyncContextManager[AsyncIterator[bytes]]: ...
 
     def address_of(self, peer: PeerId) -> str:
-        """The IP address of a connected peer, which shares the blame; empty where there is none."""
+        """Return the IP address of a connected peer, which shares the blame; empty where there is none."""
         return ""
 
     async def reach_out(self, count: int) -> bool:
-        """Without a book of addresses there is nobody else to dial."""
+        """Dial nobody: the base class has no address book."""
         return False
 
     # Gossip.

@@ -72,7 +72,7 @@ _CLEANUP_SECONDS = 2.0
 
 
 class Guard:
-    """What the connections of one host share: limits, places, and whom to tell. Mutable."""
+    """The shared state of one host's connections: limits, slots and callbacks. Mutable."""
 
     def __init__(
         self,
@@ -146,8 +146,8 @@ class _Inspector:
 
 
 class _ThriftyStream(YamuxStream):
-    """A stream that lets its peer send more when half of a window has been read. The library says so after every read,
-    which answers each small message with a frame."""
+    """A stream that sends a window update when half of the window has been read. The library sends one after every
+    read, which costs a frame for each small message."""
 
     async def _auto_tune_and_send_window_update(self, *, bytes_read: int = 0) -> None:
         unread = len(self.conn.stream_buffers.get(self.stream_id, b""))
@@ -196,7 +196,7 @@ class GuardedYamux(Yamux):
         await trio.lowlevel.checkpoint()
 
     async def abort(self) -> None:
-        """Close the socket without a word: the polite way would wait for the peer."""
+        """Close the socket at once: a graceful close would wait for the peer."""
         self.event_shutting_down.set()
         with trio.move_on_after(_CLEANUP_SECONDS, shield=True):
             await self.secured_conn.close()
@@ -221,7 +221,7 @@ class _GuardedMuxer(MuxerMultistream):
 
 
 class _NoDialling(AutoConnector):
-    """The library would dial whomever it has heard of until it has half its connections; `solvent.p2p.host` decides
+    """A disabled auto-dialler. The library's dials every known peer up to half its limit; `solvent.p2p.host` dials
     here."""
 
     async def run_background_task(self, nursery: trio.Nursery) -> None:
@@ -260,7 +260,7 @@ class GuardedSwarm(Swarm):
         self._guard = guard
 
     async def _handle_inbound_connection(self, read_write_closer: Any, maddr: Any) -> None:
-        """Serve a connection for as long as it lasts, and give its place back then [3, 11]."""
+        """Serve a connection until it ends, then release its slot [3, 11]."""
         connection = RawConnection(read_write_closer, False)
         place = None
         try:
@@ -303,7 +303,7 @@ class GuardedHost(BasicHost):
         return None
 
     async def _swarm_stream_handler(self, net_stream: Any) -> None:
-        """Serve one stream. Its failure is the stream's alone: in the library it is everybody's [1, 2]."""
+        """Serve one stream, and contain its failure, which in the library cancels everything [1, 2]."""
         try:
             await super()._swarm_stream_handler(net_stream)
         except Exception as error:

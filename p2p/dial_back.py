@@ -51,7 +51,7 @@ class DialBack:
 
 
 async def greets(address: str, port: int) -> bool:
-    """Whether somebody who speaks libp2p answers there."""
+    """Return whether a libp2p node answers at an address."""
     with trio.move_on_after(DIAL_SECONDS):
         try:
             async with await trio.open_tcp_stream(address, port) as stream:
@@ -66,6 +66,6 @@ async def greets(address: str, port: int) -> bool:
 
 
 async def ask_whether_reached(host: Host, peer: PeerId, port: int) -> bool:
-    """Whether a peer can reach this machine at ``port``. Raises `NetworkError` where it does not say."""
+    """Return whether a peer can reach this machine at ``port``. Raises `NetworkError` if it does not respond."""
     answer = await host.request(peer, PROTOCOL, encode(port), limit=8, timeout=2 * DIAL_SECONDS)
     return answer == encode(True)

@@ -52,7 +52,7 @@ class PeerExchange:
         return encode(tuple(self._book.sample(MOST_ADDRESSES, reach_of(address) if address else 0)))
 
     async def ask(self, peer: PeerId) -> None:
-        """Ask a peer and take its answer in. Raises `NetworkError` when there is none."""
+        """Request addresses from a peer, and store them. Raises `NetworkError` if it does not respond."""
         answer = await self._host.request(peer, PROTOCOL, b"", limit=_ANSWER_BYTES, timeout=_TIMEOUT)
         try:
             addresses: tuple[str, ...] = decode(answer, Addresses)

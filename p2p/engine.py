@@ -30,7 +30,7 @@ class Engine:
 
 
 class Notifee(INotifee):
-    """Passes the library's news of connections on."""
+    """A listener that forwards the library's connection events."""
 
     def __init__(self, on_connected: Callable[[Peer], None], on_disconnected: Callable[[PeerId], None]) -> None:
         self._on_connected, self._on_disconnected = on_connected, on_disconnected
@@ -82,7 +82,7 @@ async def resolve(address: Address) -> list[Address]:
 
 
 async def close_host(host: GuardedHost) -> None:
-    """Close every socket at once, then let the library say goodbye to nobody."""
+    """Close every socket at once, then shut down the library's host."""
     async with trio.open_nursery() as nursery:
         for connections in host.get_network().get_connections_map().values():
             for connection in connections:

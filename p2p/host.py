@@ -59,8 +59,8 @@ _CLOSE_SECONDS = 5.0
 
 @dataclass(frozen=True, slots=True)
 class Contacts:
-    """Whom a node dials on its own while it has fewer than ``target_peers``. ``save`` is given the address book to
-    keep; ``known`` is what it was given last time."""
+    """The peers that a node dials while it has fewer than ``target_peers``. ``save`` is called to store the address
+    book, and ``known`` is the stored one."""
 
     bootnodes: tuple[str, ...] = ()
     target_peers: int = 24
@@ -179,11 +179,11 @@ class SocketHost(BaseHost):
             await trio.sleep(_MAINTENANCE_SECONDS)
 
     def _chosen(self, engine: Engine) -> list[PeerId]:
-        """The peers that this node has dialled itself."""
+        """Return the peers that this node has dialled itself."""
         return [peer.id for peer in engine.peers.values() if not peer.inbound]
 
     def _dial_some(self, engine: Engine, count: int) -> list[PeerId]:
-        """Start dialling up to ``count`` addresses of the book, and return whose they are."""
+        """Start dialling up to ``count`` addresses of the book, and return their peer ids."""
         crowded = {subnet_of(self._hosts[peer]) for peer in self._chosen(engine) if peer in self._hosts}
         taken = engine.peers.keys() | self._dialled
         addresses = self.book.candidates(count, taken, now_milliseconds(), crowded) if count > 0 else []
@@ -215,7 +215,7 @@ class SocketHost(BaseHost):
     # What the library tells.
 
     def _is_welcome(self, peer: PeerId, host: str) -> bool:
-        """Whether to speak to a peer. The owner's boot nodes do not pay for others at their address."""
+        """Return whether a peer is allowed. Boot nodes are exempt from a ban of their address."""
         now = now_milliseconds()
         is_barred = self.scores.is_address_banned(host, now) and not self.book.is_trusted(peer)
         return peer != self._id and not self.scores.is_banned(peer, now) and not is_barred
@@ -229,7 +229,7 @@ class SocketHost(BaseHost):
         return self.inbox.put(message, trio.current_time())
 
     def _on_connected(self, engine: Engine, peer: Peer) -> None:
-        """A connection was made; the first one to a peer makes it a peer."""
+        """Handle a new connection. A peer's first one makes it connected."""
         self._hosts[peer.id] = parse_address(peer.address).host
         if peer.id not in engine.peers:
             self._since[peer.id] = now_milliseconds()
@@ -238,7 +238,7 @@ class SocketHost(BaseHost):
             engine.nursery.start_soon(self._care_for, engine, peer)
 
     def _on_disconnected(self, engine: Engine, peer: PeerId) -> None:
-        """A connection ended; the last one to a peer ends it."""
+        """Handle a closed connection. A peer's last one disconnects it."""
         if peer in engine.peers and not engine.host.get_network().get_connections(ID.from_base58(peer)):
             del engine.peers[peer]
             del self._hosts[peer]
@@ -248,7 +248,7 @@ class SocketHost(BaseHost):
             self.inbox.put_peer(PeerDisconnected(peer))
 
     async def _care_for(self, engine: Engine, peer: Peer) -> None:
-        """Learn where a peer listens, then ask it for signs of life until it gives none [12], or has gone."""
+        """Identify a peer, then ping it until it stops responding [12] or disconnects."""
         with trio.CancelScope() as scope:
             if engine.peers.get(peer.id) is not peer:
                 return
@@ -277,7 +277,7 @@ class SocketHost(BaseHost):
             _log.debug("identify of %s: %r", peer.id, error)
 
     async def _part_with(self, peer: PeerId, network: str) -> None:
-        """Leave a node of another chain. That is no offence, so others at its address do not pay for it."""
+        """Disconnect a node of another chain, without a penalty for others at its address."""
         level = logging.DEBUG
         if self.book.is_trusted(peer):
             self.foreign_bootnodes.add(peer)

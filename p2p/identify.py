@@ -27,17 +27,17 @@ PARTING_SECONDS = 1.0
 
 
 class Identity(NamedTuple):
-    """Where a peer listens, and what its protocols of Solvent begin with: ``/solvent/GENESIS``."""
+    """A peer's listen addresses, and the prefix of its Solvent protocols: ``/solvent/GENESIS``."""
 
     addresses: list[Address]
     networks: set[str]
 
 
 async def read_identity(pipe: Pipe, peer: PeerId, seen_at: str) -> Identity:
-    """Return what a peer says of itself; of its TCP addresses those that are where it was ``seen_at``.
+    """Return a peer's identity, with only the TCP addresses at the IP address where it was ``seen_at``.
 
-    A peer that listens on all its interfaces can be reached at that one. Others it may not name: whom it names would be
-    dialled by everybody who hears of it.
+    A peer that listens on all interfaces is reachable at that one. It may not name others, or every node that hears of
+    them would dial them.
     """
     data = await pipe.receive_varint_prefixed(_RECORD_BYTES)
     record = Identify()
@@ -57,7 +57,7 @@ async def read_identity(pipe: Pipe, peer: PeerId, seen_at: str) -> Identity:
 
 
 async def is_alive(host: GuardedHost, peer: PeerId, question: bytes, limits: Limits) -> bool:
-    """Whether a peer repeats 32 random bytes in time."""
+    """Return whether a peer repeats 32 random bytes in time."""
     try:
         with trio.move_on_after(limits.ping_timeout_seconds):
             async with open_pipe(host, peer, str(PING)) as pipe:

@@ -39,7 +39,7 @@ class Inbox:
         self._arrived.set()
 
     def put(self, message: Incoming, now: float) -> bool:
-        """Queue a message; False when there is no room for it."""
+        """Queue a message. Return False if the inbox is full."""
         topic, size = message.topic, len(message.data)
         limits = self._limits
         if (
@@ -72,7 +72,7 @@ class Inbox:
             await self._arrived.wait()
 
     def judged(self, name: bytes) -> bool:
-        """A message has its verdict; False when it had one before, or came too late."""
+        """Record a message's verdict. Return False if it already had one, or the verdict is too late."""
         entry = self._unjudged.pop(name, None)
         if entry is None:
             return False

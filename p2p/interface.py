@@ -93,7 +93,7 @@ class Peer:
 
 @dataclass(frozen=True, slots=True)
 class PeerConnected:
-    """A peer can be asked and gossiped with from now on."""
+    """A peer has connected, and can be sent requests and gossip."""
 
     peer: Peer
 
@@ -166,7 +166,7 @@ class Limits:
 
 @dataclass(frozen=True, slots=True)
 class GossipParameters:
-    """How wide the mesh is in which messages are flooded, and how it is mended."""
+    """GossipSub's parameters: the size of the mesh, and how it is repaired."""
 
     degree: int = 3
     degree_low: int = 2
@@ -187,7 +187,7 @@ class Host(Protocol):
     def limits(self) -> Limits: ...
 
     def addresses(self) -> tuple[str, ...]:
-        """Where others can dial this node; empty before `run` has started."""
+        """Return this node's listen addresses; empty before `run` has started."""
         ...
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -201,9 +201,9 @@ class Host(Protocol):
     def peers(self) -> tuple[Peer, ...]: ...
 
     async def reach_out(self, count: int) -> bool:
-        """Dial up to ``count`` nodes that are known and no peers yet; whether one of them is a peer now.
+        """Dial up to ``count`` known nodes that are not connected, and return whether one connected.
 
-        For what the present peers do not have. It dials nobody when it did a moment ago, or when there are many peers.
+        Use it for data that the current peers lack. It dials nobody if it just did, or if there are many peers.
         """
         ...
 
@@ -237,8 +237,7 @@ class Host(Protocol):
         ...
 
     def report(self, peer: PeerId, points: int, reason: str) -> None:
-        """Blame (negative) or praise a peer. At `solvent.p2p.scoring.BAN_SCORE` it is disconnected and banned for a
-        while."""
+        """Lower (negative) or raise a peer's score. At `solvent.p2p.scoring.BAN_SCORE` it is banned for a while."""
         ...
 
     def score(self, peer: PeerId) -> int: ...

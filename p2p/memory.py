@@ -23,7 +23,7 @@ _SEEN_COUNT = 65_536
 
 @dataclass(frozen=True, slots=True)
 class Link:
-    """How packets fare between two nodes. Seconds, and shares of one.
+    """The quality of the link between two nodes: times in seconds, and probabilities.
 
     Packets keep their order unless ``reordering`` picks one out, which then overtakes or is overtaken by its jitter.
     """
@@ -55,7 +55,7 @@ class Gossip:
 
 @dataclass(frozen=True, slots=True)
 class Request:
-    """A question; ``ticket`` is its number among the asker's."""
+    """A request. ``ticket`` is its number among its sender's."""
 
     ticket: int
     protocol: str
@@ -64,7 +64,7 @@ class Request:
 
 @dataclass(frozen=True, slots=True)
 class Response:
-    """A part of an answer: a chunk, the end, or a refusal with its reason; or, the other way, leave for one more."""
+    """A part of a response (a chunk, the end, or a refusal with its reason), or a credit for one more chunk."""
 
     ticket: int
     kind: str
@@ -117,7 +117,7 @@ class MemoryNetwork:
             self._schedule(source, target, Connected(), now + self._link.latency)
 
     def disconnect(self, first: PeerId, second: PeerId, now: float) -> None:
-        """Part two nodes. Both are told, after what is on its way."""
+        """Disconnect two nodes. Both are notified after the packets in flight."""
         if second not in self._neighbours.get(first, ()):
             return
         for source, target in ((first, second), (second, first)):
@@ -188,7 +188,7 @@ class MemoryNode:
         self._ticket = 0
 
     def on_delivery(self, delivery: Delivery) -> list[NodeEvent]:
-        """Take in a packet; return what the application should know."""
+        """Handle a packet, and return the events for the application."""
         packet, source = delivery.packet, delivery.source
         match packet:
             case Connected():
@@ -229,7 +229,7 @@ class MemoryNode:
         self._seen.pop(name, None)
 
     def ask(self, peer: PeerId, protocol: str, data: bytes, now: float) -> int:
-        """Send a question; return its ticket, by which the answers are known."""
+        """Send a request, and return the ticket that identifies its responses."""
         self._ticket += 1
         self.network.send(self.id, peer, Request(self._ticket, protocol, data), now)
         return self._ticket

@@ -44,7 +44,7 @@ class MemoryWorld:
         self._changed = trio.Event()
 
     def wake(self) -> None:
-        """A packet was sent: the next delivery may be sooner than thought."""
+        """Wake the delivery task, since a new packet may be due sooner."""
         self._changed.set()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -101,7 +101,7 @@ class MemoryHost(BaseHost):
     # What arrives.
 
     def on_delivery(self, delivery: object) -> None:
-        """A packet has come."""
+        """Handle a packet that has arrived."""
         for event in self._node.on_delivery(delivery):  # type: ignore[arg-type]
             match event:
                 case PeerConnected():

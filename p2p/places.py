@@ -60,14 +60,14 @@ class Places:
         return place
 
     def on_connected(self, place: Place) -> bool:
-        """The handshake is done; False when there is no place for one more connection after all."""
+        """Mark a handshake as finished. Return False if there is no slot for another connection after all."""
         if place not in self._places or len(self._places) - self.pending >= self._limits.inbound_connections:
             return False
         place.pending = False
         return True
 
     def release(self, place: Place) -> None:
-        """The connection is over. Harmless when it made room before."""
+        """Release a connection's slot. This does nothing if it was evicted."""
         if place in self._places:
             self._places.remove(place)
 

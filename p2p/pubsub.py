@@ -151,7 +151,7 @@ class GuardedRouter(GossipSub):
                 yield peer
 
     def gossip_heartbeat(self) -> Any:
-        """Tell peers outside the mesh what there is. The library leaves out those that were sent away, who need it."""
+        """Announce messages to peers outside the mesh. The library omits pruned peers, which need them."""
         told: defaultdict[ID, dict[str, list[bytes]]] = defaultdict(dict)
         for topic, members in self.mesh.items():
             names = list(self.mcache.window(topic))
@@ -163,7 +163,7 @@ class GuardedRouter(GossipSub):
         return told
 
     async def _emit_control_msgs(self, peers_to_graft: Any, peers_to_prune: Any, peers_to_gossip: Any) -> None:
-        """Speak to one peer at a time: the library tells each peer also what was meant for those before it."""
+        """Send control messages one peer at a time: the library also sends each peer those of the peers before it."""
         for peer in {**peers_to_graft, **peers_to_prune, **peers_to_gossip}:
             mine = (
                 {peer: those[peer]} if peer in those else {}
@@ -172,7 +172,7 @@ class GuardedRouter(GossipSub):
             await super()._emit_control_msgs(*mine)
 
     def _select_peers_for_pruning(self, topic: str, num_to_prune: int) -> list[ID]:
-        """Send away at random: the library always chooses the newcomer, who would never belong."""
+        """Prune peers at random: the library always prunes the newcomer, which would never join the mesh."""
         members = sorted(self.mesh[topic], key=ID.to_bytes)
         return self._random.sample(members, min(num_to_prune, len(members)))
 
@@ -275,13 +275,13 @@ class GuardedPubsub(Pubsub):
     # To peers.
 
     def relay(self, name: bytes) -> None:
-        """Send a message on that was accepted."""
+        """Relay an accepted message."""
         entry = self._pending.pop(name, None)
         if entry is not None:
             self._enqueue(entry)
 
     def drop(self, name: bytes) -> None:
-        """Do not send a message on."""
+        """Drop a message without relaying it."""
         self._pending.pop(name, None)
 
     def post(self, topic: str, data: bytes) -> None:
@@ -307,7 +307,7 @@ class GuardedPubsub(Pubsub):
                 _log.debug("relay: %r", error)
 
     async def push_msg(self, msg_forwarder: ID, msg: Any) -> None:
-        """Called by `publish` alone: this node's own message needs no verdict."""
+        """Accept this node's own message without a verdict. Only `publish` calls this."""
         self._mark_msg_seen(msg)
         await self.router.publish(msg_forwarder, msg)
 
@@ -321,7 +321,7 @@ class GuardedPubsub(Pubsub):
                 queue.push(frame, priority=True)
 
     async def write_msg(self, stream: Any, rpc_msg: Any) -> bool:
-        """Write one frame at a time: two at once, as the library would, tear each other apart once they are large."""
+        """Write one frame at a time: the library's concurrent writes interleave large frames."""
         async with self._writing.setdefault(stream, trio.Lock()):
             return bool(await super().write_msg(stream, rpc_msg))
 

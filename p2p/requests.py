@@ -140,7 +140,7 @@ async def ask(
 
 
 class _told:
-    """Turns what goes wrong on a stream into what a caller of `ask` is told."""
+    """Convert a stream's errors to the exceptions that `ask` raises."""
 
     def __init__(self, protocol: str) -> None:
         self._protocol = protocol

@@ -25,7 +25,7 @@ class Bell:
             listener()
 
     async def wait(self, heard: int) -> int:
-        """Return when it rang more often than ``heard``: how often by now."""
+        """Wait until it has rung more than ``heard`` times, and return the current count."""
         while self.count == heard:
             await self._event.wait()
         return self.count

@@ -44,7 +44,7 @@ _SCALARS = {
 
 
 def render_declarations(document: dict[str, Any]) -> str:
-    """The TypeScript declarations of an OpenRPC document's methods and of the runtime's calls."""
+    """Render the TypeScript declarations of an OpenRPC document's methods and of the runtime's calls."""
     methods = [method for method in document["methods"] if "x-notification" not in method]
     told = [method for method in document["methods"] if "x-notification" in method]
     lines = [DECLARATIONS_HEAD, "/** Each method: its parameters by position and by name, and what it returns. */"]
@@ -65,7 +65,7 @@ def render_declarations(document: dict[str, Any]) -> str:
 
 
 def render_tables(document: dict[str, Any]) -> str:
-    """The tables as a JavaScript module."""
+    """Render the tables as a JavaScript module."""
     ends = {each["name"]: each["x-unsubscribe"] for each in document["methods"] if "x-unsubscribe" in each}
     calls = {name: describe_encoding(each.arguments) for name, each in _calls()}
     return "\n".join([TABLES_HEAD, *_table("UNSUBSCRIBE", ends), CALLS_HEAD, *_table("CALLS", calls)]) + "\n"
@@ -104,7 +104,7 @@ def _method(method: dict[str, Any], result: dict[str, Any]) -> str:
 
 
 def _type(schema: dict[str, Any]) -> str:
-    """The TypeScript type of a JSON schema, as `solvent.rpc.schemas` writes them."""
+    """Return the TypeScript type of a JSON schema, as `solvent.rpc.schemas` writes them."""
     if "$ref" in schema:
         return str(schema["$ref"].removeprefix(COMPONENTS))
     if "enum" in schema:
@@ -132,8 +132,8 @@ def _either(kinds: Iterable[str]) -> str:
 
 
 def _argument(kind: TypeJson, is_option: bool = False) -> str:
-    """The TypeScript type of what the package encodes as a type of the chain. A record that is one of several says its
-    ``tag``."""
+    """Return the TypeScript type of what the package encodes as a type of the chain. A record that is one of several
+    says its ``tag``."""
     items = [_argument(each, kind["name"] == "Either") for each in kind.get("items", [])]
     match kind["name"]:
         case "List":

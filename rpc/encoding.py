@@ -12,12 +12,12 @@ _decoder = msgspec.json.Decoder()
 
 
 def encode_json(value: Any) -> bytes:
-    """The shortest JSON of a value, in UTF-8."""
+    """Encode a value as compact JSON, in UTF-8."""
     return _encoder.encode(value)
 
 
 def decode_json(data: bytes) -> Any:
-    """The value of a JSON text. Raises `ValueError`, also for NaN, numbers that are too big, and nesting too deep."""
+    """Decode JSON. Raises `ValueError`, also for NaN, numbers that are too big, and too deep nesting."""
     try:
         return _decoder.decode(data)
     except RecursionError:
@@ -27,12 +27,12 @@ def decode_json(data: bytes) -> Any:
 
 
 def encoded(value: T) -> T:
-    """The value as its JSON already, which costs nothing to encode again. It is good for nothing but an answer."""
+    """Pre-encode a value, so that encoding it again is free. The result can only be used in a response."""
     return cast(T, msgspec.Raw(encode_json(value)))
 
 
 class EncodedOnce:
-    """Encodes an object that many ask for only once; an equal one is another. Mutable; holds ``size`` objects."""
+    """A cache of encoded objects, by identity and not equality. Mutable; holds ``size`` objects."""
 
     def __init__(self, size: int = 64) -> None:
         self._size = size

@@ -45,7 +45,7 @@ class RpcError(SolventError):
         self.code, self.message, self.data = code, message, data
 
     def to_json(self) -> dict[str, Any]:
-        """The error object of a JSON-RPC response."""
+        """Return the error object of a JSON-RPC response."""
         answer: dict[str, Any] = {"code": self.code, "message": self.message}
         if self.data is not None:
             answer["data"] = self.data

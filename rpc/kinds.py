@@ -28,12 +28,12 @@ class Kind:
 
 
 def optional(kind: Kind) -> Kind:
-    """The same kind, for a parameter that may be missing or null."""
+    """Return the same kind, for a parameter that may be missing or null."""
     return replace(kind, optional=True)
 
 
 def list_of(kind: Kind, longest: int) -> Kind:
-    """A list of at most ``longest`` values of ``kind``."""
+    """Return the kind of a list of at most ``longest`` values of ``kind``."""
 
     def parse(value: Any) -> list[Any]:
         if not isinstance(value, list):
@@ -53,7 +53,7 @@ def list_of(kind: Kind, longest: int) -> Kind:
 
 
 def one_or_many(kind: Kind, longest: int) -> Kind:
-    """Either one value or a list of them; a list stays a list."""
+    """Return the kind of one value or a list of them. A list stays a list."""
     many = list_of(kind, longest)
 
     def parse(value: Any) -> Any:
@@ -63,7 +63,7 @@ def one_or_many(kind: Kind, longest: int) -> Kind:
 
 
 def describe(value: Any) -> str:
-    """A JSON value in a few words, for messages."""
+    """Describe a JSON value in a few words, for messages."""
     if value is None:
         return "null"
     if isinstance(value, bool):
@@ -94,7 +94,7 @@ def _parse_hash(value: Any) -> bytes:
 
 
 def _parse_number(value: Any) -> int:
-    """A block number or count: a JSON integer, or a 0x hex number."""
+    """Parse a block number or count: a JSON integer, or a 0x hex number."""
     if isinstance(value, str) and value.startswith("0x") and 3 <= len(value) <= 18:
         try:
             return int(value[2:], 16)
@@ -144,7 +144,7 @@ def _parse_text(value: Any) -> str:
 
 
 def one_of(*words: str) -> Kind:
-    """One of a few words."""
+    """Return the kind of a parameter that is one of a few words."""
 
     def parse(value: Any) -> str:
         if value not in words or not isinstance(value, str):

@@ -48,14 +48,14 @@ class BlobView(Protocol):
 
 
 class FoundBlob(Protocol):
-    """A blob that can be read from its first byte on, though its last ones may still be on their way."""
+    """A blob that can be read from its first byte, although its last ones may still be arriving."""
 
     @property
     def size(self) -> int:
         """The blob's size in bytes."""
 
     def read(self, start: int, end: int) -> AsyncGenerator[bytes, None]:
-        """Bytes ``start`` to ``end`` (exclusive), in pieces. Raises `SolventError` when they stop coming."""
+        """Yield bytes ``start`` to ``end`` (exclusive), in pieces. Raises `SolventError` if the transfer stops."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,22 +103,22 @@ class NodeView(Protocol):
         """Submit a signed extrinsic and return its hash. Raises `PoolError` or `InvalidExtrinsic`."""
 
     async def find_blob(self, root: bytes) -> FoundBlob:
-        """A blob of this node or of its peers. Raises a `SolventError` that says why there is none to be had."""
+        """Return a blob of this node or of its peers. Raises `SolventError` with the reason if it is unavailable."""
 
     def may_upload(self, account: bytes) -> bool:
-        """Whether the account may store blobs here."""
+        """Return whether the account may store blobs here."""
 
     def peer_count(self) -> int:
-        """How many peers are connected."""
+        """Return how many peers are connected."""
 
     def peers(self) -> Sequence[PeerView]:
-        """Connected peers."""
+        """Return the connected peers."""
 
     def peer_id(self) -> str:
-        """This node's own id on the network, empty where there is none."""
+        """Return this node's peer id; empty without a network."""
 
     def addresses(self) -> Sequence[str]:
-        """Where other nodes reach this one."""
+        """Return this node's listen addresses."""
 
     def session_keys(self) -> Collection[bytes]:
         """Return the public keys that this node signs with while they are in the active validator set."""
@@ -131,19 +131,19 @@ class NodeView(Protocol):
         """Map session keys to the newest runtime version that their validators declared off chain."""
 
     def now(self) -> float:
-        """The pool's clock, in seconds."""
+        """Return the pool's clock, in seconds."""
 
     def wall_time(self) -> float:
         """Return the time in Unix seconds."""
 
     def is_syncing(self) -> bool:
-        """Whether the node is catching up with its peers."""
+        """Return whether the node is catching up with its peers."""
 
     def clock_offset(self) -> float:
-        """By how many seconds this machine's clock is ahead of its peers', or behind them if it is below 0."""
+        """Return how many seconds this machine's clock is ahead of its peers' (negative: behind)."""
 
     def sync_state(self) -> SyncState:
         """Return the node's sync progress."""
 
     def round_state(self) -> RoundStateJson | None:
-        """How far the vote on finality is, as `grandpa_roundState` shows it; None where nobody votes."""
+        """Return the state of the GRANDPA rounds, as `grandpa_roundState` shows it; None without a voter."""

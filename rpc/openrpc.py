@@ -159,7 +159,7 @@ def render_markdown(table: MethodTable) -> str:
 
 
 def _shape(name: str, kind: Any) -> list[str]:
-    """What one kind of object holds: a typed dictionary, or a record of the runtime."""
+    """Describe the fields of a typed dictionary or of a runtime record."""
     cls = get_origin(kind) or kind
     about = inspect.cleandoc(cls.__doc__ or "")
     lines = [f"### {name}", "", *([about, ""] if about else [])]
@@ -188,5 +188,5 @@ def _section(method: Method) -> list[str]:
 
 
 def group_of(name: str) -> str:
-    """The prefix of a method's name."""
+    """Return the prefix of a method's name."""
     return name.partition("_")[0].partition(".")[0]

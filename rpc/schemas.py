@@ -34,7 +34,7 @@ class Components:
         """Name of a typed dictionary -> itself."""
 
     def schema(self, kind: Any) -> Schema:
-        """The schema of a type. Raises `TypeError` for one that no answer has."""
+        """Return the schema of a type. Raises `TypeError` for one that no answer has."""
         origin, arguments = get_origin(kind), get_args(kind)
         if kind is Any:
             return {}
@@ -89,19 +89,19 @@ class Components:
 
 
 def fields_of(kind: Any) -> dict[str, Any]:
-    """The fields of a typed dictionary with their types, those of its bases first."""
+    """Return the fields of a typed dictionary with their types, those of its bases first."""
     cls = get_origin(kind) or kind
     bound: dict[Any, Any] = dict(zip(getattr(cls, "__parameters__", ()), get_args(kind), strict=False))
     return {name: _bind(each, bound) for name, each in get_type_hints(cls, include_extras=True).items()}
 
 
 def is_required(kind: Any, name: str, field: Any) -> bool:
-    """Whether every such object has that field."""
+    """Return whether every such object has that field."""
     return name in (get_origin(kind) or kind).__required_keys__ and get_origin(field) is not NotRequired
 
 
 def _bind(kind: Any, bound: dict[Any, Any]) -> Any:
-    """The type with its type variables replaced."""
+    """Return the type with its type variables replaced."""
     if isinstance(kind, TypeVar):
         return bound[kind]
     if get_origin(kind) is list:
@@ -110,14 +110,14 @@ def _bind(kind: Any, bound: dict[Any, Any]) -> Any:
 
 
 def name_of(kind: Any) -> str:
-    """How a type is called in the documents: ``Page of BlockSummary``'s component is ``PageOfBlockSummary``."""
+    """Return a type's name in the documents: ``Page of BlockSummary`` has the component ``PageOfBlockSummary``."""
     cls, arguments = get_origin(kind) or kind, get_args(kind)
     name: str = cls.__name__.removesuffix("Json")
     return name + (f"Of{name_of(arguments[0])}" if arguments else "")
 
 
 def describe_type(kind: Any) -> str:
-    """A type in a few words, for people."""
+    """Describe a type in a few words."""
     origin, arguments = get_origin(kind), get_args(kind)
     if kind is Any:
         return "anything"
@@ -172,7 +172,7 @@ def _record(kind: type[Record]) -> Schema:
 
 
 def _rendered(kind: Any) -> Schema:
-    """The schema of what `solvent.rpc.views.render.render_value` makes of a value of that type."""
+    """Return the schema of what `solvent.rpc.views.render.render_value` makes of a value of that type."""
     origin, arguments = get_origin(kind), get_args(kind)
     if kind is bytes:
         return _BYTES

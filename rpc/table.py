@@ -38,10 +38,10 @@ class Method:
 
 
 class Sessions(Protocol):
-    """Where subscriptions live: a connection that can be written to at any time."""
+    """A connection that holds subscriptions, and can be written to at any time."""
 
     def subscribe(self, method: Method, subscription: Any) -> str:
-        """Take a subscription and name it."""
+        """Register a subscription, and return its id."""
 
     def unsubscribe(self, method: Method, identity: str) -> bool:
         """End a subscription, and return whether it existed."""
@@ -86,7 +86,7 @@ class MethodTable:
         self.methods[method.name] = method
 
     def merge(self, other: MethodTable) -> None:
-        """Take in the methods of another table."""
+        """Add the methods of another table."""
         for method in other.methods.values():
             self._add(method)
 
@@ -121,7 +121,7 @@ def _document(name: str, handler: Callable[..., Any], parameters: dict[str, Kind
 
 
 def _answer_of(name: str, handler: Callable[..., Any]) -> Any:
-    """The type that a handler says it returns. Raises `TypeError` where it does not say."""
+    """Return a handler's declared return type. Raises `TypeError` if it has none."""
     kind = get_type_hints(handler, include_extras=True).get("return", Any)
     if kind is Any:
         raise TypeError(f"{name} has no return annotation")

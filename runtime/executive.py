@@ -270,7 +270,7 @@ def _dispatch(ctx: Context, checked: CheckedExtrinsic) -> Failure:
 
 
 def _fail(pallet: str, code: str, error: Exception) -> Failure:
-    """A failure whose message is short: it may quote the arguments, and every node keeps it."""
+    """Return a failure with a shortened message, since it may quote the arguments and every node stores it."""
     message = str(error)
     if len(message) > MAX_MESSAGE:
         message = f"{message[:MAX_MESSAGE]}..."

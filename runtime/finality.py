@@ -121,7 +121,7 @@ def _index(ancestry: tuple[Header, ...]) -> dict[bytes, Header]:
 
 
 def _climb(signed: SignedVote, justification: Justification, headers: dict[bytes, Header]) -> set[bytes]:
-    """The hashes of the headers between a vote's block and the target, both numbers checked on the way."""
+    """Return the hashes of the headers between a vote's block and the target, checking both block numbers."""
     block, number, used = signed.vote.target_hash, signed.vote.target_number, set[bytes]()
     while block != justification.target_hash:
         header = headers.get(block)

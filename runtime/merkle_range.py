@@ -39,7 +39,7 @@ class RangeProof(Record):
 
 
 def leaves_between(get_node: GetNode, first: int, last: int) -> Iterator[Leaf]:
-    """The leaves of the stored tree with ``first <= place <= last``, ascending. Raises `MerkleError`."""
+    """Return the leaves of the stored tree with ``first <= place <= last``, ascending. Raises `MerkleError`."""
     stack: list[tuple[bytes, int, int]] = []
     root = get_node(node_path(0, 0))
     if root is not None:
@@ -100,7 +100,7 @@ class _BadProof(Exception):
 
 
 def _span(depth: int, prefix: int) -> tuple[int, int]:
-    """The first and the last place of a subtree."""
+    """Return the first and the last place of a subtree."""
     low = prefix << (KEY_BITS - depth)
     return low, low + (1 << (KEY_BITS - depth)) - 1
 
@@ -140,7 +140,7 @@ class _RangeReader:
         return hash_half(item)
 
     def _require_alone(self, item: bytes, low: int, high: int) -> None:
-        """A half that the range cuts holds one leaf or none: of those given, exactly that one if it is in the range."""
+        """Require that a subtree which the range cuts, with at most one leaf, matches the given leaves in the range."""
         if len(item) not in (0, 64):
             raise _BadProof
         begin, end = bisect_left(self.places, low), bisect_right(self.places, high)
@@ -152,7 +152,7 @@ class _RangeReader:
             raise _BadProof
 
     def _build(self, depth: int, prefix: int, begin: int, end: int) -> bytes:
-        """The half that holds these leaves and no others."""
+        """Build the subtree that holds exactly these leaves."""
         if end - begin < 2:
             return self.places[begin].to_bytes(32, "big") + self.values[begin] if end > begin else EMPTY
         middle = bisect_left(self.places, (2 * prefix + 1) << (KEY_BITS - 1 - depth), begin, end)

@@ -9,7 +9,7 @@ from solvent.runtime.errors import InvalidBlock
 
 
 def validate_seal(header: Header, genesis_hash: bytes, verify: Verify = crypto.verify) -> None:
-    """The last item of the digest, and only that, must be the author's signature. Raises `InvalidBlock`."""
+    """Raise `InvalidBlock` unless the digest's last item, and only that, is the author's signature."""
     author = slot_of(header.digest).author
     seal = header.digest[-1]
     if not isinstance(seal, Seal) or sum(1 for item in header.digest if isinstance(item, Seal)) != 1:

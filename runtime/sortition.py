@@ -149,7 +149,7 @@ class Stakes:
             yield from self.entries(self._child(entry)) if entry.child else (entry,)
 
     def _find(self, position: int, by_count: bool = False) -> tuple[int, Entry]:
-        """The account that holds the ticket at ``position``, or has that rank, and where its tickets start."""
+        """Return the account that holds the ticket at ``position``, or has that rank, and where its tickets start."""
         node, start = self._root, 0
         while True:
             for entry in node:
@@ -267,7 +267,7 @@ class _Edit:
         return top[0].child if top else 0
 
     def _put(self, number: int, entry: Entry) -> Node:
-        """The entries that stand for node ``number`` after the change: none, one, or two if it was split."""
+        """Return the entries that stand for node ``number`` after the change: none, one, or two if it was split."""
         node = (self.tree.nodes.get(self.state, number) or ()) if number else ()
         after = bisect_right(node, _by_key(entry), key=_by_key)
         if node and node[0].child:

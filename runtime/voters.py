@@ -22,7 +22,7 @@ class VoterSet:
     """
 
     def __init__(self, authorities: Sequence[Authority]) -> None:
-        """Raises `InvalidAuthorities`."""
+        """Validate and store an authority set. Raises `InvalidAuthorities`."""
         if not 0 < len(authorities) <= MAX_VOTERS:
             raise InvalidAuthorities(f"the set has {len(authorities)} authorities; it must have 1 to {MAX_VOTERS}")
         self.authorities = tuple(authorities)

@@ -100,7 +100,7 @@ def _clear_cofactor(point: bytes) -> bytes:
 
 
 def _is_canonical(point: bytes) -> bool:
-    """Whether y is below the field's prime, and no sign bit is set where x is zero (RFC 8032, section 5.1.3)."""
+    """Return whether y is below the field's prime, and no sign bit is set where x is zero (RFC 8032, section 5.1.3)."""
     value = int.from_bytes(point, "little")
     sign, y = value >> 255, value & (1 << 255) - 1
     return y < _FIELD and not (sign and y in (1, _FIELD - 1))

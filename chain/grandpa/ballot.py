@@ -18,7 +18,7 @@ class Signer(Protocol):
         """The session key."""
 
     def sign(self, message: bytes) -> bytes:
-        """The key's signature of ``message``."""
+        """Return the key's signature of ``message``."""
 
 
 class Ballot:
@@ -30,7 +30,7 @@ class Ballot:
         self._signed: dict[Place, SignedVote | SignedProposal] = {}
 
     def remember(self, signed: SignedVote | SignedProposal) -> bool:
-        """Treat a message under this key as signed; False when its place is taken already."""
+        """Record a message under this key as signed. Return False if its stage already has one."""
         place = place_of(signed)
         if place in self._signed:
             return False
@@ -38,15 +38,15 @@ class Ballot:
         return True
 
     def has_signed(self, round_: int, stage: str) -> bool:
-        """Whether this key has spoken in a stage, now or before a restart."""
+        """Return whether this key has signed in a stage, now or before a restart."""
         return (round_, stage) in self._signed
 
     def of_round(self, round_: int) -> list[SignedVote | SignedProposal]:
-        """What was signed in a round, to say it again."""
+        """Return what was signed in a round, for rebroadcast."""
         return [signed for (number, _), signed in self._signed.items() if number == round_]
 
     def last_round(self) -> int:
-        """The highest round in which anything was signed, 0 when nothing was."""
+        """Return the highest round in which anything was signed, 0 when nothing was."""
         return max((number for number, _ in self._signed), default=0)
 
     def forget_before(self, round_: int) -> None:
@@ -54,7 +54,7 @@ class Ballot:
         self._signed = {place: signed for place, signed in self._signed.items() if place[0] >= round_}
 
     def vote(self, stage: Stage, round_: int, target: bytes, number: int) -> tuple[SignedVote, list[Effect]]:
-        """Sign a vote in a stage that is still free; recorded before it is published."""
+        """Sign a vote in a stage that has none yet. It is recorded before it is published."""
         assert not self.has_signed(round_, stage), f"a second {stage} in round {round_}"
         vote = Vote(stage, self._set_id, round_, target, number)
         signed = SignedVote(vote, self.key, self._signer.sign(vote_message(self._genesis_hash, vote)))

@@ -41,14 +41,14 @@ class Broadcast:
 
 @dataclass(frozen=True, slots=True)
 class Relay:
-    """The message just received was valid and new: let gossip pass it on."""
+    """Relay the message just received, which was valid and new."""
 
     message: Gossip
 
 
 @dataclass(frozen=True, slots=True)
 class Penalize:
-    """No honest peer sends or relays what was just received: score its sender, do not relay."""
+    """Penalize the sender of the message just received, and do not relay it. No honest peer would send it."""
 
     reason: str
 
@@ -64,21 +64,21 @@ class Finalize:
 
 @dataclass(frozen=True, slots=True)
 class RequestCatchUp:
-    """Ask a peer, each time another one."""
+    """Request a catch-up, from another peer each time."""
 
     request: CatchUpRequest
 
 
 @dataclass(frozen=True, slots=True)
 class SendCatchUp:
-    """Part of the answer to the peer that asked: a round's votes. Rounds are sent in their order."""
+    """Send one round's votes to the peer that requested a catch-up. Rounds are sent in order."""
 
     catch_up: CatchUp
 
 
 @dataclass(frozen=True, slots=True)
 class NeedBlock:
-    """Somebody voted for a block that this node does not have. Fetch it; repeated until it is there."""
+    """Fetch a block that somebody voted for and this node lacks. It is repeated until the block arrives."""
 
     hash: bytes
     number: int

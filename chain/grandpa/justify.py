@@ -11,7 +11,7 @@ from solvent.runtime.votes import SignedVote
 
 
 def build_justification(round_: Round, target: bytes, voters: VoterSet, tree: BlockTree) -> Justification | None:
-    """Precommits that show the target to be final; None when the headers to connect them are gone or too many.
+    """Build a justification of the target from precommits; None if the connecting headers are missing or too many.
 
     Voters closest above the target come first, so that usually no header is needed.
     """
@@ -39,7 +39,7 @@ def build_justification(round_: Round, target: bytes, voters: VoterSet, tree: Bl
 
 
 def _candidates(round_: Round, target: bytes, target_number: int, tree: BlockTree) -> set[tuple[int, bytes]]:
-    """(blocks above the target, voter) of all who count for it; equivocators count without any header."""
+    """List (blocks above the target, voter) of all voters that count for it. Equivocators need no header."""
     found = set()
     for signed in round_.precommits:
         if len(round_.precommits.votes_of(signed.voter)) == 2:
@@ -50,7 +50,7 @@ def _candidates(round_: Round, target: bytes, target_number: int, tree: BlockTre
 
 
 def _headers_above(target: bytes, block: bytes, tree: BlockTree) -> dict[bytes, Header] | None:
-    """The headers from ``block`` down to the child of ``target``; None when one is missing or they are too many."""
+    """Return the headers from ``block`` down to the child of ``target``; None if any is missing, or too many."""
     headers: dict[bytes, Header] = {}
     while block != target:
         header = tree.header_of(block)

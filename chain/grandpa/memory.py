@@ -34,7 +34,7 @@ class Memory:
 
 
 def place_of(signed: SignedVote | SignedProposal) -> Place:
-    """The stage of the round that a signed message fills."""
+    """Return the stage of the round that a signed message belongs to."""
     if isinstance(signed, SignedProposal):
         return signed.proposal.round, "proposal"
     return signed.vote.round, signed.vote.stage

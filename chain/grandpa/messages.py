@@ -45,7 +45,7 @@ class CatchUpRequest(Record):
 
 
 class CatchUp(Record):
-    """All votes that a voter holds of one round: what follows from them is for the receiver to find out."""
+    """All votes that a voter has of one round. The receiver draws its own conclusions from them."""
 
     set_id: U63
     round: U63
@@ -58,18 +58,18 @@ Gossip = SignedVote | SignedProposal | Justification
 
 
 def proposal_message(genesis_hash: bytes, proposal: Proposal) -> bytes:
-    """The 32 bytes that a primary signs."""
+    """Return the 32 bytes that a primary signs."""
     return hash_tagged(b"solvent:propose", encode((genesis_hash, proposal)))
 
 
 def decode_gossip(data: bytes) -> Gossip:
-    """A message of the topic of votes. Raises `CodecError`; nothing is allocated beyond a multiple of ``data``."""
+    """Decode a message of the votes topic, allocating at most a multiple of ``data``. Raises `CodecError`."""
     message: Gossip = decode(data, SignedVote | SignedProposal | Justification, MAX_GOSSIP_BYTES)
     return message
 
 
 def decode_catch_ups(data: bytes) -> tuple[CatchUp, ...]:
-    """A peer's answer to a `CatchUpRequest`: at most its previous and its current round. Raises `CodecError`."""
+    """Decode the response to a `CatchUpRequest`: at most the previous and the current round. Raises `CodecError`."""
     catch_ups: tuple[CatchUp, ...] = decode(data, tuple[CatchUp, ...], MAX_CATCH_UP_BYTES)
     if len(catch_ups) > MAX_CATCH_UPS:
         raise CodecError(f"a catch-up with votes of {len(catch_ups)} rounds; at most {MAX_CATCH_UPS} are allowed")

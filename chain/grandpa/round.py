@@ -17,7 +17,7 @@ from solvent.runtime.votes import SignedVote
 
 @dataclass(frozen=True, slots=True)
 class RoundState:
-    """What a round's votes say at one moment."""
+    """The result of a round's votes at one moment."""
 
     ghost: bytes | None
     estimate: bytes | None
@@ -39,11 +39,11 @@ class Round:
         self._state: RoundState | None = None
 
     def view(self, stage: str) -> View:
-        """The view of one stage."""
+        """Return the view of one stage."""
         return self.prevotes if stage == "prevote" else self.precommits
 
     def add(self, signed: SignedVote, tree: BlockTree) -> Added:
-        """Take in a vote of this round by a member of the set, its signature already checked."""
+        """Add a vote of this round by a member of the set. Its signature must already be verified."""
         added = self.view(signed.vote.stage).add(signed, tree)
         if added is not Added.KNOWN:
             self._state = None
@@ -60,17 +60,17 @@ class Round:
             self._state = None
 
     def state(self, tree: BlockTree) -> RoundState:
-        """Ghost, estimate, completability and finality by the votes counted so far; computed once per change."""
+        """Return ghost, estimate, completability and finality from the counted votes. Cached until they change."""
         if self._state is None:
             self._state = self._compute_state(tree)
         return self._state
 
     def missing_blocks(self) -> dict[bytes, int]:
-        """The blocks that votes of this round wait for."""
+        """Return the blocks that votes of this round wait for."""
         return self.prevotes.missing_blocks() | self.precommits.missing_blocks()
 
     def all_votes(self) -> CatchUp:
-        """For a peer that lacks some of them, and for the next start of this node."""
+        """Return all votes of the round, for catch-ups and for this node's next start."""
         return CatchUp(self.set_id, self.number, tuple(self.prevotes), tuple(self.precommits))
 
     def _compute_state(self, tree: BlockTree) -> RoundState:
@@ -83,7 +83,7 @@ class Round:
         return RoundState(ghost, estimate, completable, final)
 
     def _estimate(self, ghost: bytes, tree: BlockTree) -> bytes:
-        """The last block from the base to the ghost that the precommits leave possible."""
+        """Return the last block from the base to the ghost that the precommits leave possible."""
         block = ghost
         while block != self._base and not self.precommits.is_possible(block, tree):
             parent = tree.parent_of(block)

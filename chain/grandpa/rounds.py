@@ -93,25 +93,25 @@ class Rounds:
                 self.round_at(signed.proposal.round).proposal = signed
 
     def is_held(self, round_: int) -> bool:
-        """Whether votes of a round are kept at all."""
+        """Return whether votes of a round are kept at all."""
         return max(self.current - 1, 1) <= round_ <= self.current + 1
 
     def round_at(self, number: int) -> Round:
-        """A round that is held, made when it is first asked for."""
+        """Return a held round, creating it on first use."""
         if number not in self._rounds:
             self._rounds[number] = self.new_round(number)
         return self._rounds[number]
 
     def new_round(self, number: int) -> Round:
-        """A round without votes, not held yet."""
+        """Create a round without votes that is not held yet."""
         return Round(number, self.set_id, self.voters, self.base, self.base_number)
 
     def held(self) -> list[Round]:
-        """The rounds that hold anything, oldest first."""
+        """Return the rounds that hold anything, oldest first."""
         return [self._rounds[number] for number in sorted(self._rounds)]
 
     def state(self, number: int) -> RoundState:
-        """What the votes of a round say; round 0 is the past."""
+        """Return the result of a round's votes. Round 0 stands for the past."""
         if number == 0:
             return RoundState(self.base, self.base, True, None)
         if number not in self._rounds:
@@ -134,7 +134,7 @@ class Rounds:
         return effects
 
     def advance(self, now: float) -> list[Effect]:
-        """Do all that the votes and the time permit."""
+        """Take every step that the votes and the time allow."""
         if self.started is None:
             self.started = now
         for round_ in self.held():
@@ -176,7 +176,7 @@ class Rounds:
         return [Finalize(target, justification.target_number, justification)]
 
     def _conflicts(self, target: bytes, number: int) -> bool:
-        """Whether a block can never join the finalized chain, even one whose branch was pruned."""
+        """Return whether a block can never join the finalized chain, even one whose branch was pruned."""
         block: bytes | None = self.finalized
         if self.tree.number_of(target) is not None:
             return not self.tree.is_descendant(self.finalized, target)
@@ -185,14 +185,14 @@ class Rounds:
         return block is not None and self.tree.number_of(block) == number
 
     def lock(self) -> bytes | None:
-        """The estimate of the previous round, or what is known to be final (rule 6); None: nothing may be signed."""
+        """Return the previous round's estimate, or the finalized block (rule 6); None if nothing may be signed."""
         estimate = self._previous_state().estimate
         if estimate is None:
             return None
         return estimate if self.tree.is_descendant(self.finalized, estimate) else self.finalized
 
     def _previous_state(self) -> RoundState:
-        """The previous round by all its votes, or at least as it was when this voter left it.
+        """Return the previous round by all its votes, or at least as it was when this voter left it.
 
         Votes for pruned forks no longer count, so that a view may seem incomplete afterwards.
         """
@@ -255,14 +255,14 @@ class Rounds:
         return self._vote("precommit", state.ghost)
 
     def _vote(self, stage: Stage, target: bytes) -> list[Effect]:
-        """Sign in the current round. What the vote rests on is recorded first, then the vote, and then it leaves."""
+        """Sign a vote in the current round. Its grounds are recorded first, then the vote, and then it is broadcast."""
         assert self.ballot is not None
         grounds = self._record_grounds()
         signed, published = self.ballot.vote(stage, self.current, target, _number(target, self.tree))
         return [*grounds, *published, *self.take(signed, self.round_at(self.current))]
 
     def _record_grounds(self) -> list[Effect]:
-        """All votes of the previous and the current round, unless the disk has them."""
+        """Record all votes of the previous and the current round, unless they are already on disk."""
         before = self._previous_state()
         assert before.ghost is not None
         assert before.estimate is not None
@@ -277,7 +277,8 @@ class Rounds:
         return [RecordGrounds(grounds)]
 
     def _anchor(self, lock: bytes) -> bytes:
-        """The block that a prevote's chain must contain: the lock, or the primary's proposal where rule 3 allows."""
+        """Return the block that a prevote's chain must contain: the lock, or the primary's proposal where rule 3
+        allows."""
         proposed, ghost = self.round_at(self.current).proposal, self._previous_state().ghost
         if proposed is None or ghost is None:
             return lock
@@ -286,7 +287,7 @@ class Rounds:
         return target if is_between else lock
 
     def _best_above(self, anchor: bytes) -> bytes:
-        """The best chain's head, or the block that ends the set if that comes first (rule 7)."""
+        """Return the best chain's head, or the block that ends the set if that comes first (rule 7)."""
         head = self.tree.best_containing(anchor)
         head = self.tree.first_change(self.base, head) or head
         return head if self.tree.is_descendant(anchor, head) else anchor

@@ -14,19 +14,20 @@ class BlockTree(Protocol):
     """
 
     def is_descendant(self, ancestor: bytes, hash: bytes) -> bool:
-        """Whether ``hash`` is ``ancestor`` or comes after it on one chain. False when either is unknown."""
+        """Return whether ``hash`` is ``ancestor`` or comes after it on one chain. False when either is unknown."""
 
     def number_of(self, hash: bytes) -> int | None:
-        """The number of a block, None when it is unknown."""
+        """Return the number of a block, None when it is unknown."""
 
     def parent_of(self, hash: bytes) -> bytes | None:
-        """The parent of a block, None when either is unknown."""
+        """Return the parent of a block, None when either is unknown."""
 
     def header_of(self, hash: bytes) -> Header | None:
-        """The header of a block, None when it is unknown."""
+        """Return the header of a block, None when it is unknown."""
 
     def best_containing(self, hash: bytes) -> bytes:
-        """The head of the best chain that goes through ``hash``; ``hash`` itself when nothing follows it."""
+        """Return the head of the best chain that goes through ``hash``; ``hash`` itself when nothing follows it."""
 
     def first_change(self, ancestor: bytes, hash: bytes) -> bytes | None:
-        """The first block after ``ancestor``, up to and including ``hash``, whose finality ends the authority set."""
+        """Return the first block after ``ancestor``, up to and including ``hash``, whose finality ends the authority
+        set."""

@@ -11,7 +11,7 @@ from solvent.runtime.votes import vote_message
 
 
 class InvalidEquivocation(SolventError):
-    """The two votes do not convict anybody."""
+    """The two votes do not prove an equivocation."""
 
 
 def verify_equivocation(

@@ -55,11 +55,11 @@ class View:
         return self._equivocating
 
     def votes_of(self, voter: bytes) -> tuple[SignedVote, ...]:
-        """None, one or two votes of a voter."""
+        """Return a voter's votes: none, one or two."""
         return self._votes.get(voter, ())
 
     def add(self, signed: SignedVote, tree: BlockTree) -> Added:
-        """Take in a vote of this stage and round by a member of the set, its signature already checked."""
+        """Add a vote of this stage and round by a member of the set. Its signature must already be verified."""
         earlier = self.votes_of(signed.voter)
         if len(earlier) == 2 or any(vote.vote == signed.vote for vote in earlier):
             return Added.KNOWN
@@ -72,34 +72,34 @@ class View:
         return Added.NEW
 
     def count_known(self, tree: BlockTree) -> bool:
-        """Count the waiting votes whose blocks have arrived; whether there were any."""
+        """Count the waiting votes whose blocks have arrived, and return whether there were any."""
         counted = [signed for signed in list(self._waiting.values()) if self._count_if_known(signed, tree)]
         return bool(counted)
 
     def count_missing(self, final: bytes) -> bool:
-        """Count the votes whose blocks do not come for ``final``, the last final block, until they come after all;
-        whether there were any. ("Blocks that never come" in the ADR says why.)"""
+        """Count votes with missing blocks for ``final``, the last finalized block, until their blocks arrive. Return
+        whether there were any. See "Blocks that never come" in the ADR."""
         voters = [voter for voter in self._waiting if self._counted.get(voter) != final]
         for voter in voters:
             self._count(voter, final)
         return bool(voters)
 
     def missing_blocks(self) -> dict[bytes, int]:
-        """The blocks that votes wait for, with the numbers that these give."""
+        """Return the blocks that votes wait for, with the numbers that these give."""
         return {signed.vote.target_hash: signed.vote.target_number for signed in self._waiting.values()}
 
     def weight_for(self, block: bytes, tree: BlockTree) -> int:
-        """Weight of the voters for ``block``, equivocators included."""
+        """Return the weight of the voters for ``block``, equivocators included."""
         lone = sum(weight for target, weight in self._weights.items() if tree.is_descendant(block, target))
         return lone + self._equivocating
 
     def is_possible(self, block: bytes, tree: BlockTree) -> bool:
-        """Whether ``block`` may still have, or somewhere already has, a supermajority of this stage."""
+        """Return whether ``block`` may still have, or somewhere already has, a supermajority of this stage."""
         against = self._voted - self.weight_for(block, tree) + self._equivocating
         return against <= 2 * self._voters.faulty
 
     def is_child_possible(self, block: bytes, tree: BlockTree) -> bool:
-        """Whether any child of ``block`` is possible, be it one that nobody has voted for."""
+        """Return whether any child of ``block`` is possible, be it one that nobody has voted for."""
         bound = 2 * self._voters.faulty
         if self._voted <= bound:
             return True
@@ -111,7 +111,7 @@ class View:
         return any(self._voted - weight <= bound for weight in above.values())
 
     def ghost(self, tree: BlockTree, base_number: int) -> bytes | None:
-        """The highest block with a supermajority, from the base upwards.
+        """Return the highest block with a supermajority, from the base upwards.
 
         Walks all chains down together, highest block first, so that a block's weight is complete when its turn comes:
         the work is the length of the forks that are not agreed on, not of the chain.
@@ -171,7 +171,7 @@ class View:
 
 
 def _child_towards(block: bytes, descendant: bytes, tree: BlockTree) -> bytes:
-    """The child of ``block`` on the way to a descendant of it."""
+    """Return the child of ``block`` on the way to a descendant of it."""
     parent = tree.parent_of(descendant)
     while parent is not None and parent != block:
         descendant, parent = parent, tree.parent_of(parent)

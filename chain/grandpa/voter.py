@@ -70,10 +70,10 @@ class GrandpaVoter:
         gossip_seconds: float = 1.0,
         verify: Verify = crypto.verify,
     ) -> None:
-        """``finalized`` is the last final block; it is in the tree, and so is the base of the term.
+        """Create a voter. ``finalized`` is the last finalized block; it and the term's base must be in the tree.
 
-        ``memory`` is what this voter recorded in this set before a restart. ``gossip_seconds`` is the time T in which
-        a message reaches everybody; a wrong guess costs time, never safety.
+        ``memory`` is what this voter recorded in this set before a restart. ``gossip_seconds`` is the time T in which a
+        message reaches everybody; a wrong guess costs time, never safety.
         """
         voters, set_id = VoterSet(term.authorities), term.set_id
         ballot = Ballot(signer, set_id, term.genesis_hash) if signer and signer.public in voters else None
@@ -98,7 +98,7 @@ class GrandpaVoter:
 
     @property
     def voters(self) -> VoterSet:
-        """Who votes in this set."""
+        """The members of this set."""
         return self._voters
 
     @property
@@ -117,7 +117,7 @@ class GrandpaVoter:
         return self._rounds.ended
 
     def wake_at(self, now: float) -> float:
-        """The next moment after ``now`` at which `on_time` has something to do; infinity when it never will."""
+        """Return the next moment after ``now`` at which `on_time` has something to do; infinity when it never will."""
         started = self._rounds.started
         if started is None:
             return now
@@ -130,7 +130,7 @@ class GrandpaVoter:
     # --- events
 
     def on_time(self, now: float) -> list[Effect]:
-        """Time has passed, or blocks have arrived."""
+        """Advance the rounds after time has passed or blocks have arrived."""
         effects = self._retry(now) + self._advance(now)
         if self._unpublished and self._unpublished[0] <= now:
             effects.append(Broadcast(self._unpublished[1]))
@@ -141,11 +141,11 @@ class GrandpaVoter:
         return effects
 
     def on_best_block(self, hash: bytes, number: int, now: float) -> list[Effect]:
-        """The tree has grown. What to vote for is asked of the tree; here, votes for new blocks begin to count."""
+        """Count the votes for newly imported blocks. The tree itself decides what to vote for."""
         return self._retry(now) + self._advance(now)
 
     def on_vote(self, signed: SignedVote, now: float) -> list[Effect]:
-        """A vote has arrived, from anybody. Votes of other sets or of rounds long past do nothing."""
+        """Handle a vote from any peer. Votes of other sets or of old rounds are ignored."""
         vote, rounds = signed.vote, self._rounds
         if vote.set_id != self._set_id or rounds.stopped or vote.round < max(rounds.current - 1, 1):
             return []
@@ -165,7 +165,7 @@ class GrandpaVoter:
         return [*effects, Relay(signed), *self._advance(now)]
 
     def on_proposal(self, signed: SignedProposal, now: float) -> list[Effect]:
-        """The primary's proposal for a round has arrived. The first one counts."""
+        """Handle the primary's proposal for a round. Only the first one counts."""
         proposal, rounds = signed.proposal, self._rounds
         if proposal.set_id != self._set_id or rounds.stopped:
             return []
@@ -181,7 +181,7 @@ class GrandpaVoter:
         return [*self._remember_own(signed), Relay(signed), *self._advance(now)]
 
     def on_justification(self, justification: Justification, now: float) -> list[Effect]:
-        """Somebody says that a block is final, and why."""
+        """Handle a justification from any peer."""
         waited, news = self._unpublished, not self._tree.is_descendant(justification.target_hash, self.finalized)
         spares = waited is not None and justification.target_number >= waited[1].target_number
         if justification.set_id != self._set_id or not (news or spares):
@@ -195,16 +195,16 @@ class GrandpaVoter:
         return [Relay(justification), *self._accept(justification), *self._advance(now)]
 
     def on_catch_up_request(self, request: CatchUpRequest) -> list[Effect]:
-        """A peer is behind, or lacks votes: it gets all of the previous and the current round, from its own on."""
+        """Send a peer that is behind all votes of the previous and the current round, from its own round on."""
         if request.set_id != self._set_id:
             return []
         chosen = [round_ for round_ in self._rounds.held() if request.round <= round_.number <= self.round]
         return [SendCatchUp(round_.all_votes()) for round_ in chosen]
 
     def on_catch_up(self, catch_up: CatchUp, now: float) -> list[Effect]:
-        """A peer's answer. Its votes are checked and judged here; what the peer concluded from them is not asked.
+        """Handle a catch-up response. Its votes are verified here, and the peer's conclusions are not used.
 
-        It is honest to know less than this voter, or something else: only what no honest peer can hold is a fault.
+        A peer may honestly know less than this voter, or other votes. Only what no honest peer can have is a fault.
         """
         if catch_up.set_id != self._set_id or self._rounds.stopped or catch_up.round < max(self.round - 1, 1):
             return []
@@ -237,7 +237,7 @@ class GrandpaVoter:
         return effects
 
     def _find_fault(self, signed: SignedVote) -> str | None:
-        """Why no honest peer would send this vote."""
+        """Return why no honest peer would send this vote, if that is so."""
         vote, voter = signed.vote, signed.voter
         if voter not in self._voters or vote.set_id != self._set_id:
             return f"0x{voter.hex()} is not a voter in set {vote.set_id}"
@@ -248,11 +248,11 @@ class GrandpaVoter:
         return None
 
     def _misstates_number(self, signed: SignedVote) -> bool:
-        """Whether a vote gives its block another number. A node without the block passes it on in good faith."""
+        """Return whether a vote gives its block another number. A node without the block passes it on in good faith."""
         return self._tree.number_of(signed.vote.target_hash) not in (None, signed.vote.target_number)
 
     def _remember_own(self, signed: SignedVote | SignedProposal) -> list[Effect]:
-        """Something under this voter's own key that it does not remember: it will not contradict it."""
+        """Record a message under this voter's own key that it does not remember, so that it never contradicts it."""
         if self._ballot and signed.voter == self._ballot.key and self._ballot.remember(signed):
             return [RecordVote(signed)]
         return []
@@ -306,7 +306,7 @@ class GrandpaVoter:
         return effects
 
     def _repeat(self, now: float) -> list[Effect]:
-        """Say again what may have got lost, and ask again for what is missing."""
+        """Rebroadcast what may have been lost, and request again what is missing."""
         effects: list[Effect] = []
         if self._ballot:
             for number in (self.round - 1, self.round):

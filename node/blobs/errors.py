@@ -19,11 +19,11 @@ from solvent.runtime.errors import SolventError
 
 
 class BlobError(SolventError):
-    """Base of what can be wrong with a blob request."""
+    """Base class of the errors of blob requests."""
 
 
 class BlobMismatch(BlobError):
-    """The bytes do not hash to the name they were given."""
+    """The bytes do not hash to the blob's root."""
 
 
 class BlobQuotaExceeded(BlobError):
@@ -31,7 +31,7 @@ class BlobQuotaExceeded(BlobError):
 
 
 class BlobTooLarge(BlobQuotaExceeded):
-    """The store has no room for a blob that peers hold; ``size`` is what it was proven to have."""
+    """The store has no space for a blob that peers hold. ``size`` is its proven size."""
 
     def __init__(self, size: int, message: str) -> None:
         super().__init__(message)
@@ -39,7 +39,7 @@ class BlobTooLarge(BlobQuotaExceeded):
 
 
 class BlobDiskFull(BlobError):
-    """The disk of the store takes no more; what arrived is kept, and the upload may continue when there is room."""
+    """The store's disk is full. The received bytes are kept, so the upload can resume later."""
 
 
 class BlobOffsetMismatch(BlobError):
@@ -55,8 +55,8 @@ class BlobBusy(BlobError):
 
 
 class BlobMissing(BlobError):
-    """Nobody whom this node can ask holds the blob."""
+    """No reachable peer has the blob."""
 
 
 class BlobUnavailable(BlobError):
-    """Peers hold the blob, but none of them goes on sending it."""
+    """Peers have the blob, but all of them stopped sending it."""

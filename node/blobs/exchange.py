@@ -31,7 +31,7 @@ class StoredBlob:
     """A blob that this node holds."""
 
     def __init__(self, store: BlobStore, root: bytes) -> None:
-        """Raises `BlobMissing`."""
+        """Open a stored blob. Raises `BlobMissing`."""
         size = store.size(root)
         if size is None:
             store.wanted.note(root)
@@ -39,20 +39,20 @@ class StoredBlob:
         self._store, self._root, self.size = store, root, size
 
     async def read(self, start: int, end: int) -> AsyncGenerator[bytes, None]:
-        """Bytes ``start`` to ``end`` (exclusive), in pieces."""
+        """Yield bytes ``start`` to ``end`` (exclusive), in pieces."""
         for piece in self._store.read(self._root, start, end):
             yield piece
             await trio.lowlevel.checkpoint()
 
 
 class ArrivingBlob:
-    """A blob on its way here, of proven size."""
+    """A blob that is being fetched, and whose size is proven."""
 
     def __init__(self, fetch: Fetch, size: int) -> None:
         self._fetch, self.size = fetch, size
 
     def read(self, start: int, end: int) -> AsyncGenerator[bytes, None]:
-        """Bytes ``start`` to ``end`` (exclusive), as they arrive. Raises `BlobError` when they stop coming."""
+        """Yield bytes ``start`` to ``end`` (exclusive) as they arrive. Raises `BlobError` if the transfer stops."""
         return self._fetch.read(start, end)
 
 
@@ -67,7 +67,7 @@ class BlobExchange:
         self._nursery: trio.Nursery | None = None
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Run fetches until cancelled; what they have got is kept."""
+        """Run fetches until cancelled. Their partial data is kept."""
         try:
             async with trio.open_nursery() as self._nursery:
                 task_status.started()

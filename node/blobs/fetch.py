@@ -54,7 +54,7 @@ logger = logging.getLogger("solvent.blobs")
 
 
 class Fetch:
-    """One blob on its way here. Mutable. `run` fetches; any number of readers wait for `size` and `read`."""
+    """The download of one blob from peers. Mutable. `run` fetches; any number of readers wait for `size` and `read`."""
 
     def __init__(self, root: bytes, host: Host, store: BlobStore, idle_seconds: float = IDLE_SECONDS) -> None:
         self.root, self._host, self._store, self._idle_seconds = root, host, store, idle_seconds
@@ -82,7 +82,7 @@ class Fetch:
         return self._part.size
 
     async def read(self, start: int, end: int) -> AsyncGenerator[bytes, None]:
-        """Bytes ``start`` to ``end`` (exclusive), as they come. Raises the `BlobError` that ended the fetch."""
+        """Yield bytes ``start`` to ``end`` (exclusive) as they arrive. Raises the `BlobError` that ended the fetch."""
         while start < end:
             index = start // UNIT_BYTES
             stop = min(end, (index + 1) * UNIT_BYTES)
@@ -101,18 +101,18 @@ class Fetch:
         return b"".join(self._store.read(self.root, start, stop))
 
     async def _wait(self) -> None:
-        """Wait for news. Progress since the last look keeps the fetch alive; waiting alone does not."""
+        """Wait for a change. Progress since the last call keeps the fetch alive; waiting alone does not."""
         if self._failure is not None:
             raise self._failure
         self._scope.deadline = max(self._scope.deadline, self._progress_time + self._idle_seconds)
         await self._changed.wait()
 
     def touch(self) -> None:
-        """Somebody wants the blob: keep the fetch alive."""
+        """Keep the fetch alive, because the blob was requested again."""
         self._scope.deadline = trio.current_time() + self._idle_seconds
 
     def hurry(self) -> None:
-        """Let no peer that stalls keep out or hold up one that sends, at the cost of some units that come twice."""
+        """Keep stalling peers from blocking those that send, at the cost of some duplicate units."""
         self._senders.total_tokens, self._patience = math.inf, HEDGE_SECONDS
         self._tell()
 
@@ -128,7 +128,7 @@ class Fetch:
     # --- fetching
 
     async def run(self) -> None:
-        """Fetch until the blob is stored, or there is no hope, or no reader. Raises nothing that a peer caused."""
+        """Fetch until the blob is stored, is unobtainable, or has no reader. Peers' faults raise nothing."""
         self.touch()
         try:
             with self._scope:
@@ -168,7 +168,7 @@ class Fetch:
         self._is_stored = True
 
     async def _get_from(self, peer: PeerId) -> None:
-        """Get what a peer has, as long as it helps."""
+        """Fetch units from one peer for as long as it is useful."""
         self._next_ask[peer] = trio.current_time() + AGAIN_SECONDS
         try:
             size = await self._ask_size(peer)
@@ -200,7 +200,7 @@ class Fetch:
         return decode_message(BlobSize, answer).size
 
     async def _settle_size(self, peer: PeerId, size: int) -> Part:
-        """Let the first holder prove the size; hold the others to it."""
+        """Verify the size that the first source proves, and require the same of the others."""
         if self._part is None:
             last = unit_count(size) - 1
             async with aclosing(self._units(peer, size, range(last, last + 1))) as units:
@@ -213,7 +213,7 @@ class Fetch:
         return self._part
 
     async def _open_part(self, size: int, index: int, data: bytes) -> None:
-        """The size is proven: find out what an earlier fetch has left."""
+        """Open the partial file once the size is proven, and recover an earlier fetch's data."""
         async with self._opening:
             if self._part is not None:
                 return

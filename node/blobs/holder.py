@@ -42,7 +42,7 @@ logger = logging.getLogger("solvent.holder")
 
 
 def chunk_proof(unit_roots: list[bytes], size: int, chunk: int, unit: bytes) -> tuple[bytes, tuple[bytes, ...]]:
-    """A chunk of a blob and its path to the root, from the unit that holds it and the roots of all units."""
+    """Return a chunk of a blob and its Merkle path, from the unit that contains it and the roots of all units."""
     place = chunk % UNIT_CHUNKS
     path = tensor_tree(unit).path(place)
     if size > UNIT_BYTES:  # the last unit may be a lower tree, with padding to its right
@@ -55,7 +55,7 @@ class HoldingNode(NodeView, Protocol):
 
     @property
     def blobs(self) -> BlobStore:
-        """Stored files."""
+        """The node's blob store."""
 
     async def find_owed_blob(self, root: bytes) -> FoundBlob:
         """As `find_blob`, however many blobs the node's users are fetching."""
@@ -77,7 +77,7 @@ class BlobHolder:
         self._was_registered = self._is_told = False
 
     async def run(self) -> None:
-        """Do what is owed after every block, until cancelled."""
+        """Perform the holder's duties after every block, until cancelled."""
         heard, head = 0, None
         async with trio.open_nursery() as nursery:
             while True:
@@ -114,8 +114,8 @@ class BlobHolder:
                 self._answer(key, (blobs.ITEMS.get(state, key.placement) or ())[key.item : key.item + 1])
 
     def _register(self) -> None:
-        """Offer the bond, once: a holder that left, or was dismissed because it could not post a chunk, would otherwise
-        come back by itself, and a bad disk would cost one bond after the other."""
+        """Register with the bond, only once. Otherwise a holder that left, or was removed for a failed chunk challenge,
+        would rejoin by itself, and a bad disk would cost one bond after another."""
         if not self._was_registered:
             if self._can_register():
                 self._send("register_holder", blobs.RegisterHolder(self._bond))
@@ -124,7 +124,7 @@ class BlobHolder:
             logger.warning("this account is no longer a holder; restart the node to register it again")
 
     def _can_register(self) -> bool:
-        """Whether the chain would take the bond: each try costs a fee. Says once what is missing."""
+        """Return whether the chain would accept the bond, since each try costs a fee. Logs once what is missing."""
         state, account = self._node.ledger.state(), self._signer.public
         free, least = balances.free(state, account), blobs.parameters(state).minimum_bond
         missing, wrong = self._bond + TOKEN - free, ""
@@ -141,7 +141,7 @@ class BlobHolder:
         return self._node.blobs.size(item.root) == item.size
 
     def _is_true(self, nursery: trio.Nursery, name: bytes, task: tasks.Task | None) -> bool:
-        """Whether all of a placement is what its name promises: the chain itself sees to that but for a task's data."""
+        """Return whether a placement's content is valid. The chain ensures that for everything but a task's data."""
         if task is None:
             return True
         if name not in self._judged:
@@ -150,7 +150,7 @@ class BlobHolder:
         return self._judged[name] is True
 
     async def _judge(self, name: bytes, spec: tasks.TaskSpec) -> None:
-        """Read a task's data, beside all else that the node does."""
+        """Check a task's data in the background."""
         try:
             if not groups.is_closed(self._node.ledger.state(), name):  # else it is encrypted, and only readers can tell
                 await trio.to_thread.run_sync(check_samples, self._node.blobs.path(spec.data_blob), spec.data)
@@ -173,7 +173,7 @@ class BlobHolder:
                 nursery.start_soon(self._fetch_lane, name, lane, items)
 
     async def _fetch_lane(self, name: bytes, lane: int, items: list[Item]) -> None:
-        """Fetch blobs one after the other, until one does not come: the next block starts the lane again."""
+        """Fetch blobs in sequence until one fails. The next block restarts the lane."""
         try:
             for item in items:
                 if not await self._fetch(item):
@@ -182,7 +182,7 @@ class BlobHolder:
             self._arriving.discard((name, lane))
 
     async def _fetch(self, item: Item) -> bool:
-        """Let a blob come from a peer, and return whether it did. One of another size than promised is not read."""
+        """Fetch a blob from a peer, and return whether it arrived. One of the wrong size is not read."""
         try:
             async with self._fetches:
                 found = await self._node.find_owed_blob(item.root)

@@ -17,9 +17,9 @@ _MISSING, _TAKEN, _HERE = 0, 1, 2
 
 
 class Upload:
-    """One blob on its way in from a user. Mutable; end it with `finish` or `suspend`, which keeps the part for later.
+    """A user's upload of one blob. Mutable; end it with `finish`, or with `suspend` to resume it later.
 
-    ``on_end`` is told when the upload is over; with the unit roots if it is whole and verified, else with None.
+    ``on_end`` is called when the upload ends: with the unit roots if it is complete and verified, otherwise with None.
     """
 
     def __init__(
@@ -54,7 +54,7 @@ class Upload:
         self._on_end(self, None)
 
     def discard(self) -> None:
-        """Close and forget what arrived."""
+        """Close the upload, and delete what arrived."""
         self._file.close()
         self.path.unlink(missing_ok=True)
         self._on_end(self, None)
@@ -75,7 +75,7 @@ class Upload:
         self._unit_roots = hasher.unit_roots
 
     def sync(self) -> None:
-        """Put the bytes on the disk. This only waits, so a caller with other work may run it in a thread."""
+        """Flush the bytes to disk. This only waits, so it may run in a thread."""
         os.fsync(self._file.fileno())
 
     def finish(self) -> None:
@@ -85,7 +85,7 @@ class Upload:
 
 
 class Part:
-    """One blob on its way in from peers. Mutable. Only verified units are written, each with its root beside it.
+    """A partial blob that is being fetched from peers. Mutable. Only verified units are written, each with its root.
 
     After a crash a unit counts only if it still hashes to the root beside it (`recover`); nothing need be synced before
     the end.
@@ -110,7 +110,7 @@ class Part:
         return self._states[index] == _HERE
 
     def recover(self) -> Iterator[None]:
-        """Find out what an earlier fetch has left, a unit at a time."""
+        """Recover the units of an earlier fetch, one at a time."""
         for index in range(self.count):
             expected = os.pread(self._units, _ROOT_BYTES, _ROOT_BYTES * index)
             if expected != _NO_ROOT and self._states[index] == _MISSING:
@@ -132,13 +132,13 @@ class Part:
         return range(first, last)
 
     def pick_outstanding(self) -> range:
-        """One of the units that others have reserved, each in turn; none if there is none."""
+        """Return one of the units that others have reserved, round-robin; none if there is none."""
         index = self._states.find(_TAKEN, self._picked + 1)
         self._picked = index = index if index >= 0 else self._states.find(_TAKEN)
         return range(index, index + 1) if index >= 0 else range(0)
 
     def give_back(self, units: range) -> None:
-        """These did not come; somebody else may take them."""
+        """Release reserved units that did not arrive, so that another source can take them."""
         for index in units:
             if self._states[index] == _TAKEN:
                 self._states[index] = _MISSING
@@ -150,14 +150,14 @@ class Part:
         self._states[index] = _HERE
 
     def read(self, start: int, end: int) -> bytes:
-        """Bytes of units that are here."""
+        """Read bytes of units that have arrived."""
         return os.pread(self._file, end - start, start)
 
     def _read_unit(self, index: int) -> bytes:
         return os.pread(self._file, unit_length(self.size, index), index * UNIT_BYTES)
 
     def sync(self) -> None:
-        """Put the bytes on the disk; it only waits, so it may run in a thread."""
+        """Flush the bytes to disk. This only waits, so it may run in a thread."""
         os.fsync(self._file)
         os.fsync(self._units)
 
@@ -174,7 +174,7 @@ def _write_all(file: int, data: bytes, offset: int) -> None:
 
 
 def read_pieces(path: Path, start: int, end: int) -> Iterator[bytes]:
-    """Bytes ``start`` to ``end`` of a file, a unit at a time."""
+    """Yield bytes ``start`` to ``end`` of a file, a unit at a time."""
     with path.open("rb") as file:
         file.seek(start)
         while start < end:

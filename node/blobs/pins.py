@@ -37,7 +37,7 @@ def find_pinned(state: State, owners: Mapping[bytes, str], holder: bytes = b"") 
 
 
 def _find_delivered(state: State) -> set[bytes]:
-    """The tensors of demanded states that committees hold, and that no other placement waits for."""
+    """Return the tensors of demanded states that committees hold, and that no other placement waits for."""
     delivered, awaited = set[bytes](), set[bytes]()
     for name, placement in blobs.PLACEMENTS.items(state):
         is_delivered = placement.status == blobs.PLACED and blobs.FALLBACKS.contains(state, name)
@@ -46,5 +46,5 @@ def _find_delivered(state: State) -> set[bytes]:
 
 
 def owes_states(state: State, address: str) -> bool:
-    """Whether a demand for a state is open against an account."""
+    """Return whether a demand for a state is open against an account."""
     return any(to_ss58(solver) == address for solver in BACKLOG.keys(state))

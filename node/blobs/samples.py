@@ -27,11 +27,11 @@ MAXIMUM_HEADER = 1024 * 1024
 
 
 class WrongSamples(SolventError):
-    """The file is not what the task says of it."""
+    """The file does not match the task's data root."""
 
 
 def check_samples(path: Path, data: DataSource) -> None:
-    """Raises `WrongSamples` unless a file holds exactly the samples of ``data``. It reads all of them."""
+    """Raise `WrongSamples` unless a file holds exactly the samples of ``data``. It reads all of them."""
     if not path.stat().st_size:
         raise WrongSamples("it is empty")
     with (
@@ -45,13 +45,13 @@ def check_samples(path: Path, data: DataSource) -> None:
 
 
 def _sample_roots(view: memoryview, fields: list[tuple[int, int]], samples: int) -> Iterator[bytes]:
-    """The root of every field of every sample, given where each field begins, and its bytes in one sample."""
+    """Return the root of every field of every sample, given where each field begins, and its bytes in one sample."""
     columns = (sample_roots(view[start : start + samples * size], samples) for start, size in fields)
     return chain.from_iterable(zip(*columns, strict=True))
 
 
 def _find_fields(view: memoryview, data: DataSource) -> list[tuple[int, int]]:
-    """Where each field begins, and its bytes in one sample; the tensors of all of them fill the file."""
+    """Return each field's offset and its bytes per sample. The fields' tensors must fill the file."""
     length = int.from_bytes(view[:LENGTH_BYTES], "little")
     start = LENGTH_BYTES + length
     if length > min(len(view) - LENGTH_BYTES, MAXIMUM_HEADER) or view[LENGTH_BYTES:start].tobytes()[:1] != b"{":
@@ -76,7 +76,7 @@ def _find_fields(view: memoryview, data: DataSource) -> list[tuple[int, int]]:
 
 
 def _find_begin(entry: Any, dtype: str, shape: list[int]) -> int:
-    """Where a tensor begins that must have that type and shape."""
+    """Return the offset of a tensor, which must have the given dtype and shape."""
     match entry:
         case {"dtype": str(kind), "shape": list(sizes), "data_offsets": [int(begin), int()]}:
             if (kind, sizes) == (dtype, shape):

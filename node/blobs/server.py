@@ -45,7 +45,7 @@ logger = logging.getLogger("solvent.blobs")
 
 
 class Allowances:
-    """How many bytes each peer has been given lately. Mutable, bounded."""
+    """Per-peer bandwidth limits: the bytes recently served to each peer. Mutable, bounded."""
 
     def __init__(self) -> None:
         self._spent: OrderedDict[PeerId, tuple[float, float]] = OrderedDict()
@@ -62,7 +62,7 @@ class Allowances:
 
 
 class BlobServer:
-    """Answers what peers ask about blobs. Mutable; it counts the answers under way."""
+    """The server of peers' blob requests. Mutable; it counts the responses in progress."""
 
     def __init__(self, host: Host, store: BlobStore) -> None:
         self._host, self._store = host, store
@@ -104,7 +104,7 @@ class BlobServer:
                 del self._open[peer]
 
     async def _tree(self, root: bytes) -> Tree:
-        """The top of a blob's tree, from memory, from its file, or computed from the blob."""
+        """Return the top of a blob's tree, from memory, from its file, or computed from the blob."""
         if self._store.size(root) is None:
             raise RequestRefused("not here")
         tree = self._trees.pop(root, None)

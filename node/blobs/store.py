@@ -77,19 +77,19 @@ class BlobStore:
         return self._fetching / root.hex()
 
     def size(self, root: bytes) -> int | None:
-        """Length of a whole blob, None when it is not here."""
+        """Return a complete blob's length in bytes, or None if it is not stored."""
         entry = self._entries.get(root)
         return None if entry is None else entry.size
 
     def partial_size(self, root: bytes) -> int:
-        """How many bytes of an unfinished upload are kept."""
+        """Return how many bytes of an unfinished upload are stored."""
         try:
             return self.incoming_path(root).stat().st_size
         except FileNotFoundError:
             return 0
 
     def used(self, owner: str | None = None) -> int:
-        """Bytes stored and on their way in, in total or of one owner."""
+        """Return the bytes stored or being received, in total or for one owner."""
         stored = sum(entry.size for entry in self._entries.values() if owner in (None, entry.owner))
         arriving = sum(upload.size for upload in self._uploads.values() if owner in (None, upload.owner))
         if owner is not None:
@@ -113,7 +113,7 @@ class BlobStore:
         return self._find_pinned({root: entry.owner for root, entry in self._entries.items()})
 
     def _broken_parts(self, *folders: Path) -> dict[Path, int]:
-        """Sizes of kept parts that nobody goes on with now."""
+        """Return the sizes of partial blobs that nobody is resuming."""
         busy = {self.incoming_path(root) for root in self._uploads} | {self.fetching_path(root) for root in self._parts}
         paths = [path for folder in folders for path in folder.iterdir() if not path.suffix]
         return {path: path.stat().st_size for path in paths if path not in busy}
@@ -155,8 +155,7 @@ class BlobStore:
         return part
 
     def _make_room(self, size: int, wanted: Path, for_cache: bool = False) -> None:
-        """Until ``size`` more bytes of the part at ``wanted`` fit, drop parts that broke off, then blobs that nothing
-        pins."""
+        """Evict interrupted parts, then unpinned blobs, until ``size`` more bytes of the part at ``wanted`` fit."""
         missing = self.used() + size - self.capacity
         folders = (self._fetching,) if for_cache else (self._fetching, self._incoming)
         for path, kept in self._broken_parts(*folders).items() if missing > 0 else ():
@@ -182,11 +181,11 @@ class BlobStore:
         return entry.owner != CACHED, entry.used
 
     def is_cached(self, root: bytes) -> bool:
-        """Whether a blob that is here was only fetched, so that it may go at any time."""
+        """Return whether a stored blob was only fetched, and so may be evicted at any time."""
         return self._entries[root].owner == CACHED
 
     def adopt(self, root: bytes, owner: str) -> None:
-        """Count a cached blob that is here against an account, as if it had been uploaded. `BlobQuotaExceeded`."""
+        """Charge a cached blob to an account, as if it had uploaded it. Raises `BlobQuotaExceeded`."""
         entry = self._entries[root]
         if entry.owner == CACHED:
             self._check_account(owner, entry.size)
@@ -202,7 +201,7 @@ class BlobStore:
             self._accept(upload.path, upload.root, upload.size, upload.owner)
 
     def end_fetch(self, part: Part, is_synced: bool) -> None:
-        """Close a part; take its blob in if it is whole and on the disk, else keep it for a later try."""
+        """Close a fetch: store its blob if it is complete and synced, or else keep the part for a later attempt."""
         part.close()
         del self._parts[part.root]
         if part.root in self._entries:  # it was uploaded meanwhile
@@ -224,7 +223,7 @@ class BlobStore:
         self.path(root).with_suffix(UNITS_SUFFIX).write_bytes(b"".join(unit_roots))
 
     def unit_roots(self, root: bytes) -> list[bytes] | None:
-        """The unit roots of a blob that is here; None when they are lost and `index` must find them again."""
+        """Return a stored blob's unit roots, or None if they are lost and `index` must recompute them."""
         try:
             data = self.path(root).with_suffix(UNITS_SUFFIX).read_bytes()
         except FileNotFoundError:
@@ -233,7 +232,7 @@ class BlobStore:
         return found if len(data) == 32 * unit_count(self._entries[root].size) else None
 
     def index(self, root: bytes) -> Iterator[None]:
-        """Compute the unit roots anew from the bytes of a blob that is here, a piece at a time."""
+        """Recompute a stored blob's unit roots, a piece at a time."""
         hasher = UnitHasher()
         for piece in read_pieces(self.path(root), 0, self._entries[root].size):
             hasher.update(piece)
@@ -249,7 +248,7 @@ class BlobStore:
             self.path(root).with_suffix(suffix).unlink(missing_ok=True)
 
     def read(self, root: bytes, start: int, end: int) -> Iterator[bytes]:
-        """Bytes ``start`` to ``end`` (exclusive) in pieces; the blob counts as used now."""
+        """Yield bytes ``start`` to ``end`` (exclusive) in pieces, and mark the blob as recently used."""
         entry = self._entries[root]
         entry.used = self._tick()
         with contextlib.suppress(OSError):

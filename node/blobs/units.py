@@ -20,27 +20,27 @@ UNIT_BYTES = UNIT_CHUNKS * CHUNK_BYTES
 
 
 def unit_count(size: int) -> int:
-    """How many units a blob of ``size`` bytes has; an empty one has an empty unit."""
+    """Return the number of units in a blob of ``size`` bytes. An empty blob has one empty unit."""
     return max(1, -(-size // UNIT_BYTES))
 
 
 def unit_length(size: int, index: int) -> int:
-    """Bytes of unit ``index`` of a blob of ``size`` bytes."""
+    """Return the length of unit ``index`` in a blob of ``size`` bytes."""
     return min(UNIT_BYTES, size - index * UNIT_BYTES)
 
 
 def compute_unit_root(data: bytes, is_only: bool) -> bytes:
-    """The node over the chunks of one unit; the blob's root when it ``is_only`` this unit."""
+    """Return the node over the chunks of one unit; the blob's root when it ``is_only`` this unit."""
     return tensor_root(data) if is_only else climb(chunk_leaves(data), FAN_LEVELS)
 
 
 def unit_tree(unit_roots: Sequence[bytes]) -> Tree:
-    """The top of a blob's tree, over its unit roots: root and paths are the blob's own."""
+    """Return the top of a blob's tree, over its unit roots: root and paths are the blob's own."""
     return Tree(unit_roots, FAN_LEVELS)
 
 
 def verify_unit(root: bytes, size: int, index: int, data: bytes, path: Sequence[bytes]) -> bool:
-    """Whether ``data`` is unit ``index`` of the blob ``root`` of that size. For the last unit, this proves the size."""
+    """Return whether ``data`` is unit ``index`` of a blob. For the last unit, this also proves the size."""
     count = unit_count(size)
     if not 0 <= index < count or len(data) != unit_length(size, index):
         return False

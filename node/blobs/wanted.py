@@ -16,7 +16,7 @@ another try."""
 
 
 class Wanted:
-    """What was asked for and is not here. Mutable, bounded: the oldest questions are forgotten."""
+    """The blobs that were requested and are missing. Mutable, bounded: the oldest requests are dropped."""
 
     def __init__(self) -> None:
         self.count = 0
@@ -25,7 +25,7 @@ class Wanted:
         """Root -> which question was the last for it."""
 
     def note(self, root: bytes) -> None:
-        """Somebody has asked for a blob that this node cannot give."""
+        """Record a request for a blob that this node lacks."""
         self.count += 1
         self._asked[root] = self.count
         self._asked.move_to_end(root)
@@ -33,13 +33,13 @@ class Wanted:
             self._asked.popitem(last=False)
 
     def forget(self, root: bytes) -> None:
-        """The blob has come."""
+        """Remove a blob that has arrived."""
         self._asked.pop(root, None)
 
     def among(self, roots: Iterable[bytes]) -> list[bytes]:
-        """Those of some blobs that somebody waits for."""
+        """Return those of the given blobs that somebody is waiting for."""
         return [root for root in roots if root in self._asked]
 
     def since(self, count: int) -> list[bytes]:
-        """What was asked for after so many questions, the last first."""
+        """Return the blobs requested after a given number of requests, the latest first."""
         return [root for root, _ in takewhile(lambda item: item[1] > count, reversed(self._asked.items()))]

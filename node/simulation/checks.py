@@ -34,7 +34,7 @@ class Watch:
         """Machine, stage, set and round -> the vote; machine, ``slot`` and slot -> the block."""
 
     def on_finalized(self, machine: Machine, ledger: Ledger) -> None:
-        """A machine's finalized head is on its disk."""
+        """Check a machine's new finalized head, which is on its disk."""
         for number in range(machine.finalized_number + 1, ledger.finalized_number + 1):
             hash_ = ledger.store.hash_at(number)
             if hash_ is None and number < ledger.store.oldest_block():
@@ -46,7 +46,7 @@ class Watch:
         machine.finalized_number = ledger.finalized_number
 
     def check_history(self, machine: Machine) -> None:
-        """A machine has every block that was finalized, down to the first."""
+        """Check that a machine has every finalized block, down to the first."""
         for number in range(1, machine.ledger.finalized_number + 1):
             hash_ = machine.ledger.store.hash_at(number)
             assert hash_ is not None, f"{machine.name} lacks block {number}"
@@ -54,7 +54,7 @@ class Watch:
             assert self._final[number] == hash_, f"{machine.name} has another block {number}"
 
     def on_restarted(self, machine: Machine, ledger: Ledger) -> None:
-        """A machine has read its disk again."""
+        """Check a machine that has restarted from its disk."""
         number = ledger.finalized_number
         assert number >= machine.finalized_number, (
             f"{machine.name} had finalized block {machine.finalized_number}, and knows {number} after a restart"
@@ -65,7 +65,7 @@ class Watch:
         self.on_finalized(machine, ledger)
 
     def on_published(self, machine: Machine, topic: str, data: bytes) -> None:
-        """A machine says something: never two different things in one place."""
+        """Check that a message which a machine publishes is no equivocation."""
         if topic == BLOCKS:
             header = decode_message(Announce, data).header
             self._say((machine.name, "slot", slot_of_header(header)), header_hash(header))
@@ -87,18 +87,18 @@ class Watch:
 
 
 def accused_by(machines: Sequence[Machine]) -> set[bytes]:
-    """The session keys of those whose equivocation is proved on the disk of any machine."""
+    """Return the session keys whose equivocation is proven on any machine's disk."""
     return {key for machine in machines if machine.chain for key in machine.chain.evidence.offenders()}
 
 
 def punished_by(machine: Machine) -> set[bytes]:
-    """The accounts of those who are slashed in a machine's finalized state."""
+    """Return the accounts that are slashed in a machine's finalized state."""
     state = State(machine.ledger.state_at(machine.ledger.finalized))
     return {offender.account for _, offenders in OFFENDERS.items(state) for offender in offenders}
 
 
 def has_recovered(machines: Sequence[Machine], height: int, slot: int) -> bool:
-    """Whether every machine has finalized above ``height``, and a block that was made after ``slot``."""
+    """Return whether every machine has finalized above ``height``, and a block that was made after ``slot``."""
     for machine in machines:
         if not machine.is_up or machine.ledger.finalized_number <= height:
             return False
@@ -109,7 +109,7 @@ def has_recovered(machines: Sequence[Machine], height: int, slot: int) -> bool:
 
 
 def check_agreement(machines: Sequence[Machine]) -> None:
-    """All have one chain up to the lowest finalized head, and one state there."""
+    """Check that all machines have the same chain up to the lowest finalized head, and the same state there."""
     common = min(machine.ledger.finalized_number for machine in machines)
     hashes = {machine.ledger.store.hash_at(common) for machine in machines}
     assert len(hashes) == 1, f"at the common finalized height {common} there are {len(hashes)} blocks"
@@ -122,7 +122,7 @@ def check_agreement(machines: Sequence[Machine]) -> None:
 
 
 def check_state(machine: Machine) -> None:
-    """What the disk holds is the state of the finalized head, and the best block's state is its header's."""
+    """Check that the disk holds the finalized head's state, and that the best block's state matches its header."""
     ledger = machine.ledger
     for hash_ in (ledger.finalized, ledger.head):
         header = ledger.header(hash_)
@@ -131,6 +131,6 @@ def check_state(machine: Machine) -> None:
 
 
 def _root(ledger: Ledger, hash_: bytes) -> bytes:
-    """The state root of a block, computed from its entries alone."""
+    """Return the state root of a block, computed from its entries alone."""
     view = ledger.state_at(hash_)
     return merkle.update(lambda path: None, {key: view.get(key) for key in view.keys(b"")}).root

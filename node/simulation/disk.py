@@ -22,7 +22,7 @@ class MemoryDatabase(Database):
     """An in-memory database that outlives its node: call `crash`, then `reopen`. Mutable."""
 
     def __init__(self, name: str) -> None:
-        """An empty database; ``name`` stands for its path in messages."""
+        """Create an empty database. ``name`` stands for its path in messages."""
         self.path = Path(name)
         self._values: dict[bytes, bytes] = {}
         self._keys: list[bytes] = []
@@ -33,7 +33,7 @@ class MemoryDatabase(Database):
         self.writes = 0
 
     def copy(self, name: str) -> MemoryDatabase:
-        """Another database with the same contents."""
+        """Return a copy of the database."""
         other = MemoryDatabase(name)
         other._values, other._keys = dict(self._values), list(self._keys)
         return other
@@ -43,7 +43,7 @@ class MemoryDatabase(Database):
         return self._values.get(key)
 
     def range(self, prefix: bytes, start: bytes = b"", reverse: bool = False) -> Iterator[tuple[bytes, bytes]]:
-        """As LevelDB's: writes made while it is read do not show in it."""
+        """Iterate over a key range. As in LevelDB, writes during the iteration are not visible."""
         self._require_open()
         first = bisect_left(self._keys, max(start, prefix))
         last = first
@@ -55,7 +55,7 @@ class MemoryDatabase(Database):
         return iter(pairs[::-1] if reverse else pairs)
 
     def _stream(self, first: int, prefix: bytes) -> Iterator[tuple[bytes, bytes]]:
-        """A long range, whose reader usually stops early; it goes wrong loudly should anyone write meanwhile."""
+        """Iterate lazily over a long range, whose reader usually stops early. A concurrent write raises an error."""
         writes = self.writes
         for index in range(first, len(self._keys)):
             key = self._keys[index]
@@ -83,7 +83,7 @@ class MemoryDatabase(Database):
                 del self._keys[bisect_left(self._keys, key)]
 
     def crash(self, random: Random) -> int:
-        """The machine stops: nobody reads or writes any more. Return how many batches are lost."""
+        """Simulate a crash, after which reads and writes fail. Return how many batches are lost."""
         lost = random.randint(0, len(self._undo))
         for undo in reversed(self._undo[len(self._undo) - lost :]):
             self._apply(undo)
@@ -92,7 +92,7 @@ class MemoryDatabase(Database):
         return lost
 
     def reopen(self) -> None:
-        """The machine starts again."""
+        """Reopen the database after a crash."""
         self._is_open = True
 
     def close(self) -> None:

@@ -63,7 +63,7 @@ class Traitor:
         self.lies = 0
 
     def publish(self, ledger: Ledger, topic: str, data: bytes, peers: Sequence[str]) -> list[Sending] | None:
-        """What to tell each peer instead of this message; None leaves it as it is."""
+        """Return what to send each peer instead of this message, or None to send it unchanged."""
         if self._random.random() >= LYING_SHARE:
             return None
         sendings: list[Sending] | None = None
@@ -77,7 +77,7 @@ class Traitor:
         return sendings
 
     def respond(self, protocol: str, data: bytes, answer: bytes | None) -> bytes | None:
-        """The answer to a peer's request, in place of the honest one; None refuses."""
+        """Return the response that replaces the honest one, or None to refuse the request."""
         if self.fault is Fault.WITHHOLDING and self._random.random() < LYING_SHARE:
             self.lies += 1
             return None
@@ -110,7 +110,7 @@ class Traitor:
         return [(peer, other) for peer in peers]
 
     def _make_twin(self, ledger: Ledger, block: Block) -> Block | None:
-        """A valid block of the same slot and parent, without some extrinsics; None when it has none to spare."""
+        """Forge a valid block with the same slot and parent but fewer extrinsics; None if it has none to drop."""
         header, parent = block.header, ledger.header(block.header.parent)
         assert parent is not None
         view = ledger.state_at(header.parent)
@@ -132,7 +132,7 @@ class Traitor:
         return self._seal(ledger, replace(header, state_root=root, digest=digest), body)
 
     def _break_rules(self, ledger: Ledger, block: Block) -> Block:
-        """A block whose body no importer can execute, under a header that looks right."""
+        """Forge a block with an invalid body under a valid header."""
         body = list(block.body)
         match self._random.randrange(4):
             case 0:

@@ -16,7 +16,7 @@ EPOCH_SLOTS, ERA_SESSIONS = 8, 2
 
 
 def validator_genesis(plan: Plan) -> dict[str, Any]:
-    """A chain whose authorities are the plan's validators."""
+    """Return the genesis of a chain whose authorities are the plan's validators."""
     accounts = [public_key(derive_seed(f"//Validator//{index}")) for index in range(plan.count)]
     users = [public_key(derive_seed(f"//User//{index}")) for index in range(USERS)]
     return {
@@ -38,5 +38,5 @@ def validator_genesis(plan: Plan) -> dict[str, Any]:
 
 
 def session_signer(index: int) -> SeedSigner:
-    """The session key of a simulated validator."""
+    """Return the session key of a simulated validator."""
     return SeedSigner(derive_seed(f"//Validator//{index}//session"))

@@ -48,19 +48,19 @@ class World(Protocol):
         """Schedule an action for a later virtual time."""
 
     def on_finalized(self, machine: Machine, ledger: Ledger) -> None:
-        """A machine's finalized head has moved, and that is on its disk."""
+        """Observe that a machine has written a new finalized head to its disk."""
 
     def on_published(self, machine: Machine, topic: str, data: bytes) -> None:
-        """A machine says something of its own."""
+        """Observe a message that a machine has authored."""
 
     def on_broken(self, machine: Machine, reason: str) -> None:
-        """A machine has seen proof that finality has failed, or cannot do the requested warp sync."""
+        """Observe that a machine has proof of a finality failure, or cannot do the requested warp sync."""
 
     def on_blamed(self, machine: Machine, peer: str, points: int, reason: str) -> None:
-        """A machine holds something against a peer, which may lead to a ban."""
+        """Observe that a machine has penalized a peer, which may lead to a ban."""
 
     def on_restarted(self, machine: Machine) -> None:
-        """A machine is up again, and wants to be connected."""
+        """Reconnect a machine that has restarted."""
 
 
 @dataclass(slots=True)
@@ -74,8 +74,8 @@ class Statistics:
 
 @dataclass(frozen=True, slots=True)
 class Setup:
-    """With what a machine starts: the chain, how long a piece of work takes it, and who verifies signatures. One with
-    ``warp`` does not execute the past."""
+    """A machine's configuration: the chain, the duration of a piece of work, and the signature verifier. With ``warp``
+    it uses warp sync."""
 
     genesis: dict[str, Any]
     verify: Verify
@@ -95,7 +95,7 @@ class Machine:
         random: Random,
         setup: Setup,
     ) -> None:
-        """A validator if it has a ``signer``."""
+        """Create a machine, which is a validator if it has a ``signer``."""
         self.world, self.name, self.signer, self.disk = world, name, signer, disk
         self.traitor: Traitor | None = None
         self.banned: set[str] = set()
@@ -119,7 +119,7 @@ class Machine:
 
     @property
     def ledger(self) -> Ledger:
-        """Raises when the machine is down."""
+        """The node's ledger. Raises an error if the machine is down."""
         assert self.chain is not None, f"{self.name} is down"
         return self.chain.ledger
 
@@ -139,7 +139,7 @@ class Machine:
         self.carry_out([])
 
     def light_fuse(self, effects: int) -> None:
-        """The machine crashes after so many more effects."""
+        """Schedule a crash after a number of further effects."""
         if self.is_up:
             self._fuse = effects
 
@@ -154,7 +154,7 @@ class Machine:
     # --- events
 
     def on_delivery(self, delivery: Delivery) -> None:
-        """A packet has arrived."""
+        """Handle a packet that has arrived."""
         if self._host is None or delivery.source in self.banned:
             return
         for event in self._host.on_delivery(delivery):
@@ -187,14 +187,14 @@ class Machine:
         self._host.respond(peer, ticket, "refused" if answer is None else "end", answer or b"", self.world.now)
 
     def submit(self, raw: bytes) -> None:
-        """A user hands in an extrinsic. Raises like `ChainNode.submit`."""
+        """Submit a user's extrinsic. Raises as `ChainNode.submit`."""
         assert self.chain is not None
         self.carry_out(self.chain.submit(raw, self.world.now)[1])
 
     # --- effects
 
     def carry_out(self, effects: list[NodeEffect]) -> None:
-        """Do what the node asks for, unless the machine crashes on the way; then make its next appointment."""
+        """Perform the node's effects, unless the machine crashes in between, then schedule its next wake-up."""
         assert all(not isinstance(effect, Commit) for effect in effects[1:]), "a commit is not the first effect"
         for effect in effects:
             if self._fuse is not None:
@@ -247,7 +247,7 @@ class Machine:
             world.network.send(self.name, peer, Gossip(topic, other), world.now)
 
     def _punish(self, peer: str, points: int, reason: str) -> None:
-        """Traitors hold nothing against anybody."""
+        """Penalize a peer. Byzantine validators penalize nobody."""
         if self.traitor is not None or not peer:
             return
         self.world.on_blamed(self, peer, points, reason)

@@ -47,7 +47,7 @@ class Partition:
 
 @dataclass(frozen=True, slots=True)
 class Joiner:
-    """A full node that comes late with nothing but genesis: it executes all blocks, or warps to a final state."""
+    """A full node that joins late with only the genesis, by full sync or warp sync."""
 
     at: float
     warp: bool
@@ -55,7 +55,7 @@ class Joiner:
 
 @dataclass(frozen=True, slots=True)
 class Plan:
-    """All that a run does. ``stakes`` has one entry for each validator, in tokens."""
+    """The fault plan of one simulation. ``stakes`` has one entry for each validator, in tokens."""
 
     seed: int
     stakes: tuple[int, ...]
@@ -83,7 +83,7 @@ class Plan:
 
     @property
     def heals_at(self) -> float:
-        """From when on nobody crashes, and nothing is cut off."""
+        """The time after which there are no more crashes or partitions."""
         ends = [crash.at + crash.seconds for crash in self.crashes]
         ends += [joiner.at for joiner in self.joiners]
         return max([0.0, *ends, *(partition.at + partition.seconds for partition in self.partitions)])
@@ -94,8 +94,8 @@ class Plan:
 
 
 def draw_plan(seed: int, slots: int = 60) -> Plan:
-    """The plan of a seed, with as many blocks as slots. The faults come in the first half of the slots; the second
-    shows that the network recovers."""
+    """Draw a seed's plan, with as many blocks as slots. Faults come in the first half; the second shows that the
+    network recovers."""
     random = Random(f"plan {seed}")
     count = random.randint(4, 7)
     stakes = tuple(random.choice((100_000, 100_000, 100_000, 120_000)) for _ in range(count))
@@ -123,9 +123,9 @@ def draw_plan(seed: int, slots: int = 60) -> Plan:
 
 
 def draw_harsh_plan(seed: int) -> Plan:
-    """A plan in which nothing lasts: every node crashes several times, partitions follow each other, links are slow.
+    """Draw a plan with constant faults: every node crashes several times, partitions recur, and links are slow.
 
-    This is the hardest of trials for finality: rounds are torn apart between nodes that each remember another part.
+    This is the hardest test of finality: each node remembers a different part of a round.
     """
     random, until = Random(f"hard{seed}"), 90.0
     count = random.randint(4, 7)
@@ -172,9 +172,9 @@ def draw_harsh_plan(seed: int) -> Plan:
 
 
 def _draw_joiners(seed: int, count: int, until: float) -> tuple[tuple[Joiner, ...], tuple[Crash, ...]]:
-    """At most one, in the later half of the trouble, when there is something to catch up with; and perhaps its crash.
+    """Draw at most one late joiner, and perhaps its crash, in the second half of the faults.
 
-    From a generator of its own: the rest of a plan is what it was before there were joiners.
+    It uses a separate generator, so that the rest of a seed's plan is unaffected.
     """
     random = Random(f"joiners {seed}")
     if random.random() < 0.5:
@@ -202,7 +202,7 @@ def _draw_crashes(random: Random, count: int, until: float) -> tuple[Crash, ...]
 
 
 def _draw_partitions(random: Random, count: int, until: float) -> tuple[Partition, ...]:
-    """Up to two, one after the other."""
+    """Draw up to two consecutive partitions."""
     partitions = []
     for start in (5.0, until / 2):
         if random.random() < 0.4:

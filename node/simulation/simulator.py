@@ -118,7 +118,7 @@ class Simulation(SimulatedWorld):
     # --- running
 
     def run(self) -> Report:
-        """To the end of the plan, and on until the network has recovered. Raises `SimulationFailed`."""
+        """Run to the end of the plan, and on until the network has recovered. Raises `SimulationFailed`."""
         try:
             return self._run()
         except SimulationFailed:
@@ -154,7 +154,7 @@ class Simulation(SimulatedWorld):
         return self._report(recovered_at - healed_at)
 
     def _describe_missing(self, recovered_at: float | None) -> str:
-        """What has not happened yet that must before the run is over; empty when all has."""
+        """Describe what must still happen before the run can end; empty if nothing must."""
         if recovered_at is None:
             return "finality has not resumed"
         if self._is_anybody_at_large():
@@ -166,7 +166,7 @@ class Simulation(SimulatedWorld):
         return ""
 
     def _is_anybody_at_large(self) -> bool:
-        """Whether somebody was accused in time, and is not punished yet in what is final everywhere."""
+        """Return whether an offender was accused in time, but is not yet slashed in every finalized state."""
         keys = {session_signer(index).public: self._account(index) for index in range(self.plan.count)}
         return not {keys[key] for key in self._accused} <= self._punished()
 
@@ -288,7 +288,7 @@ class Simulation(SimulatedWorld):
     # --- users
 
     def _use(self) -> None:
-        """Somebody sends an extrinsic to some node."""
+        """Submit a user's extrinsic to some node."""
         self.at(self.now + self._random.expovariate(1 / self.plan.extrinsic_seconds), self._use)
         machine = self._random.choice(self.machines)
         if machine.is_up:

@@ -25,7 +25,7 @@ class VerifiedSignatures:
         self._known: dict[tuple[bytes, bytes, bytes], bool] = {}
 
     def verify(self, public: bytes, signature: bytes, message: bytes) -> bool:
-        """As `solvent.runtime.crypto.verify`."""
+        """Verify a signature as `solvent.runtime.crypto.verify` does, with a cache."""
         key = (public, signature, message)
         if key not in self._known:
             self._known[key] = crypto.verify(*key)
@@ -36,7 +36,7 @@ class SimulatedWorld:
     """What machines need around them (`solvent.node.simulation.machine.World`). Mutable: time passes."""
 
     def __init__(self, seed: int, link: Link, now: float) -> None:
-        """``now`` is in Unix seconds."""
+        """Create a world at time ``now``, in Unix seconds."""
         self.now = now
         self.network = MemoryNetwork(seed, link)
         self.machines: list[Machine] = []
@@ -45,7 +45,7 @@ class SimulatedWorld:
         self._sequence = 0
 
     def run_until(self, end: float) -> None:
-        """Carry packets and do what is due, whichever comes first, up to a moment."""
+        """Deliver packets and run due actions in time order, up to a given time."""
         while True:
             arrival = self.network.next_time()
             moment = self._heap[0][0] if self._heap else None
@@ -69,11 +69,11 @@ class SimulatedWorld:
         self.machines[int(delivery.target.removeprefix("node"))].on_delivery(delivery)
 
     def is_cut(self, first: Machine, second: Machine) -> bool:
-        """Whether two machines cannot reach each other."""
+        """Return whether two machines cannot reach each other."""
         return False
 
     def connect(self, first: Machine, second: Machine) -> None:
-        """Unless one is down, has banned the other, or cannot reach it."""
+        """Connect two machines, unless one is down, has banned the other, or cannot reach it."""
         is_banned = first.name in second.banned or second.name in first.banned
         if first is second or not (first.is_up and second.is_up) or is_banned or self.is_cut(first, second):
             return
@@ -87,20 +87,20 @@ class SimulatedWorld:
         heapq.heappush(self._heap, (moment, self._sequence, action))
 
     def on_finalized(self, machine: Machine, ledger: Ledger) -> None:
-        """A machine's finalized head has moved, and that is on its disk."""
+        """Observe that a machine has written a new finalized head to its disk."""
 
     def on_published(self, machine: Machine, topic: str, data: bytes) -> None:
-        """A machine says something of its own."""
+        """Observe a message that a machine has authored."""
 
     def on_broken(self, machine: Machine, reason: str) -> None:
-        """A machine has seen proof that finality has failed, or cannot do the requested warp sync."""
+        """Observe that a machine has proof of a finality failure, or cannot do the requested warp sync."""
         raise AssertionError(f"{machine.name}: {reason}")
 
     def on_blamed(self, machine: Machine, peer: str, points: int, reason: str) -> None:
-        """A machine holds something against a peer."""
+        """Observe that a machine has penalized a peer."""
         raise AssertionError(f"{machine.name} holds {points} points against the honest {peer}: {reason}")
 
     def on_restarted(self, machine: Machine) -> None:
-        """A machine is up again, and wants to be connected."""
+        """Reconnect a machine that has restarted."""
         for other in self.machines:
             self.connect(machine, other)

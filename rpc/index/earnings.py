@@ -41,8 +41,8 @@ class Earning:
 
 
 def earnings_of(record: Record, before: Record | None = None) -> Iterator[Earning]:
-    """What an event's record says that workers, whistleblowers and holders earned and lost; mostly nothing. ``before``
-    is that of the event before it."""
+    """Return the earnings and losses of workers, whistleblowers and holders in an event's record; usually none.
+    ``before`` is the previous event's record."""
     match record:
         case Paid() if record.role in WORKER_ROLES:
             yield Earning(record.account, record.role, record.task, record.amount)
@@ -70,7 +70,7 @@ def earnings_of(record: Record, before: Record | None = None) -> Iterator[Earnin
 
 
 def _moved(moved: balances.HeldMoved, payer: str, paid: str, placement: bytes) -> Iterator[Earning]:
-    """What one has lost in the role of the ``payer``, and another earned; nothing where they are the same."""
+    """Return a loss in the role of the ``payer`` and the matching earning; nothing if both are the same account."""
     if moved.account != moved.to:
         yield Earning(moved.account, payer, placement, moved.amount, is_slash=True)
         if moved.to != treasury.ACCOUNT:

@@ -46,7 +46,7 @@ logger = logging.getLogger("solvent.index")
 
 
 class Cursor(Record):
-    """How far the index is: the last block in it, the first one, and the chain they belong to."""
+    """The index's position: its first and last block, and their chain."""
 
     schema: U32
     genesis: Hash
@@ -104,7 +104,7 @@ class Indexes:
     # --- following
 
     def advance(self) -> bool:
-        """Take in one block, or take one back that is no longer on the best chain; whether there is more to do."""
+        """Index one block, or undo one that has left the best chain. Return whether more remains."""
         if not self._is_on_chain():
             self._retract()
             return True
@@ -114,7 +114,7 @@ class Indexes:
         return self.cursor.number < self._ledger.head_number
 
     def refresh(self) -> None:
-        """Before reading: leave dead branches, and take in the latest blocks if there are few."""
+        """Prepare for a read: undo abandoned forks, and index the latest blocks if there are few."""
         for _ in range(FRESH_BLOCKS):
             if not self.advance():
                 return
@@ -122,7 +122,7 @@ class Indexes:
             self._retract()
 
     def _is_on_chain(self) -> bool:
-        """Whether the last block in the index is still one of the best chain; one that was pruned still is."""
+        """Return whether the last block in the index is still one of the best chain; one that was pruned still is."""
         number = self.cursor.number
         hash_ = self._ledger.hash_at(number)
         return hash_ == self.cursor.hash or (hash_ is None and number <= self._ledger.finalized_number)
@@ -149,7 +149,7 @@ class Indexes:
         self._database.write(batch, sync=False)
 
     def _next_known(self, number: int) -> tuple[int, bytes, int]:
-        """Skip blocks that this node has not executed or does not keep: the place before the first one that it has."""
+        """Skip blocks that this node has not executed or has pruned; return the position before the first it has."""
         low, high = number, self._ledger.head_number
         while low < high:
             middle = (low + high) // 2
@@ -178,11 +178,11 @@ class Indexes:
     # --- reading
 
     def get(self, key: bytes) -> bytes | None:
-        """One row."""
+        """Return one row."""
         return self._database.get(key)
 
     def rows(self, prefix: bytes, after: bytes = b"", newest_first: bool = True) -> Iterator[tuple[bytes, bytes]]:
-        """Rows in the order of the chain, or against it, past the key ``after`` in that direction."""
+        """Yield rows in chain order or in reverse, starting past the key ``after``."""
         if not newest_first:
             start = after + b"\0" if after else b""
             yield from self._database.range(prefix, start)
@@ -190,12 +190,12 @@ class Indexes:
         yield from self._database.descend(prefix, after)
 
     def counter(self, name: str) -> int:
-        """A counter, 0 when nothing was counted yet."""
+        """Return a counter, 0 by default."""
         data = self._database.get(counter_key(name))
         return 0 if data is None else decode(data, int)
 
     def extrinsic(self, hash_: bytes) -> tuple[int, int] | None:
-        """(height, index) of a signed extrinsic on the best chain."""
+        """Return (height, index) of a signed extrinsic on the best chain."""
         data = self._database.get(b"x" + hash_)
         return None if data is None else place_of(data)
 
@@ -223,14 +223,14 @@ class Indexes:
         return None if data is None else decode(data, int)
 
     def purse(self, height: int) -> Purse:
-        """What the treasury had received and paid up to a block."""
+        """Return the treasury's total income and payments up to a block."""
         for _, data in self._database.descend(b"i", purse_key(height + 1)):
             return decode(data, Purse)
         return EMPTY
 
 
 async def follow(indexes: Indexes, stop: trio.Event) -> None:
-    """Keep the index up with the best chain until ``stop``, a block at a time, so that others get their turn."""
+    """Follow the best chain until ``stop``, a block at a time, so that other tasks can run."""
     while not stop.is_set():
         if indexes.advance():
             await trio.lowlevel.checkpoint()
@@ -240,5 +240,5 @@ async def follow(indexes: Indexes, stop: trio.Event) -> None:
 
 
 def mention_of(value: bytes) -> Mention:
-    """The content of a row of an account's history."""
+    """Return the content of a row of an account's history."""
     return decode(value, Mention)

@@ -97,19 +97,19 @@ class Sums(Record):
 
 
 class Mention(Record):
-    """Why a place is in an account's history: it signed the extrinsic, or these events name it."""
+    """Why a position is in an account's history: it signed the extrinsic, or these events name it."""
 
     signed: bool
     events: tuple[U32, ...]
 
 
 def place_key(height: int, position: int) -> bytes:
-    """The last part of most keys. The position of what a hook does is -1."""
+    """Return the last part of most keys. The position of what a hook does is -1."""
     return height.to_bytes(8, "big") + (position + 1).to_bytes(4, "big")
 
 
 def place_of(key: bytes) -> tuple[int, int]:
-    """(height, position) at the end of a key."""
+    """Return the (height, position) at the end of a key."""
     return int.from_bytes(key[-12:-4], "big"), int.from_bytes(key[-4:], "big") - 1
 
 
@@ -122,12 +122,12 @@ def status_prefix(status: str) -> bytes:
 
 
 def name_prefix(beginning: str) -> bytes:
-    """Tasks that were called so, or longer, in whatever case. The task's id follows the whole name and a zero byte."""
+    """Return the key prefix of tasks whose names start so, in any case. The id follows the name and a zero byte."""
     return b"m" + beginning.lower().encode()
 
 
 def purse_key(height: int) -> bytes:
-    """What the treasury had received and paid after that block, where it changed."""
+    """Return the key of the treasury's totals after a block that changed them."""
     return b"i" + height.to_bytes(8, "big")
 
 
@@ -140,7 +140,7 @@ def dispute_key(number: int) -> bytes:
 
 
 def demand_key(task: bytes, segment: int) -> bytes:
-    """Where the place of the last demand for a segment's first state is."""
+    """Return the key of the position of the last demand for a segment's start state."""
     return b"N" + task + segment.to_bytes(4, "big")
 
 
@@ -155,7 +155,7 @@ class Named(NamedTuple):
 
 @lru_cache(maxsize=512)
 def named_fields(kind: type[Record]) -> Named:
-    """The fields of a record that name accounts, a task, a dispute, or a placement of blobs."""
+    """Return the fields of a record that name accounts, a task, a dispute, or a placement of blobs."""
     annotations: dict[str, Any] = {}
     for base in reversed(kind.__mro__):
         annotations.update(vars(base).get("__annotations__", {}))
@@ -171,12 +171,12 @@ def _named_fields_of(record: Record) -> Named:
 
 
 def proof_key(task: bytes, attempt: int) -> bytes:
-    """Where the proof of an attempt was registered."""
+    """Return the key of the position at which an attempt's proof was registered."""
     return b"P" + task + attempt.to_bytes(4, "big")
 
 
 def build_rows(get: Get, hash_: bytes, block: Block, outcome: Outcome) -> Rows:
-    """All rows of a block, over what ``get`` reads from the index before it."""
+    """Build all rows of a block, on top of the index that ``get`` reads."""
     return _Builder(get, block.header.number).build(hash_, block, outcome)
 
 
@@ -221,7 +221,7 @@ class _Builder:
         return self._rows
 
     def _is_new(self, account: bytes) -> bool:
-        """Whether nothing before named the account; it is marked as seen."""
+        """Return whether nothing before named the account; it is marked as seen."""
         mark = b"A" + account
         if self._read(mark) is not None:
             return False
@@ -385,7 +385,7 @@ class _Builder:
 
 
 def block_time(body: Sequence[bytes]) -> int | None:
-    """What the timestamp inherent, one of the first items of a body, says."""
+    """Return a block's time from its timestamp inherent, one of the first items of its body."""
     for raw in body[:4]:
         call = decode_extrinsic(raw).call
         if (call.pallet, call.name) == (timestamp.PALLET.name, "set"):

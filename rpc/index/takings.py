@@ -25,5 +25,5 @@ NOTHING = Takings(0, 0, 0)
 
 
 def takings_key(account: bytes, milliseconds: int) -> bytes:
-    """The row of the day in which a moment lies."""
+    """Return the key of the day that contains a time."""
     return b"y" + account + (milliseconds // DAY).to_bytes(4, "big")

@@ -59,7 +59,7 @@ def account(node: NodeView, account: bytes) -> AccountDetailJson:
 
 
 def _holds(node: NodeView, state: State, account: bytes, held: int) -> Iterator[tuple[bytes, int]]:
-    """(reason, amount) of all that is held; what only an index would find is one sum of an unnamed reason."""
+    """Return (reason, amount) of all holds. Those that only an index can find are one sum without a reason."""
     bonds = (workers.bond_reason(role) for role in workers.ROLES)
     reasons = [staking.REASON, *bonds, blobs.HOLDER_REASON, governance.REASON, staking.REWARD_REASON]
     if node.indexes is not None:
@@ -76,7 +76,7 @@ def _holds(node: NodeView, state: State, account: bytes, held: int) -> Iterator[
 
 
 def _hold(reason: bytes, amount: int) -> HoldJson:
-    """A hold and what it is for: the reason's word, then a task, a dispute, a placement or a role."""
+    """Render a hold and its purpose: the kind of reason, then a task, a dispute, a placement or a role."""
     word, _, rest = reason.partition(b":")
     name = word.decode("ascii", "replace")
     return {

@@ -34,7 +34,7 @@ _POOL_ERRORS: list[tuple[type[PoolError], int, str]] = [
 
 
 def invalid(error: InvalidExtrinsic) -> RpcError:
-    """The error with which an invalid extrinsic is refused."""
+    """Return the RPC error for an invalid extrinsic."""
     return RpcError(INVALID_TRANSACTION, f"Invalid Transaction: {error}", {"code": error.code})
 
 

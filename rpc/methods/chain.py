@@ -36,7 +36,7 @@ def get_block(node: NodeView, hash: bytes | None) -> SignedBlockJson | None:
 
 
 def render_block(block: Block) -> BlockBodyJson:
-    """A block as it was encoded and as it reads."""
+    """Render a block, both encoded and decoded."""
     return {
         "header": render_header(block.header),
         "extrinsics": [hex_of(raw) for raw in block.body],
@@ -50,7 +50,7 @@ def _render_cached(block: Block) -> BlockBodyJson:
 
 
 def _justifications(node: NodeView, number: int, hash_: bytes) -> list[list[str]] | None:
-    """What is kept that makes this very block final."""
+    """Return the stored justification of exactly this block, if there is one."""
     kept = node.ledger.store.justification(number) if node.ledger.hash_at(number) == hash_ else None
     return None if kept is None else [["GRANDPA", hex_of(kept)]]
 

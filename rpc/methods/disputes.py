@@ -47,7 +47,7 @@ def list_disputes(
 
 
 def _all_numbers(state: State, cursor: bytes | None) -> Iterator[tuple[bytes, int]]:
-    """Every dispute's number, the newest first, with its cursor."""
+    """Yield every dispute's number with its cursor, the newest first."""
     following = disputes.NEXT.get(state)
     before = min(int.from_bytes(cursor[:8], "big"), following) if cursor else following
     for number in range(before - 1, -1, -1):

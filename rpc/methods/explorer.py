@@ -122,7 +122,7 @@ def _count(indexes: Indexes | None) -> CountedJson:
 
 
 def _block_milliseconds(node: NodeView) -> int | None:
-    """The mean time between the latest blocks."""
+    """Return the mean time between the latest blocks."""
     last = node.ledger.head_number
     first = max(last - MEAN_BLOCKS, 1)
     begin, end = blocks.time_at(node.ledger, first), blocks.time_at(node.ledger, last)
@@ -176,7 +176,7 @@ def _search_account(node: NodeView, text: str) -> Iterator[MatchJson]:
 
 
 def _search_addresses(indexes: Indexes, beginning: str, end: str) -> Iterator[MatchJson]:
-    """Accounts whose address begins so, and ends so: pages show long ones without their middle."""
+    """Find accounts by their address's prefix and suffix, since pages show addresses without their middle."""
     between = accounts_from(beginning) if SHORTEST_PREFIX <= len(beginning) < LENGTH else None
     if between is None:
         return
@@ -193,7 +193,7 @@ def _search_addresses(indexes: Indexes, beginning: str, end: str) -> Iterator[Ma
 
 
 def _search_names(node: NodeView, indexes: Indexes, text: str) -> Iterator[MatchJson]:
-    """Tasks whose name begins so; the index also has names that they no longer bear."""
+    """Find tasks by a prefix of their name. The index also has their former names."""
     if not text or not text.isascii():
         return
     state = node.ledger.state()
@@ -306,7 +306,7 @@ def _places(indexes: Indexes, prefix: bytes, cursor: bytes | None) -> Iterator[b
 
 
 def _event_kinds(kind: str | None) -> list[tuple[str, str]]:
-    """The (pallet, name) pairs that a filter means. Raises -32602 for one that means none."""
+    """Return the (pallet, name) pairs that a filter matches. Raises -32602 if there are none."""
     pallet, dot, name = (kind or "").partition(".")
     chosen = [
         (known.name, event)

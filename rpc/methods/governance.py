@@ -42,7 +42,7 @@ SPANS = 50
 
 
 def _is_version_4(state: State) -> bool:
-    """Whether ballots are split, bonds vote, and the council has a budget."""
+    """Return whether ballots are split, bonds vote, and the council has a budget."""
     return system.RUNTIME_VERSION.get(state) >= 4
 
 
@@ -152,7 +152,7 @@ def treasury_(node: NodeView) -> TreasuryJson:
 
 
 def _due_parts(state: State) -> list[DuePartJson]:
-    """All that the treasury owes, part by part, what is due first in front."""
+    """List the instalments that the treasury owes, the earliest first."""
     parts = list[DuePartJson]()
     for height, due in sorted(payments.DUES.pending(state), key=lambda item: (item[0], item[1].payment, item[1].part)):
         found = payments.PAYMENTS.get(state, due.payment)
@@ -197,7 +197,7 @@ def income(node: NodeView, limit: int | None) -> list[IncomeSpanJson]:
 
 
 def _round_up(blocks: int) -> int:
-    """To 1, 2 or 5 times a power of ten, so that spans keep their borders while the chain grows."""
+    """Round up to 1, 2 or 5 times a power of ten, so that spans keep their borders as the chain grows."""
     power: int = 10 ** (len(str(blocks)) - 1)
     return next(power * factor for factor in (1, 2, 5, 10) if power * factor >= blocks)
 
@@ -239,7 +239,7 @@ def voter(node: NodeView, account: bytes) -> VoterJson:
 
 
 def _free_from(state: State, vote: democracy.Cast) -> int:
-    """When a vote's tokens are free; while it runs, if it ended as it stands."""
+    """Return when a vote's tokens unlock. For a running referendum, assume that it ends as it stands."""
     found = democracy.REFERENDA.get(state, vote.referendum)
     if found is None:
         return 0  # forgotten, with all that its votes had locked

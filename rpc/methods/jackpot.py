@@ -54,7 +54,7 @@ def list_open(node: NodeView, limit: int | None, cursor: bytes | None) -> PageJs
 
 
 def _witnesses(indexes: Indexes, state: State, cursor: bytes) -> Iterator[tuple[bytes, Seen]]:
-    """Audits whose witness is open to challenge, each with its cursor: the place of the task, and that on the board."""
+    """Yield the audits whose witness can be challenged, each with its cursor: the task's position and the audit's."""
     place, after = cursor[:12], int.from_bytes(cursor[12:], "big") if cursor else -1
     for here, name in merge(*(_tasks(indexes, status, place) for status in AUDITED), reverse=True):
         board = proofs.AUDITS.get(state, name)
@@ -66,7 +66,7 @@ def _witnesses(indexes: Indexes, state: State, cursor: bytes) -> Iterator[tuple[
 
 
 def _tasks(indexes: Indexes, status: str, place: bytes) -> Iterator[tuple[bytes, bytes]]:
-    """(place, task) of the tasks in a status, the newest first, from a place on."""
+    """Yield (position, task) of the tasks with a status, the newest first, from a position on."""
     prefix = status_prefix(status)
     for key, name in indexes.rows(prefix, prefix + place + b"\0" if place else b""):
         yield key[-12:], name

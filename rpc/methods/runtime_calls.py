@@ -127,7 +127,7 @@ def _try_out(node: NodeView, at: bytes | None, extrinsic: bytes, before: Sequenc
 
 
 def _next_digest(state: State, parent: Header) -> tuple[Any, ...]:
-    """The digest of the parent, one slot later."""
+    """Return the parent's digest, one slot later."""
     slots = [item for item in parent.digest if isinstance(item, Slot)]
     if not slots:
         raise RpcError(UNAVAILABLE, "cannot dry-run on the genesis block; wait for block 1")

@@ -22,7 +22,7 @@ TABLE = MethodTable()
 
 
 def state_at(node: NodeView, at: bytes | None) -> BlockState:
-    """The state after a block, the best one for None. Raises `UnknownBlock`."""
+    """Return the state after a block, or after the best block for None. Raises `UnknownBlock`."""
     try:
         return node.ledger.state_at(at or node.ledger.head)
     except (chain_ledger.UnknownBlock, chain_ledger.StatePruned) as error:

@@ -46,12 +46,12 @@ T_co = TypeVar("T_co", covariant=True)
 
 
 class Subscription(Protocol[T_co]):
-    """Mutable. One subscriber's place in a stream of such results."""
+    """One subscriber's position in a stream of results. Mutable."""
 
     is_over: bool
 
     def poll(self, node: NodeView) -> Sequence[T_co]:
-        """What is new. Cheap when nothing is."""
+        """Return the new results. This is cheap if there are none."""
 
 
 class Heads(Generic[T]):
@@ -168,7 +168,7 @@ class Changes:
         return [hex_of(self._head)]
 
     def _may_differ(self, ledger: Ledger, before: bytes) -> bool:
-        """Whether the state may be another there than after a block that was the best one before."""
+        """Return whether the watched state may differ from that after the previous best block."""
         hash_ = self._head
         for _ in range(MAX_HEADS):
             header, keys = ledger.header(hash_), _changed_by(ledger, hash_)
@@ -196,7 +196,7 @@ def _hashes_in(ledger: Ledger, block: bytes) -> frozenset[bytes]:
 
 
 class Watch:
-    """What becomes of one extrinsic."""
+    """A subscription to the status of one extrinsic."""
 
     def __init__(self, node: NodeView, raw: bytes) -> None:
         self.is_over = False
@@ -227,7 +227,7 @@ class Watch:
         return results
 
     def _look(self, ledger: Ledger) -> None:
-        """Go through the blocks of the best chain since the last look."""
+        """Scan the blocks of the best chain since the last poll."""
         hash_, scanned = ledger.head, 0
         while hash_ != self._scanned and scanned < MAX_SCAN:
             header = ledger.header(hash_)
@@ -240,7 +240,7 @@ class Watch:
         self._scanned = ledger.head
 
     def _lost(self, node: NodeView) -> WatchJson:
-        """Why an extrinsic that is in no block does not wait any more either."""
+        """Return why an extrinsic is neither in a block nor in the pool."""
         item = decode_extrinsic(self._raw)
         if isinstance(item, Extrinsic):
             usurper = node.pool.by_nonce(item.signer, item.nonce)
@@ -300,7 +300,7 @@ def subscribe_timeline(node: NodeView, task: bytes) -> Subscription[TimelineNews
 
 
 class DisputeUpdates:
-    """One line about a dispute whenever it has moved."""
+    """A subscription to a dispute's summary, sent after each move."""
 
     is_over = False
 
@@ -327,7 +327,7 @@ def subscribe_dispute(node: NodeView, dispute: int) -> Subscription[DisputeSumma
 
 
 class Requests:
-    """What the node is asked for in vain from now on."""
+    """A subscription to new requests for blobs that the node lacks."""
 
     is_over = False
 

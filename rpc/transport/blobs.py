@@ -95,7 +95,7 @@ async def _get(node: NodeView, request: Request, root: bytes) -> Response:
 
 
 def _parse_range(text: str, size: int) -> tuple[int, int] | None:
-    """(start, end) of a single satisfiable range, else None."""
+    """Return (start, end) of a single satisfiable range, or None."""
     match = _RANGE.fullmatch(text.strip())
     if match is None or match.groups() == ("", ""):
         return None
@@ -142,7 +142,7 @@ async def _put(node: NodeView, request: Request, root: bytes) -> Response:
 
 
 async def _receive(request: Request, upload: UploadView, size: int) -> Response:
-    """Write the body; a part that breaks off is kept for the next try, a false one is not."""
+    """Write the body. An interrupted upload is kept for resuming, and one with the wrong bytes is deleted."""
     done = False
     try:
         async with contextlib.aclosing(request.stream()) as pieces:
@@ -165,7 +165,7 @@ async def _receive(request: Request, upload: UploadView, size: int) -> Response:
 
 
 def _extent(request: Request) -> tuple[int | None, int] | str:
-    """(offset, total size) of an upload, or what is wrong with its headers; no offset when it asks for that."""
+    """Return an upload's (offset, total size), or the error in its headers. A query for the offset has none."""
     length = request.headers.get("content-length", "")
     if not re.fullmatch(r"\d{1,18}", length):
         return "PUT needs a Content-Length"
@@ -185,7 +185,7 @@ def _extent(request: Request) -> tuple[int | None, int] | str:
 
 
 def _authorised_account(node: NodeView, request: Request, root: bytes, size: int) -> str | None:
-    """The address that signed this upload, or None."""
+    """Return the address that signed this upload, or None."""
     match = re.fullmatch(r"Solvent (\S{1,60}) ([0-9a-fA-F]{128})", request.headers.get("authorization", ""))
     if match is None:
         return None

@@ -29,7 +29,7 @@ logger = logging.getLogger("solvent.rpc")
 
 
 async def take(lock: trio.Lock) -> None:
-    """Acquire a lock; one that is free costs no turn of the scheduler."""
+    """Acquire a lock, without yielding to the scheduler if it is free."""
     try:
         lock.acquire_nowait()
     except trio.WouldBlock:
@@ -52,7 +52,7 @@ class GuardedStream:
         self._lock = trio.Lock()
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
-        """As trio's. Raises `trio.BrokenResourceError` when the other side does not read."""
+        """Send all data, as trio does. Raises `trio.BrokenResourceError` if the other side does not read."""
         if self._corked is not None:
             self._corked += data
             if len(self._corked) <= CORKED_BYTES:
@@ -99,7 +99,7 @@ class GuardedStream:
 
     @contextmanager
     def ending(self) -> Iterator[None]:
-        """Break off what is done inside `LAST_SECONDS` after the other side's last byte."""
+        """Cancel the enclosed work `LAST_SECONDS` after the other side's last byte."""
         with trio.CancelScope() as scope:
             if self._has_ended:
                 scope.deadline = trio.current_time() + LAST_SECONDS
@@ -110,7 +110,7 @@ class GuardedStream:
                 self._ending.discard(scope)
 
     def settle(self) -> None:
-        """What came so far is answered, or stored elsewhere."""
+        """Release the quota of the bytes received so far, which have been answered or stored."""
         self._release(self._coming)
         self._coming = 0
 
@@ -155,7 +155,7 @@ class Gate:
         self._allowances: dict[str, tuple[float, float]] = {}
 
     def admit(self, stream: GuardedStream) -> bool:
-        """Whether another connection may stay."""
+        """Return whether another connection may stay."""
         address = address_of(stream)
         others = sum(other == address for other in self.open.values())
         from_one = self.limits.connections if is_local(address) else max(self.limits.connections // 2, 1)
@@ -166,7 +166,7 @@ class Gate:
         return True
 
     def may_call(self, address: str, now: float) -> bool:
-        """Whether a call's address has not used up its minute."""
+        """Return whether a call's address has not used up its minute."""
         if self.limits.rate is None:
             return True
         left, since = self._allowances.pop(address, (float(self.limits.rate), now))
@@ -182,7 +182,7 @@ class Gate:
 
 
 def address_of(stream: GuardedStream) -> str:
-    """The other side's address; empty when it is gone already."""
+    """Return the other side's address; empty when it is gone already."""
     try:
         return str(stream.socket.getpeername()[0])
     except OSError:
@@ -231,7 +231,7 @@ async def serve_connections(
 
 
 async def _cut_off(scope: trio.CancelScope, gate: Gate, grace: float) -> None:
-    """End those who keep the node from stopping: sockets first, because a send under way cannot be cancelled."""
+    """Disconnect callers that block shutdown: sockets first, because a send in progress cannot be cancelled."""
     deadline = trio.current_time() + grace
     while gate.open and trio.current_time() < deadline:
         await trio.sleep(0.02)

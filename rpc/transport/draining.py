@@ -16,19 +16,19 @@ STREAM = "stream"
 
 
 def is_call(scope: Scope) -> bool:
-    """Whether it is a call of JSON-RPC by ``POST``, whose body is collected whole."""
+    """Return whether it is a call of JSON-RPC by ``POST``, whose body is collected whole."""
     return bool(scope["type"] == "http" and scope["method"] == "POST" and scope["path"] == "/")
 
 
 def drained(app: ASGIApp) -> ASGIApp:
-    """The same application, whose leftovers are thrown away."""
+    """Wrap an application so that request data that it leaves unread is discarded."""
 
     async def wrapper(scope: Scope, receive: Receive, send: Send) -> None:
         gone, stream = trio.Event(), scope["state"][STREAM]
         is_whole = False
 
         async def receive_noting() -> Message:
-            """What the application had before is settled: it has stored or answered that."""
+            """Receive a message, and settle the earlier ones, which the application has stored or answered."""
             nonlocal is_whole
             if not is_call(scope):
                 stream.settle()
@@ -39,7 +39,7 @@ def drained(app: ASGIApp) -> ASGIApp:
             return message
 
         async def send_draining(message: Message) -> None:
-            """The end of an answer waits for the queue; so does a close."""
+            """Send a message. The end of a response, or a close, waits for the queue."""
             is_end = message["type"].endswith("response.body") and not message.get("more_body", False)
             if (not is_end or is_whole) and message["type"] != "websocket.close":
                 await send(message)

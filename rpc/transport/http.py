@@ -15,12 +15,12 @@ HEAD = b"HTTP/1.1 "
 
 
 class Connection(TCPServer):
-    """hypercorn's connection, which neither outlives its peer nor waits for itself.
+    """hypercorn's connection, without its idle wait for a closed peer or its deadlock on a failed send.
 
-    Left alone it waits for its idle timeout even when the peer is gone; and a send that breaks tells the application
-    so, inside the very call for which the application waits. It also starts and ends a task for each request to watch
-    for idleness, and sends an answer's head, body and end apart: here one task with a deadline watches, and the head
-    waits for what follows.
+    hypercorn waits for its idle timeout even when the peer is gone, and reports a failed send to the application inside
+    the call that the application awaits. It also starts a task for each request to watch for idleness, and sends a
+    response's head, body and end separately. Here one task with a deadline watches, and the head is sent with what
+    follows.
     """
 
     _has_ended = False

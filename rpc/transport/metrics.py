@@ -35,7 +35,7 @@ class NodeCollector:
         self._counted: dict[str, int] = {}
 
     def collect(self) -> Iterator[Metric]:
-        """Every metric with its present value."""
+        """Yield every metric with its current value."""
         yield InfoMetricFamily(
             PREFIX + "build", "Node name and version", {"name": self._node.name, "version": self._node.version}
         )
@@ -129,7 +129,7 @@ def _by(name: str, text: str, label: str, values: Iterable[tuple[str, int]]) -> 
 
 
 def build_metrics_app(node: NodeView, gate: Gate) -> Starlette:
-    """The application behind the metrics port."""
+    """Return the application behind the metrics port."""
     registry = CollectorRegistry()
     registry.register(NodeCollector(node, gate))
     ProcessFigures(PREFIX.rstrip("_"), registry=registry)

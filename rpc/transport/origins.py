@@ -14,14 +14,14 @@ LOCAL_NAMES = ("localhost", "127.0.0.1", "::1")
 
 
 class Origins:
-    """Pages by their origins. ``allowed`` are origins such as ``https://example.org``, or ``all``."""
+    """The CORS policy. ``allowed`` are origins such as ``https://example.org``, or ``all``."""
 
     def __init__(self, allowed: tuple[str, ...] = ()) -> None:
         self._everybody = "all" in allowed
         self._allowed = {origin.rstrip("/").lower() for origin in allowed}
 
     def allows(self, origin: str | None, host: str | None) -> bool:
-        """Whether a request of a page from ``origin``, sent to ``host``, is answered. No origin: it is no page's."""
+        """Return whether to answer a request from ``origin`` to ``host``. One without an origin is not from a page."""
         if origin is None or self._everybody or origin.lower() in self._allowed:
             return True
         try:
@@ -43,7 +43,7 @@ def _is_address(name: str) -> bool:
 
 
 def cors_headers(origin: str | None) -> Mapping[str, str]:
-    """What lets the page read the answer."""
+    """Return the CORS headers that let a page read the response."""
     if origin is None:
         return {}
     return {

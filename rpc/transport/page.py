@@ -30,7 +30,7 @@ NOTHING = "This is a Solvent node. It answers JSON-RPC 2.0: POST to this address
 
 
 async def serve_page(request: Request) -> Response:
-    """``/`` is ``index.html``; other files by their names."""
+    """Serve a file of the explorer by name; ``/`` is ``index.html``."""
     name = request.path_params.get("name") or "index.html"
     match = NAME.fullmatch(name)
     path = FOLDER / name

@@ -55,7 +55,7 @@ async def answer(
     caller: Caller = ANYBODY,
     max_batch: int = MAX_BATCH,
 ) -> bytes | None:
-    """The response to one HTTP body; None when it held only notifications.
+    """Return the response to one HTTP body; None when it held only notifications.
 
     ``pause`` is awaited between the calls of a batch, so that a long batch does not keep others waiting.
     """
@@ -91,7 +91,7 @@ def _no_room(request: Any) -> dict[str, Any]:
 
 
 def too_big(most: int) -> bytes:
-    """The answer to a body above the bound."""
+    """Return the answer to a body above the bound."""
     return encode_json(_failure(None, RpcError(TOO_BIG, f"Request is too big; at most {most} bytes are allowed")))
 
 

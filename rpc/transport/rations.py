@@ -15,7 +15,7 @@ from solvent.rpc.errors import RATE_LIMITED, RpcError
 
 
 class Share(NamedTuple):
-    """A ``part`` of every second, of which so many seconds can be ``saved`` up."""
+    """A time budget: a ``part`` of every second, of which ``saved`` seconds can accumulate."""
 
     part: float
     saved: float
@@ -36,7 +36,7 @@ class Rations:
 
     @contextmanager
     def spend(self, address: str) -> Iterator[None]:
-        """Count the time of what is done inside. Raises `RpcError` where none is left."""
+        """Charge the enclosed work's time to the budget. Raises `RpcError` if none is left."""
         began = self._clock()
         own = self._addresses.get(address, float("-inf"))
         if (wait := max(own, self._everybody) - began) > 0:

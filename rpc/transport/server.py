@@ -55,7 +55,7 @@ class PortUnavailable(SolventError):
 
 
 def bind_socket(host: str, port: int, option: str = "--rpc-port") -> socket.socket:
-    """A bound TCP socket; port 0 takes any free one. Raises `PortUnavailable`."""
+    """Bind a TCP socket; port 0 takes any free one. Raises `PortUnavailable`."""
     family = socket.AF_INET6 if ":" in host else socket.AF_INET
     listener = socket.socket(family, socket.SOCK_STREAM)
     listener.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
@@ -83,7 +83,7 @@ class Server:
         self._origins = Origins(settings.origins)
 
     def build_app(self) -> ASGIApp:
-        """The ASGI application."""
+        """Return the ASGI application."""
         routes = [
             WebSocketRoute("/", self._websocket),
             Route("/", serve_page, methods=["GET"]),
@@ -94,7 +94,7 @@ class Server:
         app = Starlette(routes=routes)
 
         async def with_origin(scope: Scope, receive: Receive, send: Send) -> None:
-            """Refuse pages that may not ask, and let the others read the answer."""
+            """Refuse disallowed origins, and add CORS headers for the others."""
             if scope["type"] not in ("http", "websocket"):
                 await app(scope, receive, send)
                 return
@@ -124,7 +124,7 @@ class Server:
         return self.gate.may_call(address, trio.current_time())
 
     async def _rpc(self, scope: Scope, receive: Receive, send: Send) -> None:
-        """Answer a ``POST`` of JSON-RPC, without the ways round that a framework takes."""
+        """Answer a JSON-RPC ``POST`` directly, without the framework's overhead."""
         body = bytearray()
         with trio.move_on_after(BODY_SECONDS) as patience:
             more = True

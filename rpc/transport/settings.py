@@ -23,7 +23,7 @@ class RpcLimits:
 
 @dataclass(frozen=True, slots=True)
 class RpcSettings:
-    """What is served to whom. ``origins`` are the web pages that may ask, see `solvent.rpc.transport.origins`."""
+    """The RPC server's settings. ``origins`` are the allowed web origins (`solvent.rpc.transport.origins`)."""
 
     limits: RpcLimits = field(default_factory=RpcLimits)
     origins: tuple[str, ...] = ()

@@ -82,8 +82,7 @@ class Session:
     # --- subscriptions
 
     def subscribe(self, method: Method, subscription: Subscription[Any]) -> str:
-        """Take a subscription; it speaks only after the answer that names it. Raises `RpcError` when there are too
-        many."""
+        """Add a subscription, which notifies only after the response with its id. Raises `RpcError` if too many."""
         if len(self._subscriptions) + len(self._fresh) >= self._gate.limits.subscriptions:
             reason = f"at most {self._gate.limits.subscriptions} subscriptions are allowed on one connection"
             raise RpcError(TOO_MANY_SUBSCRIPTIONS, f"Too many subscriptions: {reason}")
@@ -92,7 +91,7 @@ class Session:
         return identity
 
     def unsubscribe(self, method: Method, identity: str) -> bool:
-        """End a subscription of the kind that ``method`` ends; whether there was one."""
+        """End a subscription of the kind that ``method`` ends, and return whether it existed."""
         for name, (begun, _) in self._subscriptions.items():
             if name == identity and begun.unsubscribe == method.name:
                 del self._subscriptions[name]
@@ -127,7 +126,7 @@ class Session:
         self._wake.set()
 
     async def _poll(self, identity: str, method: Method, subscription: Subscription[Any]) -> float:
-        """Send what a subscription has to say; returns the seconds that it took to find out."""
+        """Send a subscription's pending notifications, and return the seconds that polling took."""
         spent = 0.0
         for turn in count():
             if identity not in self._subscriptions:

@@ -10,8 +10,8 @@ CHECKSUM_BITS, ACCOUNT_BITS = 16, 256
 
 
 def accounts_from(beginning: str) -> tuple[bytes, bytes] | None:
-    """The first and the last account whose address may begin so; None where none does. An address is a number in base
-    58: what begins alike is near together."""
+    """Return the first and last account whose address may have this prefix, or None. Addresses are base-58 numbers, so
+    those with one prefix form a range."""
     if len(beginning) > LENGTH or not set(beginning) <= set(BASE58):
         return None
     number = 0

@@ -48,7 +48,7 @@ class Found:
 
 @lru_cache(maxsize=64)
 def load(ledger: Ledger, hash_: bytes) -> Found:
-    """A block by its hash. Raises `NoSuchBlock`, which is not remembered."""
+    """Load a block by its hash. Raises `NoSuchBlock`, which is not cached."""
     block, outcome = ledger.block(hash_), ledger.outcome(hash_)
     if block is None or outcome is None:
         raise NoSuchBlock(f"block {hex_of(hash_)} is unknown to this node")
@@ -56,7 +56,7 @@ def load(ledger: Ledger, hash_: bytes) -> Found:
 
 
 def at_height(ledger: Ledger, number: int) -> Found:
-    """The block of that height on the best chain. Raises `NoSuchBlock`."""
+    """Return the block of that height on the best chain. Raises `NoSuchBlock`."""
     hash_ = ledger.hash_at(number)
     if hash_ is None:
         raise NoSuchBlock(f"block {number} does not exist yet, or is not stored on this node")
@@ -64,7 +64,7 @@ def at_height(ledger: Ledger, number: int) -> Found:
 
 
 def time_at(ledger: Ledger, number: int) -> int | None:
-    """The time of a block of the best chain; None where it is not kept."""
+    """Return the time of a block of the best chain; None where it is not kept."""
     try:
         return at_height(ledger, number).time
     except NoSuchBlock:
@@ -72,17 +72,17 @@ def time_at(ledger: Ledger, number: int) -> int | None:
 
 
 def moment(ledger: Ledger, number: int) -> MomentJson:
-    """A block's number and time."""
+    """Return a block's number and time."""
     return {"block": hex(number), "time": time_at(ledger, number)}
 
 
 def is_final(ledger: Ledger, found: Found) -> bool:
-    """Whether the block can no longer be taken back."""
+    """Return whether the block is finalized."""
     return found.number <= ledger.finalized_number and ledger.store.hash_at(found.number) == found.hash
 
 
 def summarize(ledger: Ledger, found: Found) -> BlockSummaryJson:
-    """One line about a block."""
+    """Render a block's summary."""
     header = found.block.header
     slot = next((item for item in header.digest if isinstance(item, Slot)), None)
     signed = [isinstance(decode_extrinsic(raw), Extrinsic) for raw in found.block.body]
@@ -102,12 +102,12 @@ def summarize(ledger: Ledger, found: Found) -> BlockSummaryJson:
 
 
 def _author_of(ledger: Ledger, key: bytes) -> bytes:
-    """The account behind a session key; the key itself where one author makes every block."""
+    """Return the account behind a session key; the key itself where one author makes every block."""
     return session.KEY_OWNERS.get(ledger.state(), key) or key
 
 
 def detail(ledger: Ledger, found: Found) -> BlockDetailJson:
-    """Everything about a block."""
+    """Render a block in full."""
     return {
         **summarize(ledger, found),
         "header": render_header(found.block.header),
@@ -119,7 +119,7 @@ def detail(ledger: Ledger, found: Found) -> BlockDetailJson:
 
 
 def event_of(found: Found, index: int) -> EventJson:
-    """One event with its place."""
+    """Render one event with its position."""
     shown = render_event(index, found.outcome.events[index])
     return {
         "block": hex(found.number),
@@ -134,7 +134,7 @@ def event_of(found: Found, index: int) -> EventJson:
 
 
 def extrinsic_of(ledger: Ledger, found: Found, index: int) -> ExtrinsicJson:
-    """One item of a block's body with its events."""
+    """Render one item of a block's body with its events."""
     receipt = found.outcome.receipts[index]
     events = range(receipt.first_event, receipt.first_event + receipt.event_count)
     return {**list_extrinsic(ledger, found, index), "events": [event_of(found, event) for event in events]}
@@ -145,7 +145,7 @@ def _in_list(shown: ExtrinsicJson) -> ExtrinsicJson:
 
 
 def list_extrinsic(ledger: Ledger, found: Found, index: int) -> ListedExtrinsicJson:
-    """One item of a block's body and what became of it, without its events."""
+    """Render one item of a block's body and its result, without its events."""
     raw, receipt = found.block.body[index], found.outcome.receipts[index]
     return {
         "block": hex(found.number),
@@ -162,7 +162,7 @@ def list_extrinsic(ledger: Ledger, found: Found, index: int) -> ListedExtrinsicJ
 
 
 def shorten(value: Any) -> Any:
-    """Rendered arguments with long byte strings cut: a list of extrinsics must not carry whole programs."""
+    """Truncate long byte strings in rendered arguments: a list of extrinsics must not carry whole programs."""
     if isinstance(value, dict):
         return {name: shorten(each) for name, each in value.items()}
     if isinstance(value, list):
@@ -171,5 +171,5 @@ def shorten(value: Any) -> Any:
 
 
 def write_out(raw: bytes) -> WrittenJson:
-    """What an encoded extrinsic says, wherever it is."""
+    """Render an encoded extrinsic, whether or not it is in a block."""
     return {**render_call(raw), "length": len(raw)}

@@ -22,7 +22,7 @@ _SPANS = ((86_400, "day"), (3_600, "hour"), (60, "minute"), (1, "second"))
 
 
 def show_decimal(value: int, one: int) -> str:
-    """``value / one`` without needless zeros; ``one`` is a power of ten."""
+    """Format ``value / one`` without trailing zeros. ``one`` is a power of ten."""
     whole, rest = divmod(value, one)
     digits = str(rest).zfill(len(str(one)) - 1).rstrip("0")
     return f"{whole:,}.{digits}" if digits else f"{whole:,}"
@@ -33,7 +33,7 @@ def show_amount(units: int) -> str:
 
 
 def show_blocks(state: State, blocks: int) -> str:
-    """Blocks and about how long they take."""
+    """Format a number of blocks with their approximate duration."""
     seconds = blocks * system.parameters(state).block.slot_milliseconds // 1_000
     size, name = next(((size, name) for size, name in _SPANS if seconds >= 2 * size), _SPANS[-1])
     count = (seconds + size // 2) // size
@@ -50,7 +50,7 @@ def show_value(state: State, unit: str, value: int) -> str:
 
 
 def value_of(state: State, bound: Bound) -> int:
-    """A parameter's present value."""
+    """Return a parameter's current value."""
     value: int = getattr(democracy.group_of(state, bound.group), bound.name)
     return value
 
@@ -80,7 +80,7 @@ def render_pay(pay: Pay) -> PayJson:
 
 
 def render_decision(state: State, decision: Decision, is_open: bool = True) -> DecisionJson:
-    """A decision as it would work on that state; one that is no longer ``is_open`` changes nothing any more."""
+    """Render a decision's effect on that state. One that is not ``is_open`` changes nothing."""
     changes = list(_changes(state, decision, is_open)) if isinstance(decision, SetParameters) else []
     rules = [str(decision.version), str(decision.height)] if isinstance(decision, ScheduleRules) else None
     return {

@@ -31,7 +31,7 @@ _NAMED: dict[Any, TypeName] = {
 
 @lru_cache(maxsize=2048)
 def describe_encoding(kind: Any) -> TypeJson:
-    """The type of the chain that a Python type stands for. Raises `TypeError` for one that is never encoded."""
+    """Return the type of the chain that a Python type stands for. Raises `TypeError` for one that is never encoded."""
     if kind in _NAMED:
         return {"name": _NAMED[kind]}
     origin, arguments = get_origin(kind), get_args(kind)
@@ -57,7 +57,7 @@ def describe_encoding(kind: Any) -> TypeJson:
 
 
 def _bounded(described: TypeJson, bounds: Any) -> TypeJson:
-    """The same type with the bounds of its length."""
+    """Return the same type with the bounds of its length."""
     bounded = described.copy()
     if bounds.min_length is not None:
         bounded["shortest"] = bounds.min_length

@@ -27,7 +27,7 @@ from solvent.runtime.state import Map, storage_prefix
 
 @lru_cache(maxsize=2)
 def build_metadata(parameters: Parameters) -> MetadataJson:
-    """All pallets in order, and the network's parameters."""
+    """Build the metadata: all pallets in order, and the network's parameters."""
     return {"version": runtime_version(), "pallets": [_pallet(pallet, parameters) for pallet in registry.PALLETS]}
 
 
@@ -93,7 +93,7 @@ def _record(name: str, kind: type[Record]) -> RecordJson:
 
 
 def _kind(kind: Any) -> str:
-    """A type as the runtime's source has it, which is what this answer has always said."""
+    """Return a type's name as in the runtime's source, for compatibility with earlier responses."""
     if isinstance(kind, str):
         return kind
     text = kind.__name__ if isinstance(kind, type) and not hasattr(kind, "__args__") else str(kind)

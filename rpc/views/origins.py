@@ -16,7 +16,7 @@ MOST_ORIGINS = 256
 
 
 def origins_of(state: State, name: bytes) -> list[OriginJson]:
-    """A task that was made of others, these, and so on; empty for one that was not."""
+    """Return the graph of the tasks that a task merged, recursively; empty if it merged none."""
     if not proofs.ORIGINS.get(state, name):
         return []
     found, bases, ahead = dict[bytes, OriginJson](), dict[bytes, list[bytes]](), [name]
@@ -45,8 +45,8 @@ def origins_of(state: State, name: bytes) -> list[OriginJson]:
 
 
 def _distances(name: bytes, bases: Mapping[bytes, Sequence[bytes]]) -> dict[bytes, int]:
-    """How many merges lie between a task and each that it rests on. A merge may read the ends of several rounds: the
-    longest way counts, so that the tasks of a round are equally far."""
+    """Return how many merges lie between a task and each that it rests on. A merge may read the ends of several rounds:
+    the longest way counts, so that the tasks of a round are equally far."""
     order, seen = list[bytes](), {name}
 
     def visit(one: bytes) -> None:

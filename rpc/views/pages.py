@@ -49,7 +49,7 @@ CURSOR = optional(Kind("cursor", {"type": "string", "maxLength": MAX_CURSOR}, _p
 
 
 def require_index(node: NodeView) -> Indexes:
-    """The node's index, up to date. Raises -32002 on a node that keeps none."""
+    """Return the node's index, up to date. Raises -32002 on a node that keeps none."""
     if node.indexes is None:
         raise RpcError(UNAVAILABLE, "this node has no index; start it with --index to enable search and histories")
     node.indexes.refresh()
@@ -57,7 +57,7 @@ def require_index(node: NodeView) -> Indexes:
 
 
 def indexed_from(indexes: Indexes) -> HeightJson:
-    """The first block that the index covers."""
+    """Return the first block that the index covers."""
     return hex(indexes.cursor.first)
 
 
@@ -79,10 +79,10 @@ def page_of(
     show: Callable[[T], R | None],
     indexes: Indexes | None = None,
 ) -> PageJson[R]:
-    """The next items, as ``show`` makes them of candidates that come with the cursor which continues after them.
+    """Return the next page, as ``show`` renders candidates, each of which comes with the cursor after it.
 
-    Candidates that ``show`` answers with None, and those of pruned blocks, are left out; after `MAX_SCAN` candidates a
-    page ends early, and its cursor resumes from there. ``indexes`` are given when the candidates are rows of the index.
+    Candidates for which ``show`` returns None, and those of pruned blocks, are left out. After `MAX_SCAN` candidates a
+    page ends early, and its cursor resumes from there. ``indexes`` are given if the candidates are rows of the index.
     """
     wanted, shown, place, following = limit or DEFAULT_LIMIT, list[R](), b"", None
     for looked_at, (here, candidate) in enumerate(candidates):
@@ -105,6 +105,6 @@ def rows_page(
     show: Callable[[bytes, bytes], R | None],
     newest_first: bool = True,
 ) -> PageJson[R]:
-    """A page of the index's rows under a prefix, as ``show`` makes them of key and value."""
+    """Return a page of the index's rows under a prefix, as ``show`` renders each key and value."""
     rows = indexes.rows(prefix, prefix + cursor if cursor else b"", newest_first)
     return page_of(((key[len(prefix) :], (key, value)) for key, value in rows), limit, lambda row: show(*row), indexes)

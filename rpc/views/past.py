@@ -42,7 +42,7 @@ def is_forgotten(state: State, name: bytes) -> bool:
 
 
 def result_of(state: State, name: bytes, task: Task) -> ResultJson | None:
-    """Where the model of a settled task is."""
+    """Return the location of a settled task's model."""
     if task.status != tasks.TaskStatus.SETTLED:
         return None
     proof, board = proofs.PROOFS.get(state, name), proofs.AUDITS.get(state, name)
@@ -53,7 +53,7 @@ def result_of(state: State, name: bytes, task: Task) -> ResultJson | None:
 
 
 def money_of(node: NodeView, state: State, name: bytes, task: Task) -> tuple[list[Payment], list[Payment]]:
-    """What a task has paid, and who was slashed over it."""
+    """Return a task's payments and slashes."""
     if node.indexes is None or not is_forgotten(state, name):
         return list(task.payments), list(task.slashes)
     paid, slashed = _events(node, name, "tasks", "Paid"), _events(node, name, "workers", "Slashed")
@@ -63,7 +63,7 @@ def money_of(node: NodeView, state: State, name: bytes, task: Task) -> tuple[lis
 
 
 def _events(node: NodeView, name: bytes, pallet: str, kind: str) -> Iterator[Any]:
-    """The events of one kind about a task, in their order, as far as their blocks are kept here."""
+    """Return the events of one kind about a task, in their order, as far as their blocks are kept here."""
     assert node.indexes is not None
     for key, _ in islice(node.indexes.rows(b"t" + name, newest_first=False), MOST_EVENTS):
         if node.indexes.get(kind_prefix(pallet, kind) + key[-12:]) is None:
@@ -74,7 +74,7 @@ def _events(node: NodeView, name: bytes, pallet: str, kind: str) -> Iterator[Any
 
 
 def progress_of(node: NodeView, state: State, name: bytes) -> Progress | None:
-    """The latest heartbeat of a task's solver."""
+    """Return the latest heartbeat of a task's solver."""
     found = tasks.PROGRESS.get(state, name)
     if found is not None or node.indexes is None or not is_forgotten(state, name):
         return found

@@ -26,7 +26,7 @@ MAX_EVENTS = 500
 
 
 def render_holder(node: NodeView, holder: Holder) -> HolderJson:
-    """A holder's record, with what it earned."""
+    """Render a holder's record, with its earnings."""
     return {
         "account": to_ss58(holder.account),
         "bond": str(holder.bond),
@@ -41,7 +41,7 @@ def render_holder(node: NodeView, holder: Holder) -> HolderJson:
 
 
 def summarize(node: NodeView, indexes: Indexes, name: bytes) -> PlacementJson | None:
-    """One line about a placement; None where this node's index knows none of that name."""
+    """Render a placement's summary; None if this node's index does not have it."""
     row = indexes.placement(name)
     if row is None:
         return None
@@ -69,7 +69,7 @@ def summarize(node: NodeView, indexes: Indexes, name: bytes) -> PlacementJson | 
 
 
 def _seats(node: NodeView, indexes: Indexes, name: bytes, row: PlacementRow, live: Placement | None) -> list[SeatJson]:
-    """The committee as it is; of a placement that is over, the holders that had signed and kept their word."""
+    """Return the current committee or, for an ended placement, the holders that signed and were not slashed."""
     if live is not None:
         return [{"holder": to_ss58(seat.holder), "signed": seat.signed} for seat in live.seats]
     kept: dict[bytes, None] = {}
@@ -83,7 +83,7 @@ def _seats(node: NodeView, indexes: Indexes, name: bytes, row: PlacementRow, liv
 
 
 def _events(node: NodeView, indexes: Indexes, name: bytes, row: PlacementRow) -> Iterator[tuple[Found, int]]:
-    """(block, position) of the events since the placement was opened, the oldest first."""
+    """Return (block, position) of the events since the placement was opened, the oldest first."""
     prefix = b"h" + name
     before = prefix + place_key(row.height, row.position - 1)
     for key, _ in islice(indexes.rows(prefix, before, newest_first=False), MAX_EVENTS):
@@ -92,7 +92,7 @@ def _events(node: NodeView, indexes: Indexes, name: bytes, row: PlacementRow) ->
 
 
 def detail(node: NodeView, indexes: Indexes, name: bytes) -> PlacementDetailJson | None:
-    """Everything about a placement. Raises `UnknownBlock` where its blocks are not kept."""
+    """Render a placement in full. Raises `UnknownBlock` if its blocks are pruned."""
     row, shown = indexes.placement(name), summarize(node, indexes, name)
     if row is None or shown is None:
         return None
@@ -120,7 +120,7 @@ def detail(node: NodeView, indexes: Indexes, name: bytes) -> PlacementDetailJson
 
 
 def render_demand(node: NodeView, indexes: Indexes, state: State, place: bytes) -> DemandJson | None:
-    """The demand that was made at a place of the chain."""
+    """Render the demand at a position of the chain."""
     data = indexes.get(b"n" + place)
     if data is None:
         return None

@@ -23,7 +23,7 @@ def hex_of(data: bytes) -> str:
 
 
 def render_value(value: Any) -> Any:
-    """Any encodable value as JSON."""
+    """Render any encodable value as JSON."""
     if isinstance(value, bool | str) or value is None:
         return value
     if isinstance(value, bytes):
@@ -36,7 +36,7 @@ def render_value(value: Any) -> Any:
 
 
 def render_record(record: Record) -> dict[str, Any]:
-    """A record's fields. Fields annotated as accounts are shown as addresses."""
+    """Render a record's fields. Fields annotated as accounts are shown as addresses."""
     annotations = _annotations(type(record))
     rendered: dict[str, Any] = {}
     for name in record.__struct_fields__:
@@ -59,7 +59,7 @@ def _annotations(kind: type) -> dict[str, Any]:
 
 
 def render_header(header: Header) -> HeaderJson:
-    """A header as Substrate shows it; ``encoded`` is what hashes to the block's hash."""
+    """Render a header as Substrate does. ``encoded`` has the bytes that hash to the block's hash."""
     return {
         "hash": hex_of(header_hash(header)),
         "parentHash": hex_of(header.parent),
@@ -72,7 +72,7 @@ def render_header(header: Header) -> HeaderJson:
 
 
 def render_call(raw: bytes) -> CallJson:
-    """A body item, decoded: hash, call, arguments, and who signed it with what."""
+    """Render a decoded body item: its hash, call, arguments and signature data."""
     item = decode_extrinsic(raw)
     signed = item if isinstance(item, Extrinsic) else None
     return {
@@ -98,7 +98,7 @@ def _render_arguments(pallet: str, name: str, data: bytes) -> Any:
 
 
 def render_event(index: int, event: EventRecord) -> EmittedJson:
-    """An event, decoded; ``data`` is the record's bytes."""
+    """Render a decoded event. ``data`` is the record's bytes."""
     return {
         "index": index,
         "extrinsic": event.extrinsic,
@@ -110,13 +110,13 @@ def render_event(index: int, event: EventRecord) -> EmittedJson:
 
 
 def render_error(receipt: Receipt) -> ErrorJson | None:
-    """Why an extrinsic's call failed; None when it did not."""
+    """Render the error of an extrinsic's call; None if it succeeded."""
     error = receipt.error
     return None if receipt.ok else {"pallet": error.pallet, "code": error.code, "message": error.message}
 
 
 def render_outcome(outcome: Outcome, body: tuple[bytes, ...]) -> OutcomeJson:
-    """Receipts, each with its extrinsic's hash, and events of a block."""
+    """Render a block's receipts, each with its extrinsic's hash, and its events."""
     receipts: list[ReceiptJson] = [
         {
             "index": index,

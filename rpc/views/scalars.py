@@ -11,7 +11,7 @@ from solvent.runtime.vm.types import BITS_OF_KIND, KIND_OF_DTYPE, Kind, signed
 
 
 def f32_number(bits: int) -> LossJson:
-    """An f32 as a JSON number; what JSON cannot say as ``"NaN"``, ``"Infinity"`` or ``"-Infinity"``."""
+    """Convert an f32 to a JSON number, or else to ``"NaN"``, ``"Infinity"`` or ``"-Infinity"``."""
     (value,) = unpack("<f", pack("<I", bits))
     if math.isfinite(value):
         return float(f"{value:.9g}")
@@ -19,12 +19,12 @@ def f32_number(bits: int) -> LossJson:
 
 
 def hexadecimal(kind: Kind, bits: int) -> str:
-    """All bits of a scalar of that kind."""
+    """Format all bits of a scalar of that kind in hex."""
     return f"0x{bits:0{BITS_OF_KIND[kind] // 4}x}"
 
 
 def decimal(kind: Kind, bits: int) -> str:
-    """The number behind the bits; nine (f32) or seventeen (f64) digits tell every float from its neighbours."""
+    """Format a scalar's bits as a number. Nine (f32) or seventeen (f64) digits identify every float."""
     if kind is Kind.F32:
         return format(unpack("<f", pack("<I", bits))[0], ".9g")
     if kind is Kind.F64:
@@ -33,7 +33,7 @@ def decimal(kind: Kind, bits: int) -> str:
 
 
 def decimal_of_hex(dtype_or_kind: str, text: str) -> str | None:
-    """The number behind ``0x...`` bits of a dtype or a kind's name; None for text that is none."""
+    """Format ``0x...`` bits of a dtype or kind as a number; None if the text is invalid."""
     kind = KIND_OF_DTYPE.get(dtype_or_kind)
     if kind is None or not text.startswith("0x") or len(text) != 2 + BITS_OF_KIND[kind] // 4:
         return None
@@ -41,5 +41,5 @@ def decimal_of_hex(dtype_or_kind: str, text: str) -> str | None:
 
 
 def shape_of(dtype: str, shape: tuple[int, ...]) -> TensorJson:
-    """A tensor's type in JSON."""
+    """Render a tensor's type as JSON."""
     return {"dtype": dtype, "shape": list(shape)}

@@ -88,7 +88,7 @@ class Standing:
         )
 
     def _unfit(self, state: State, name: bytes, task: tasks.Task) -> str:
-        """What keeps this worker, as it is now, out of a task's draws."""
+        """Return what currently excludes this worker from a task's draws."""
         worker, limit = self.worker, task.spec.price_limit
         needed, readers = tasks.needed_rules(state, name), groups.READERS.get(state, name)
         if readers is not None and all(one.account != worker.account for one in readers.keys):
@@ -143,7 +143,7 @@ class Standing:
         return "the task's solver has not been drawn yet"
 
     def _count_verifiers(self, state: State, name: bytes, task: tasks.Task) -> int:
-        """How many could audit a task that this worker trains."""
+        """Return how many could audit a task that this worker trains."""
         barred = (task.submitter, self.worker.account, *task.excluded)
         limit, rules = task.spec.price_limit, tasks.needed_rules(state, name)
         lock = tasks.reservation_of(state, task, workers.VERIFIER).total
@@ -158,5 +158,5 @@ class Standing:
         return "" if task.status in OVER else "the task's verifiers are drawn after training"
 
     def free_after(self, chunk: Chunk) -> float:
-        """Seconds until bonded money can be withdrawn; 0 where it can."""
+        """Return the seconds until a bond can be withdrawn; 0 if it can be now."""
         return max(chunk.release - self.clock, 0) * self.network.block.slot_milliseconds / 1000

@@ -45,12 +45,12 @@ TRAINED = (PROVED, AUDITING, DISPUTED, SETTLED)
 
 
 def row_of(node: NodeView, name: bytes) -> TaskRow | None:
-    """What the index knows of a task."""
+    """Return a task's row in the index."""
     return None if node.indexes is None else node.indexes.task(name)
 
 
 def summarize(node: NodeView, state: State, name: bytes, task: Task) -> TaskSummaryJson:
-    """One line about a task."""
+    """Render a task's summary."""
     row, progress = row_of(node, name), past.progress_of(node, state, name)
     return {
         "task": hex_of(name),
@@ -71,7 +71,7 @@ def summarize(node: NodeView, state: State, name: bytes, task: Task) -> TaskSumm
 
 
 def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJson:
-    """Everything that the chain keeps about a task, without its history."""
+    """Render everything that the chain keeps about a task, without its history."""
     lineage = lineage_of(state, task)
     payments, slashes = past.money_of(node, state, name, task)
     return {
@@ -105,7 +105,7 @@ def readers_of(state: State, name: bytes) -> ReadersJson | None:
 
 
 def lineage_of(state: State, task: Task) -> list[AncestorJson]:
-    """The settled tasks that a task descends from, the one that it continues first."""
+    """Return the settled tasks that a task descends from, the one that it continues first."""
     found: list[AncestorJson] = []
     name = task.spec.base
     while name and len(found) < MOST_ANCESTORS:
@@ -139,13 +139,13 @@ def brought_by(state: State, name: bytes) -> BroughtJson | None:
 
 
 def successors_of(node: NodeView, name: bytes) -> list[HashJson]:
-    """The latest tasks that continue one; none without an index."""
+    """Return the latest tasks that continue one; none without an index."""
     rows = node.indexes.rows(b"v" + name) if node.indexes is not None else ()
     return [hex_of(successor) for _, successor in islice(rows, MOST_SUCCESSORS)]
 
 
 def profile_of(state: State, name: bytes, task: Task) -> ProfileJson | None:
-    """What the last verifier found that profiled a tolerant task."""
+    """Return the latest noise profile of a tolerant task."""
     key = profiles.ProfileKey(name, profiles.LATEST.get(state, name) or b"")
     profile, found = profiles.PROFILES.get(state, key), profiles.FINDINGS.get(state, key)
     if profile is None:
@@ -164,7 +164,7 @@ def profile_of(state: State, name: bytes, task: Task) -> ProfileJson | None:
 
 
 def proof_of(node: NodeView, state: State, name: bytes, task: Task) -> ProofJson | None:
-    """The latest proof of a task with its audits and segments."""
+    """Return the latest proof of a task with its audits and segments."""
     proof, board = proofs.PROOFS.get(state, name), proofs.AUDITS.get(state, name)
     if proof is None or board is None:
         return None
@@ -182,7 +182,7 @@ def proof_of(node: NodeView, state: State, name: bytes, task: Task) -> ProofJson
 
 
 def reports_of(state: State, name: bytes) -> list[ReportJson]:
-    """Every report of the verifiers on the board."""
+    """Return every report of the verifiers on the board."""
     task, board = tasks.TASKS.get(state, name), proofs.AUDITS.get(state, name)
     if task is None or board is None or task.spec.mode != tasks.TOLERANT:
         return []
@@ -254,7 +254,7 @@ def _segment(task: Task, proof: Proof, board: Board, segment: int, reasons: dict
 
 
 def checked_program(state: State, name: bytes) -> CheckedProgram | None:
-    """A program that some task named."""
+    """Return the checked form of a program that some task named."""
     data = tasks.PROGRAMS.get(state, name)
     return None if data is None else check_bytes(data)
 
@@ -273,7 +273,7 @@ def _program_figures(state: State, name: bytes) -> ProgramFiguresJson | None:
 
 
 def render_program(state: State, name: bytes) -> ProgramJson | None:
-    """A program's graph: inputs, nodes with the types of their outputs, and what it leaves."""
+    """Render a program's graph: its inputs, its nodes with their output types, and its outputs."""
     data = tasks.PROGRAMS.get(state, name)
     return None if data is None else _render_program(data)
 

@@ -35,14 +35,14 @@ OTHER_WORDS = {
 
 
 def word_of(pallet: str, name: str) -> str:
-    """What an event is called in a timeline: ``acceptance_missed`` for ``tasks.AcceptanceMissed``."""
+    """Return an event's name in a timeline: ``acceptance_missed`` for ``tasks.AcceptanceMissed``."""
     return OTHER_WORDS.get(f"{pallet}.{name}") or re.sub(r"(?!^)([A-Z])", r"_\1", name).lower()
 
 
 def timeline_page(
     node: NodeView, indexes: Indexes, task: bytes, limit: int | None, cursor: bytes | None
 ) -> PageJson[TimelineEntryJson]:
-    """A page of a task's timeline, the oldest first."""
+    """Return a page of a task's timeline, the oldest entry first."""
     rows = _rows(indexes, task, cursor or b"")
     return page_of(rows, limit, lambda row: entry_of(node, *row), indexes)
 
@@ -50,7 +50,7 @@ def timeline_page(
 def entries_after(
     node: NodeView, indexes: Indexes, task: bytes, place: bytes, most: int
 ) -> Iterator[tuple[bytes, TimelineEntryJson]]:
-    """Up to ``most`` entries after a place, each with its own place."""
+    """Return up to ``most`` entries after a position, each with its own position."""
     for count, (here, row) in enumerate(_rows(indexes, task, place)):
         if count == most:
             return
@@ -58,7 +58,7 @@ def entries_after(
 
 
 def last_place(indexes: Indexes, task: bytes) -> bytes:
-    """The place of a task's latest entry; before all places when there is none."""
+    """Return the place of a task's latest entry; before all places when there is none."""
     for key, _ in indexes.rows(b"t" + task):
         return key[-12:]
     return place_key(0, -1)
@@ -71,7 +71,7 @@ def _rows(indexes: Indexes, task: bytes, after: bytes) -> Iterator[tuple[bytes, 
 
 
 def entry_of(node: NodeView, key: bytes, value: bytes) -> TimelineEntryJson:
-    """One entry from its row."""
+    """Render one timeline entry from its row."""
     height, position = place_of(key)
     found = blocks.at_height(node.ledger, height)
     shown = blocks.event_of(found, position)

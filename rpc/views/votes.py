@@ -29,17 +29,17 @@ def render_proposal(state: State, number: int, proposal: Proposal) -> ProposalJs
 
 
 def is_open(found: Referendum) -> bool:
-    """Whether its result may still take effect."""
+    """Return whether its result may still take effect."""
     return found.status in (democracy.ReferendumStatus.VOTING, democracy.ReferendumStatus.PASSED)
 
 
 def electorate_of(state: State, found: Referendum) -> int:
-    """All money: at the end of the vote, or at present."""
+    """Return the total issuance at the end of the vote, or at present."""
     return found.electorate or balances.ISSUANCE.get(state)
 
 
 def is_winning(state: State, found: Referendum) -> bool:
-    """Whether the vote was carried, or would be if it ended now."""
+    """Return whether the vote was carried, or would be if it ended now."""
     if found.status != democracy.ReferendumStatus.VOTING:
         return found.status in democracy.CARRIED
     return democracy.is_carried(found.threshold, found.ayes, found.nays, electorate_of(state, found))

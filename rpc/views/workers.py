@@ -17,7 +17,7 @@ from solvent.runtime.state import State
 
 
 def render_worker(node: NodeView, state: State, worker: Worker) -> WorkerJson:
-    """One account in one role."""
+    """Render one account in one worker role."""
     known = workers.KNOWLEDGE.get(state, (worker.account, worker.role))
     earned = None if node.indexes is None else str(require_index(node).sums(worker.account).earned)
     return {
@@ -38,7 +38,7 @@ def render_worker(node: NodeView, state: State, worker: Worker) -> WorkerJson:
 
 
 def workers_of(node: NodeView, account: bytes) -> list[WorkerJson]:
-    """The account in each role that it has."""
+    """Render an account in each of its worker roles."""
     state = node.ledger.state()
     found = [workers.WORKERS.get(state, (account, role)) for role in workers.ROLES]
     return [render_worker(node, state, worker) for worker in found if worker is not None]

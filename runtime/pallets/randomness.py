@@ -72,7 +72,7 @@ def gather(ctx: Context) -> None:
 
 @PALLET.genesis
 def build(state: State, config: dict[str, Any]) -> None:
-    """The first two sessions draw from the chain's id and its first authorities, which is as good as those."""
+    """Seed the first two sessions' randomness from the chain's id and its first authorities."""
     if system.has_one_author(state):
         return
     seed = encode((system.CHAIN_ID.get(state), session.current(state).root))

@@ -290,12 +290,12 @@ def is_crowded(ctx: Context) -> bool:
 
 
 def _oldest_page(state: State, parent: int) -> int:
-    """The first page of links that a block keeps: at least `BlockParameters.hash_count` links are in it and above."""
+    """Return the first page of links that a block keeps, so that at least `BlockParameters.hash_count` remain."""
     return max(parent - PARAMETERS.get(state).block.hash_count + 1, 0) // PAGE_LINKS
 
 
 def _link_on(state: State, parent: int) -> Link | None:
-    """The link of the block on top of that height."""
+    """Return the link of the block above that height."""
     page = LINKS.get(state, parent // PAGE_LINKS) or ()
     return page[parent % PAGE_LINKS] if parent % PAGE_LINKS < len(page) else None
 

@@ -152,7 +152,7 @@ def _rounded(x: int) -> int:
 
 
 def _limited(a: int, limit: int) -> int:
-    """An f32 as f64, between -limit and limit."""
+    """Convert an f32 to f64, clamped between -limit and limit."""
     x = sf.convert(F32, F64, a)
     return sf.maximum(F64, sf.minimum(F64, x, limit), sf.negate(F64, limit))
 

@@ -263,7 +263,7 @@ class _Tally:
         return effect
 
     def _look_closely(self, index: int, node: Node, inputs: tuple[TensorType, ...]) -> _Effect:
-        """What a node leaves that is unlike all before it."""
+        """Check a distinct node in full, and return what it outputs."""
         require(node.op in OPERATORS, "unknown operator")
         require_distinct(len(self._alike) + 1, self._most_distinct)
         operator = OPERATORS[node.op]

@@ -238,7 +238,7 @@ def _max_pool_backward_recipe(node: Application, output: int, element: int) -> R
 
 
 def _max_pool_backward_price(node: Application, output: int) -> int:
-    """A kernel looks at each window once."""
+    """Price the backward pass of max pooling, in which a kernel visits each window once."""
     return node.outputs[0].elements + 3 * node.inputs[0].elements
 
 

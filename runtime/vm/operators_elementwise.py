@@ -48,7 +48,7 @@ def _binary(name: str, opcode: Opcode, result: str | None = None, on_integers: O
 
 
 def _broadcast_sources(node: Application, element: int) -> list[Source]:
-    """The element of every input that stands at an element of the output."""
+    """Return the element of every input that stands at an element of the output."""
     return [
         node.load(number, broadcast_element(element, node.outputs[0].shape, tensor.shape))
         for number, tensor in enumerate(node.inputs)

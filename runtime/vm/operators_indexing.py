@@ -65,7 +65,7 @@ def _scatter_rows_recipe(node: Application, output: int, element: int) -> Recipe
 
 
 def _scatter_rows_price(node: Application, output: int) -> int:
-    """A kernel touches each row of the gradient once."""
+    """Price a row scatter, in which a kernel visits each row of the gradient once."""
     return node.outputs[0].elements + 3 * node.inputs[0].elements
 
 

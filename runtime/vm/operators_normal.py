@@ -55,7 +55,7 @@ def _softmax_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
 
 
 def _seen(node: Application, row: int) -> int:
-    """How many columns a row may look at."""
+    """Return how many columns a row may look at."""
     shape = node.inputs[0].shape
     return min(shape[-1], row % shape[-2] + 1) if node.attributes[1] else shape[-1]
 
@@ -100,7 +100,7 @@ def _power(node: Application, row: int, column: int, target: int) -> tuple[Instr
 
 
 def _last_recipe(node: Application, output: int) -> Recipe:
-    """The recipe of an element of a matrix's last row, which sees the most columns."""
+    """Return the recipe of an element of a matrix's last row, which sees the most columns."""
     last_row = node.inputs[0].shape[-2] - 1 if node.attributes[1] else 0
     return _softmax_recipe(node, output, last_row if output < 2 else last_row * node.inputs[0].shape[-1])
 

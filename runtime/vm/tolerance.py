@@ -149,14 +149,14 @@ _INFINITY = 0x7F800000
 
 
 def _square_distance(writer: _Writer, kind: TensorType, one: int, other: int) -> int:
-    """The sum over (2^32 (a - b))^2, as a tensor of one element."""
+    """Return the sum over (2^32 (a - b))^2, as a tensor of one element."""
     subtract, multiply = CODES.index(Opcode.SUB_F32), CODES.index(Opcode.MUL_F32)
     scaled = writer.add("map", (1, _SCALE, 1, 4, subtract, 0, 1, multiply, 3, 2), (one, other))
     return _total(writer, writer.add("block_square_sum", (), (scaled,)), kind)
 
 
 def _difference(writer: _Writer, kind: TensorType, one: int, other: int) -> int:
-    """Of integers: 0 where all are equal, else infinity."""
+    """Compare integer tensors: 0 if all elements are equal, otherwise infinity."""
     if kind.dtype == "u8":
         one, other = (writer.add("cast", (1,), (value,)) for value in (one, other))
     equal, select = CODES.index(Opcode.EQUAL_I32), CODES.index(Opcode.SELECT_F32)
@@ -165,7 +165,7 @@ def _difference(writer: _Writer, kind: TensorType, one: int, other: int) -> int:
 
 
 def _total(writer: _Writer, sums: int, kind: TensorType) -> int:
-    """The sum of the sums over blocks of a tensor."""
+    """Return the sum of the sums over blocks of a tensor."""
     blocks = -(-kind.elements // FLAT_BLOCK)
     while blocks > 1:
         sums, blocks = writer.add("block_sum", (), (sums,)), -(-blocks // FLAT_BLOCK)
@@ -173,7 +173,7 @@ def _total(writer: _Writer, sums: int, kind: TensorType) -> int:
 
 
 def _join(writer: _Writer, parts: Sequence[int]) -> int:
-    """One tensor out of many of one dimension."""
+    """Concatenate one-dimensional tensors."""
     while len(parts) > 1:
         groups = [parts[first : first + MAX_JOINED] for first in range(0, len(parts), MAX_JOINED)]
         parts = [writer.add("concat", (0,), group) if len(group) > 1 else group[0] for group in groups]
@@ -329,6 +329,6 @@ def _relative(square: int, moved: int) -> int:
 
 
 def _integer(bits: int) -> int:
-    """The magnitude of an f32 in units of the smallest."""
+    """Return the magnitude of an f32 in units of the smallest."""
     number, exponent = unpack(F32, bits & ~F32.sign)
     return number << exponent - F32.least_exponent

@@ -351,13 +351,13 @@ export interface CallTypes {
   "staking.chill": {};
   /** Report an equivocation, with a key ownership proof for the offender. */
   "offences.report_equivocation": { evidence: { tag: "HeaderEquivocation"; first: { parent: Bytes; number: Integer; state_root: Bytes; extrinsics_root: Bytes; digest: Array<{ tag: "Slot"; slot: Integer; author: AccountId } | { tag: "BeaconOutput"; output: Bytes; proof: Bytes } | { tag: "NextAuthorities"; set_id: Integer; authorities: Array<{ key: AccountId; weight: Integer }> } | { tag: "Seal"; signature: Bytes }> }; second: { parent: Bytes; number: Integer; state_root: Bytes; extrinsics_root: Bytes; digest: Array<{ tag: "Slot"; slot: Integer; author: AccountId } | { tag: "BeaconOutput"; output: Bytes; proof: Bytes } | { tag: "NextAuthorities"; set_id: Integer; authorities: Array<{ key: AccountId; weight: Integer }> } | { tag: "Seal"; signature: Bytes }> } } | { tag: "VoteEquivocation"; first: { vote: { stage: "prevote" | "precommit"; set_id: Integer; round: Integer; target_hash: Bytes; target_number: Integer }; voter: AccountId; signature: Bytes }; second: { vote: { stage: "prevote" | "precommit"; set_id: Integer; round: Integer; target_hash: Bytes; target_number: Integer }; voter: AccountId; signature: Bytes } }; ownership: { session: Integer; position: Integer; member: { account: AccountId; key: AccountId; weight: Integer }; path: Array<Bytes> } };
-  /** Offer to keep blobs for others, or add to the bond; the account's node should run with `--holder`. */
+  /** Register as a holder (storage provider), or add to the bond. The account's node should run with `--holder`. */
   "blobs.register_holder": { bond: Integer };
-  /** Be drawn no more, and have the bond back: at once without a seat, else with the last one. */
+  /** Stop being drawn, and get the bond back: at once without a seat, otherwise when the last seat ends. */
   "blobs.leave_holder": {};
-  /** Say that this validator's node has tried to fetch a demanded state for the whole period, and did not get it. */
+  /** Report that this validator's node tried for the whole period to fetch a demanded state, and failed. */
   "blobs.report_missing": { placement: Bytes };
-  /** Say that this account's node holds every blob of a placement, and will until it is released. */
+  /** Attest that this account's node stores every blob of a placement, and will until it is released. */
   "blobs.sign_receipt": { placement: Bytes };
   /** Ask a holder for a chunk of a blob that it signed a receipt for. */
   "blobs.challenge_chunk": { placement: Bytes; holder: AccountId; item: Integer; chunk: Integer };
@@ -456,24 +456,20 @@ export interface CallTypes {
   "proofs.open_witness": { task: Bytes; witness: Bytes; salt: Bytes };
   /** One move in a dispute. `number` counts the moves before it, so that no move is ever taken for a later one. */
   "disputes.play": { dispute: Integer; number: Integer; move: { tag: "SegmentRoot"; root: Bytes; first_path: Array<Bytes>; last_path: Array<Bytes> } | { tag: "StepRoot"; root: Bytes; last_path: Array<Bytes>; before: Bytes; before_path: Array<Bytes> } | { tag: "TraceRoot"; root: Bytes; first_path: Array<Bytes>; registers: Bytes; last_path: Array<Bytes> } | { tag: "Reveal"; nodes: Array<Bytes> } | { tag: "Select"; position: Integer } | { tag: "PostChunk"; chunk: Bytes } | { tag: "SelectElement"; element: Integer } | { tag: "PostGroup"; before: Bytes; before_path: Array<Bytes>; after: Bytes; operands: Array<Integer> } | { tag: "SelectOperand"; operand: Integer } | { tag: "OpenOperand"; chunk: Bytes; chunk_path: Array<Bytes>; tensor: Bytes; tensor_path: Array<Bytes> } | { tag: "OpenValue"; tensor: Bytes; tensor_path: Array<Bytes> } };
-  /** Commit to a challenge of the proof of `task`: `commitment_of` the segment, a salt and the own account. */
+  /** Commit to a challenge of the proof of `task`, with `commitment_of` the segment, a salt and this account. */
   "disputes.commit": { task: Bytes; commitment: Bytes };
   /** Open the dispute that commitment `number` of this account hides. */
   "disputes.reveal": { number: Integer; segment: Integer; salt: Bytes };
   /** Dispute a segment that this account's own verdict failed. */
   "disputes.open": { task: Bytes; segment: Integer };
   /**
-   * Ask for the state that `segment` starts from. A verifier that drew the segment opens its `secret`; for anybody
-   * else it is empty.
+   * Demand the state that `segment` starts from. A verifier that drew the segment reveals its `secret`; anybody else
+   * leaves it empty.
    */
   "disputes.demand_state": { task: Bytes; segment: Integer; secret: Bytes };
   /** The solver's answer: the tensor roots of the state, sorted by the tensors' names. */
   "disputes.place_state": { task: Bytes; segment: Integer; tensors: Array<Bytes> };
-  /**
-   * The solver's answer where only some may read the state: the roots of its `tensors`, sorted by their names, and
-   * those of the blobs in which they are `sealed` by the secret of the `public` key: the latest one that the solver
-   * has, so that nobody can read it who was left out before.
-   */
+  /** The solver's answer to a demand in a private task. */
   "disputes.place_sealed": { task: Bytes; segment: Integer; tensors: Array<Bytes>; sealed: Array<Bytes>; public: Bytes };
   /**
    * Show that `part` of the `item`-th tensor is not what the one above it names: both of them, or the last part alone,
@@ -501,11 +497,11 @@ export interface CallTypes {
   "profiles.commit": { task: Bytes; commitment: Bytes };
   /** Reveal the caller's commitment `number`, to dispute claim `part` of a profile. */
   "profiles.reveal": { number: Integer; verifier: AccountId; part: Integer; salt: Bytes };
-  /** Commit to the witness that one finds in a verifier's segments: `commitment_of`. */
+  /** Bet on a verifier's witness: commit (`commitment_of`) to the witness found by replaying its segments. */
   "jackpot.commit": { task: Bytes; verifier: AccountId; commitment: Bytes };
   /** A verifier's forcing secret, its other witness with the salt, and the state roots behind what it stands by. */
   "jackpot.expose": { task: Bytes; secret: Bytes; witness: Bytes; salt: Bytes; roots: Array<Bytes> };
-  /** Open a commitment. `leaf` is the first one in which the witness differs, where it does. */
+  /** Reveal a bet. `leaf` is the first leaf in which the witnesses differ, if they do. */
   "jackpot.reveal": { task: Bytes; verifier: AccountId; witness: Bytes; salt: Bytes; leaf: Integer };
   /** Dispute a verifier's pass of a segment about which this account has an open dispute with the solver. */
   "jackpot.contest_pass": { task: Bytes; verifier: AccountId; segment: Integer };

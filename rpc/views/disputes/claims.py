@@ -43,7 +43,7 @@ class _Case:
 
 
 def read_claim(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute) -> Claim:
-    """What was claimed, and by whom, follows from the kind of the dispute. Raises `NotReplayable`."""
+    """Read a dispute's claim, which depends on its kind. Raises `NotReplayable`."""
     state = State(ledger.state_at(ledger.head))
     spec, read = find_spec(ledger, indexes, state, dispute.task), READERS.get(dispute.kind)
     if spec is None:
@@ -54,12 +54,12 @@ def read_claim(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute) 
 
 
 def _read_segment(case: _Case) -> Claim:
-    """Where a segment ends, as the solver's proof says."""
+    """Read the solver's claim of a segment's end state."""
     return tasks.claim_of(case.spec, _registered(case).checkpoints, case.dispute.segment)
 
 
 def _read_magnitude(case: _Case) -> Claim:
-    """How far a segment moved the state, as the solver's proof says."""
+    """Read the solver's claim of a segment's magnitude."""
     registered, where = _registered(case), (case.ledger, case.indexes, case.state, case.dispute.task)
     training = find_program(*where, case.spec.program)
     opened, _ = read_call(*_opening(case), magnitudes.Reveal)
@@ -70,7 +70,7 @@ def _read_magnitude(case: _Case) -> Claim:
 
 
 def _read_report(case: _Case) -> Claim:
-    """What a verifier reports of a segment."""
+    """Read a verifier's report on a segment."""
     registered, dispute, (found, position) = _registered(case), case.dispute, _opening(case)
     key = reports.ReportKey(dispute.task, dispute.attempt, dispute.defender, dispute.segment)
     report, programs = reports.REPORTS.get(case.state, key), tasks.AUDIT_PROGRAMS.get(case.state, dispute.task)
@@ -82,7 +82,7 @@ def _read_report(case: _Case) -> Claim:
 
 
 def _read_witness(case: _Case) -> Claim:
-    """A state inside a segment, as a verifier has found it; or the end of a segment that it has passed."""
+    """Read a verifier's claim of a state inside a segment, or of the end of a segment that it passed."""
     registered, (found, position) = _registered(case), _opening(case)
     if decode_extrinsic(found.block.body[found.outcome.events[position].extrinsic]).call.name == "contest_pass":
         return _read_segment(case)
@@ -96,7 +96,7 @@ def _read_witness(case: _Case) -> Claim:
 
 
 def _read_profile(case: _Case) -> Claim:
-    """What a verifier found before the task had a solver; the chain keeps all of it."""
+    """Read a verifier's noise profile, which the chain keeps in full."""
     state, dispute = case.state, case.dispute
     key = profiles.ProfileKey(dispute.task, dispute.defender)
     profile, found = profiles.PROFILES.get(state, key), profiles.FINDINGS.get(state, key)
@@ -117,7 +117,7 @@ READERS: dict[str, Callable[[_Case], Claim]] = {
 
 
 def _registered(case: _Case) -> proofs.RegisterProof:
-    """The proof that a dispute is about, as its solver handed it in."""
+    """Return the proof that a dispute is about, as its solver handed it in."""
     place = case.indexes.get(proof_key(case.dispute.task, case.dispute.attempt))
     if place is None:
         raise NotReplayable("the disputed proof is older than this node's index")
@@ -127,13 +127,13 @@ def _registered(case: _Case) -> proofs.RegisterProof:
 
 
 def read_call(found: Found, position: int, kind: Any) -> tuple[Any, bytes]:
-    """The arguments of the call that caused an event, and the extrinsic's bytes."""
+    """Return the arguments of the call that caused an event, and the extrinsic's bytes."""
     raw = found.block.body[found.outcome.events[position].extrinsic]
     return decode(decode_extrinsic(raw).call.arguments, kind), raw
 
 
 def _opening(case: _Case) -> tuple[Found, int]:
-    """The block and the event in which the dispute began."""
+    """Return the block and the event in which the dispute began."""
     key = next(iter(case.indexes.rows(b"d" + dispute_key(case.number), newest_first=False)), None)
     if key is None:
         raise NotReplayable(f"dispute {case.number} is older than this node's index")
@@ -142,7 +142,7 @@ def _opening(case: _Case) -> tuple[Found, int]:
 
 
 def _latest(case: _Case, before: tuple[int, int], kind: Any) -> tuple[Found, int, Any]:
-    """The last event of that kind by the dispute's defender about its task, before a place."""
+    """Return the last event of that kind by the dispute's defender about its task, before a place."""
     for key, _ in case.indexes.rows(b"t" + case.dispute.task):
         height, position = place_of(key)
         if (height, position) >= before:

@@ -50,7 +50,7 @@ DISPUTES_SHOWN = 50
 
 
 def summarize(node: NodeView, state: State, number: int, dispute: Dispute) -> DisputeSummaryJson:
-    """One line about a dispute."""
+    """Render a dispute's summary."""
     verdict = _find_verdict(node, state, number)
     return {
         "dispute": number,
@@ -81,7 +81,7 @@ def _find_verdict(node: NodeView, state: State, number: int) -> Verdict | None:
 
 
 def _find_reward(node: NodeView, state: State, number: int, dispute: Dispute) -> int:
-    """What its challenger has of the loser's stake: known when all disputes about the proof have ended."""
+    """Return the challenger's share of the loser's stake, known once all disputes about the proof have ended."""
     if dispute.status != disputes.CHALLENGER_WON:
         return 0
     loss = proofs.LOSSES.get(state, proofs.LossKey(dispute.task, dispute.attempt, dispute.defender))
@@ -91,7 +91,7 @@ def _find_reward(node: NodeView, state: State, number: int, dispute: Dispute) ->
 
 
 def disputes_of_task(node: NodeView, state: State, task: bytes) -> list[DisputeSummaryJson]:
-    """The latest disputes about a task; none without an index."""
+    """Return the latest disputes about a task; none without an index."""
     if node.indexes is None:
         return []
     shown = []
@@ -104,7 +104,7 @@ def disputes_of_task(node: NodeView, state: State, task: bytes) -> list[DisputeS
 
 
 def detail(node: NodeView, indexes: Indexes, state: State, number: int, dispute: Dispute) -> DisputeDetailJson:
-    """A dispute move by move, level by level, down to its leaf and its payments."""
+    """Render a dispute move by move and level by level, down to its leaf and its payments."""
     try:
         played = replay(node.ledger, indexes, number, dispute)
     except (NotReplayable, blocks.NoSuchBlock) as error:
@@ -171,7 +171,7 @@ def _move(dispute: Dispute, played: Played, whole: Replay) -> MoveJson:
 
 
 def _place(cursor: Cursor) -> GameplaceJson | None:
-    """Where the game stands: a node of a tree, and the leaves below it. None before the first tree."""
+    """Return the game's position: a node of a tree, and the leaves below it. None before the first tree."""
     if cursor.width == 0:
         return None
     first = cursor.index << cursor.height
@@ -187,7 +187,7 @@ def _place(cursor: Cursor) -> GameplaceJson | None:
 
 
 def _details(played: Played, whole: Replay) -> MoveDetailsJson:
-    """What a move says, by its kind."""
+    """Render a move's content, by its kind."""
     move: Move = played.move
     match move:
         case SegmentRoot(root) | TraceRoot(root):

@@ -26,7 +26,7 @@ OPENINGS = (Reason.WRONG_OPERAND, Reason.OPERAND_CONFIRMED)
 
 
 def render_leaf(replay: Replay, verdict: Verdict) -> LeafJson:
-    """Everything about the leaf that a dispute ended at."""
+    """Render the leaf at which a dispute ended."""
     evidence = verdict.evidence
     leaf = _frame(replay, evidence)
     if verdict.reason is Reason.SILENCE:
@@ -62,7 +62,7 @@ def render_leaf(replay: Replay, verdict: Verdict) -> LeafJson:
 
 
 def _frame(replay: Replay, evidence: Evidence) -> LeafJson:
-    """The parts that every leaf has, empty where the game did not come so far."""
+    """Return the parts that every leaf has, empty where the game did not come so far."""
     values = replay.checked.values
     tensor = values[evidence.value] if evidence.operator not in ("", "pack") and evidence.value < len(values) else None
     return {
@@ -87,7 +87,7 @@ def _frame(replay: Replay, evidence: Evidence) -> LeafJson:
 
 
 def _position(replay: Replay) -> tuple[Game, bytes]:
-    """The game as it was judged, and the registers that the defender claimed behind the group (empty: none)."""
+    """Return the game as it was judged, and the registers that the defender claimed behind the group (empty: none)."""
     played = next(played for played in reversed(replay.moves) if isinstance(played.move, PostGroup))
     move: Any = played.move
     before = played.before
@@ -164,7 +164,7 @@ def _instructions(
 
 
 def _sources(replay: Replay, game: Game, sources: Sequence[Source], posted: int, loaded: int) -> list[SourceJson]:
-    """The sources of an instruction. A computed address that is out of range loads nothing."""
+    """Return the sources of an instruction. A computed address that is out of range loads nothing."""
     shown: list[SourceJson] = []
     spare = loaded - sum(isinstance(source, Load) for source in sources)
     for source in sources:

@@ -22,7 +22,7 @@ from solvent.runtime.errors import VmHalt
 
 
 def render_levels(replay: Replay) -> list[LevelJson]:
-    """Every tree in the order of the descent; the last one may still be running."""
+    """Render every tree in the order of the bisection. The last one may still be running."""
     last = replay.moves[-1].after if replay.moves else replay.last_game
     trail = list(last.trail)
     game = replay.last_game
@@ -60,7 +60,7 @@ def _names(trail: list[Descent]) -> set[Level]:
 
 
 def _level_of(played: Played, trail: list[Descent]) -> Level:
-    """The tree that a move is about."""
+    """Return the tree that a move is about."""
     match played.move:
         case SegmentRoot():
             return Level.SEGMENT
@@ -78,7 +78,7 @@ def _level_of(played: Played, trail: list[Descent]) -> Level:
 
 
 def _root(game: Game, level: Level, above: str | None) -> str | None:
-    """The root of a tree; those of a tensor and of a state are the leaf chosen one level above."""
+    """Return the root of a tree; those of a tensor and of a state are the leaf chosen one level above."""
     posted = {
         Level.SEGMENT: game.segment_root,
         Level.STEP: game.step_root,
@@ -90,7 +90,7 @@ def _root(game: Game, level: Level, above: str | None) -> str | None:
 
 
 def _chosen(replay: Replay, level: Level) -> str | None:
-    """The hash of the leaf that the last selection of a level chose; None for a tree of one leaf."""
+    """Return the hash of the leaf that the last selection of a level chose; None for a tree of one leaf."""
     for played in reversed(replay.moves):
         if isinstance(played.move, Select) and played.before.cursor.level == level:
             return hex_of(played.before.revealed[played.move.position])

@@ -34,7 +34,7 @@ PUNISHED: dict[str, tuple[type[Record], str]] = {
 def read_money(
     node: NodeView, indexes: Indexes, number: int, dispute: Dispute, played: Replay
 ) -> tuple[list[SumJson], list[SumJson]]:
-    """(payments, slashes) that a dispute brought, read from the events of the two blocks."""
+    """Return a dispute's (payments, slashes), from the events of the two blocks."""
     if played.ended is None:
         return [], []
     found = blocks.at_height(node.ledger, played.ended[0])
@@ -49,7 +49,7 @@ def read_money(
 def _find_punishment(
     node: NodeView, indexes: Indexes, dispute: Dispute, ended: tuple[int, int]
 ) -> tuple[Found, int] | None:
-    """The event after the end of a dispute that says what its loser paid."""
+    """Return the event after the end of a dispute that says what its loser paid."""
     prefix = b"t" + dispute.task
     for key, _ in indexes.rows(prefix, prefix + place_key(*ended), newest_first=False):
         height, position = place_of(key)
@@ -60,7 +60,7 @@ def _find_punishment(
 
 
 def read_reward(node: NodeView, indexes: Indexes, number: int, dispute: Dispute) -> int:
-    """What the winning challenger of a pruned dispute received of the loser's stake."""
+    """Return the share of the loser's stake that the winning challenger of a pruned dispute received."""
     last = next(iter(indexes.rows(b"d" + dispute_key(number))), None)
     place = None if last is None else _find_punishment(node, indexes, dispute, place_of(last[0]))
     if place is None:
@@ -70,14 +70,13 @@ def read_reward(node: NodeView, indexes: Indexes, number: int, dispute: Dispute)
 
 
 def _loser(record: Record) -> bytes | None:
-    """Whose punishment an event tells of, if it does."""
+    """Return the loser whose slash an event reports, if it reports one."""
     fields = (field for event, field in PUNISHED.values() if isinstance(record, event))
     return next((getattr(record, field) for field in fields), None)
 
 
 def _read_punishment(task: bytes, found: Found, position: int) -> tuple[list[SumJson], list[SumJson]]:
-    """What was paid and slashed with that event: after the one before it of its kind, up to the payments that follow
-    it at once."""
+    """Return an event's payments and slashes: from the previous event of its kind to the payments right after it."""
     records = [_decode(event) for event in found.outcome.events]
     before = list(takewhile(lambda record: _loser(record) is None, reversed(records[:position])))
     after = takewhile(lambda record: isinstance(record, Paid), records[position + 1 :])

@@ -37,7 +37,7 @@ OPENED_BY = {
 
 
 def find_dispute(node: NodeView, state: State, number: int) -> Dispute | None:
-    """A dispute, from the chain's state or from its blocks; None where neither has it here."""
+    """Find a dispute in the chain's state or in its blocks; None if this node has it in neither."""
     found = disputes.DISPUTES.get(state, number)
     if found is not None or node.indexes is None or number >= disputes.OLDEST.get(state):
         return found
@@ -92,7 +92,7 @@ def find_verdict(ledger: Ledger, indexes: Indexes | None, number: int) -> Verdic
 
 
 def _submission(ledger: Ledger, indexes: Indexes, task: bytes) -> tasks.Submit | None:
-    """What a task's submitter handed in."""
+    """Return a task's submission."""
     row = indexes.task(task)
     if row is None:
         return None
@@ -107,7 +107,7 @@ def _submission(ledger: Ledger, indexes: Indexes, task: bytes) -> tasks.Submit |
 
 
 def find_spec(ledger: Ledger, indexes: Indexes, state: State, task: bytes) -> TaskSpec | None:
-    """What a task asked for."""
+    """Return a task's spec."""
     found = tasks.TASKS.get(state, task)
     if found is not None:
         return found.spec
@@ -116,7 +116,7 @@ def find_spec(ledger: Ledger, indexes: Indexes, state: State, task: bytes) -> Ta
 
 
 def find_program(ledger: Ledger, indexes: Indexes, state: State, task: bytes, root: bytes) -> CheckedProgram | None:
-    """A program that a task named, or by which the magnitudes of its segments are disputed."""
+    """Return a program that a task named, or by which the magnitudes of its segments are disputed."""
     found = checked_program(state, root)
     given = _submission(ledger, indexes, task) if found is None else None
     if given is None:

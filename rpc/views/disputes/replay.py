@@ -71,7 +71,7 @@ def replay(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute) -> R
 
 @lru_cache(maxsize=32)
 def _replay(ledger: Ledger, indexes: Indexes, number: int, dispute: Dispute, latest: bytes | None) -> Replay:
-    """As `replay`; ``latest`` is the block of its latest event, so that nothing stale is remembered over a reorg."""
+    """Replay a dispute, with a cache. ``latest`` is the block of its latest event, so that a reorg misses it."""
     claim = read_claim(ledger, indexes, number, dispute)
     state = State(ledger.state_at(ledger.head))
     checked = find_program(ledger, indexes, state, dispute.task, claim.job.program)

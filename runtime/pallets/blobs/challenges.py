@@ -78,7 +78,7 @@ class PostChunk(Record):
 
 
 def challenge_reason(key: ChallengeKey) -> bytes:
-    """The reason under which a challenge's bond is held."""
+    """Return the hold reason of a challenge's bond."""
     return b"chunk:" + hash_tagged(b"solvent:askchunk", encode(key))
 
 
@@ -105,7 +105,7 @@ def challenge_chunk(ctx: Context, origin: AccountId, args: ChallengeChunk) -> No
 
 
 def _require_chunk(state: State, placement: bytes, item: int, chunk: int) -> Item:
-    """The item that has the chunk. Raises `NoSuchChunk`."""
+    """Return the item that contains the chunk. Raises `NoSuchChunk`."""
     items = ITEMS.get(state, placement) or ()
     if item >= len(items) or chunk >= chunk_count(items[item].size):
         raise NoSuchChunk(f"chunk {chunk} of item {item}; the placement has {len(items)} items")
@@ -117,12 +117,12 @@ def _key_of(state: State, origin: bytes, args: PostChunk) -> ChallengeKey:
 
 
 def _is_challenged(state: State, origin: bytes, args: PostChunk) -> bool:
-    """Whether the chunk is asked of the signer: then it may use the reserved share of a block."""
+    """Return whether the signer is challenged for the chunk, and so may use a block's reserved share."""
     return CHALLENGES.contains(state, _key_of(state, origin, args))
 
 
 def _is_free(state: State, origin: bytes, args: PostChunk) -> bool:
-    """Whether this is the right answer, from a validator's session key."""
+    """Return whether this is the correct answer, signed with a validator's session key."""
     if not is_session_key(state, args.placement, origin):
         return False
     try:
@@ -133,7 +133,7 @@ def _is_free(state: State, origin: bytes, args: PostChunk) -> bool:
 
 
 def _require_answer(state: State, key: ChallengeKey, args: PostChunk, clock: int) -> Challenge:
-    """The challenge that the chunk answers. Raises `UnknownChallenge`, `NoSuchChunk` or `WrongChunk`."""
+    """Return the challenge that the chunk answers. Raises `UnknownChallenge`, `NoSuchChunk` or `WrongChunk`."""
     challenge = CHALLENGES.get(state, key)
     if challenge is None or clock >= challenge.deadline:
         raise UnknownChallenge("nobody asks this chunk of this account, or its time is over")
@@ -147,7 +147,7 @@ def _require_answer(state: State, key: ChallengeKey, args: PostChunk, clock: int
 
 
 def _weigh_answer(state: State, args: PostChunk) -> int:
-    """A validator's answer is checked twice."""
+    """Return an answer's weight. A validator's answer is checked twice."""
     return CALLS["blobs.post_chunk"] if asked_validators(state, args.placement) else 0
 
 
@@ -163,7 +163,7 @@ def post_chunk(ctx: Context, origin: AccountId, args: PostChunk) -> None:
 
 @PALLET.on_initialize
 def process_answers(ctx: Context) -> None:
-    """Slash holders that let a challenge pass. Where the placement was released meanwhile, nobody owes anything."""
+    """Slash holders that missed a challenge's deadline, unless the placement was released meanwhile."""
     figures = parameters(ctx.state)
     for key in ANSWERS.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
         ctx.consume(CALLS["system.stale"])
@@ -207,7 +207,7 @@ def _forget(ctx: Context, key: ChallengeKey) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Seats add up to what holders have locked, bonds and pots are really held, and no deadline was missed."""
+    """Check that seats add up to holders' locks, that bonds and pots are held, and that no deadline was missed."""
     now = system.CLOCK.get(state)
     locks: dict[bytes, int] = {}
     seats: dict[bytes, int] = {}

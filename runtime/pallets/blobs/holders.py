@@ -24,17 +24,17 @@ from solvent.runtime.weights import CALLS
 
 
 class RegisterHolder(Record):
-    """Offer to keep blobs for others, or add to the bond; the account's node should run with ``--holder``."""
+    """Register as a holder (storage provider), or add to the bond. The account's node should run with ``--holder``."""
 
     bond: U63
 
 
 class LeaveHolder(Record):
-    """Be drawn no more, and have the bond back: at once without a seat, else with the last one."""
+    """Stop being drawn, and get the bond back: at once without a seat, otherwise when the last seat ends."""
 
 
 def _weigh_place(state: State, args: RegisterHolder) -> int:
-    """Where all places are taken, finding who has to make room takes a look at everybody."""
+    """Return the extra weight of a full roster, where finding a holder to displace scans all of them."""
     count = len(ROSTER.get(state))
     eviction = CALLS["blobs.leave_holder"] + CALLS["sortition.update"] + CALLS["blobs.holder"] * count
     return eviction if count >= parameters(state).maximum_holders else 0
@@ -70,7 +70,7 @@ def leave_holder(ctx: Context, origin: AccountId, args: LeaveHolder) -> None:
 
 
 def require_holder(state: State, account: bytes) -> Holder:
-    """The account's record. Raises `NotAHolder`."""
+    """Return the account's holder record. Raises `NotAHolder`."""
     holder = HOLDERS.get(state, account)
     if holder is None:
         raise NotAHolder("the account is not registered as a holder")
@@ -84,7 +84,7 @@ def draw_weight(holder: Holder) -> int:
 
 
 def can_sit(state: State, account: bytes, lock: int, before: int) -> bool:
-    """Whether an account can take a seat now, with a bond that is no younger than block ``before``."""
+    """Return whether an account can take a seat now, with a bond that is no younger than block ``before``."""
     holder = HOLDERS.get(state, account)
     if holder is None or holder.leaving or holder.since > before:
         return False
@@ -101,7 +101,7 @@ balances.AT_WORK.append(_count_locked)
 
 
 def list_candidates(state: State, lock: int, before: int, excluded: frozenset[bytes]) -> list[tuple[bytes, int]]:
-    """(account, bond) of all holders that `can_sit`. For readers of the chain: it looks at every holder."""
+    """List (account, bond) of all holders that `can_sit`. It scans every holder, so it is for clients only."""
     able = (one for one in ROSTER.get(state) if one not in excluded and can_sit(state, one, lock, before))
     return [(account, require_holder(state, account).bond) for account in able]
 
@@ -113,7 +113,7 @@ def take_seat(ctx: Context, account: bytes, lock: int) -> None:
 
 
 def leave_seat(ctx: Context, account: bytes, lock: int) -> None:
-    """Free what a seat locked; a holder that wants to leave does so with its last one."""
+    """Unlock a seat's part of the bond. A holder that is leaving leaves with its last seat."""
     holder = require_holder(ctx.state, account)
     freed = replace(holder, locked=holder.locked - lock, seats=holder.seats - 1)
     if freed.leaving and not freed.seats:
@@ -138,8 +138,10 @@ def slash_seat(ctx: Context, account: bytes, lock: int, challenger: bytes, kept:
 
 
 def _make_room(ctx: Context, bond: int) -> None:
-    """The smallest holder without a seat leaves for one with a larger bond. Else accounts with the least bond, which
-    need never sign, could take all places, and no task would get its data placed. Raises `HolderRosterFull`."""
+    """Displace the smallest holder without a seat for one with a larger bond. Raises `HolderRosterFull`.
+
+    Otherwise accounts with the minimum bond, which need never sign, could fill the roster and block all placements.
+    """
     holders = [require_holder(ctx.state, account) for account in ROSTER.get(ctx.state)]
     smallest = min((one for one in holders if not one.seats), key=lambda one: one.bond, default=None)
     if smallest is None or smallest.bond >= bond:

@@ -69,7 +69,7 @@ ITEMS_PER_BLOCK = 4
 
 
 class SignReceipt(Record):
-    """Say that this account's node holds every blob of a placement, and will until it is released."""
+    """Attest that this account's node stores every blob of a placement, and will until it is released."""
 
     placement: Hash
 
@@ -78,38 +78,38 @@ class SignReceipt(Record):
 
 
 def is_on(state: State) -> bool:
-    """Whether this network uses holders. Without them no data are placed, and validators hold demanded states."""
+    """Return whether this network uses holders. Without them no data is placed, and validators hold demanded states."""
     return parameters(state).receipts > 0
 
 
 def status(state: State, name: bytes) -> str:
-    """The status of a placement; empty where there is none."""
+    """Return a placement's status, or an empty string if it does not exist."""
     found = PLACEMENTS.get(state, name)
     return found.status if found else ""
 
 
 def compute_pot(state: State, items: Sequence[Item]) -> int:
-    """What opening a placement of these items holds of its payer."""
+    """Return the units that opening a placement of these items holds from its payer."""
     return pot_for(parameters(state), sum(item.size for item in items))
 
 
 def pot_for(figures: BlobParameters, size: int) -> int:
-    """The pay of every seat that may sign for so many bytes."""
+    """Return the total pay, in units, of all seats that may sign for blobs of this size."""
     return COMMITTEES * figures.committee * figures.price * -(-size // MIB)
 
 
 def compute_time(state: State, items: Sequence[Item]) -> int:
-    """Blocks that one committee has for its receipts."""
+    """Return the number of blocks that one committee has for its receipts."""
     return parameters(state).placement_blocks + transfer_time(state, items) + len(items) // ITEMS_PER_BLOCK
 
 
 def transfer_time(state: State, items: Sequence[Item]) -> int:
-    """Blocks that the slowest line takes for these blobs."""
+    """Return the number of blocks that transferring these blobs takes at the minimum bandwidth."""
     return sum(item.size for item in items) // parameters(state).bytes_per_block
 
 
 def open_placement(ctx: Context, name: bytes, payer: bytes, items: tuple[Item, ...], pot_is_held: bool = False) -> None:
-    """Ask for a committee that keeps a task's data, and hold its pay; a pot that is held already is all there is.
+    """Request a committee for a task's data, and hold its pay, unless a pot is already held.
 
     Raises `AvailabilityOff`, `AlreadyPlaced`, `PlacementTooLarge`, `NotEnoughHolders`, or what `balances.hold` raises.
     """
@@ -158,12 +158,12 @@ def charge_defaulter(ctx: Context, lost: bytes, name: bytes) -> bytes | None:
 
 
 def weigh_holders(state: State) -> int:
-    """Nanoseconds of going through all holders, which placing data costs before runtime version 4."""
+    """Return the weight of scanning all holders, which placing data costs before runtime version 4."""
     return CALLS["blobs.holder"] * len(ROSTER.get(state))
 
 
 def require_size(state: State, items: Sequence[Item]) -> None:
-    """Raises `PlacementTooLarge`."""
+    """Raise `PlacementTooLarge` if a placement is empty or exceeds the limits."""
     figures, size = parameters(state), sum(item.size for item in items)
     if not 0 < len(items) <= figures.maximum_items or not 0 < size <= figures.maximum_bytes:
         raise PlacementTooLarge(
@@ -172,14 +172,14 @@ def require_size(state: State, items: Sequence[Item]) -> None:
 
 
 def require_holders(state: State) -> None:
-    """Raises `NotEnoughHolders` where no committee could ever sign enough receipts."""
+    """Raise `NotEnoughHolders` if no committee could ever sign enough receipts."""
     count, needed = len(ROSTER.get(state)), parameters(state).receipts
     if count < needed:
         raise NotEnoughHolders(f"{count} holders are registered; {needed} receipts are needed")
 
 
 def release(ctx: Context, name: bytes) -> None:
-    """Let the blobs go: pay the seats that signed, free all, return the rest of the pot, forget the placement."""
+    """Release a placement: pay the seats that signed, unlock all seats, refund the rest of the pot, and delete it."""
     placement = PLACEMENTS.get(ctx.state, name)
     if placement is None:
         return
@@ -195,8 +195,10 @@ def release(ctx: Context, name: bytes) -> None:
 
 
 def release_all(ctx: Context, names: tuple[bytes, ...]) -> None:
-    """Release several placements: a few at once, the others in portions, as blocks have room for them. A solver may
-    have had to place every state of its proof, and each has seats to pay and to free."""
+    """Release several placements: a few at once, and the others over later blocks.
+
+    A solver may have had to place every state of its proof, and each has seats to pay and unlock.
+    """
     for name in names[:RELEASED_AT_ONCE]:
         ctx.consume(CALLS["blobs.deadline"])
         release(ctx, name)
@@ -208,7 +210,7 @@ def release_all(ctx: Context, names: tuple[bytes, ...]) -> None:
 
 
 def _is_asked(state: State, origin: bytes, args: SignReceipt) -> bool:
-    """Whether a receipt is asked of the signer now: then it may use the reserved share of a block."""
+    """Return whether the signer owes a receipt now, and so may use a block's reserved share."""
     placement, seat = PLACEMENTS.get(state, args.placement), Seat(seat_owner(state, args.placement, origin), False)
     return placement is not None and seat in placement.seats and system.CLOCK.get(state) < placement.deadline
 
@@ -237,13 +239,15 @@ def sign_receipt(ctx: Context, origin: AccountId, args: SignReceipt) -> None:
 
 
 def count_receipts(placement: Placement) -> int:
-    """Seats that signed and were not slashed since."""
+    """Count the seats that signed and have not been slashed since."""
     return sum(seat.signed for seat in placement.seats)
 
 
 def drop_seat(ctx: Context, name: bytes, placement: Placement, holder: bytes) -> None:
-    """A seat was slashed: where too few receipts are left, the placement is lost. The others stay answerable, so that
-    nobody escapes a challenge by falling together."""
+    """Drop a slashed seat. If too few receipts remain, the placement is lost.
+
+    The other holders can still be challenged, so that they cannot escape by failing together.
+    """
     left = replace(placement, seats=tuple(seat for seat in placement.seats if seat.holder != holder))
     if placement.status == PLACED and not has_quorum(ctx.state, name, left):
         ctx.deposit(PlacementLost(name, count_receipts(left)))
@@ -256,7 +260,7 @@ def drop_seat(ctx: Context, name: bytes, placement: Placement, holder: bytes) ->
 
 @PALLET.on_initialize
 def process_dues(ctx: Context) -> None:
-    """Draw committees, and look at those whose time is over."""
+    """Draw committees, and end those whose deadline has passed."""
     figures = parameters(ctx.state)
     for due in DUES.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
         ctx.consume(CALLS["system.stale"])
@@ -272,14 +276,14 @@ def process_dues(ctx: Context) -> None:
 
 @PALLET.on_initialize
 def process_releases(ctx: Context) -> None:
-    """Go on with the placements of proofs that have ended."""
+    """Continue releasing the placements of proofs that have ended."""
     figures = parameters(ctx.state)
     for item in RELEASES.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
         release_all(ctx, item.names)
 
 
 def _await_draw(ctx: Context, name: bytes, placement: Placement, since: int) -> None:
-    """Have a committee drawn with the beacon of block ``since``."""
+    """Schedule a committee's draw with the beacon of block ``since``."""
     PLACEMENTS.put(ctx.state, name, replace(placement, status=DRAWING, since=since, deadline=0))
     DUES.schedule(ctx.state, system.beacon_due(ctx.state, since), Due(name, DRAWING, placement.committees))
 
@@ -329,7 +333,7 @@ def _ask_validators(ctx: Context, name: bytes, placement: Placement) -> None:
 
 
 def _end_committee(ctx: Context, name: bytes, placement: Placement) -> None:
-    """The time for receipts is over: free the seats without one; ask others, or give up, where there are too few."""
+    """End a committee's time for receipts: unlock unsigned seats and, if too few signed, ask others or give up."""
     ctx.consume(CALLS["blobs.deadline"])
     unsigned = [seat for seat in placement.seats if not seat.signed]
     _free_seats(ctx, name, unsigned, placement.lock)

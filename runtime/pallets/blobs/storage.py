@@ -18,7 +18,7 @@ PALLET = Pallet("blobs")
 
 
 class PlacementStatus(StrEnum):
-    """Where a placement of blobs is: `Placement` says what each means."""
+    """The status of a blob placement. `Placement` explains each value."""
 
     DRAWING = "drawing"
     PLACING = "placing"
@@ -37,8 +37,11 @@ COMMITTEES = 2
 
 
 class Holder(Record):
-    """A full node that keeps blobs for others. ``locked`` of ``bond`` backs the ``seats`` it has now; ``since`` is the
-    block of the last change of its bond. Who is ``leaving`` is drawn no more, and gets its bond with the last seat."""
+    """A holder: a full node that stores blobs for others.
+
+    ``locked`` of its ``bond`` backs its current ``seats``. ``since`` is the block in which its bond last changed. A
+    holder that is ``leaving`` is no longer drawn, and gets its bond back when its last seat ends.
+    """
 
     account: AccountId
     bond: U63
@@ -58,7 +61,7 @@ class Item(Record):
 
 
 class Seat(Record):
-    """A place in a committee; ``signed`` once its holder says that it holds every blob of the placement."""
+    """A seat in a committee. It is ``signed`` once its holder attests that it stores every blob of the placement."""
 
     holder: AccountId
     signed: bool
@@ -92,7 +95,7 @@ class Fallback(Record):
 
 
 class ChallengeKey(Record):
-    """A chunk of an item of a placement, asked of one holder."""
+    """The key of a challenge: a placement, an item, a chunk and a holder."""
 
     placement: Hash
     holder: AccountId
@@ -101,7 +104,7 @@ class ChallengeKey(Record):
 
 
 class Challenge(Record):
-    """Who asked, with which bond, and until when the holder must answer."""
+    """A chunk challenge: the challenger, its bond, and the holder's deadline."""
 
     challenger: AccountId
     bond: U63
@@ -109,7 +112,7 @@ class Challenge(Record):
 
 
 class Due(Record):
-    """A deadline: look at the placement if it still has the status and so many committees."""
+    """A deadline of a placement, which applies only if its status and number of committees are unchanged."""
 
     placement: Hash
     status: str
@@ -117,7 +120,7 @@ class Due(Record):
 
 
 class Pointless(Record):
-    """Placements that nobody needs any more."""
+    """Placements that are waiting to be released."""
 
     names: tuple[Hash, ...]
 
@@ -157,7 +160,7 @@ class HolderRegistered(Record):
 
 @PALLET.event
 class HolderLeft(Record):
-    """A holder has ``returned`` units of its bond back, or will with its last seat where that is 0."""
+    """A holder left with ``returned`` units of its bond. If that is 0, it gets them when its last seat ends."""
 
     account: AccountId
     returned: U63
@@ -185,7 +188,7 @@ class CommitteeDrawn(Record):
 
 @PALLET.event
 class ReceiptSigned(Record):
-    """A holder says that it holds the blobs; with ``receipts`` of them so far."""
+    """A holder attested that it stores the blobs. The placement now has ``receipts`` receipts."""
 
     placement: Hash
     holder: AccountId
@@ -201,7 +204,7 @@ class Placed(Record):
 
 @PALLET.event
 class PlacementFailed(Record):
-    """Too few of two committees signed."""
+    """The placement failed: too few holders signed in two committees."""
 
     placement: Hash
     receipts: U32
@@ -209,7 +212,7 @@ class PlacementFailed(Record):
 
 @PALLET.event
 class PlacementLost(Record):
-    """Too many of its holders refused a chunk: the blobs count as available no more."""
+    """Too many holders failed a chunk challenge, so the blobs no longer count as available."""
 
     placement: Hash
     receipts: U32
@@ -340,15 +343,15 @@ HOLDER_REASON = b"bond:holder"
 
 
 def parameters(state: State) -> BlobParameters:
-    """The figures of availability on this network."""
+    """Return this network's data-availability parameters."""
     return system.parameters(state).blobs
 
 
 def default_reason(placement: bytes) -> bytes:
-    """The reason under which a part of a slash is held, to pay for placing the lost blobs again."""
+    """Return the hold reason of the part of a slash that pays for placing lost blobs again."""
     return b"default:" + placement
 
 
 def pot_reason(placement: bytes) -> bytes:
-    """The reason under which the pot of a placement is held of its payer."""
+    """Return the hold reason of a placement's pot."""
     return b"place:" + placement

@@ -39,47 +39,47 @@ REPORT_BLOCKS = 32
 
 
 class ReportMissing(Record):
-    """Say that this validator's node has tried to fetch a demanded state for the whole period, and did not get it."""
+    """Report that this validator's node tried for the whole period to fetch a demanded state, and failed."""
 
     placement: Hash
 
 
 def list_validators(state: State) -> tuple[Member, ...]:
-    """The active validators, or the author of a development chain."""
+    """List the active validators, or the author of a development chain."""
     if system.has_one_author(state):
         return tuple(Member(author, author, 1) for author in system.AUTHORITIES.get(state))
     return session.MEMBERS.get(state)
 
 
 def weigh_validators(state: State) -> int:
-    """Nanoseconds of giving every validator a seat."""
+    """Return the weight of giving every validator a seat, in nanoseconds."""
     return CALLS["blobs.holder"] * len(list_validators(state))
 
 
 def asked_validators(state: State, name: bytes) -> tuple[Member, ...]:
-    """The validators that hold a placement; none while holders do."""
+    """Return the validators that hold a placement; none while holders do."""
     fallback = FALLBACKS.get(state, name)
     return fallback.validators if fallback else ()
 
 
 def list_validator_seats(state: State, signers: Collection[bytes]) -> list[bytes]:
-    """The placements that a validator with one of these accounts or session keys was asked to hold. For nodes."""
+    """List the placements that a validator with one of these accounts or session keys was asked to hold. For nodes."""
     listed = FALLBACKS.items(state)
     return [name for name, one in listed if any(v.key in signers or v.account in signers for v in one.validators)]
 
 
 def seat_owner(state: State, name: bytes, signer: bytes) -> bytes:
-    """The account that a signer speaks for in a placement: the validator with that session key, or the signer."""
+    """Return the account that a signer acts for in a placement: the validator with that session key, or itself."""
     return next((one.account for one in asked_validators(state, name) if one.key == signer), signer)
 
 
 def is_session_key(state: State, name: bytes, signer: bytes) -> bool:
-    """Whether the signer is the session key of a validator that holds the placement."""
+    """Return whether the signer is the session key of a validator that holds the placement."""
     return any(one.key == signer for one in asked_validators(state, name))
 
 
 def has_quorum(state: State, name: bytes, placement: Placement) -> bool:
-    """Whether enough seats have signed for the blobs to be available."""
+    """Return whether enough seats have signed for the blobs to be available."""
     signed = {seat.holder for seat in placement.seats if seat.signed}
     validators = asked_validators(state, name)
     if not validators:
@@ -88,7 +88,7 @@ def has_quorum(state: State, name: bytes, placement: Placement) -> bool:
 
 
 def is_inconclusive(state: State, name: bytes, placement: Placement) -> bool:
-    """Whether validators were asked, and at most two thirds of their stake signed or reported."""
+    """Return whether validators were asked, and at most two thirds of their stake signed or reported."""
     fallback = FALLBACKS.get(state, name)
     if fallback is None or not fallback.validators:
         return False
@@ -102,13 +102,13 @@ def _exceed(validators: tuple[Member, ...], some: set[bytes], thirds: int) -> bo
 
 
 def receipts_needed(state: State, name: bytes) -> int:
-    """The receipts that make a placement available; for validators, if their stakes are equal."""
+    """Return how many receipts make a placement available; for validators, assuming equal stakes."""
     validators = asked_validators(state, name)
     return len(validators) // 3 + 1 if validators else parameters(state).receipts
 
 
 def may_report(state: State, origin: bytes, args: ReportMissing) -> bool:
-    """Whether the signer speaks for a validator that has neither signed nor reported, and the time for reports runs."""
+    """Return whether the signer acts for a validator that has neither signed nor reported, in the reporting period."""
     placement, fallback = PLACEMENTS.get(state, args.placement), FALLBACKS.get(state, args.placement)
     if placement is None or placement.status != PLACING or fallback is None or not fallback.validators:
         return False

@@ -86,8 +86,9 @@ def speak(ctx: Context, origin: AccountId, args: Speak) -> None:
 
 
 def _widens_power(decision: democracy.Decision) -> bool:
-    """Whether a decision could get around the council's budget or its election: a payment, or a change of the spend
-    period, the term, the seats or another governance parameter. Voters must approve those as a public proposal."""
+    """Return whether a decision could get around the council's budget or its election: a payment, or a change of the
+    spend period, the term, the seats or another governance parameter. Voters must approve those as a public proposal.
+    """
     is_governance = isinstance(decision, democracy.SetParameters) and decision.group == GOVERNANCE
     return is_governance or isinstance(decision, payments.Pay)
 

@@ -69,7 +69,7 @@ def end_proposal(ctx: Context, number: int, proposal: Proposal, referendum: int 
 
 @PALLET.on_upgrade(2)
 def begin(state: State) -> None:
-    """The first launch period begins."""
+    """Start the first launch period."""
     NEXT_LAUNCH.put(state, system.CLOCK.get(state) + governance.figures(state).launch_blocks)
 
 

@@ -120,6 +120,7 @@ def free_from(found: Referendum, vote: Cast) -> int:
 
 
 def put_voter(state: State, who: bytes, voter: Voter) -> None:
+    """Store a voter's record, or delete it if it is empty."""
     if voter == NOBODY:
         VOTERS.delete(state, who)
     else:

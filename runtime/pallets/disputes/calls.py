@@ -35,19 +35,19 @@ class Play(Record):
 
 
 def may_play(state: State, origin: bytes, args: Play) -> bool:
-    """Whether a move may use the reserved share of a block: that of the party whose turn it is."""
+    """Return whether a move may use a block's reserved share, which only the party whose turn it is may."""
     dispute = DISPUTES.get(state, args.dispute)
     return dispute is not None and is_turn_of(dispute, origin)
 
 
 def weigh_play(args: Play) -> int:
-    """Groups and openings execute operations and may end the game; the others hash a bounded number of nodes."""
+    """Return a move's weight. Groups and openings execute operations and may end the game; others only hash nodes."""
     decides = isinstance(args.move, PostGroup | OpenOperand | OpenValue)
     return CALLS["disputes.play"] + (CALLS["disputes.play.group"] if decides else 0)
 
 
 def weigh_game(state: State, args: Play) -> int:
-    """Every move rests on the program that the game is about."""
+    """Return the weight of checking the disputed program, which every move needs."""
     game = GAMES.get(state, args.dispute)
     return 0 if game is None else tasks.weigh_program(state, game.claim.job.program)
 
@@ -74,14 +74,14 @@ def play(ctx: Context, origin: AccountId, args: Play) -> None:
 
 
 def is_turn_of(dispute: Dispute, who: bytes) -> bool:
-    """Whether the dispute waits for this account."""
+    """Return whether the dispute waits for this account."""
     if dispute.waits_for == Party.DEFENDER:
         return who == dispute.defender
     return dispute.waits_for == Party.CHALLENGER and who == dispute.challenger
 
 
 def party_of(dispute: Dispute, who: bytes) -> Party:
-    """The side an account plays on. Raises `NotAParty`."""
+    """Return the side that an account plays on. Raises `NotAParty`."""
     if who == dispute.defender:
         return Party.DEFENDER
     if who == dispute.challenger:
@@ -90,7 +90,7 @@ def party_of(dispute: Dispute, who: bytes) -> Party:
 
 
 def _note(ctx: Context, args: Play, dispute: Dispute, mover: Party, after: Game | None, where: Cursor) -> None:
-    """Log a move and tell of it. ``after`` is the game that goes on, if it does."""
+    """Log a move and emit its event. ``after`` is the continuing game, if there is one."""
     kind, size = type(args.move).__name__, len(encode(args.move))
     place = (where.level, where.width, where.height, where.index)
     MOVES.put(ctx.state, (args.dispute, args.number), LoggedMove(mover, kind, size, *place, ctx.number))

@@ -21,13 +21,13 @@ from solvent.runtime.vm.gas import gas_units
 
 
 def replay_blocks(ctx: Context, game: Game) -> int:
-    """Blocks that the replay takes which the due move rests on."""
+    """Return the number of blocks allowed for the replay that the due move needs."""
     time = gas_units(replay_time(tasks.checked_program(ctx, game.claim.job.program), game))
     return -(-time // parameters(ctx.state).gas_per_block)
 
 
 def due_gas(ctx: Context, game: Game) -> int:
-    """Gas units of that replay."""
+    """Return the gas of the replay that the due move needs."""
     return gas_units(replay_gas(tasks.checked_program(ctx, game.claim.job.program), game))
 
 
@@ -39,7 +39,7 @@ def put_waiting(state: State, number: int, dispute: Dispute, game: Game) -> None
 
 
 def stop_clock(ctx: Context, dispute: Dispute, mover: Party) -> Dispute:
-    """Take the time of the turn from the mover's clock."""
+    """Deduct the turn's duration from the mover's clock."""
     used = max(ctx.clock - dispute.since, 0)
     if mover is Party.DEFENDER:
         return replace(dispute, defender_blocks=max(dispute.defender_blocks - used, 0))
@@ -47,8 +47,10 @@ def stop_clock(ctx: Context, dispute: Dispute, mover: Party) -> Dispute:
 
 
 def start_clock(ctx: Context, dispute: Dispute, game: Game, before: Game | None = None) -> Dispute:
-    """Begin the turn in a game that is new, or has just been played on from ``before``. The defender replays for a root
-    that is due, the challenger for one that was posted."""
+    """Start the clock of the next turn, in a new game or after a move from ``before``.
+
+    The defender gets replay time for a root that is due, and the challenger for one that was posted.
+    """
     _owe_replay(ctx, dispute.defender, game)
     if before is not None:
         _owe_replay(ctx, dispute.challenger, before)
@@ -60,18 +62,18 @@ def start_clock(ctx: Context, dispute: Dispute, game: Game, before: Game | None 
 
 
 def _free_from(ctx: Context, who: bytes) -> int:
-    """The clock height at which a party can have done all replays that it owes."""
+    """Return the clock height at which a party can have finished all replays that it owes."""
     return max(REPLAYS.get(ctx.state, who) or 0, ctx.clock)
 
 
 def _owe_replay(ctx: Context, who: bytes, game: Game) -> None:
-    """Put the replay that a root takes behind those that the party owes already."""
+    """Queue the replay for a root behind those that the party already owes."""
     if blocks := replay_blocks(ctx, game):
         REPLAYS.put(ctx.state, who, _free_from(ctx, who) + blocks)
 
 
 def forget_replays(ctx: Context, dispute: Dispute) -> None:
-    """Keep nothing about replays that are over."""
+    """Prune the records of finished replays."""
     for who in (dispute.defender, dispute.challenger):
         if (REPLAYS.get(ctx.state, who) or ctx.clock) < ctx.clock:
             REPLAYS.delete(ctx.state, who)

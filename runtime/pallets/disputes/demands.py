@@ -85,8 +85,8 @@ LOOK_BLOCKS = 4
 
 
 class DemandState(Record):
-    """Ask for the state that ``segment`` starts from. A verifier that drew the segment opens its ``secret``; for
-    anybody else it is empty."""
+    """Demand the state that ``segment`` starts from. A verifier that drew the segment reveals its ``secret``; anybody
+    else leaves it empty."""
 
     task: Hash
     segment: U32
@@ -102,33 +102,37 @@ class PlaceState(Record):
 
 
 def placement_name(key: DemandKey, attempt: int, number: int) -> bytes:
-    """The name of the placement of a state, another one for each time that it is demanded."""
+    """Return the name of a state's placement, which differs each time that the state is demanded."""
     return hash_tagged(b"solvent:demanded", encode((key.task, key.segment, attempt, number)))
 
 
 def demand_reason(placement: bytes) -> bytes:
-    """The reason under which the bond of a demand is held."""
+    """Return the hold reason of a demand's bond."""
     return b"demand:" + placement
 
 
 def may_demand(state: State, origin: bytes, args: DemandState) -> bool:
+    """Return whether a demand may use a block's reserved share (`is_at_stake`)."""
     return is_at_stake(state, args.task, origin)
 
 
 def weigh_state(state: State, args: DemandState | PlaceState) -> int:
-    """The tensors of a state follow from the program; and every validator may get a seat."""
+    """Return the weight of checking the program that defines a state's tensors, and of seating every validator."""
     return weigh_segment(state, args.task, 1) + blobs.weigh_validators(state)
 
 
 def allows_demands(receipts: int, since: int, task: Task) -> bool:
-    """Whether a task's states can be demanded on a network that needs so many ``receipts`` of holders, and whose
-    `DEMANDS_SINCE` is ``since``. An attempt that began without that duty ends without it."""
+    """Return whether a task's states can be demanded.
+
+    The network needs ``receipts`` receipts of holders, and its `DEMANDS_SINCE` is ``since``. An attempt that began
+    without that duty ends without it.
+    """
     return receipts > 0 or 0 < since <= task.pooled
 
 
 @PALLET.on_upgrade(DEMANDING_RULES)
 def allow_demands(state: State) -> None:
-    """Let states be demanded of every task that enters the pool from the next block on."""
+    """Allow demands for every task that enters the pool from the next block on."""
     DEMANDS_SINCE.put(state, system.NUMBER.get(state) + 1)
 
 
@@ -185,12 +189,12 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
 
 
 def _committee_blocks(state: State, items: Sequence[blobs.Item]) -> int:
-    """Blocks from an answer to the end of its demand, if no round is repeated or delayed."""
+    """Return the blocks from an answer to the end of its demand, if no round is repeated or delayed."""
     return blobs.COMMITTEES * (blobs.compute_time(state, items) + BEACON_BLOCKS) + LOOK_BLOCKS
 
 
 def _can_appeal(state: State, demand: Demand) -> bool:
-    """Whether a demand has ended with the receipts of holders, who may be the solver's friends and serve nobody."""
+    """Return whether a demand ended with receipts of holders, who may be the solver's accomplices and serve nobody."""
     is_placed = not demand.open and blobs.status(state, demand.placement) == blobs.PLACED
     return is_placed and not blobs.asked_validators(state, demand.placement)
 
@@ -200,12 +204,13 @@ def _is_lost(state: State, demand: Demand) -> bool:
 
 
 def _is_bonded(state: State, demand: Demand) -> bool:
-    """Whether an open demand is at its demander's own cost."""
+    """Return whether an open demand is at its demander's own cost."""
     reasons = (demand_reason(demand.placement), blobs.pot_reason(demand.placement))
     return any(balances.held(state, demand.demander, reason) for reason in reasons)
 
 
 def weigh_answer(tensors: Sequence[bytes]) -> int:
+    """Return the weight of answering a demand with these tensor roots, in nanoseconds."""
     return CALLS["disputes.place_state"] + CALLS["disputes.place_state.tensor"] * len(tensors)
 
 
@@ -214,7 +219,7 @@ def _weigh_place(args: PlaceState) -> int:
 
 
 def _may_place(state: State, origin: bytes, args: PlaceState) -> bool:
-    """Whether an answer may use the reserved share of a block: the solver's, to a demand that waits for it."""
+    """Return whether an answer may use a block's reserved share: it must be the solver's, to an open demand."""
     task, demand = tasks.TASKS.get(state, args.task), DEMANDS.get(state, DemandKey(args.task, args.segment))
     return task is not None and origin == task.solver and demand is not None and demand.open and not demand.answered
 
@@ -234,8 +239,7 @@ def answer(
     sealed: Sequence[bytes] = (),
     public: bytes = b"",
 ) -> None:
-    """Have a committee keep these tensors, or the blobs in which they are ``sealed``; that of the ``public`` key is the
-    secret by which they are."""
+    """Place these tensors with a committee, or else their encrypted blobs, ``sealed`` with the secret of ``public``."""
     task, proof, _ = proofs.require_board(ctx.state, key.task)
     tasks.require_solver(task, origin)
     demand = DEMANDS.get(ctx.state, key)
@@ -277,9 +281,9 @@ def _fund(ctx: Context, task: Task, key: DemandKey, demand: Demand, pot: int) ->
 def state_items(
     ctx: Context, spec: TaskSpec, roots: Sequence[bytes] | None, is_sealed: bool = False
 ) -> tuple[blobs.Item, ...]:
-    """The tensors of a task's state as items of a placement, sorted by name; zero roots while only sizes matter.
+    """Return a state's tensors as placement items, sorted by name, with zero roots if only sizes matter.
 
-    Raises `WrongState` where the number of roots is another one.
+    Raises `WrongState` if the number of roots is wrong.
     """
     entries = sorted(tasks.checked_program(ctx, spec.program).state)
     if roots is not None and len(roots) != len(entries):
@@ -298,7 +302,7 @@ def _state_root(ctx: Context, spec: TaskSpec, roots: Sequence[bytes]) -> bytes:
 
 @PALLET.on_initialize
 def process_demands(ctx: Context) -> None:
-    """Look at the demands that are due: answered ones at their placement, the others have been met with silence."""
+    """Process the demands that are due: check the placement of answered ones, and fail the unanswered."""
     figures = blobs.parameters(ctx.state)
     for due in DEMAND_DUES.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
         ctx.consume(CALLS["system.stale"])
@@ -321,8 +325,8 @@ def process_demands(ctx: Context) -> None:
 
 
 def _wait(ctx: Context, due: DemandDue, demand: Demand) -> None:
-    """Look at a placement again later. If it has outlasted the time for its committees, as when validators are asked
-    again, everybody who needs the state gets that time once more; unless the proof is doomed anyway."""
+    """Check a placement again later. If it has outlasted its committees' time, as when validators are asked again,
+    extend the deadlines of all who need the state, unless the proof is doomed."""
     items = blobs.ITEMS.get(ctx.state, demand.placement) if ctx.clock >= demand.deadline else None
     if items is not None and ctx.clock >= demand.deadline + (committees := _committee_blocks(ctx.state, items)):
         ctx.consume(CALLS["disputes.timeout"])
@@ -353,7 +357,7 @@ def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
 
 
 def _cost_of_answer(state: State, key: DemandKey, demand: Demand) -> int:
-    """What a delivery has cost its solver: the fee of the answer, and for the upload what one seat is paid."""
+    """Return a delivery's cost to its solver: the fee of the answer, plus one seat's pay for the upload."""
     placement, items = blobs.PLACEMENTS.get(state, demand.placement), blobs.ITEMS.get(state, demand.placement) or ()
     length = ANSWER_BYTES + ANSWER_BYTES_EACH * len(items)
     weight = weigh_answer([item.root for item in items]) + weigh_state(state, DemandState(key.task, key.segment, b""))
@@ -362,8 +366,7 @@ def _cost_of_answer(state: State, key: DemandKey, demand: Demand) -> int:
 
 
 def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int) -> None:
-    """Close a demand, and take so many parts of its bond for the ``trouble``. The rest goes back, and so does a pot
-    that no placement took."""
+    """Close a demand, and take ``trouble`` parts of its bond. Refund the rest, and a pot that no placement took."""
     DEMANDS.put(ctx.state, key, replace(demand, open=False))
     forget_later(ctx, key, demand)
     proofs.end_delivery(ctx, key.task, key.segment)
@@ -382,7 +385,7 @@ def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int) -> None:
 
 @PALLET.check
 def check_demands(state: State) -> None:
-    """Every open demand is waited for, and no sealed state is kept without one."""
+    """Check that every open demand is waited for, and that no encrypted state is stored without a demand."""
     waiting = {(due.key, due.placement) for _, due in DEMAND_DUES.pending(state)}
     for key, demand in DEMANDS.items(state):
         if not demand.open and balances.held(state, demand.demander, demand_reason(demand.placement)):

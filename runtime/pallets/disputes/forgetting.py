@@ -29,8 +29,7 @@ OLD: Sweep[DemandKey, Demand] = Sweep(PALLET, DEMANDS)
 
 @PALLET.on_initialize
 def forget_disputes(ctx: Context) -> None:
-    """Remove the oldest disputes, as long as their time is over. One that is open holds up those after it, for no
-    longer than its clocks run."""
+    """Prune the oldest expired disputes. An open one holds up the later ones, at most until its clocks run out."""
     state = ctx.state
     oldest = number = OLDEST.get(state)
     following = min(NEXT.get(state), oldest + tasks.SWEPT)
@@ -52,7 +51,7 @@ def forget_disputes(ctx: Context) -> None:
 
 @PALLET.on_initialize
 def look_at_old_demands(ctx: Context) -> None:
-    """Have the demands that version 1 has kept forgotten, too."""
+    """Schedule the pruning of the demands that runtime version 1 kept."""
     for key, demand in OLD.take(ctx.state, tasks.SWEPT):
         ctx.consume(CALLS["disputes.stale"])
         if not demand.open:
@@ -60,13 +59,13 @@ def look_at_old_demands(ctx: Context) -> None:
 
 
 def forget_later(ctx: Context, key: DemandKey, demand: Demand) -> None:
-    """Have a demand that is over looked at when its time is, too."""
+    """Schedule the pruning of a demand that has ended."""
     until = tasks.kept_until(max(demand.deadline, ctx.clock))
     DEMAND_DUES.schedule(ctx.state, until, DemandDue(key, demand.placement))
 
 
 def forget_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
-    """Remove a demand that is over, if its time is, too: while its proof is at stake, it says what was delivered."""
+    """Prune an ended demand once it has expired. While its proof is at stake, it records what was delivered."""
     if ctx.clock < tasks.kept_until(demand.deadline):
         return
     task = tasks.TASKS.get(ctx.state, key.task)
@@ -79,5 +78,5 @@ def forget_demand(ctx: Context, key: DemandKey, demand: Demand) -> None:
 
 @PALLET.on_upgrade(2)
 def take_over(state: State) -> None:
-    """Begin to go through the demands that version 1 has kept."""
+    """Start the sweep over the demands that runtime version 1 kept."""
     OLD.begin(state)

@@ -17,7 +17,7 @@ END = 2**63 - 1
 
 
 def join(state: State, task: bytes, number: int) -> None:
-    """Put a dispute at the end of the line."""
+    """Append a dispute to its proof's list of open disputes."""
     line = LINES.get(state, task)
     if line is None:
         LINES.put(state, task, Line(number, number))
@@ -29,7 +29,7 @@ def join(state: State, task: bytes, number: int) -> None:
 
 
 def leave(state: State, task: bytes, number: int) -> None:
-    """Take a dispute out of the line it stands in; the last one takes the line with it."""
+    """Remove a dispute from its list of open disputes, and delete the list if it is then empty."""
     line, link = LINES.get(state, task), _link(state, number)
     assert line is not None
     LINKS.delete(state, number)
@@ -46,8 +46,7 @@ def leave(state: State, task: bytes, number: int) -> None:
 
 
 def walk(line: Line | None, link_of: Callable[[int], Link | None]) -> Iterator[int]:
-    """The open disputes of a line, oldest first, for readers of the chain, who may see links of different blocks: the
-    walk ends where a link is gone."""
+    """Yield the open disputes, oldest first. Clients may read links of different blocks, so a gap ends the walk."""
     number = END if line is None else line.first
     while number != END:
         link = link_of(number)

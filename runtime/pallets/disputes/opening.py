@@ -49,7 +49,7 @@ from solvent.runtime.weights import CALLS
 
 
 class Commit(Record):
-    """Commit to a challenge of the proof of ``task``: `commitment_of` the segment, a salt and the own account."""
+    """Commit to a challenge of the proof of ``task``, with `commitment_of` the segment, a salt and this account."""
 
     task: Hash
     commitment: Hash
@@ -76,13 +76,13 @@ now. Pallets after this one enter themselves."""
 
 
 def commitment_of(task: bytes, segment: int, salt: bytes, challenger: bytes) -> bytes:
-    """What a challenger posts before anybody may know which segment it disputes."""
+    """Return the commitment that hides which segment a challenger disputes."""
     return hash_tagged(b"solvent:commit", challenger + task + segment.to_bytes(4, "big") + salt)
 
 
 def is_at_stake(state: State, task: bytes, who: bytes) -> bool:
-    """Whether an opening may use the reserved share of a block: about a proof at stake, from somebody who works on it
-    or can afford a bond."""
+    """Return whether a call may use a block's reserved share: the proof must be at stake, and the sender must work on
+    it or be able to afford a bond."""
     board = proofs.AUDITS.get(state, task)
     at_stake = board is not None and proofs.is_live(board)
     has_means = workers.locked(state, who, task) > 0 or balances.spendable(state, who) >= parameters(state).bond
@@ -90,31 +90,35 @@ def is_at_stake(state: State, task: bytes, who: bytes) -> bool:
 
 
 def may_commit(state: State, origin: bytes, args: Commit) -> bool:
+    """Return whether a commitment may use a block's reserved share (`is_at_stake`)."""
     return is_at_stake(state, args.task, origin)
 
 
 def may_open(state: State, origin: bytes, args: Open) -> bool:
+    """Return whether opening a dispute may use a block's reserved share (`is_at_stake`)."""
     return is_at_stake(state, args.task, origin)
 
 
 def may_reveal(state: State, origin: bytes, args: Reveal) -> bool:
-    """Whether a revelation may use that share: its bond is held already."""
+    """Return whether a reveal may use a block's reserved share: the sender's bond must already be held."""
     found = COMMITMENTS.get(state, args.number)
     return found is not None and found.challenger == origin
 
 
 def weigh_segment(state: State, name: bytes, segment: int) -> int:
-    """Nanoseconds of checking the program that a segment runs."""
+    """Return the weight of checking the program that a segment runs, in nanoseconds."""
     task = tasks.TASKS.get(state, name)
     program = b"" if task is None else task.spec.program if segment else task.spec.init_program
     return tasks.weigh_program(state, program) if program else 0
 
 
 def weigh_open(state: State, args: Open) -> int:
+    """Return the weight of checking the disputed segment's program, in nanoseconds."""
     return weigh_segment(state, args.task, args.segment)
 
 
 def weigh_reveal(state: State, args: Reveal) -> int:
+    """Return the weight of checking the revealed segment's program, in nanoseconds; 0 for an unknown commitment."""
     found = COMMITMENTS.get(state, args.number)
     return 0 if found is None else weigh_segment(state, found.task, args.segment)
 
@@ -128,15 +132,17 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
 
 
 def compute_bond(state: State, replaying: int) -> int:
-    """What a dispute takes whose longest replay is worth that much."""
+    """Return the bond of a dispute, in units, given the cost of its longest replay."""
     return tasks.dispute_bond(system.parameters(state), replaying)
 
 
 def hold_commitment(
     ctx: Context, name: bytes, attempt: int, who: bytes, commitment: bytes, replaying: int, window: int
 ) -> None:
-    """Keep a commitment with its bond, to be revealed after ``window``. ``replaying`` is what the longest replay is
-    worth that its dispute may take."""
+    """Store a commitment and hold its bond, to be revealed after ``window``.
+
+    ``replaying`` is the cost of the longest replay that its dispute may need.
+    """
     groups.require_reader(ctx, name, who)
     number, bond = NEXT_COMMITMENT.get(ctx.state), compute_bond(ctx.state, replaying)
     balances.hold(ctx, who, commitment_reason(number), bond)
@@ -155,8 +161,10 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
 
 
 def require_commitment(ctx: Context, number: int, who: bytes) -> Commitment:
-    """A commitment that its author may reveal now. Raises `UnknownCommitment` or `NotHeardYet`; the pallet of profiles
-    knows when those are heard."""
+    """Return a commitment that its author may reveal now. Raises `UnknownCommitment` or `NotHeardYet`.
+
+    For a challenge of a profile, the profiles pallet checks the time.
+    """
     found = COMMITMENTS.get(ctx.state, number)
     if found is None or found.challenger != who:
         raise UnknownCommitment(f"commitment {number} is not one of {who.hex()}")
@@ -166,7 +174,7 @@ def require_commitment(ctx: Context, number: int, who: bytes) -> Commitment:
 
 
 def end_commitment(ctx: Context, number: int, found: Commitment, revealed: bytes) -> None:
-    """Return the bond of a commitment, given the hash of what its author says it hid. Raises `WrongRevelation`."""
+    """Refund a commitment's bond, given the hash of the revealed values. Raises `WrongRevelation`."""
     if revealed != found.commitment:
         raise WrongRevelation("with that salt, this is not what was committed to")
     balances.release(ctx, found.challenger, commitment_reason(number), found.bond)
@@ -175,7 +183,7 @@ def end_commitment(ctx: Context, number: int, found: Commitment, revealed: bytes
 
 @PALLET.call(weight=CALLS["disputes.open"], operational=may_open, name="open", load=weigh_open)
 def call_open(ctx: Context, origin: AccountId, args: Open) -> None:
-    """Follow up a failed verdict; everybody else commits first."""
+    """Open a dispute after one's own failing verdict. Everybody else must commit first."""
     begin(ctx, args.task, args.segment, origin, committed=False)
 
 
@@ -200,9 +208,9 @@ def start(  # noqa: PLR0913 - what users call keeps its arguments
 ) -> int:
     """Start a dispute of any kind of claim: hold the bond, start the defender's clock. Returns its number.
 
-    Where it ``is_duty`` of a worker that is short of money, nothing is held: what its job has reserved pays if it
-    loses. Else a lie would stand against whoever has put all it has into its bond. Nobody has two such duties against
-    one opponent at a time, so that bonds still limit how many disputes there are.
+    If the dispute ``is_duty`` of a worker that lacks free tokens, nothing is held, and its job's reserve pays if it
+    loses. Otherwise a false claim would stand against a worker whose whole balance is bonded. Nobody has two such
+    duties against one opponent at a time, so bonds still limit the number of disputes.
     """
     task, limits, game = tasks.require_task(ctx.state, name), parameters(ctx.state), open_game(claim)
     number = NEXT.get(ctx.state)
@@ -238,10 +246,10 @@ def start(  # noqa: PLR0913 - what users call keeps its arguments
 
 @PALLET.on_initialize
 def process_commitments(ctx: Context) -> None:
-    """End the commitments that nobody revealed in time: the treasury has the bond.
+    """End the commitments that were not revealed in time, and pay their bonds to the treasury.
 
-    The time begins in the first block that knows the hearing to be final. Counted from the hearing itself it could be
-    over before anybody might speak, because finality that has stood still goes on with a leap.
+    The time starts in the first block that knows the hearing to be final. Counted from the hearing itself, it could
+    expire before anybody may reveal, because stalled finality catches up in one jump.
     """
     most = parameters(ctx.state).timeouts_per_block
     for item in REVELATIONS.drain(ctx, STALE_AT_ONCE * most, most * CALLS["disputes.timeout"]):
@@ -274,7 +282,7 @@ def _forget(ctx: Context, number: int, found: Commitment, how: str) -> None:
 
 @PALLET.check
 def check_commitments(state: State) -> None:
-    """Every commitment holds its bond, has a deadline, and is counted by the board that it concerns."""
+    """Check that every commitment holds its bond, has a deadline, and is counted by its board."""
     waiting = {item.number for _, item in REVELATIONS.pending(state)}
     counts: dict[tuple[bytes, int], int] = {}
     for number, found in COMMITMENTS.items(state):

@@ -48,8 +48,10 @@ OWNERS: dict[str, Owner] = {}
 
 @PALLET.on_initialize
 def process_timeouts(ctx: Context) -> None:
-    """Decide the disputes whose mover's clock is empty. Every move leaves a deadline behind that means nothing any
-    more: those are passed over, many in a block, so that busy games do not hold up the end of others."""
+    """Decide the disputes whose mover's clock has run out.
+
+    Every move leaves a stale deadline. Many of those are skipped in a block, so that busy games do not delay others.
+    """
     most = parameters(ctx.state).timeouts_per_block
     for timeout in TIMEOUTS.drain(ctx, STALE_AT_ONCE * most, most * CALLS["disputes.timeout"]):
         ctx.consume(CALLS["disputes.stale"])
@@ -65,7 +67,7 @@ def process_timeouts(ctx: Context) -> None:
 
 
 def silence(game: Game, silent: Party) -> Verdict:
-    """The verdict against a party whose clock is empty."""
+    """Return the verdict against a party whose clock has run out."""
     evidence = Evidence(
         step=game.claim.job.first_step + max(game.step - 1, 0),
         value=game.value,
@@ -83,8 +85,10 @@ def silence(game: Game, silent: Party) -> Verdict:
 
 
 def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> None:
-    """End a dispute: move the bond, and tell the pallet that owns the claim, which punishes and rewards when all others
-    about the same proof have ended."""
+    """End a dispute: move the bond, and notify the pallet that owns the claim.
+
+    That pallet slashes and rewards once all disputes about the same proof have ended.
+    """
     GAMES.delete(ctx.state, number)
     leave(ctx.state, dispute.task, number)
     forget_replays(ctx, dispute)
@@ -121,7 +125,7 @@ def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> No
 
 
 def on_proof_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:
-    """A dispute about a claim of the solver has ended."""
+    """Handle the end of a dispute about a claim of the solver."""
     where = (dispute.task, dispute.segment, dispute.challenger)
     if verdict.winner is Party.CHALLENGER:
         by_silence, is_magnitude = verdict.reason is Reason.SILENCE, dispute.kind == MAGNITUDE
@@ -134,7 +138,7 @@ OWNERS[PROOF] = OWNERS[MAGNITUDE] = on_proof_decided
 
 
 def require_open(state: State, number: int) -> tuple[Dispute, Game]:
-    """An open dispute and its game. Raises `UnknownDispute` or `DisputeEnded`."""
+    """Return an open dispute and its game. Raises `UnknownDispute` or `DisputeEnded`."""
     dispute, game = DISPUTES.get(state, number), GAMES.get(state, number)
     if dispute is None:
         raise UnknownDispute(f"dispute {number}")
@@ -144,14 +148,14 @@ def require_open(state: State, number: int) -> tuple[Dispute, Game]:
 
 
 def _is_of_worker(state: State, dispute: Dispute) -> bool:
-    """Whether the solver or a verifier of the proof has begun a dispute, whose own bond may stand in."""
+    """Return whether the proof's solver or one of its verifiers opened a dispute, so that its worker bond may pay."""
     task, _, board = proofs.require_board(state, dispute.task)
     return dispute.challenger == task.solver or proofs.find_audit(board, dispute.challenger) is not None
 
 
 @PALLET.check
 def check(state: State) -> None:
-    """Every open dispute has a game, a held bond and a running clock, and stands in the line of a live proof."""
+    """Check that every open dispute has a game, a held bond and a running clock, and is listed for a live proof."""
     listed = {number for _, line in LINES.items(state) for number in walk(line, partial(LINKS.get, state))}
     if {number for number, _ in LINKS.items(state)} != listed:
         raise InvariantBroken("a dispute stands in no line, or in one without having joined it")

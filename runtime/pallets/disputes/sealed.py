@@ -31,9 +31,12 @@ from solvent.runtime.weights import CALLS
 
 
 class PlaceSealed(Record):
-    """The solver's answer where only some may read the state: the roots of its ``tensors``, sorted by their names, and
-    those of the blobs in which they are ``sealed`` by the secret of the ``public`` key: the latest one that the solver
-    has, so that nobody can read it who was left out before."""
+    """The solver's answer to a demand in a private task.
+
+    It has the roots of the state's ``tensors``, sorted by name, and of the blobs in which they are encrypted
+    (``sealed``) with the secret of the ``public`` key. That is the solver's latest key, so removed readers cannot
+    decrypt them.
+    """
 
     task: Hash
     segment: U32
@@ -43,7 +46,7 @@ class PlaceSealed(Record):
 
 
 class Part(Record):
-    """A part of a sealed tensor as the holders have it, its path to the blob's root, and the proof of its key."""
+    """A part of an encrypted tensor as holders store it, its path to the blob's root, and the proof of its key."""
 
     data: bytes
     path: tuple[Hash, ...]
@@ -72,14 +75,14 @@ def _may_place(state: State, origin: bytes, args: PlaceSealed) -> bool:
 
 @PALLET.call(weight=_weigh_place, operational=_may_place, load=weigh_state)
 def place_sealed(ctx: Context, origin: AccountId, args: PlaceSealed) -> None:
-    """Answer a demand for a state that not everybody may read."""
+    """Answer a demand for a state of a private task."""
     groups.require_form(ctx.state, args.task, sealed=True)
     groups.require_key(ctx.state, args.task, args.public)
     answer(ctx, origin, DemandKey(args.task, args.segment), args.tensors, args.sealed, args.public)
 
 
 def _may_reject(state: State, origin: bytes, args: RejectState) -> bool:
-    """Whether a rejection may use the reserved share of a block: a reader's, of what the holders have."""
+    """Return whether a rejection may use a block's reserved share: it must be a reader's, of a placed state."""
     demand, readers = DEMANDS.get(state, DemandKey(args.task, args.segment)), groups.READERS.get(state, args.task)
     is_reader = readers is not None and any(one.account == origin for one in readers.keys)
     return is_reader and demand is not None and demand.answered and is_at_stake(state, args.task, origin)
@@ -87,7 +90,7 @@ def _may_reject(state: State, origin: bytes, args: RejectState) -> bool:
 
 @PALLET.call(weight=CALLS["disputes.reject_state"], operational=_may_reject, load=weigh_state)
 def reject_state(ctx: Context, origin: AccountId, args: RejectState) -> None:
-    """Show that holders were given something else than the state; its solver loses as one that gives them nothing."""
+    """Prove that holders were given the wrong state. Its solver loses as if it had placed nothing."""
     groups.require_reader(ctx, args.task, origin)
     key = DemandKey(args.task, args.segment)
     demand = DEMANDS.get(ctx.state, key)
@@ -123,7 +126,7 @@ def _tensor_size(ctx: Context, spec: tasks.TaskSpec, item: int) -> int:
 
 
 def _open(public: bytes, given: bytes, item: blobs.Item, place: int, part: Part) -> bytes:
-    """The plain bytes of a part. Raises `WrongPart`."""
+    """Decrypt a part. Raises `WrongPart`."""
     if not verify_path(item.root, chunk_count(item.size), place, chunk_leaf(part.data), part.path):
         raise WrongPart(f"these bytes are not part {place} of blob {item.root.hex()}")
     plain = open_part(public, given, part.proof, part.data)

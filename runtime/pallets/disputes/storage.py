@@ -18,7 +18,7 @@ PALLET = Pallet("disputes")
 
 
 class ClaimKind(StrEnum):
-    """What a dispute is about: `Dispute` says who claims what."""
+    """The kind of claim that a dispute is about. `Dispute` explains each value."""
 
     PROOF = "proof"
     WITNESS = "witness"
@@ -28,7 +28,7 @@ class ClaimKind(StrEnum):
 
 
 class DisputeStatus(StrEnum):
-    """How a dispute stands."""
+    """The status of a dispute."""
 
     OPEN = "open"
     CHALLENGER_WON = "challenger_won"
@@ -44,15 +44,16 @@ BEFORE_ANY = 0
 
 
 class Dispute(Record):
-    """One dispute about the proof of an ``attempt``: of kind ``proof`` against its solver, of kind ``witness`` against
-    what a verifier says of a state inside the segment, of kind ``report`` against claim ``part`` of what a verifier
-    reports of the segment, of kind ``magnitude`` against what the solver says of how far the segment moved the state,
-    of kind ``profile`` against claim ``part`` of what a verifier found before there was a solver. ``moves`` were
-    played; ``defender_blocks`` and ``challenger_blocks`` are left on the clocks.
+    """One dispute about the proof of an ``attempt``.
 
-    ``waits_for`` is ``defender`` or ``challenger``, or empty at the end; that party's clock runs since clock height
-    ``since`` and is empty at ``deadline``. ``ended`` is the block it ended in, 0 while it is open. What a challenger
-    earns that has won is known when all disputes about the proof have ended (`proofs.LOSSES`).
+    Its kind is the disputed claim. ``proof``: the solver's checkpoint. ``witness``: a verifier's claim about a state
+    inside the segment. ``report``: claim ``part`` of a verifier's report. ``magnitude``: the solver's claim of how far
+    the segment moved the state. ``profile``: claim ``part`` of a verifier's noise profile. ``moves`` were played, and
+    ``defender_blocks`` and ``challenger_blocks`` are left on the clocks.
+
+    ``waits_for`` is ``defender`` or ``challenger``, or empty at the end. That party's clock has run since clock height
+    ``since``, and runs out at ``deadline``. ``ended`` is the block in which it ended, or 0. A winning challenger's
+    reward is known once all disputes about the proof have ended (`proofs.LOSSES`).
     """
 
     task: Hash
@@ -75,8 +76,8 @@ class Dispute(Record):
 
 
 class Commitment(Record):
-    """A challenge of the proof of an ``attempt`` (`BEFORE_ANY`: of the task's profile) that nobody can read yet.
-    ``bond`` is held until it is revealed."""
+    """A hidden challenge of the proof of an ``attempt`` (`BEFORE_ANY`: of the task's profile). ``bond`` is held until
+    it is revealed."""
 
     task: Hash
     attempt: U32
@@ -86,7 +87,7 @@ class Commitment(Record):
 
 
 class NotRevealed(Record):
-    """A deadline: that commitment must be revealed by then if it ``could_be``; else see whether it can be now."""
+    """A commitment's deadline. It is forfeited if it ``could_be`` revealed; otherwise that is checked again."""
 
     number: U63
     could_be: bool
@@ -106,7 +107,7 @@ class LoggedMove(Record):
 
 
 class Timeout(Record):
-    """A deadline: the clock is empty if the dispute is still at this many moves."""
+    """A dispute's deadline: the mover loses if the number of moves is still the same."""
 
     dispute: U63
     moves: U32
@@ -120,7 +121,7 @@ class Line(Record):
 
 
 class Link(Record):
-    """The neighbours of a dispute in its line, of which it has one or both, or none (`lines.END`)."""
+    """A dispute's neighbours in the list of open disputes. `lines.END` stands for none."""
 
     before: U63
     after: U63
@@ -134,10 +135,12 @@ class DemandKey(Record):
 
 
 class Demand(Record):
-    """Who asks the solver of an attempt for a state, the ``number``-th time. ``by_verifier``: it drew the segment.
-    ``answered``: the solver has had the state placed under the name ``placement``, which it must do before clock height
-    ``deadline``; that moves on whenever the placement outlasts its time. ``open`` until the state is available, or
-    the demand has failed."""
+    """The ``number``-th demand for a state from the solver of an attempt.
+
+    ``by_verifier``: the demander drew the segment. ``answered``: the solver has placed the state under the name
+    ``placement``, which it must do before clock height ``deadline``; that is extended whenever the placement outlasts
+    its time. It is ``open`` until the state is available or the demand has failed.
+    """
 
     attempt: U32
     number: U32
@@ -150,14 +153,14 @@ class Demand(Record):
 
 
 class Sealed(Record):
-    """The roots of the ``tensors`` that holders have sealed, and the ``public`` key of the secret that opens them."""
+    """The roots of the ``tensors`` that holders store encrypted, and the ``public`` key of their secret."""
 
     tensors: tuple[Hash, ...]
     public: Hash
 
 
 class DemandDue(Record):
-    """A deadline: look at the demand if it is still about that placement."""
+    """A demand's deadline, which applies only if it is still about that placement."""
 
     key: DemandKey
     placement: Hash
@@ -242,8 +245,7 @@ class StateDelivered(Record):
 
 @PALLET.event
 class StateRejected(Record):
-    """Holders were given something else than the state that a segment starts from: its solver has lost to the
-    ``reader`` who has shown it."""
+    """A ``reader`` proved that holders were given the wrong start state of a segment. The solver has lost to it."""
 
     task: Hash
     segment: U32
@@ -297,7 +299,7 @@ class MovePlayed(Record):
 
 @PALLET.event
 class DisputeDecided(Record):
-    """A dispute ended. A losing challenger paid its ``bond``: ``to_treasury`` of it there, the rest to the defender."""
+    """A dispute ended. A losing challenger paid its ``bond``: ``to_treasury`` units, and the rest to the defender."""
 
     dispute: U63
     task: Hash
@@ -382,15 +384,15 @@ class StaleMove(DispatchError):
 
 
 def parameters(state: State) -> DisputeParameters:
-    """The figures of the game on this network."""
+    """Return this network's dispute parameters."""
     return system.parameters(state).disputes
 
 
 def commitment_reason(number: int) -> bytes:
-    """The reason under which the bond of a commitment is held."""
+    """Return the hold reason of a commitment's bond."""
     return b"commit:" + number.to_bytes(8, "big")
 
 
 def bond_reason(number: int) -> bytes:
-    """The reason under which the bond of a dispute is held."""
+    """Return the hold reason of a dispute's bond."""
     return b"dispute:" + number.to_bytes(8, "big")

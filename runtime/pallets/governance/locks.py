@@ -36,7 +36,7 @@ def serve(ctx: Context, who: bytes, amount: int, until: int) -> None:
 
 
 def _join(locks: Iterable[Lock], clock: int) -> tuple[Lock, ...]:
-    """The locks that matter: none that is over, or that a larger and longer one covers. The longest comes first."""
+    """Merge locks, the longest first, dropping those that have expired or that a larger and longer one covers."""
     needed: list[Lock] = []
     for lock in sorted(locks, key=lambda lock: (-lock.until, -lock.amount)):
         if lock.until > clock and (not needed or lock.amount > needed[-1].amount):

@@ -46,6 +46,7 @@ class ChangeKeys(Record):
 
 
 def weigh_keys(keys: Sequence[SealedKeys]) -> int:
+    """Return the weight of storing these encrypted keys, in nanoseconds."""
     return CALLS["groups.key"] * len(keys)
 
 
@@ -92,7 +93,7 @@ def enter_readers(ctx: Context, task: bytes, readers: Readers) -> None:
 
 
 def _check_keys(submitter: bytes, keys: Sequence[SealedKeys]) -> list[bytes]:
-    """The readers besides the submitter."""
+    """Check the keys, and return the readers other than the submitter."""
     others = [one.account for one in keys if one.account != submitter]
     if not 0 < len(others) <= MAXIMUM_MEMBERS or len({one.account for one in keys}) != len(keys):
         raise BadReaders(f"{len(others)} readers besides the submitter; list 1 to {MAXIMUM_MEMBERS} distinct accounts")

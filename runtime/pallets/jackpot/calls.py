@@ -44,7 +44,7 @@ from solvent.runtime.weights import CALLS
 
 
 class Commit(Record):
-    """Commit to the witness that one finds in a verifier's segments: `commitment_of`."""
+    """Bet on a verifier's witness: commit (`commitment_of`) to the witness found by replaying its segments."""
 
     task: Hash
     verifier: AccountId
@@ -62,7 +62,7 @@ class Expose(Record):
 
 
 class Reveal(Record):
-    """Open a commitment. ``leaf`` is the first one in which the witness differs, where it does."""
+    """Reveal a bet. ``leaf`` is the first leaf in which the witnesses differ, if they do."""
 
     task: Hash
     verifier: AccountId
@@ -72,25 +72,27 @@ class Reveal(Record):
 
 
 def commitment_of(task: bytes, verifier: bytes, witness: bytes, salt: bytes, account: bytes) -> bytes:
-    """What hides a whistleblower's finding. Bound to the account: a copy opens nothing."""
+    """Return the commitment that hides a whistleblower's witness. It is bound to the account, so a copy is useless."""
     return hash_tagged(b"solvent:commit", account + task + verifier + witness + salt)
 
 
 def bond_reason(key: RoundKey) -> bytes:
-    """The reason under which the bond of a commitment about an audit is held."""
+    """Return the hold reason of the bond of a bet on an audit."""
     return b"witness:" + key.task + key.attempt.to_bytes(4, "big") + key.place.to_bytes(4, "big")
 
 
 def compute_fee(least: int, stake: int, taken: int) -> int:
-    """Return the fee of a bet on an audit on which ``taken`` bets stand. It at least doubles with each, and the last
-    place costs the verifier's ``stake``: its friends cannot keep others out for less than it saves by not replaying."""
+    """Return the fee of a bet on an audit that already has ``taken`` bets.
+
+    It at least doubles with each, and the last slot costs the verifier's ``stake``. So its accomplices cannot keep
+    others out for less than it saves by not replaying.
+    """
     return max(least << taken, stake >> 2 * max(MAXIMUM_COMMITMENTS - 1 - taken, 0))
 
 
 @PALLET.call(weight=CALLS["jackpot.commit"])
 def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
-    """Commit to a witness while the window is open, with the bond of the dispute that it may lead to, and a fee that is
-    lost and rises with each bet."""
+    """Bet on a witness in the challenge window. It holds a dispute's bond, and costs a fee that rises with each bet."""
     task, _, board = proofs.require_board(ctx.state, args.task)
     place, audit = _require_audit(board, args.verifier)
     if board.phase != WINDOW or ctx.clock >= board.window or audit.proven:
@@ -120,7 +122,7 @@ def _exposure_weight(args: Expose) -> int:
 
 
 def may_expose(state: State, origin: bytes, args: Expose) -> bool:
-    """Whether an opening may use the reserved share of a block: the verifier owes it, and loses its lock otherwise."""
+    """Return whether a call may use a block's reserved share: the verifier owes it, and is slashed without it."""
     board = proofs.AUDITS.get(state, args.task)
     place = None if board is None else proofs.find_audit(board, origin)
     if board is None or place is None or board.phase != REVEALING or board.audits[place].status != PASSED:
@@ -131,8 +133,10 @@ def may_expose(state: State, origin: bytes, args: Expose) -> bool:
 
 @PALLET.call(weight=_exposure_weight, operational=may_expose)
 def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
-    """Open the forcing secret and the other witness, once the window's end is final. When the last one has, or had the
-    time to, whistleblowers have theirs: they can open nothing before."""
+    """Reveal the forcing secret and the other witness, once the window's end is final.
+
+    Whistleblowers can reveal only after every verifier has done so or missed its deadline.
+    """
     task, _, board = proofs.require_board(ctx.state, args.task)
     place, audit = _require_audit(board, origin)
     key = RoundKey(args.task, board.attempt, place)
@@ -162,7 +166,7 @@ def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
 
 
 def unproven(board: Board) -> list[int]:
-    """The places of the audits whose witnesses the board waits for."""
+    """Return the positions of the audits whose witnesses the board waits for."""
     return [place for place, audit in enumerate(board.audits) if audit.status == PASSED and not audit.proven]
 
 
@@ -172,7 +176,7 @@ def _is_exposed(state: State, name: bytes, board: Board, place: int) -> bool:
 
 
 def is_doubted(state: State, name: bytes, board: Board, place: int) -> bool:
-    """Whether somebody has bet against the witness of an audit, or has found that it was a forced error."""
+    """Return whether somebody has bet against the witness of an audit, or has found that it was a forced error."""
     return ROUNDS.contains(state, RoundKey(name, board.attempt, place))
 
 
@@ -186,7 +190,7 @@ BETTORS.append(list_bettors)
 
 
 def may_reveal(state: State, origin: bytes, args: Reveal) -> bool:
-    """Whether a revelation may use the reserved share of a block: its bond is held already, and lost with the time."""
+    """Return whether a reveal may use a block's reserved share: its bond is held, and is lost after the deadline."""
     board = proofs.AUDITS.get(state, args.task)
     place = None if board is None else proofs.find_audit(board, args.verifier)
     if board is None or place is None:
@@ -196,7 +200,7 @@ def may_reveal(state: State, origin: bytes, args: Reveal) -> bool:
 
 
 def weigh_reveal(state: State, args: Reveal) -> int:
-    """It may open a dispute, which rests on the task's program."""
+    """Return the weight of checking the task's program, since a reveal may open a dispute."""
     task = tasks.TASKS.get(state, args.task)
     return 0 if task is None else tasks.weigh_program(state, task.spec.program)
 
@@ -233,8 +237,10 @@ def reveal(ctx: Context, origin: AccountId, args: Reveal) -> None:
 
 
 def forfeit_bet(ctx: Context, key: RoundKey, bet: Sealed, audit: Audit, price: int) -> None:
-    """Take what the audit pays from a bet that found nothing, or was not opened in time. Blind bets against verifiers
-    that may be offline cost as much each time, and win at most half of ten times that."""
+    """Charge the audit's pay to a bet that found nothing, or was not revealed in time.
+
+    Blind bets against verifiers that may be offline cost that much each time, and win at most five times as much.
+    """
     lost = min(audit.gas * price, bet.bond)
     balances.move_held(ctx, bet.account, bond_reason(key), groups.pot_of(ctx.state, key.task), lost)
     balances.release(ctx, bet.account, bond_reason(key), bet.bond - lost)
@@ -262,7 +268,7 @@ def _may_open(ctx: Context, board: Board) -> bool:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Every commitment holds its bond, and every round belongs to a live board or is about to be cleared."""
+    """Check that every bet holds its bond, and that every round belongs to a live board or is about to be cleared."""
     waiting = {(item.task, item.attempt) for _, item in proofs.REVELATIONS.pending(state)}
     for key, found in ROUNDS.items(state):
         for one in found.sealed:

@@ -32,7 +32,7 @@ from solvent.runtime.weights import CALLS
 
 @PALLET.on_initialize
 def process_rounds(ctx: Context) -> None:
-    """Look at the boards that the proofs pallet, an opening or a verdict told of."""
+    """Process the boards that the proofs pallet, a reveal or a verdict has scheduled."""
     market = workers.parameters(ctx.state)
     for item in proofs.REVELATIONS.drain(ctx, market.deadlines_per_block, market.deadline_weight):
         ctx.consume(CALLS["jackpot.look"])
@@ -45,7 +45,7 @@ def process_rounds(ctx: Context) -> None:
 
 
 def _is_decided(ctx: Context, name: bytes, board: Board) -> bool:
-    """Whether nothing is open any more: everybody has opened, or had the time to, and no dispute runs."""
+    """Return whether everybody has revealed or missed the deadline, and no dispute is open."""
     over = ctx.clock >= board.window
     for place in unproven(board):
         found = ROUNDS.get(ctx.state, RoundKey(name, board.attempt, place)) or EMPTY
@@ -57,8 +57,10 @@ def _is_decided(ctx: Context, name: bytes, board: Board) -> bool:
 
 
 def _conclude(ctx: Context, name: bytes, board: Board) -> None:
-    """Slash and replace verifiers that withheld or were refuted, pay for the witnesses that stood, and go on: with
-    another window where an error was forced, with other verifiers where some are gone, else to the settlement."""
+    """Slash and replace verifiers that withheld or were refuted, and pay for the witnesses that stood.
+
+    Then open another window after a forced error, or draw replacements for missing verifiers, or settle.
+    """
     task, attempt = tasks.require_task(ctx.state, name), board.attempt
     again = False
     for place in unproven(board):
@@ -89,7 +91,7 @@ def _conclude(ctx: Context, name: bytes, board: Board) -> None:
 
 
 def _pay_winners(ctx: Context, key: RoundKey, found: Round, board: Board) -> None:
-    """The claim stood: pay those that found the forced error, as far as the pot reaches."""
+    """Pay the bettors that found a forced error whose claim stood, as far as the pot allows."""
     audit, winners = board.audits[key.place], found.winners
     share = jackpot_share(audit.jackpot, len(winners)) if winners else 0
     spare = balances.free(ctx.state, treasury.POT) - balances.existential_deposit(ctx.state)
@@ -103,7 +105,7 @@ def _pay_winners(ctx: Context, key: RoundKey, found: Round, board: Board) -> Non
 def _refute(
     ctx: Context, key: RoundKey, case: LossKey, found: Round, task: tasks.Task, board: Board
 ) -> tuple[tasks.Task, Board]:
-    """Take a verifier's whole lock, pay the challengers their part of it, and look for another verifier."""
+    """Slash a verifier's whole lock, pay the challengers their share, and draw another verifier."""
     audit = board.audits[key.place]
     reason = "withheld its witness" if not found.exposed else "its witness is false"
     loss = LOSSES.get(ctx.state, case)
@@ -120,8 +122,10 @@ def _refute(
 
 @PALLET.on_upgrade(2)
 def end_windows_again(state: State) -> None:
-    """Verifiers whose bets were being opened get the time that these rules give them, or are spared. Somebody looks at
-    each such board, or disputes a witness of it."""
+    """Give verifiers whose bets were being revealed this runtime's deadlines, or spare them.
+
+    Each such board is scheduled, or has a dispute about a witness.
+    """
     now = system.CLOCK.get(state)
     looked_at = {item.task for _, item in proofs.REVELATIONS.pending(state)}
     for name in sorted(looked_at | set(disputes.LINES.keys(state))):
@@ -132,7 +136,7 @@ def end_windows_again(state: State) -> None:
 
 
 def _clear(ctx: Context, name: bytes, attempt: int, audits: int) -> None:
-    """The proof is gone or settled: return what whistleblowers put up for its witnesses."""
+    """Refund whistleblowers' bonds for the witnesses of a proof that is void or settled."""
     for place in range(audits):
         key = RoundKey(name, attempt, place)
         found = ROUNDS.get(ctx.state, key)
@@ -145,7 +149,7 @@ def _clear(ctx: Context, name: bytes, attempt: int, audits: int) -> None:
 
 
 def on_witness_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:
-    """A dispute about a verifier's claim ended. Winners share when all witnesses of the board are decided."""
+    """Handle the end of a dispute about a witness. Winners share once all witnesses of the board are decided."""
     if dispute.part == END:
         on_pass_decided(ctx, dispute, verdict)
         return

@@ -14,7 +14,7 @@ MAXIMUM_COMMITMENTS = 16
 
 
 class RoundKey(Record):
-    """An audit: its place on the board of an attempt's proof."""
+    """The key of an audit: its position on the board of an attempt's proof."""
 
     task: Hash
     attempt: U32

@@ -97,7 +97,7 @@ def require_profile(state: State, task: bytes, verifier: bytes, status: str) -> 
 
 
 def _owes(status: str) -> Callable[[State, bytes, Any], bool]:
-    """Whether the chain waits for an account's word, which may then use the reserved share of a block."""
+    """Return whether the chain waits for an account's call, which may then use a block's reserved share."""
 
     def is_asked(state: State, origin: bytes, args: Any) -> bool:
         profile = PROFILES.get(state, ProfileKey(args.task, origin))

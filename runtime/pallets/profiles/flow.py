@@ -192,7 +192,7 @@ def percent(parts: int) -> str:
 
 
 def on_profile_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:
-    """A dispute about a profile has ended. Who won is noted, and paid when all the others have ended, too."""
+    """Handle the end of a dispute about a profile. The winner is paid once all other disputes have ended."""
     key = ProfileKey(dispute.task, dispute.defender)
     if verdict.winner is Party.CHALLENGER:
         by_silence = verdict.reason is Reason.SILENCE

@@ -187,7 +187,7 @@ class _Standing(NamedTuple):
 
 
 def _require_report(state: State, name: bytes, verifier: bytes, segment: int) -> _Standing:
-    """What a verifier reports of a segment. Raises `NoProof` or `UnknownReport`."""
+    """Return a verifier's report on a segment. Raises `NoProof` or `UnknownReport`."""
     task, proof, board = proofs.require_board(state, name)
     place = proofs.find_audit(board, verifier)
     key = ReportKey(name, board.attempt, verifier, segment)

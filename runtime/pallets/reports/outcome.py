@@ -43,7 +43,7 @@ def live_board(state: State, key: ReportKey) -> Board | None:
 
 
 def _stands(ctx: Context, key: ReportKey, report: Report) -> bool:
-    """Whether an accusation has stood: its time is over, and its verifier has lost no dispute and has none open."""
+    """Return whether an accusation stands: its time is over, and its verifier has no lost or open dispute."""
     board = live_board(ctx.state, key)
     place = proofs.find_audit(board, key.verifier) if board else None
     if board is None or place is None or board.audits[place].status != ACCUSING:
@@ -64,7 +64,7 @@ def _uphold(ctx: Context, key: ReportKey) -> None:
 
 
 def on_report_decided(ctx: Context, dispute: Dispute, verdict: Verdict) -> None:
-    """A dispute about a report has ended."""
+    """Handle the end of a dispute about a report."""
     key = ReportKey(dispute.task, dispute.attempt, dispute.defender, dispute.segment)
     report = REPORTS.get(ctx.state, key)
     assert report is not None

@@ -158,6 +158,7 @@ def build_ownership(index: int, members: Sequence[Member], key: bytes) -> KeyOwn
 
 
 def leaf_of(member: Member) -> bytes:
+    """Return a member's leaf in its session's Merkle tree."""
     return hash_tagged(b"solvent:member", encode(member))
 
 
@@ -168,5 +169,6 @@ def commit_members(members: Sequence[Member]) -> tuple[int, int, bytes]:
 
 
 def put_members(state: State, members: tuple[Member, ...]) -> None:
+    """Store the active validator set, and its session keys as the authorities."""
     MEMBERS.put(state, members)
     system.AUTHORITIES.put(state, tuple(member.key for member in members))

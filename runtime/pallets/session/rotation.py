@@ -108,7 +108,7 @@ def _prune(state: State, session: Session) -> None:
 
 @PALLET.genesis
 def build(state: State, config: dict[str, Any]) -> None:
-    """The members of session 0: authorities are objects with an account, its session key and its stake."""
+    """Store the members of session 0. Each authority is an object with an account, its session key and its stake."""
     if system.has_one_author(state):
         return
     members = tuple(parse_authority(item) for item in config["authorities"])

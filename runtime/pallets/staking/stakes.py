@@ -78,6 +78,7 @@ def slash(ctx: Context, account: bytes, amount: int, reporter: bytes) -> tuple[i
 
 
 def add_stake(ctx: Context, account: bytes, ledger: Ledger, amount: int) -> None:
+    """Bond ``amount`` more units of an account's balance. Raises `StakeTooSmall`, or what `balances.hold` raises."""
     stake, minimum = ledger.stake + amount, parameters(ctx.state).minimum_stake
     if stake < minimum:
         raise StakeTooSmall(f"the stake would be {stake} units; the minimum is {minimum} units")

@@ -164,4 +164,5 @@ class StakesTooLarge(DispatchError):
 
 
 def parameters(state: State) -> ConsensusParameters:
+    """Return this network's consensus parameters."""
     return system.parameters(state).consensus
