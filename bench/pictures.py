@@ -30,7 +30,7 @@ SETTINGS = mpl.RcParams({
 
 
 def style() -> AbstractContextManager[None]:
-    """Colours, fonts and lines of whatever is drawn in it."""
+    """Apply the plots' colours, fonts and lines to whatever is drawn in this context."""
     return mpl.rc_context(SETTINGS)
 
 

@@ -11,14 +11,14 @@ from typing import NamedTuple
 
 
 class Spent(NamedTuple):
-    """Seconds by the clock, and of the processor."""
+    """Wall seconds and CPU seconds."""
 
     seconds: float
     processor: float
 
 
 def seconds_of(process: int) -> float:
-    """User and system time of a process so far; 0 where the system does not tell."""
+    """Return a process's user and system time so far; 0 if the system does not report it."""
     try:
         fields = Path(f"/proc/{process}/stat").read_text(encoding="ascii").rpartition(")")[2].split()
     except OSError:
@@ -28,7 +28,7 @@ def seconds_of(process: int) -> float:
 
 @contextmanager
 def timing(parts: dict[str, Spent], name: str, helper: int) -> Iterator[None]:
-    """Note under a name what a part of the work takes, of this process and one that helps it."""
+    """Record under a name the time of a part of the work, in this process and a helper process."""
     began, used = time.perf_counter(), time.process_time() + seconds_of(helper)
     yield
     processor = time.process_time() + seconds_of(helper) - used

@@ -18,7 +18,7 @@ Progress = Callable[[str], None]
 
 
 def silent(line: str) -> None:
-    """A `Progress` that says nothing."""
+    """Report no progress."""
 
 
 @dataclass(frozen=True)
@@ -41,12 +41,12 @@ class Report:
     machine: dict[str, Any] = field(default_factory=lambda: describe_machine())
 
     def to_document(self) -> dict[str, Any]:
-        """What ``--json`` prints."""
+        """Return the document that ``--json`` prints."""
         return {"name": self.name, "machine": self.machine, "figures": self.figures}
 
 
 def describe_machine() -> dict[str, Any]:
-    """The processor and the interpreter; nothing that identifies the machine."""
+    """Describe the CPU and the interpreter, without anything that identifies the machine."""
     flags = _cpu_flags()
     vectors = next((name for name in ("avx512f", "avx2", "sse2") if name in flags), "")
     return {
@@ -59,13 +59,13 @@ def describe_machine() -> dict[str, Any]:
 
 
 def machine_line(machine: dict[str, Any]) -> str:
-    """The machine in one line."""
+    """Describe the machine in one line."""
     vectors = f", {machine['vectors']}" if machine["vectors"] else ""
     return f"{machine['cores']} cores, {machine['architecture']}{vectors}, Python {machine['python']}"
 
 
 def percentile(samples: Sequence[float], parts: int) -> float:
-    """The value below which ``parts`` in a hundred of the samples lie (the largest one for few samples)."""
+    """Return the value below which ``parts`` in a hundred of the samples lie (the largest one for few samples)."""
     ordered = sorted(samples)
     return ordered[min(len(ordered) * parts // 100, len(ordered) - 1)]
 

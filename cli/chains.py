@@ -98,7 +98,7 @@ def tell_of_defect(block: Block, defect: Defect) -> None:
 
 
 def require_genesis(ledger: Ledger, genesis: dict[str, Any]) -> None:
-    """Raises `WrongGenesis` unless the database holds the chain of that genesis file."""
+    """Raise `WrongGenesis` unless the database holds the chain of that genesis file."""
     root = merkle.update(lambda path: None, build_genesis(genesis).changes()).root
     if header_hash(genesis_header(root)) != ledger.genesis_hash:
         raise WrongGenesis(

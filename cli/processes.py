@@ -139,7 +139,7 @@ class Family:
         return child
 
     def log_of(self, name: str) -> Path | None:
-        """Where the child of that name logs."""
+        """Return the log file of the child with that name."""
         return None if self._log_folder is None else self._log_folder / f"{name}.log"
 
     def dead(self) -> list[Child]:

@@ -78,12 +78,12 @@ class ExactTask:
         self._runner = StepRunner(train, self._job, Inputs(data.fields, table))
 
     def start(self, seed: int = 1) -> Tensors:
-        """The initial state; the task's own has seed 1."""
+        """Return the initial state. The task's own has seed 1."""
         job = replace(self._job, seed=seed)
         return Executor(self._init).run_step({}, job, 0, {}, self._first_row).state
 
     def advance(self, state: Tensors, segment: int, steps: range | None = None) -> Tensors:
-        """The state after a segment of 1 .. `SEGMENTS`, or after some of its steps only."""
+        """Return the state after a segment of 1 .. `SEGMENTS`, or after some of its steps only."""
         first = (segment - 1) * INTERVAL
         self._runner.load(state)
         for number in steps or range(first, first + INTERVAL):
@@ -91,7 +91,7 @@ class ExactTask:
         return self._runner.state()
 
     def train(self, state: Tensors, cheated: frozenset[int] = frozenset()) -> list[Tensors]:
-        """Checkpoints from ``state`` on; of a ``cheated`` segment only the last step is done."""
+        """Return the checkpoints from ``state`` on. A ``cheated`` segment runs only its last step."""
         states = [state]
         for segment in range(1, SEGMENTS + 1):
             last = range(segment * INTERVAL - 1, segment * INTERVAL) if segment in cheated else None
@@ -99,7 +99,7 @@ class ExactTask:
         return states
 
     def bad_segments(self, states: list[Tensors]) -> frozenset[int]:
-        """Replay everything, the initialisation included, as verifiers would; where the roots differ."""
+        """Replay all segments, including the initialisation, and return those whose roots differ."""
         roots = [compute_state_root(state) for state in states]
         bad = {0} if compute_state_root(self.start()) != roots[0] else set()
         for segment in range(1, SEGMENTS + 1):
@@ -109,7 +109,7 @@ class ExactTask:
 
 
 def caught_share(bad: frozenset[int], audits: int, draws: int, tag: str) -> float:
-    """The share of drawings by the chain's rule in which an audited segment is bad."""
+    """Return the share of draws by the chain's rule in which an audited segment is bad."""
     caught = 0
     for number in range(draws):
         randomness = hash_tagged(b"solvent:bench", f"{tag} {audits} {number}".encode())
@@ -118,13 +118,13 @@ def caught_share(bad: frozenset[int], audits: int, draws: int, tag: str) -> floa
 
 
 def expected_chance(bad: int, audits: int) -> float:
-    """Drawing without putting back: 1 - C(n - bad, q) / C(n, q)."""
+    """Return the detection probability without replacement: 1 - C(n - bad, q) / C(n, q)."""
     return 1 - math.comb(SEGMENTS - bad, audits) / math.comb(SEGMENTS, audits)
 
 
 @dataclass(frozen=True)
 class Row:
-    """One attack: what plain proof-of-learning makes of it, and what Solvent does."""
+    """One attack, and its result under plain proof-of-learning and under Solvent."""
 
     name: str
     segments: int
@@ -144,7 +144,7 @@ def plain_batches(data: Dataset) -> list[Batch]:
 
 
 def run_attacks(data: Dataset, task: ExactTask, quick: bool, progress: Progress) -> tuple[list[Row], float]:
-    """Every attack against both; the honest prover first. Also returns the threshold."""
+    """Run the honest prover, then every attack, against both protocols. Also return the threshold."""
     torch.set_num_threads(1)
     batches = plain_batches(data)
     epoch = [
@@ -197,7 +197,7 @@ def measure_detection(task: ExactTask, runs: int, progress: Progress) -> list[di
 def run(
     quick: bool = False, progress: Progress = silent, load: Callable[[], tuple[Dataset, Dataset]] = load_mnist
 ) -> Report:
-    """Measure. ``load`` gives the data: digits of 784 bytes and a label."""
+    """Run the benchmark. ``load`` returns the data: digits of 784 bytes and a label."""
     data = load()[0]
     task = ExactTask(data)
     runs = 3 if quick else 40

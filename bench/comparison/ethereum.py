@@ -41,6 +41,6 @@ class OnEthereum:
 
 
 def on_ethereum(operations: float, code: tuple[str, ...] = BARE) -> OnEthereum:
-    """What a number of multiply-adds takes with that code."""
+    """Return the cost of a number of multiply-adds with that EVM code."""
     gas = operations * sum(GAS[name] for name in code)
     return OnEthereum(gas, gas / BLOCK_GAS * BLOCK_SECONDS, gas * GAS_PRICE * ETHER_PRICE)

@@ -31,7 +31,7 @@ Batch = tuple[Tensor, Tensor]
 
 @dataclass(frozen=True)
 class Segment:
-    """How the prover says that it got from one checkpoint to the next."""
+    """The prover's claim of how it got from one checkpoint to the next."""
 
     batches: tuple[Batch, ...]
     rate: float
@@ -49,7 +49,7 @@ class Proof:
 
 @dataclass(frozen=True)
 class Verdict:
-    """``worst`` is the largest error among the segments that were replayed."""
+    """A verifier's result. ``worst`` is the largest error among the replayed segments."""
 
     accepted: bool
     worst: float
@@ -70,7 +70,7 @@ def draw_weights(seed: int) -> Tensor:
 
 
 def compute_scores(weights: Tensor, pixels: Tensor) -> Tensor:
-    """The logits [rows, 10] of pixels [rows, 784]."""
+    """Return the logits [rows, 10] of pixels [rows, 784]."""
     first, first_bias, second, second_bias = split(weights)
     return functional.linear(functional.relu(functional.linear(pixels, first, first_bias)), second, second_bias)
 
@@ -80,7 +80,7 @@ def compute_loss(weights: Tensor, batch: Batch) -> Tensor:
 
 
 def compute_gradient(weights: Tensor, batch: Batch) -> Tensor:
-    """The loss's gradient by the weights, flat; a graph through the batch is kept where that asks for gradients."""
+    """Return the loss's flat gradient by the weights. If the batch requires gradients, the graph is kept."""
     leaf = weights.detach().requires_grad_()
     return torch.autograd.grad(compute_loss(leaf, batch), leaf, create_graph=batch[0].requires_grad)[0]
 
@@ -108,12 +108,13 @@ def replay_error(proof: Proof, index: int) -> float:
 
 
 def calibrate(honest: Proof) -> float:
-    """The threshold that lets honest provers with rounding hardware pass."""
+    """Return the threshold that lets honest provers with rounding hardware pass."""
     return SLACK * max(replay_error(honest, index) for index in range(len(honest.segments)))
 
 
 def looks_fresh(weights: Tensor) -> bool:
-    """Whether every tensor of more than a handful of numbers passes a Kolmogorov-Smirnov test of its distribution."""
+    """Return whether every tensor of more than a handful of numbers passes a Kolmogorov-Smirnov test of its
+    distribution."""
     for tensor, fan in zip(split(weights), FAN_IN, strict=True):
         ordered = (tensor.flatten().double() * math.sqrt(fan)).sort().values
         count = len(ordered)

@@ -38,7 +38,7 @@ trainings; eight trainings would be 8 / 1.46 = 5.5 times what its protocol takes
 
 @dataclass(frozen=True)
 class Baselines:
-    """Processor seconds of all steps: plain PyTorch, and the exact kernels without a protocol."""
+    """CPU seconds of all steps: plain PyTorch, and the exact kernels without a protocol."""
 
     plain: float
     exact: float
@@ -78,7 +78,7 @@ def run(quick: bool = False, progress: Progress = silent, pictures: Path | None 
 def summarise(
     steps: int, baselines: Baselines, market: MarketRun, dispute: DisputeRun, latencies: Sequence[Latency]
 ) -> dict[str, object]:
-    """All figures, as programs read them. Seconds are of the processor unless named otherwise."""
+    """Return all results as JSON. Seconds are CPU time unless their name says otherwise."""
     total = sum(market.cpu.values())
     operations = market.estimate.gas * GAS_UNIT
     bare, straight = on_ethereum(operations, BARE), on_ethereum(operations, STRAIGHT)
@@ -115,8 +115,8 @@ def summarise(
 
 
 def compare_modes(modes: dict[str, MarketRun]) -> dict[str, dict[str, float]]:
-    """For each mode what the same short task took each role, in processor seconds without waiting, and in fees. What
-    ``profiling`` took is in the figures of who did it, too."""
+    """Return each role's CPU seconds, without waiting, and fees for the same short task in each mode. The time for
+    ``profiling`` is also included in that of the role that did it."""
     return {
         mode: {role: max(run.cpu[role] - run.idle[role] * run.wall, 0.0) for role in ROLES}
         | {"profiling": run.profiling, "audit_fee": run.estimate.verifier_fee / run.estimate.solver_fee}
@@ -125,12 +125,12 @@ def compare_modes(modes: dict[str, MarketRun]) -> dict[str, dict[str, float]]:
 
 
 def tables(found: dict[str, object]) -> tuple[Table, ...]:
-    """The figures for people."""
+    """Format the results as tables."""
     return _costs(found), _additions(found), _comparison(found), _prices(found), _latencies(found), *_modes(found)
 
 
 def _modes(found: dict[str, object]) -> tuple[Table, ...]:
-    """The short task in both modes, where they were measured."""
+    """Tabulate the short task in both modes, if they were measured."""
     if "modes" not in found:
         return ()
     modes = _group(found, "modes")
@@ -174,7 +174,7 @@ def _costs(found: dict[str, object]) -> Table:
 
 
 def _additions(found: dict[str, object]) -> Table:
-    """What trust costs beside the training itself."""
+    """Tabulate the overhead of verification compared with the training itself."""
     labels = {
         "overhead_exact": "everything except the solver's kernels",
         "without_replays": f"excluding the {found['replayed']} of {found['segments']} segments that were replayed",
@@ -203,7 +203,7 @@ def _comparison(found: dict[str, object]) -> Table:
 
 
 def _prices(found: dict[str, object]) -> Table:
-    """Dollars for an hour of a V100, from what one's own costs."""
+    """Tabulate the dollar price of a V100 hour, from the cost of owning one."""
     slowdown = _number(found, "ethereum_seconds") / _number(found, "plain")
     ours = {
         "Ethereum": slowdown * CARD_HOUR,
@@ -226,7 +226,7 @@ def _latencies(found: dict[str, object]) -> Table:
 
 
 def remarks(found: dict[str, object]) -> tuple[str, ...]:
-    """What the tables leave out."""
+    """Return the remarks that go with the tables."""
     phases = ", ".join(f"{name} {seconds:.1f} s" for name, seconds in _group(found, "phases").items())
     dispute = _group(found, "dispute")
     return (

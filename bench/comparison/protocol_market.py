@@ -34,9 +34,9 @@ MODES = {"exact": "", "tolerant": "bf16"}
 
 @dataclass(frozen=True)
 class MarketRun:
-    """Processor seconds by role from the submission until everybody is done, and those that each second of waiting
-    costs; wall seconds in all and of the phases. ``replayed`` counts the segments that the audit and the whistleblower
-    ran again, and ``profiling`` is what the others spent before there was a solver."""
+    """One task's measurements: CPU seconds by role from submission to the end, CPU seconds per second of waiting, and
+    wall seconds in total and by phase. ``replayed`` counts the segments that the audit and the whistleblower replayed,
+    and ``profiling`` is what the others spent before there was a solver."""
 
     spec: TaskSpec
     estimate: Estimate
@@ -58,7 +58,7 @@ class DisputeRun:
 
 
 def session_seconds(leader: int) -> float:
-    """Processor seconds of all processes in a session, with those that they started and that have ended."""
+    """Return the CPU seconds of all processes in a session, including their children that have exited."""
     ticks = 0
     for path in Path("/proc").glob("[0-9]*/stat"):
         try:
@@ -71,7 +71,7 @@ def session_seconds(leader: int) -> float:
 
 
 def spent(stage: Stage) -> dict[str, float]:
-    """Processor seconds of every role so far."""
+    """Return every role's CPU seconds so far."""
     return {role: session_seconds(stage.family.children[role].process.pid) for role in ROLES}
 
 
@@ -131,14 +131,14 @@ def _measure_task(
 
 
 def _read_status(client: Client, name: bytes) -> str:
-    """By one call, since what the node spends on this onlooker counts as the chain's time."""
+    """Read the status in one call, since the node's time for this observer counts as the chain's."""
     task: Task | None = client.read(TASKS, name)
     assert task is not None, "the task was submitted"
     return task.status
 
 
 def wait_long(stage: Stage, happened: Callable[[], bool]) -> None:
-    """Wait until something is true, asking seldom, every child alive."""
+    """Wait for a condition, polling rarely, and check that every child process is alive."""
     deadline = time.monotonic() + LONGEST_SECONDS
     while not happened():
         stage.require_alive()
@@ -148,20 +148,20 @@ def wait_long(stage: Stage, happened: Callable[[], bool]) -> None:
 
 
 def _moment(stage: Stage, worker: str, event: str, last: bool = True) -> float:
-    """When a worker logged an event, in seconds."""
+    """Return when a worker logged an event, in seconds."""
     found = stage.events(worker, event)
     return datetime.fromisoformat(str(found[-1 if last else 0]["time"])).timestamp()
 
 
 def _count_replayed(stage: Stage, task: bytes) -> int:
-    """Segments of training that others than the solver ran. The initialisation is over at once."""
+    """Count the training segments that others than the solver ran. The initialisation is negligible."""
     found = [*stage.events("verifier", "audit_drawn"), *stage.events("whistleblower", "finding")]
     lists = [cast(list[int], one.get("segments", [])) for one in found if one["task"] == task.hex()]
     return sum(segment > 0 for segments in lists for segment in segments)
 
 
 def _phases(stage: Stage) -> dict[str, float]:
-    """Wall seconds of training, of handing in the proof, and of the audit."""
+    """Return the wall seconds of training, of submitting the proof, and of the audit."""
     accepted, trained = _moment(stage, "solver", "accepted"), _moment(stage, "solver", "checkpoint")
     proved, judged = _moment(stage, "solver", "proof_registered"), _moment(stage, "verifier", "verdict")
     return {"training": trained - accepted, "proof": proved - trained, "audit": judged - proved}

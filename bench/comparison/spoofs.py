@@ -158,7 +158,7 @@ def vanishing(target: Target, reuse: bool = False) -> Proof:
 
 
 def _agreeing(weights: Tensor, batch: Batch) -> Batch:
-    """The batch with the labels that the model gives it: confident samples have next to no gradient."""
+    """Return the batch with the labels that the model gives it: confident samples have next to no gradient."""
     return batch[0], compute_scores(weights, batch[0]).argmax(1)
 
 

@@ -33,7 +33,7 @@ SAME, DIFFERENT, FAILED, NOT_TRIED = "same", "DIFFERENT", "FAILED", "not tried"
 def run(
     quick: bool = False, progress: Progress = silent, keep: Path | None = None, process: CardProcess | None = None
 ) -> Report:
-    """Compare, then measure. With ``keep`` the figures go into a file in that folder, too."""
+    """Compare the kernels, then measure their speed. With ``keep``, also write the results to that folder."""
     figures: Row = {"card": None, "error": "", "kernels": [], "products": [], "training": []}
     with process or CardProcess(QUICK_SECONDS if quick else LIMIT_SECONDS) as card:
         try:
@@ -78,7 +78,7 @@ def compare_kernels(card: CardProcess, progress: Progress) -> list[Row]:
 
 
 def measure_product(card: CardProcess, sizes: Sizes) -> Row:
-    """Billions of floating-point operations a second, and whether a whole result has the processor's bits."""
+    """Return a matmul's GFLOPS, and whether its whole result matches the CPU's bit for bit."""
     row: Row = {"sizes": list(sizes), "solvent_gflops": None, "cublas_gflops": None, "cublas": ""}
     operations = 2 * sizes[0] * sizes[1] * sizes[2]
     try:
@@ -92,7 +92,7 @@ def measure_product(card: CardProcess, sizes: Sizes) -> Row:
 
 
 def measure_training(card: CardProcess, model: str) -> Row:
-    """Milliseconds of a training step on the card and on the processor, and whether they end in the same state."""
+    """Return a training step's milliseconds on the GPU and on the CPU, and whether they end in the same state."""
     try:
         found = card.ask("train", model, seconds=LIMIT_SECONDS)
     except CardError as error:
@@ -113,7 +113,7 @@ def _judge(difference: Row | None) -> Row:
 
 
 def describe(row: Row) -> str:
-    """What is wrong with a row, in words; nothing where the bits are the same."""
+    """Describe what is wrong with a row; empty if the bits match."""
     case = f"{row['case']}: " if "case" in row else ""
     if row["result"] == DIFFERENT:
         found = row["difference"]
@@ -125,14 +125,14 @@ def describe(row: Row) -> str:
 
 
 def faults(figures: Row) -> list[str]:
-    """What did not give the processor's bits, by name. Training that the time did not reach is none."""
+    """List by name what did not match the CPU's bits. Training that the time limit skipped does not count."""
     wrong = [row["kernel"] for row in figures["kernels"] if row["result"] != SAME]
     wrong += [f"matmul {row['sizes']}" for row in figures["products"] if row["result"] in (DIFFERENT, FAILED)]
     return wrong + [row["model"] for row in figures["training"] if row["result"] in (DIFFERENT, FAILED)]
 
 
 def _report(figures: Row, keep: Path | None) -> Report:
-    """The report on what is known so far, kept in its file."""
+    """Build the report of the results so far, and save it to its file."""
     tables = [table for table in (_kernels(figures), _products(figures), _training(figures)) if table.rows]
     remarks = sorted({row["cublas"] for row in figures["products"] if row["cublas"]})
     if figures["products"]:

@@ -28,7 +28,7 @@ class Case(NamedTuple):
 
 
 def all_cases() -> list[Case]:
-    """Everything, kernel by kernel; the same list in every process."""
+    """List all cases, kernel by kernel. The list is the same in every process."""
     examples = [
         *((op, operator.example) for op, operator in OPERATORS.items()),
         *selftest.operation_examples(),
@@ -81,7 +81,7 @@ def _products() -> Iterator[Example]:
 
 
 def first_difference(found: Mapping[str, Array], wanted: Mapping[str, Array]) -> dict[str, Any] | None:
-    """Where arrays of the same names first differ, with both bit patterns; None where they are equal."""
+    """Return where arrays of the same names first differ, with both bit patterns; None if they are equal."""
     for name, array in wanted.items():
         ours, theirs = (one.reshape(-1).view(f"u{one.itemsize}") for one in (found[name], array))
         places = np.flatnonzero(ours != theirs)

@@ -37,15 +37,15 @@ SHORTEST_SECONDS = 0.3
 
 
 class CardError(SolventError):
-    """The card did not do what it was asked for; the message says how it failed."""
+    """The GPU failed a request. The message says how."""
 
 
 class TimeUp(CardError):
-    """It was not asked any more."""
+    """The time limit was reached before the request was sent."""
 
 
 class CardWorker:
-    """What the process answers. Mutable: it owns the card."""
+    """The request handlers of the GPU subprocess. Mutable: it owns the GPU."""
 
     def __init__(self, image: bytes = b"") -> None:
         self.device = driver.CudaDevice(image=image)
@@ -59,16 +59,16 @@ class CardWorker:
         return Cublas()
 
     def image(self) -> bytes:
-        """The compiled kernels, for the next process."""
+        """Return the compiled kernels, for the next process."""
         return self.device.image
 
     def compare(self, number: int) -> dict[str, Any] | None:
-        """Where the card's bits of a case first differ from the processor's."""
+        """Return where the GPU's bits of a case first differ from the CPU's."""
         compute = self.cases[number].compute
         return first_difference(numbered(compute(self.card)), numbered(compute(self.processor)))
 
     def multiply(self, sizes: Sizes) -> dict[str, Any]:
-        """Seconds of a product by our kernel and by cuBLAS, on the same memory."""
+        """Return the seconds of a matmul with Solvent's kernel and with cuBLAS, on the same memory."""
         machine = _open_product(self.card, sizes)
         assert isinstance(machine, CudaMachine)
         result = machine.addresses[2]
@@ -87,7 +87,7 @@ class CardWorker:
         return {**found, "cublas": "" if apart < 1e-3 else f"the result differs from that of cuBLAS by {apart:.1e}"}
 
     def compare_product(self, sizes: Sizes) -> dict[str, Any] | None:
-        """Where the card's bits of a whole product first differ from the processor's."""
+        """Return where the GPU's bits of a whole matmul first differ from the CPU's."""
         results = []
         for backend in (self.card, self.processor):
             machine = _open_product(backend, sizes)
@@ -96,7 +96,7 @@ class CardWorker:
         return first_difference(*results)
 
     def train(self, model: str) -> dict[str, Any]:
-        """Seconds of a training step on the card and on the processor, and where the states after two steps differ."""
+        """Return a training step's seconds on the GPU and the CPU, and where the states differ after two steps."""
         side = open_side("exact", find_architecture(model), "cpu")
         assert isinstance(side, ExactSide)
         states, seconds = [], []
@@ -123,7 +123,7 @@ def _open_product(backend: Backend, sizes: Sizes) -> Any:
 
 
 def _seconds(work: Callable[[], object], wait: Callable[[], None]) -> float:
-    """Of the clock for doing it once, after a first time that does not count."""
+    """Return the wall seconds of one run, after a warm-up run."""
     work()
     wait()
     times = 1
@@ -156,7 +156,7 @@ def serve(connection: Connection, library: str, image: bytes) -> None:
 
 
 class CardProcess:
-    """The parent's end: asks, and starts the process anew when it has failed. Mutable. Use it as a context manager."""
+    """The parent's handle to the GPU subprocess, which it restarts after a failure. Mutable; a context manager."""
 
     def __init__(self, limit: float, image: bytes = b"") -> None:
         self.end = time.monotonic() + limit
@@ -172,7 +172,7 @@ class CardProcess:
         self._stop()
 
     def describe(self) -> driver.Card:
-        """The card by its driver, before anything is compiled. Raises `CardError`."""
+        """Describe the GPU from its driver, before anything is compiled. Raises `CardError`."""
         if self.process is None:
             self._start()
         card = self._ask("describe", (), OPEN_SECONDS)
@@ -180,7 +180,7 @@ class CardProcess:
         return card
 
     def ask(self, method: str, *arguments: Any, seconds: float) -> Any:
-        """The answer of a method of `CardWorker`. Raises `CardError`."""
+        """Call a method of `CardWorker`, and return its result. Raises `CardError`."""
         if self.process is None:
             self._start()
         if not self.ready:
@@ -220,7 +220,7 @@ class CardProcess:
         theirs.close()
 
     def _stop(self) -> None:
-        """End the process; one that waits for its card does not listen."""
+        """End the process, which does not respond while it waits for the GPU."""
         if self.process is not None:
             self.connection.close()
             self.process.kill()

@@ -40,7 +40,7 @@ class CrossError(SolventError):
 
 @dataclass(frozen=True)
 class Build:
-    """One way to compile the kernels. ``sets``: the instruction sets of the target, if its processor has them all."""
+    """One way to compile the kernels. ``sets`` are the target's instruction sets, if its CPU has them all."""
 
     target: str
     compiler: str
@@ -109,7 +109,7 @@ class Outcome:
 
 
 def find_compiler(name: str) -> tuple[str, ...] | None:
-    """The command that starts a compiler; zig also comes as a Python package."""
+    """Return the command that starts a compiler; zig also comes as a Python package."""
     if name == "zig" and importlib.util.find_spec("ziglang") is not None:
         return (sys.executable, "-m", "ziglang", "cc")
     path = shutil.which(name)
@@ -119,7 +119,7 @@ def find_compiler(name: str) -> tuple[str, ...] | None:
 
 
 def missing(build: Build) -> str:
-    """What a build lacks on this machine, or ""."""
+    """Return what a build lacks on this machine, or ""."""
     lacking = [] if find_compiler(build.compiler) else [build.compiler]
     lacking += [tool for tool in _emulator(build)[:1] if shutil.which(tool) is None]
     if not lacking:
@@ -129,13 +129,13 @@ def missing(build: Build) -> str:
 
 
 def _emulator(build: Build) -> tuple[str, ...]:
-    """None where this machine's own processor is meant."""
+    """Return a build's emulator, or None if it runs on this machine's CPU."""
     own = platform.machine() == build.target and build.emulator[1:2] != ("-cpu",)
     return () if own else build.emulator or (f"qemu-{build.target}",)
 
 
 def compile_driver(build: Build, output: Path) -> None:
-    """The replaying program of one build. Raises `CrossError` with what the compiler says."""
+    """Compile one build's replay program. Raises `CrossError` with the compiler's output."""
     command = find_compiler(build.compiler)
     assert command is not None
     flags = [flag for flag in FLAGS if not flag.startswith("-O")]
@@ -145,7 +145,7 @@ def compile_driver(build: Build, output: Path) -> None:
 
 
 def execute(command: Sequence[str]) -> bytes:
-    """What a command writes. Raises `CrossError` with what it complains of."""
+    """Run a command, and return its output. Raises `CrossError` with its error output."""
     done = subprocess.run(command, stdin=subprocess.DEVNULL, capture_output=True, timeout=LIMIT, check=False)
     if done.returncode != 0:
         said = done.stderr.decode(errors="replace").strip()
@@ -154,7 +154,7 @@ def execute(command: Sequence[str]) -> bytes:
 
 
 def replay(build: Build, driver: Path, suite: Suite, file: Path) -> list[Outcome]:
-    """Every instruction set, with one thread and with three; and those that this processor lacks."""
+    """Replay with every instruction set, on one thread and on three. Also return the sets that this CPU lacks."""
     start = (*_emulator(build), str(driver))
     found = execute(start).decode().split()
     outcomes = []
@@ -169,7 +169,7 @@ def replay(build: Build, driver: Path, suite: Suite, file: Path) -> list[Outcome
 
 
 def run(quick: bool, progress: Progress) -> Report:
-    """Compile, replay and compare everything; quick: gcc and clang on this machine's processor, and one model."""
+    """Compile, replay and compare everything. ``quick`` uses only gcc and clang on this CPU, and one model."""
     if not KERNELS.exists():
         raise CrossError("the sources of the kernels are not installed: run this in a checkout")
     suite = record(quick, progress)

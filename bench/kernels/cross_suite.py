@@ -37,7 +37,7 @@ Action = tuple[int, int, int, int, bytes]
 
 @dataclass
 class Case:
-    """One machine's life. Mutable."""
+    """The recording of one machine, from opening to closing. Mutable."""
 
     name: str
     placement: Placement
@@ -46,7 +46,7 @@ class Case:
     """What the reads gave."""
 
     def encode(self) -> bytes:
-        """The case as bench/kernels/cross.c reads it; pointers are 1 + a place, code is an index."""
+        """Return the case as bench/kernels/cross.c reads it; pointers are 1 + a place, code is an index."""
         plan = Plan([*self.placement.once, *self.placement.schedule], [place + 1 for place in self.placement.offset])
         words: list[int] = []
         for record, code in zip(plan.records, plan.codes, strict=False):
@@ -87,7 +87,7 @@ class Recorder:
 
 
 def _spread(placement: Placement, types: Sequence[TensorType]) -> tuple[Placement, list[Action]]:
-    """The same placement with a gap after each value, and the guards of the gaps."""
+    """Return the same placement with a gap after each value, and the guards of the gaps."""
     apart = Placement([], schedule=placement.schedule, once=placement.once)
     guards = []
     for kind in types:
@@ -98,7 +98,7 @@ def _spread(placement: Placement, types: Sequence[TensorType]) -> tuple[Placemen
 
 
 class RecordedMachine:
-    """Writes everything down (`solvent.ml.exact.backend.Machine`). Mutable."""
+    """A `solvent.ml.exact.backend.Machine` that records every operation. Mutable."""
 
     def __init__(self, machine: Machine, case: Case) -> None:
         self.machine, self.case = machine, case
@@ -133,7 +133,7 @@ class Suite:
     expected: bytes
 
     def locate(self, output: bytes) -> str:
-        """Where an output first differs, in words."""
+        """Describe where an output first differs."""
         place = 0
         for case in self.cases:
             for number, data in enumerate(case.expected):
@@ -145,7 +145,7 @@ class Suite:
 
 
 def _train(architecture: Architecture, steps: int, backend: Backend) -> None:
-    """Initial weights and some steps of training; everything that is left is read."""
+    """Run the initialisation and some training steps, and read all outputs."""
     torch.manual_seed(0)
     model, data = architecture.build(), architecture.data()
     initial = {name: Normal(0.0, 0.02) for name, _ in model.named_parameters()}
@@ -168,7 +168,7 @@ BATCHES = (16, 8, 2, 2, 2, 1)
 
 
 def record(quick: bool, progress: Callable[[str], None]) -> Suite:
-    """Every operator, and training steps of one model (quick) or of all."""
+    """Record every operator, and training steps of one model (quick) or of all."""
     recorder = Recorder(CpuBackend())
     recorder.title = "operators"
     selftest.check(recorder.backend)
@@ -184,7 +184,7 @@ def record(quick: bool, progress: Callable[[str], None]) -> Suite:
 
 
 def suite_of(recorder: Recorder) -> Suite:
-    """Everything that was recorded."""
+    """Return the suite of everything that was recorded."""
     cases = tuple(recorder.cases)
     header = struct.pack("<3q", MAGIC, ffi.sizeof("struct solvent_instruction"), len(cases))
     file = header + b"".join(case.encode() for case in cases)

@@ -72,13 +72,13 @@ def _relative(y: Array, bits: int) -> tuple[Array, Array]:
 
 
 def _phi(x: Array) -> Array:
-    """The normal distribution function."""
+    """Return the standard normal distribution function."""
     value: Array = 0.5 * torch.special.erfc(torch.from_numpy(x * -(0.5**0.5))).numpy()
     return value
 
 
 def _gelu(x: Array) -> tuple[Array, Array]:
-    """Far below the smallest normal number x Phi(x) is x / 2 and a trace more: on a tie, what decides is the trace."""
+    """Compute GELU. Far below the smallest normal number it is slightly more than x / 2, which decides ties."""
     near = np.maximum(x, -30)
     y, error = _relative(near * _phi(near), 42)
     tiny = (np.abs(x) < 2.0**-100) & (x != 0)
@@ -145,7 +145,8 @@ FUNCTIONS |= {
 
 @dataclass
 class Count:
-    """What was found among some arguments. Mutable. ``wrong``: kernels that break the definition, or each other."""
+    """The findings among some arguments. Mutable. ``wrong`` counts kernels that differ from the definition or each
+    other."""
 
     checked: int = 0
     undecided: int = 0
@@ -208,7 +209,7 @@ def check(name: str, words: Array) -> Count:
 
 
 def _count_misses(function: Function, words: Array, found: Array) -> tuple[Array, Count]:
-    """The bits of the correctly rounded results, and how those that were found differ from them."""
+    """Return the bits of the correctly rounded results, and how those that were found differ from them."""
     nearest, undecided = _nearest(function, words)
     missed = found != nearest
     distance = np.abs(_ordered(found[missed]) - _ordered(nearest[missed]))
@@ -216,14 +217,14 @@ def _count_misses(function: Function, words: Array, found: Array) -> tuple[Array
 
 
 def _errors(reference: Reference, unit: Callable[[Array], Array], words: Array, found: Array) -> Array:
-    """How many units results are off."""
+    """Return the results' errors, in units."""
     x, y = (bits.view(np.float32).astype(np.float64) for bits in (words, found))
     true, _ = reference(x)
     return np.where((y == true) | (x != x), 0, np.abs(y - true) / unit(x))
 
 
 def _nearest(function: Function, words: Array) -> tuple[Array, int]:
-    """The bits of the correctly rounded result, and how many of them float64 could not decide."""
+    """Return the bits of the correctly rounded result, and how many of them float64 could not decide."""
     x = words.view(np.float32).astype(np.float64)
     y, error = function.reference(x)
     certain = ~((error > 0) & np.isfinite(y))  # zeros, infinities, NaN
@@ -243,7 +244,7 @@ def _round_exactly(function: Function, x: float) -> int:
 
 
 def _ordered(bits: Array) -> Array:
-    """Integers in the order of the floats, neighbours one apart."""
+    """Map floats to integers in the same order, with neighbours one apart."""
     wide = bits.astype(np.int64)
     return np.where(wide >> 31, 0x80000000 - wide, wide)
 
@@ -252,7 +253,7 @@ def _ordered(bits: Array) -> Array:
 
 
 def check_chunk(name: str, chunk: int) -> Count:
-    """All `CHUNK` floats whose bit patterns start at chunk * CHUNK."""
+    """Check all `CHUNK` floats whose bit patterns start at chunk * CHUNK."""
     total = Count()
     for start in range(chunk * CHUNK, (chunk + 1) * CHUNK, BLOCK):
         total.add(check(name, np.arange(start, start + BLOCK, dtype=np.uint32)))
@@ -268,7 +269,7 @@ def sample() -> Array:
 
 
 def sources_digest() -> str:
-    """Of what decides these functions' bits; another one makes earlier results worthless."""
+    """Return a digest of the sources that decide these functions' bits. A change invalidates earlier results."""
     folder = Path(numpy_math.__file__).parents[1]
     files = [*(folder / "csrc" / name for name in SOURCES), folder / "numpy/functions.py", folder / "kernel_build.py"]
     return blake2b(b"".join(path.read_bytes() for path in files), digest_size=8).hexdigest()
@@ -305,7 +306,7 @@ class Journal:
 def run(
     quick: bool, progress: Progress, functions: tuple[str, ...] = (), processes: int = 0, folder: Path = FOLDER
 ) -> Report:
-    """Check some functions, or all, over every float; ``processes`` of 0 takes all processors."""
+    """Check some functions, or all, over every float. ``processes`` of 0 uses all CPUs."""
     names = functions or tuple(FUNCTIONS)
     started = time.process_time()
     counts: dict[str, Count] = {}
@@ -328,7 +329,7 @@ def run(
 def _work(
     todo: list[tuple[str, int]], total: int, processes: int, progress: Progress
 ) -> Iterator[tuple[str, int, Count]]:
-    """Results of the chunks in order, from several processes, under a progress bar (unless nobody looks)."""
+    """Yield the chunks' results in order, from several processes, with a progress bar unless it is hidden."""
     columns: tuple[str | ProgressColumn, ...] = (
         *Bar.get_default_columns()[:3],
         TimeRemainingColumn(),

@@ -22,7 +22,7 @@ OF_POSITIVE_NUMBERS = ("log", "sqrt", "rsqrt")
 
 
 def in_pytorch(name: str, x: torch.Tensor) -> Callable[[], object]:
-    """PyTorch's operator on ``x``. It has the slope of GELU only as a factor of a gradient."""
+    """Return PyTorch's operator on ``x``. It has GELU's derivative only as a factor of a gradient."""
     out, name = torch.empty_like(x), name.removeprefix("quick_")
     if name == "gelu_slope":
         return partial(torch.ops.aten.gelu_backward.grad_input, torch.ones_like(x), x, grad_input=out)
@@ -30,7 +30,7 @@ def in_pytorch(name: str, x: torch.Tensor) -> Callable[[], object]:
 
 
 def measure_function(name: str, turns: int) -> dict[str, float]:
-    """Processor nanoseconds for an element on each side, and the median of their ratios."""
+    """Return the CPU nanoseconds per element on each side, and the median of their ratios."""
     x = np.random.default_rng(0).standard_normal(ELEMENTS, np.float32)
     if name in OF_POSITIVE_NUMBERS:
         x = np.abs(x)

@@ -46,7 +46,7 @@ class TestsFailed(cross.CrossError):
 
 
 def record(quick: bool, progress: Progress) -> Suite:
-    """The self-test, and every program that the tests of the kernels ran."""
+    """Return the self-test, and every program that the tests of the kernels ran."""
     from tests.ml.exact import kernel_cases
 
     recorder = Recorder(CpuBackend(), "self-test")
@@ -69,7 +69,8 @@ def record(quick: bool, progress: Progress) -> Suite:
 
 
 def check_hashes(arguments: tuple[str, ...], driver: Path) -> bool:
-    """Whether blake2b.c, compiled with these arguments, gives Python's digests. Raises `CrossError` where it stops."""
+    """Return whether blake2b.c, compiled with these arguments, gives Python's digests. Raises `CrossError` where it
+    stops."""
     source = Path(__file__).with_name("hashes.c")
     cross.execute(["gcc", *arguments, f"-I{ROOT / 'runtime'}", str(source), "-o", str(driver)])
     digests = cross.execute([str(driver), *(str(number) for pair in HASHED for number in pair)])
@@ -78,7 +79,7 @@ def check_hashes(arguments: tuple[str, ...], driver: Path) -> bool:
 
 
 def is_clean(results: list[str]) -> bool:
-    """Whether nothing was found. An instruction set that this processor lacks is no fault."""
+    """Return whether nothing was found. An instruction set that this CPU lacks is no fault."""
     return all(result in ("equal", cross.LACKING) for result in results)
 
 

@@ -90,7 +90,7 @@ class LoadedChain:
 
 
 def answers(event: Record) -> Iterator[tuple[bytes, Record]]:
-    """The calls that honest workers and holders owe after an event, with their accounts."""
+    """Return the calls that honest workers and holders owe after an event, with their accounts."""
     if isinstance(event, blobs.storage.CommitteeDrawn):
         yield from ((holder, blobs.SignReceipt(event.placement)) for holder in event.committee)
     elif isinstance(event, tasks.Assigned):
@@ -109,7 +109,8 @@ def answers(event: Record) -> Iterator[tuple[bytes, Record]]:
 
 
 def registrations(count: int) -> Iterator[tuple[str, Record]]:
-    """The calls that enrol the holders, and ``count`` workers in each role. Every tenth has the memory for a task."""
+    """Return the calls that enrol the holders, and ``count`` workers in each role. Every tenth has the memory for a
+    task."""
     yield from ((f"//holder{number}", blobs.RegisterHolder(BOND)) for number in range(HOLDERS))
     for role, number in product(workers.ROLES, range(count)):
         yield f"//{role}{number}", workers.Register(role, BOND + number, 1 + number * 7919 % (PRICE // 10**4), 64)
@@ -118,7 +119,7 @@ def registrations(count: int) -> Iterator[tuple[str, Record]]:
 
 
 def submissions(state: State, block: int) -> Iterator[tuple[str, Record]]:
-    """The calls that offer the tasks of one block."""
+    """Return the calls that offer the tasks of one block."""
     for salt in range(OFFERED * block, OFFERED * (block + 1)):
         who, tiny = SUBMITTERS[salt % len(SUBMITTERS)], build_task(PLAN._replace(salt=salt), {})
         yield from ((who, call) for call in build_order(Rules.of(system.RULES_VERSION), state, who, tiny, {}).calls)

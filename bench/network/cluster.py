@@ -13,7 +13,7 @@ NODES = (*VALIDATORS, FULL)
 
 @dataclass(frozen=True)
 class Sight:
-    """What a node says: the height it has finalized, and the hashes of its chain at the heights asked for."""
+    """A node's view: its finalized height, and the hashes of its chain at the requested heights."""
 
     finalized: int
     hashes: Mapping[int, str]
@@ -33,13 +33,13 @@ class Cluster(Protocol):
     """From one look at all nodes to the next: looking must not take the processor from nodes that start."""
 
     def look(self, node: str, heights: Sequence[int]) -> Sight | None:
-        """What a node says now; None where it does not answer within a second."""
+        """Return a node's current view; None if it does not respond within a second."""
 
     def stop(self, node: str) -> None:
         """Tell a node to end, and wait for it."""
 
     def kill(self, node: str) -> None:
-        """End a node as a loss of power does."""
+        """Kill a node, as a power cut would."""
 
     def start(self, node: str) -> None:
         """Start a node that ended."""
@@ -48,10 +48,10 @@ class Cluster(Protocol):
         """Freeze a node; its connections stay."""
 
     def resume(self, node: str) -> None:
-        """Let a frozen node go on."""
+        """Resume a frozen node."""
 
     def cut(self, node: str) -> None:
-        """Take a node's network away."""
+        """Disconnect a node from the network."""
 
     def mend(self, node: str) -> None:
-        """Give it back."""
+        """Reconnect a node to the network."""

@@ -42,7 +42,7 @@ PATIENCE_SECONDS = 1200.0
 
 
 def docker(*arguments: str, timeout: float = 600.0) -> str:
-    """Run a docker command; its output. Raises `ClusterError`."""
+    """Run a docker command, and return its output. Raises `ClusterError`."""
     try:
         done = subprocess.run(
             ["docker", *arguments], cwd=ROOT, capture_output=True, text=True, timeout=timeout, check=False
@@ -62,12 +62,13 @@ def compose(*arguments: str, timeout: float = 600.0) -> str:
 
 
 def call_inside(compose: Callable[..., str], node: str, method: str, *parameters: Any) -> Any:
-    """What a node answers to a JSON-RPC call; ``compose`` runs a command on its network."""
+    """Return a node's response to a JSON-RPC call. ``compose`` runs a command on its network."""
     return json.loads(compose("exec", "-T", node, "python", "-S", "-c", CALL, method, json.dumps(list(parameters))))
 
 
 def have_all_authored(call: Callable[..., Any], after: int) -> bool:
-    """Whether each validator has made one of the newest blocks above ``after`` that are final. ``call`` asks a node."""
+    """Return whether each validator has made one of the newest blocks above ``after`` that are final. ``call`` asks a
+    node."""
     session = call(FULL, "explorer_validators")["validators"]
     blocks = call(FULL, "explorer_blocks", 30)["items"]
     authors = {block["author"] for block in blocks if block["finalized"] and int(block["number"], 16) > after}
@@ -75,7 +76,7 @@ def have_all_authored(call: Callable[..., Any], after: int) -> bool:
 
 
 def wait(what: str, is_so: Callable[[], bool]) -> None:
-    """Ask until it is so. Raises `ClusterError` when patience ends."""
+    """Poll until a condition holds. Raises `ClusterError` on timeout."""
     ends = monotonic() + PATIENCE_SECONDS
     while not is_so():
         if monotonic() > ends:
@@ -84,7 +85,7 @@ def wait(what: str, is_so: Callable[[], bool]) -> None:
 
 
 def require(is_so: bool, otherwise: str) -> None:
-    """Raise `ClusterError` unless it is so."""
+    """Raise `ClusterError` unless a condition holds."""
     if not is_so:
         raise ClusterError(otherwise)
 
@@ -135,7 +136,7 @@ class ContainerCluster:
 
 @contextmanager
 def running_containers(progress: Progress) -> Iterator[ContainerCluster]:
-    """The validators and the full node, healthy; removed afterwards with their volumes. Raises `ClusterError`."""
+    """Start the validators and the full node, and remove them with their volumes afterwards. Raises `ClusterError`."""
     if not (ROOT / "docker-compose.yml").is_file():
         raise ClusterError("docker-compose.yml is not here: run this in a clone of Solvent's repository")
     docker("version", "--format", "{{.Server.Version}}", timeout=20.0)

@@ -36,7 +36,7 @@ ip address add "$0"/24 dev eth0; ip link set eth0 up; exec "$@"'
 
 
 def can_isolate() -> bool:
-    """Whether every node can have a network of its own."""
+    """Return whether every node can have a network of its own."""
     return os.geteuid() == 0 and all(shutil.which(tool) for tool in ("ip", "unshare"))
 
 
@@ -107,7 +107,7 @@ class ProcessCluster:
             self._plug_in(node, child.process.pid)
 
     def _plug_in(self, node: str, pid: int) -> None:
-        """Lay the cable from the bridge to a node's namespace, once it is in one of its own."""
+        """Link the bridge to a node's network namespace, once the node has one."""
         deadline = time.monotonic() + START_SECONDS
         own = Path("/proc/self/ns/net").readlink()
         while Path(f"/proc/{pid}/ns/net").readlink() == own:
@@ -128,7 +128,7 @@ class ProcessCluster:
         self._unplug(node)
 
     def _unplug(self, node: str) -> None:
-        """The system takes the cable away with its namespace, only not at once."""
+        """Remove a node's link. The system would remove it with the namespace, but not at once."""
         with suppress(ClusterError):
             if self.can_cut:
                 ip("link", "delete", cable(node))
@@ -153,7 +153,7 @@ def _add_balances(genesis: Path, balances: dict[str, str]) -> None:
 
 
 def cable(node: str) -> str:
-    """The name of the bridge's end of a node's cable."""
+    """Return the name of the bridge's end of a node's link."""
     return f"to-{node}"
 
 

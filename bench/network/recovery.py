@@ -40,8 +40,8 @@ class Fault:
 
 @dataclass(frozen=True)
 class Outcome:
-    """``seconds`` until finality advanced everywhere, None when it did not, and of these ``answering`` until every node
-    answered requests, which after a restart is the time of its start; ``lost`` contradictions."""
+    """A fault's result: the ``seconds`` until finality advanced everywhere (None if it did not), the part of them until
+    every node was ``answering`` (its startup time after a restart), and the safety violations (``lost``)."""
 
     fault: Fault
     answering: float | None
@@ -50,7 +50,7 @@ class Outcome:
 
 
 def plan(quick: bool, can_cut: bool) -> list[Fault]:
-    """The faults of a run, mild ones first."""
+    """Return the faults of a run, mild ones first."""
     outage = QUICK_OUTAGE_SECONDS if quick else OUTAGE_SECONDS
     if quick:
         faults = [Fault("kill", ONE, outage), Fault("pause", TWO, outage), Fault("disconnect", TWO, outage)]
@@ -93,7 +93,7 @@ class Observer:
     """(node, height)"""
 
     def look(self) -> dict[str, int]:
-        """The finalized height of each node that answers."""
+        """Return the finalized height of each node that answers."""
         heights = sorted(self.final_hashes)
         sights = dict(zip(NODES, self.pool.map(lambda node: self.cluster.look(node, heights), NODES), strict=True))
         for node, sight in sights.items():
@@ -104,7 +104,7 @@ class Observer:
         return seen
 
     def _compare(self, node: str, sight: Sight) -> None:
-        """Count what contradicts what was final before."""
+        """Count the contradictions of what was final before."""
         if sight.finalized < self.finalized.get(node, 0):
             self.contradictions.add((node, sight.finalized))
         for height, hash_ in self.final_hashes.items():
@@ -122,8 +122,8 @@ class Observer:
             del self.final_hashes[min(self.final_hashes)]
 
     def until_advanced(self) -> tuple[float | None, float | None]:
-        """Seconds until every node answers, and until every node has finalized more than any of them had just now;
-        None when patience ends."""
+        """Return the seconds until every node responds, and until every node has finalized more than any had just now;
+        None on timeout."""
         began = time.monotonic()
         answering: float | None = None
         mark = max({**self.finalized, **self.look()}.values())
@@ -138,7 +138,7 @@ class Observer:
 
 
 def suffer(cluster: Cluster, observer: Observer, fault: Fault) -> Outcome:
-    """Hurt, wait, heal, and watch."""
+    """Inject a fault, wait, repair it, and measure the recovery."""
     before = len(observer.contradictions)
     observer.look()
     observer.remember()
@@ -154,7 +154,7 @@ def suffer(cluster: Cluster, observer: Observer, fault: Fault) -> Outcome:
 
 
 def run(quick: bool = False, progress: Progress = silent, docker: bool = False) -> Report:
-    """Every fault of the plan, on processes of this machine or on the containers of ``docker-compose.yml``."""
+    """Run every fault of the plan, on local processes or on the containers of ``docker-compose.yml``."""
     remarks = [f"Goal: at most {GOAL_SECONDS:.0f} s after the fault ends, and no finalized block lost."]
     with _cluster(docker, progress, remarks) as cluster, ThreadPoolExecutor(len(NODES)) as pool:
         observer = Observer(cluster, pool)

@@ -31,25 +31,25 @@ PAYMENT, RULES = 0, 1
 
 
 class Voting:
-    """The network as its people use it: they type commands, and ask nodes."""
+    """The network as its users see it: they run commands, and query nodes."""
 
     def type(self, *words: str) -> str:
-        """What a command says."""
+        """Run a command, and return its output."""
         return compose("exec", "-T", FULL, "solvent", *words)
 
     def call(self, node: str, method: str, *parameters: Any) -> Any:
-        """What a node answers to a JSON-RPC call."""
+        """Return a node's response to a JSON-RPC call."""
         return call_inside(compose, node, method, *parameters)
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
-    """The whole story once, in a quarter of an hour; ``quick`` changes nothing."""
+    """Run the whole scenario once, in a quarter of an hour. ``quick`` has no effect."""
     with running_containers(progress):
         return vote(Voting(), progress)
 
 
 def vote(network: Voting, progress: Progress) -> Report:
-    """Propose, vote and wait for both results; raises `ClusterError` at the first thing that is not so."""
+    """Propose, vote and wait for both results. Raises `ClusterError` at the first failed check."""
     seen: list[tuple[int, str]] = []
 
     def height(node: str) -> int:

@@ -49,7 +49,7 @@ class Worker:
         self.process.stdin.flush()
 
     def line(self) -> str:
-        """What it says next. Raises `RuntimeError` when it has ended instead."""
+        """Read the process's next line. Raises `RuntimeError` if it has exited."""
         assert self.process.stdout is not None
         line = self.process.stdout.readline()
         if not line:
@@ -62,7 +62,7 @@ class Worker:
         return answer
 
     def processor_seconds(self) -> float:
-        """User and system time so far; 0 where the system does not tell."""
+        """Return the user and system time so far; 0 if the system does not report it."""
         return seconds_of(self.process.pid)
 
     def __enter__(self) -> Worker:
@@ -99,7 +99,7 @@ def busy_node(folder: Path, chain: Chain) -> Iterator[tuple[Worker, str, str]]:
 
 
 def parameters(method: str, first: str) -> list[Any]:
-    """What a method is asked with; ``first`` is the hash of a block without transfers."""
+    """Return a method's parameters. ``first`` is the hash of a block without transfers."""
     return {
         "chain_getBlock": [first],
         "state_getStorage": ["0x" + balances.ACCOUNTS.key(ALICE).hex()],
@@ -108,7 +108,7 @@ def parameters(method: str, first: str) -> list[Any]:
 
 
 def measure(node: Worker, callers: Worker, url: str, method: str, params: list[Any], seconds: float) -> dict[str, Any]:
-    """One method, by every transport and batch."""
+    """Measure one method, for every transport and batch size."""
     row: dict[str, Any] = {"method": method}
     for transport, batch in WAYS:
         before = node.processor_seconds()
@@ -149,7 +149,7 @@ def run(quick: bool = False, progress: Progress = silent, seconds: float = 0.0) 
 
 
 def build_report(rows: list[dict[str, Any]], told: dict[str, Any]) -> Report:
-    """The table and the figures."""
+    """Build the report's table and results."""
     names = {f"{transport}_{batch}": transport + ("" if batch == 1 else f" x{batch}") for transport, batch in WAYS}
     wished = [row for row in rows if " " not in row["method"]]
     least = {

@@ -24,7 +24,7 @@ RECEIVE_BYTES = 1 << 20
 
 
 class OverHttp:
-    """One connection that is kept. Mutable."""
+    """One persistent HTTP connection. Mutable."""
 
     def __init__(self, url: str, body: str) -> None:
         host = urlsplit(url).netloc
@@ -40,7 +40,7 @@ class OverHttp:
         self.socket.sendall(self._request)
 
     def take(self) -> bytes | None:
-        """The answer's body once it is whole."""
+        """Return the answer's body once it is whole."""
         self._data += self.socket.recv(RECEIVE_BYTES)
         head, _, body = self._data.partition(b"\r\n\r\n")
         length = next((line for line in head.lower().split(b"\r\n") if line.startswith(b"content-length:")), None)
@@ -53,7 +53,7 @@ class OverHttp:
 
 
 class OverWebSocket:
-    """The same over a WebSocket. Mutable."""
+    """One WebSocket connection. Mutable."""
 
     def __init__(self, url: str, body: str) -> None:
         self._websocket, self._body = WebSocket(url, 30.0), body
@@ -73,7 +73,7 @@ TRANSPORTS: dict[str, type[OverHttp] | type[OverWebSocket]] = {"http": OverHttp,
 
 
 def calls(job: dict[str, Any]) -> dict[str, Any]:
-    """Ask over ``connections`` for ``seconds``: answers, milliseconds of each, and this process's own time."""
+    """Send requests over ``connections`` for ``seconds``. Return the responses, their latencies, and the CPU time."""
     one = {"jsonrpc": "2.0", "id": 1, "method": job["method"], "params": job["params"]}
     body = json.dumps([one] * job["batch"] if job["batch"] > 1 else one)
     waits: list[float] = []
@@ -112,8 +112,8 @@ def calls(job: dict[str, Any]) -> dict[str, Any]:
 
 
 def heads(job: dict[str, Any]) -> dict[str, Any]:
-    """Subscribe ``subscriptions`` times to new heads over ``connections``; how many notices came of each block, and how
-    long after the first of them the last one."""
+    """Subscribe ``subscriptions`` times to new heads over ``connections``. Return each block's number of notifications,
+    and the time from the first to the last."""
     each = job["subscriptions"] // job["connections"]
     subscribe = json.dumps({"jsonrpc": "2.0", "id": 1, "method": "chain_subscribeNewHeads", "params": []})
     heard: dict[str, list[float]] = {}
@@ -149,7 +149,7 @@ def waiting(websocket: WebSocket) -> Iterator[str]:
 
 
 def feed(job: dict[str, Any]) -> dict[str, Any]:
-    """Hand in extrinsics at ``rate`` a second until standard input ends; ``path`` holds them, one a line in hex."""
+    """Submit extrinsics at ``rate`` per second until standard input ends. ``path`` has one per line, in hex."""
     raws = Path(job["path"]).read_text(encoding="ascii").splitlines()
     portion = max(job["rate"] // 10, 1)
     taken, begun = 0, time.monotonic()

@@ -147,7 +147,7 @@ class Newcomer:
     waiting: list[Ask] = field(default_factory=list)
 
     def run(self, is_done: Callable[[], bool]) -> None:
-        """Exchange messages until it is done; the clock of the network goes on by itself. It may go on later."""
+        """Exchange messages until the node is done, while the network's clock advances. It can be resumed."""
         if not self.asked:
             self._timed(lambda: self.chain.on_peer_connected("peer", self.now))
         while not is_done():
@@ -162,7 +162,7 @@ class Newcomer:
                 self._timed(lambda: self.chain.on_time(self.now))
 
     def reach(self, height: int) -> None:
-        """Go on until the best block is that high."""
+        """Continue until the best block reaches that height."""
         self.run(lambda: self.chain.ledger.head_number >= height)
 
     def _serve(self, ask: Ask) -> bytes | None:
@@ -193,12 +193,12 @@ class Newcomer:
 
 
 def resident_mib() -> float:
-    """Memory of this process."""
+    """Return this process's resident memory, in MiB."""
     return int(Path("/proc/self/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE") / 2**20
 
 
 class NobodyVotes:
-    """Stands for the voter of a peer that is asked for blocks only."""
+    """A stand-in for the voter of a peer that is asked only for blocks."""
 
     def on_catch_up_request(self, request: object) -> bytes:
         return b""
@@ -244,7 +244,7 @@ def take_turns(high: Newcomer, first_high: int, low: Newcomer, first_low: int, s
 
 
 def merging_share(genesis: dict[str, Any], producer: Producer, now: float, stored: int) -> float:
-    """LevelDB's time in the background by that of the import, where it holds so many blocks already."""
+    """Return LevelDB's background time relative to the import's, for a database that already has so many blocks."""
     with fresh_ledger(genesis) as (database, ledger):
         keys = sorted(BLOCK + os.urandom(32) for _ in range(stored))  # in order, so that nothing is left to merge
         for first in range(0, stored, 1_000):
@@ -255,7 +255,7 @@ def merging_share(genesis: dict[str, Any], producer: Producer, now: float, store
 
 
 def run(quick: bool = False, progress: Progress = silent, blocks: int = 0) -> Report:
-    """``blocks`` is the height of the chain."""
+    """Run the benchmark on a chain of height ``blocks``."""
     blocks = blocks or (1_500 if quick else 6_000)
     sample = min(blocks // 4, 1_000)
     assert blocks >= STEADY + 2 * sample, f"{blocks} blocks are too few"

@@ -111,15 +111,15 @@ class Meter:
         self._before = {node: usage_of(pid)[0] for node, pid in self.sessions.items()}
 
     def read(self) -> Usage:
-        """The span so far."""
+        """Return the span so far."""
         now = {node: usage_of(pid) for node, pid in self.sessions.items()}
         cpu = {node: seconds - self._before[node] for node, (seconds, _) in now.items()}
         return Usage(time.monotonic() - self._began, cpu, {node: memory for node, (_, memory) in now.items()})
 
 
 class Feeder:
-    """Gives one validator the transfers of its accounts, in order, and again what it had no room for, as wallets do.
-    Mutable: it holds what was not taken yet."""
+    """Sends one validator its accounts' transfers in order, and resends what its pool rejected, as wallets do. Mutable:
+    it holds what has not been accepted yet."""
 
     def __init__(self, url: str) -> None:
         self.client = Client(url)
@@ -127,7 +127,7 @@ class Feeder:
         self.refusals = 0
 
     def feed(self, transfers: Sequence[bytes]) -> None:
-        """Hand in what waits and these; stops at the first that the node has no room for."""
+        """Submit the waiting transfers and these. Stops at the first for which the pool is full."""
         self.waiting.extend(transfers)
         while self.waiting:
             part = list(islice(self.waiting, MAX_BATCH))
@@ -143,7 +143,7 @@ class Feeder:
                 return
 
     def _is_taken(self, raw: bytes) -> bool:
-        """Hand in a single one; that it is there or in a block already is as good."""
+        """Submit one transfer, and return whether it is now in the pool or in a block."""
         try:
             self.client.call("author_submitExtrinsic", "0x" + raw.hex())
         except SubmissionRefused as error:
@@ -166,7 +166,7 @@ class Load:
 
     @property
     def lag_shares(self) -> dict[int, float]:
-        """Lag -> the percentage of looks that found it."""
+        """The percentage of samples for each finality lag."""
         return {lag: round(100 * count / len(self.lags), 1) for lag, count in sorted(Counter(self.lags).items())}
 
     @property
@@ -177,7 +177,7 @@ class Load:
 
 
 def generate(cluster: ProcessCluster, transfers: Sequence[bytes], rate: int, meter: Meter) -> Load:
-    """Hand the transfers in at ``rate`` per second, each account's always to the same validator."""
+    """Submit the transfers at ``rate`` per second, each account's always to the same validator."""
     began, cpu = time.monotonic(), time.process_time()
     lags: list[int] = []
     memory: list[float] = []
@@ -256,7 +256,7 @@ def verifications_per_second(genesis: bytes, transfers: Sequence[bytes]) -> floa
 
 
 def run(quick: bool = False, progress: Progress = silent, rate: int = 0, seconds: int = 0) -> Report:
-    """``rate`` transfers per second for ``seconds``."""
+    """Run the benchmark with ``rate`` transfers per second for ``seconds``."""
     rate, seconds = rate or (100 if quick else GOAL_PER_SECOND), seconds or (15 if quick else 60)
     accounts = make_accounts(SENDERS)
     rich = {to_ss58(account.public): str(100 * TOKEN) for account in accounts}
@@ -304,7 +304,7 @@ class Measured:
 
     @property
     def bottleneck(self) -> str:
-        """What kept the rate from being higher."""
+        """The bottleneck that limited the rate."""
         capacity, cores = block_capacity(self.length), os.cpu_count() or 1
         used = (sum(self.busy.cpu.values()) + self.load.cpu) / self.busy.seconds
         if self.landed.largest >= 0.95 * capacity:

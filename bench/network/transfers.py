@@ -211,7 +211,7 @@ LABELS = {
 
 
 def run(quick: bool = False, progress: Progress = silent, count: int = 0, rounds: int = 0) -> Report:
-    """``count`` senders, ``rounds`` runs of everything."""
+    """Run everything ``rounds`` times, with ``count`` senders."""
     count, rounds = count or (3_000 if quick else 8_000), rounds or (2 if quick else 4)
     progress(f"signing {count} transfers")
     chain = build_chain(count)

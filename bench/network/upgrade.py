@@ -75,7 +75,7 @@ class MixedNetwork:
         return self.compose("run", "--rm", "--no-deps", "--entrypoint", "cat", FULL, f"{FOLDER}/{name}")
 
     def install(self, node: str) -> None:
-        """Replace a node by today's code, on its own data and with the genesis file of the moment."""
+        """Upgrade a node to the current code, on its own data and with the current genesis file."""
         service = self.described["services"][node]
         service["image"] = service["image"].removesuffix(OLD)
         service["command"][2] = file = f"{FOLDER}/{node}/genesis.json"
@@ -84,7 +84,7 @@ class MixedNetwork:
         self.compose("up", "--detach", "--wait", "--no-deps", node)
 
     def call(self, node: str, method: str, *parameters: Any) -> Any:
-        """What a node answers to a JSON-RPC call."""
+        """Return a node's response to a JSON-RPC call."""
         return call_inside(self.compose, node, method, *parameters)
 
     def finalized(self, node: str) -> int:
@@ -92,7 +92,7 @@ class MixedNetwork:
         return int(header["number"], 16)
 
     def task(self) -> Any:
-        """The newest task, as a line."""
+        """Return the newest task, as a line."""
         return self.call(FULL, "tasks_list", None, None, 1)["items"][0]
 
 
@@ -110,7 +110,7 @@ def build_images() -> None:
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
-    """The whole story once; ``quick`` changes nothing."""
+    """Run the whole scenario once. ``quick`` has no effect."""
     progress("building the images of both releases")
     build_images()
     with tempfile.TemporaryDirectory() as folder:
@@ -122,7 +122,7 @@ def run(quick: bool = False, progress: Progress = silent) -> Report:
 
 
 def upgrade(network: MixedNetwork, progress: Progress) -> Report:
-    """Begin, upgrade, and have the last validator follow; raises `ClusterError` at the first thing that is not so."""
+    """Start, upgrade, and have the last validator follow. Raises `ClusterError` at the first failed check."""
     seen: list[tuple[int, str]] = []
 
     def note(what: str) -> None:

@@ -42,14 +42,14 @@ OPTIMIZERS: dict[str, Callable[[nn.Module], torch.optim.Optimizer]] = {
 
 
 def build(kind: Kind, seed: int) -> nn.Sequential:
-    """A perceptron of three layers."""
+    """Build a three-layer perceptron."""
     torch.manual_seed(seed)
     last = nn.Linear(HIDDEN, HIDDEN // 2), nn.ReLU(), nn.Linear(HIDDEN // 2, int(kind.y.max()) + 1)
     return nn.Sequential(nn.Linear(kind.x.shape[1], HIDDEN), nn.ReLU(), *last)
 
 
 def train(model: nn.Module, optimizer: str, data: Dataset, seed: int) -> nn.Module:
-    """The usual loop."""
+    """Train with an ordinary PyTorch loop."""
     x, y = map(torch.from_numpy, data.fields.values())
     steps, orders, loss = OPTIMIZERS[optimizer](model), np.random.default_rng(seed), nn.CrossEntropyLoss()
     for _ in range(EPOCHS):
@@ -62,14 +62,14 @@ def train(model: nn.Module, optimizer: str, data: Dataset, seed: int) -> nn.Modu
 
 
 def score(model: nn.Module, data: Dataset) -> float:
-    """The part of the samples that it classifies rightly."""
+    """Return the model's accuracy on the samples."""
     x, y = data.fields.values()
     with torch.no_grad():
         return float((model(torch.from_numpy(x)).argmax(1).numpy() == y).mean())
 
 
 def upload(kind: Kind, choice: str, seed: int, public: nn.Sequential) -> Rest:
-    """What the network gets, of a model whose first layer is public where it stays at home."""
+    """Return what the network receives, for a model whose locally run first layer is public."""
     model, loss = build(kind, seed), nn.CrossEntropyLoss()
     objective, data = find_objective(model, loss, ["x", "y"]), kind.share_out(seed)
     if choice == "mapped":
@@ -79,7 +79,7 @@ def upload(kind: Kind, choice: str, seed: int, public: nn.Sequential) -> Rest:
 
 
 def compare(kind: Kind, seed: int, public: nn.Sequential) -> dict[tuple[str, str], float]:
-    """The accuracy of each choice by optimizer, and of plain training."""
+    """Return the accuracy of each choice by optimizer, and of plain training."""
     own, test = kind.share_out(seed)
     found = {("plain", one): score(train(build(kind, seed), one, own, seed), test) for one in OPTIMIZERS}
     for choice, optimizers in CHOICES.items():
@@ -90,7 +90,7 @@ def compare(kind: Kind, seed: int, public: nn.Sequential) -> dict[tuple[str, str
 
 
 def read(kind: Kind, public: nn.Sequential) -> Guesses:
-    """Let strangers read what the first of the pairs has uploaded."""
+    """Attack what the first of the paired runs uploaded."""
 
     def first_part(samples: np.ndarray) -> np.ndarray:
         with torch.no_grad():
@@ -109,8 +109,8 @@ def read(kind: Kind, public: nn.Sequential) -> Guesses:
 
 
 def see_sealed(kind: Kind) -> tuple[np.ndarray, np.ndarray]:
-    """What strangers have of samples for chosen workers, in the form of mapped ones, so that the same reader can try:
-    a byte of ciphertext for each number, and any classes, since these are sealed, too."""
+    """Return what third parties see of a private task's samples, in the form of mapped ones, so that the same attack
+    applies: a byte of ciphertext for each number, and arbitrary classes, since those are encrypted too."""
     own, classes = kind.share_out(0)[0].fields.values()
     key = make_key()
     sealed = b"".join(seal(key, own.tobytes()))
@@ -148,7 +148,7 @@ def run(quick: bool, progress: Progress, pictures: Path | None = None, only: str
 
 
 def summarise(scores: dict[tuple[str, str], list[float]], read: Guesses) -> dict[str, dict[str, Any]]:
-    """The figures of one kind of samples."""
+    """Summarize the results for one data set."""
     found = {}
     for (choice, optimizer), accuracies in scores.items():
         apart = np.subtract(accuracies, scores["plain", optimizer])
@@ -163,14 +163,14 @@ def summarise(scores: dict[tuple[str, str], list[float]], read: Guesses) -> dict
 
 
 def _shares(read: Guesses, choice: str) -> dict[str, float]:
-    """How much is recovered, by the number of known samples."""
+    """Return how much is recovered, by the number of known samples."""
     if choice == "plain":
         return dict.fromkeys(map(str, KNOWN), 1.0)
     return {str(one): recovered(read.samples, read.guesses[choice, one], read.kind.similar[0]) for one in KNOWN}
 
 
 def describe(kind: Kind, name: str, one: dict[str, Any]) -> tuple[str, ...]:
-    """A row for people."""
+    """Format one row of the table."""
     is_plain, numbers = name.startswith(("plain", "chosen")), HIDDEN if name.startswith("features") else kind.x.shape[1]
     beside = "" if is_plain else f"{100 * one['beside_plain']:+.2f} ± {100 * one['interval']:.2f}"
     shares: Iterable[str] = (f"{share:.0%}" for share in one["recovered"].values())

@@ -23,8 +23,8 @@ MOST = 5000
 
 @dataclass(frozen=True)
 class Kind:
-    """Samples x as f32 of shape (samples, numbers), scaled for training, and classes y. ``shape`` is how to draw one,
-    and the first ``strangers`` are not the submitter's."""
+    """A data set: samples x as f32 of shape (samples, features), scaled for training, and classes y. ``shape`` is that
+    of an image, and the first ``strangers`` samples are the attacker's."""
 
     name: str
     x: np.ndarray
@@ -37,18 +37,18 @@ class Kind:
 
     @property
     def similar(self) -> tuple[np.ndarray, np.ndarray]:
-        """What strangers have."""
+        """The attacker's samples."""
         return self.x[: self.strangers], self.y[: self.strangers]
 
     def share_out(self, seed: int) -> tuple[Dataset, Dataset]:
-        """The submitter's samples, and those of the test, in another order for each seed."""
+        """Return the submitter's samples, and those of the test, in another order for each seed."""
         order = self.strangers + np.random.default_rng(seed).permutation(len(self.x) - self.strangers)
         own, test = (Dataset({"x": self.x[rows], "y": self.y[rows]}) for rows in (order[: self.own], order[self.own :]))
         return own, test
 
 
 def open_kinds(only: str, missing: list[str]) -> Iterator[Kind]:
-    """All, or ``only`` one. Of those that this machine lacks, ``missing`` says where they come from."""
+    """Load all data sets, or ``only`` one. ``missing`` says where to get those that this machine lacks."""
     for name, read in KINDS.items():
         try:
             if only in ("", name):
@@ -75,7 +75,7 @@ def _pictures(name: str, train: Dataset, test: Dataset) -> Kind:
 
 
 def _patients() -> Kind:
-    """The 569 tumours of Street, Wolberg and Mangasarian, 30 measures each, as scikit-learn ships them."""
+    """Return the 569 tumours of Street, Wolberg and Mangasarian, 30 measures each, as scikit-learn ships them."""
     try:
         files = metadata.files("scikit-learn") or []
     except metadata.PackageNotFoundError:

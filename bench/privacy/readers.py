@@ -25,7 +25,7 @@ WIDTH, RIDGE = 1.0, 0.1
 
 @dataclass(frozen=True)
 class Seen:
-    """What is public: uploaded numbers and classes of all samples; and what the reader has of its own."""
+    """The attacker's input: the uploaded numbers and classes of all samples, and its own samples."""
 
     uploaded: np.ndarray
     classes: np.ndarray
@@ -37,7 +37,7 @@ class Seen:
 
 @dataclass(frozen=True)
 class Guesses:
-    """What strangers make of some samples, by choice and by how many they know."""
+    """The attacker's reconstructions of some samples, by privacy option and number of known samples."""
 
     kind: Kind
     samples: np.ndarray
@@ -45,8 +45,7 @@ class Guesses:
 
 
 def read_features(seen: Seen, first_part: Callable[[np.ndarray], np.ndarray]) -> np.ndarray:
-    """The first part of the model is public, so its features of similar samples teach how to read features: by kernel
-    ridge regression."""
+    """Invert features by kernel ridge regression, trained on similar samples through the model's public first part."""
     pairs = np.concatenate([seen.similar, seen.known])
     features = first_part(pairs)
     scale, middle = features.std(0) + 1e-6, seen.similar.mean(0)
@@ -61,7 +60,7 @@ def read_features(seen: Seen, first_part: Callable[[np.ndarray], np.ndarray]) ->
 
 
 def read_mapped(seen: Seen) -> np.ndarray:
-    """Turn the mapped samples until they lie as similar ones do, class by class, and known ones where they belong."""
+    """Rotate the mapped samples to match similar ones class by class, and known ones exactly."""
     (centre, axes), (middle, ways) = _directions(seen.uploaded), _directions(seen.similar)
     mapped, others = (seen.uploaded - centre) @ axes, (seen.similar - middle) @ ways
     known = (seen.known - middle) @ ways
@@ -80,15 +79,15 @@ def read_mapped(seen: Seen) -> np.ndarray:
 
 
 def _directions(samples: np.ndarray) -> tuple[np.ndarray, np.ndarray]:
-    """The mean, and the principal directions as columns, the largest first."""
+    """Return the mean, and the principal directions as columns, the largest first."""
     mean = samples.mean(0)
     _, vectors = np.linalg.eigh((samples - mean).T @ (samples - mean))
     return mean, vectors[:, ::-1][:, :DIRECTIONS]
 
 
 def _fit_known(seen: Seen, guess: np.ndarray) -> np.ndarray:
-    """A map that keeps angles tells the product of every sample with each known one: change the guess as little as
-    that takes, most where similar samples differ most."""
+    """Fit a guess to the known samples. An orthogonal map reveals every sample's dot product with each known one:
+    change the guess as little as that takes, most where similar samples vary most."""
     known = seen.known
     if not len(known):
         return guess
@@ -101,6 +100,6 @@ def _fit_known(seen: Seen, guess: np.ndarray) -> np.ndarray:
 
 
 def recovered(samples: np.ndarray, guess: np.ndarray, similar: np.ndarray) -> float:
-    """How much of what tells samples from the mean of their kind is in a guess: 1 for all, 0 for nothing."""
+    """Return how much of the samples' deviation from their mean a guess recovers: 1 for all, 0 for nothing."""
     missed = ((samples - guess) ** 2).sum()
     return max(0.0, 1 - float(missed / ((samples - similar.mean(0)) ** 2).sum()))

@@ -39,7 +39,7 @@ NOISE_FACTOR = 3
 
 
 def judge(measured: Measured) -> list[Claim]:
-    """The claim, judged with two noisy replays; beside an honest one, each noisy replay as if it had been claimed."""
+    """Judge a claim with two noisy replays. For an honest one, also judge each noisy replay as if it were claimed."""
     figures = np.frombuffer(measured.figures, "<f4").reshape(-1, 2 + REPLAYS)
 
     def claim(kind: str, column: int) -> Claim:
@@ -71,7 +71,7 @@ GROUPS = ("honest", "noisy", "deviation", "spoof")
 
 
 def summarise(claims: Sequence[Claim]) -> dict[str, Any]:
-    """The figures of one model at one precision, distances in units of what is allowed."""
+    """Summarize one model at one precision, with distances in units of the tolerance."""
     reaches = {group: [claim.reach for claim in claims if claim.group == group] for group in GROUPS}
     honest = reaches["honest"] + reaches["noisy"]
     return {
@@ -87,7 +87,7 @@ def summarise(claims: Sequence[Claim]) -> dict[str, Any]:
 
 
 def run(quick: bool, progress: Progress, picture: Path | None = None) -> Report:
-    """Measure, and draw a picture (SVG) where one is wanted."""
+    """Run the benchmark, and draw an SVG plot if one is requested."""
     claims = [claim for measured in collect(quick, progress) for claim in judge(measured)]
     if picture is not None:
         picture.write_text(draw(claims), encoding="utf-8")
@@ -114,12 +114,12 @@ def run(quick: bool, progress: Progress, picture: Path | None = None) -> Report:
 
 
 def short(reach: float) -> str:
-    """Two digits, or whole numbers."""
+    """Format a number with two digits, or as an integer."""
     return f"{reach:.0f}" if reach >= 10 else f"{reach:.2g}"
 
 
 def nearest(claims: Sequence[Claim]) -> dict[str, dict[str, float]]:
-    """How far each kind of cheat lies at the least, by precision."""
+    """Return the smallest distance of each kind of cheat, by precision."""
     found: dict[str, dict[str, float]] = {}
     for claim in claims:
         if claim.group in ("deviation", "spoof"):

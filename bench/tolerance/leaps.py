@@ -38,14 +38,14 @@ class Course:
         self.states = [subject.start, *self.train(subject.start, 1)]
 
     def train(self, start: State, first: int) -> list[Tensors]:
-        """The checkpoints from segment ``first`` to the last one, trained from a state."""
+        """Return the checkpoints from segment ``first`` to the last one, trained from a state."""
         found: list[Tensors] = []
         for segment in range(first, self.subject.segments + 1):
             found.append(replay(self.runner, self.subject.segment(segment), found[-1] if found else start))
         return found
 
     def rank(self, place: int, end: State) -> int:
-        """The rank of segment ``place`` by its magnitude, 1 for the largest, if it were to end in that state."""
+        """Return the rank of segment ``place`` by its magnitude, 1 for the largest, if it were to end in that state."""
         leap = counting(end, self.states[place])
         path = [*self.states[:place], leap, *self.train(leap, place + 1)]
         return find_largest(measure_path(self.ruler, path), len(path)).index(place) + 1

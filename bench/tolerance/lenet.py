@@ -12,7 +12,7 @@ def PREPROCESS(pixels: Tensor) -> Tensor:
 
 
 def build() -> tuple[nn.Module, nn.Module, optim.Optimizer]:
-    """The model, its loss and its optimizer."""
+    """Return the model, its loss and its optimizer."""
     first = nn.Conv2d(1, 6, 5, padding=2), nn.ReLU(), nn.MaxPool2d(2), nn.Conv2d(6, 16, 5), nn.ReLU(), nn.MaxPool2d(2)
     last = nn.Flatten(), nn.Linear(400, 120), nn.ReLU(), nn.Linear(120, 84), nn.ReLU(), nn.Linear(84, 10)
     model = nn.Sequential(*first, *last)

@@ -78,7 +78,7 @@ def measure(course: Course, path: Path, seed: int) -> Iterator[Noise]:
 
 
 def judge(figures: np.ndarray, precision: str, segment: int) -> Noise:
-    """What the chain would say of each replay, and of two profiles."""
+    """Return the chain's verdict on each replay, and on two profiles."""
     tensors, most = len(figures) - 1, TAU[precision]
 
     def choose(first: int) -> bytes:
@@ -91,7 +91,7 @@ def judge(figures: np.ndarray, precision: str, segment: int) -> Noise:
 
 
 def summarise(found: Sequence[Noise]) -> dict[str, Any]:
-    """One task at one precision: the first segment against all later ones."""
+    """Summarize one task at one precision: the first segment compared with all later ones."""
     first, later = (
         [reach for one in found if (one.segment == 1) is is_first for reach in one.reaches]
         for is_first in (True, False)

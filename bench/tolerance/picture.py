@@ -33,7 +33,7 @@ ORDER = [group for group, _ in LEGEND]
 
 
 def draw(claims: Sequence[Claim]) -> str:
-    """An SVG document."""
+    """Draw the plot as an SVG document."""
     reaches = [claim.reach for claim in claims if 0 < claim.reach < math.inf]
     low, high = math.floor(math.log10(min(reaches))), math.ceil(math.log10(max(reaches)))
 
@@ -70,7 +70,7 @@ def draw(claims: Sequence[Claim]) -> str:
 
 
 def legend() -> Iterable[str]:
-    """The kinds of claims."""
+    """Draw the legend of the kinds of claims."""
     at = 24.0
     for group, meaning in LEGEND:
         yield mark(group, at, 22)

@@ -91,7 +91,7 @@ class Subject:
         yield from self._audit(meter, precision, middle, here, {"stolen model, interpolated path": there})
 
     def segment(self, segment: int) -> Job:
-        """The job of a segment, from 1 on; its start state does not matter to a runner."""
+        """Return the job of a segment, from 1 on; its start state does not matter to a runner."""
         return replace(self.job, first_step=(segment - 1) * self.interval, steps=self.interval)
 
     def _audit(
@@ -161,6 +161,6 @@ class Claim:
 
     @property
     def group(self) -> str:
-        """honest, noisy, deviation or spoof."""
+        """The claim's group: honest, noisy, deviation or spoof."""
         groups = {HONEST: "honest", NOISY: "noisy", **dict.fromkeys(DEVIATIONS, "deviation")}
         return groups.get(self.kind, "spoof")

@@ -209,5 +209,5 @@ LARGE = (
 
 
 def find_architecture(name: str) -> Architecture:
-    """The model with that name, large or not."""
+    """Return the model with that name, large or not."""
     return next(one for one in (*ARCHITECTURES, *LARGE) if one.name == name)

@@ -24,7 +24,7 @@ KEPT = ("model", "optimizer.mean", "optimizer.square")
 
 
 def gpt2_layout(blocks: int = BLOCKS, words: int = WORDS) -> Layout:
-    """The state of GPT-2 small, or of one with fewer blocks and words."""
+    """Return the state of GPT-2 small, or of one with fewer blocks and words."""
     shapes: dict[str, tuple[int, ...]] = {"wte": (words, WIDTH), "wpe": (PLACES, WIDTH), "norm": (2, WIDTH)}
     products = {"attention": (1, 3), "projection": (1, 1), "wide": (1, 4), "narrow": (4, 1)}
     for block in range(blocks):
@@ -36,7 +36,7 @@ def gpt2_layout(blocks: int = BLOCKS, words: int = WORDS) -> Layout:
 
 
 def measure_parts(client: Blobs, node: int, folder: Path, layout: Layout) -> tuple[int, dict[str, Spent]]:
-    """Bytes of the file, and what each part takes. ``node`` is the process of the client's node."""
+    """Return the file's bytes, and each stage's time. ``node`` is the process of the client's node."""
     generator = np.random.default_rng(1)
     resident = {name: generator.random(shape, np.float32) for name, (_, shape) in layout.items()}
     picture, parts = Picture(layout, ()), dict[str, Spent]()
@@ -69,7 +69,7 @@ TOLD: dict[str, tuple[str, str]] = {
 
 
 def tabulate(size: int, parts: dict[str, Spent]) -> Table:
-    """The parts for people."""
+    """Format the stages as a table."""
     rows = tuple(
         (TOLD[name][0], TOLD[name][1], f"{one.seconds:.2f}", f"{one.processor:.2f}", f"{size / one.seconds / 1e9:.2f}")
         for name, one in parts.items()

@@ -32,7 +32,7 @@ QUICK = 2
 
 
 class Recurrent(nn.Module):
-    """Rows of a picture through an LSTM, which is unrolled."""
+    """An unrolled LSTM over the rows of an image."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -69,7 +69,7 @@ class Translator(nn.Module):
 
 
 def _public() -> Iterator[Architecture]:
-    """Those whose libraries are installed."""
+    """Return the public models whose libraries are installed."""
     generator = np.random.default_rng(0)
     tokens = generator.integers(0, 96, (64, 16), dtype=np.int32)
     images = {"image": generator.random((64, 3, 32, 32), np.float32), "label": tokens[:, 0].copy()}
@@ -82,7 +82,7 @@ def _public() -> Iterator[Architecture]:
 
 
 def measure(architecture: Architecture) -> dict[str, float]:
-    """Processor seconds of each, and the nodes of a step."""
+    """Return the CPU seconds of each side, and the nodes of a step."""
     model, data = architecture.build(), architecture.data()
     optimizer, loss = architecture.optimizer(model), architecture.loss
     objective = find_objective(model, loss, list(data.fields), None, {})
@@ -106,7 +106,7 @@ def _timed(work: Callable[[], Any]) -> tuple[float, Any]:
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
-    """Each model once, after one that warms PyTorch up."""
+    """Compile each model once, after one that warms PyTorch up."""
     torch.set_num_threads(1)
     chosen = (RECURRENT, *ARCHITECTURES)[:QUICK] if quick else (RECURRENT, *ARCHITECTURES, *_public())
     progress("warming up")

@@ -81,7 +81,7 @@ def count_pack_moves(checked: CheckedProgram, job: Job) -> int:
 
 
 def longest_value(checked: CheckedProgram) -> int:
-    """The value about which a game takes longest."""
+    """Return the value about which a game takes longest."""
     return max(range(len(checked.values)), key=lambda value: element_moves(checked, value))
 
 
@@ -127,7 +127,7 @@ def misread(load: Callable[[Address], int], operand: int) -> Callable[[Address],
 
 
 def find_misread(recipe: Recipe, load: Callable[[Address], int]) -> tuple[int, int] | None:
-    """The first operand that changes the element when it is misread, and what the element becomes."""
+    """Return the first operand that changes the element when it is misread, and what the element becomes."""
     honest = evaluate(recipe, load)[0]
     for operand in range(min(recipe.length, 8)):
         wrong = evaluate(recipe, misread(load, operand))[0]
@@ -157,7 +157,7 @@ class MisreadingTracer(ExecutorTracer):
 
 
 class MispackingRunner(StepRunner):
-    """Carries on another state after one step than it computed. Mutable, as its base."""
+    """A runner that replaces the state after one step with another than it computed. Mutable, as its base."""
 
     def __init__(self, honest: StepRunner, step: int) -> None:
         super().__init__(honest.checked, honest.job, honest.inputs, executor=honest.executor)
@@ -245,7 +245,7 @@ def describe_prefix(job: Job) -> Job:
 
 
 def choose_values(checked: CheckedProgram, places: int) -> list[int]:
-    """The longest value and, spread over the program, others that operators compute from values."""
+    """Return the longest value and, spread over the program, others that operators compute from values."""
     inputs = len(checked.program.inputs)
 
     def reads_values(value: int) -> bool:
@@ -291,7 +291,7 @@ def run(quick: bool = False, progress: Progress = silent, played: int = 0, place
 
 
 def count_model(shape: Shape) -> dict[str, Any]:
-    """The longest possible game about a model, and where it is."""
+    """Return the longest possible game about a model, and where it is."""
     checked = capture_step(shape)
     job = describe_job(shape, checked, 1000)
     value = longest_value(checked)

@@ -51,5 +51,5 @@ _TORCH_KINDS = (
 
 
 def torch_kind(name: str) -> str:
-    """The kind of an event of PyTorch's profiler; what only passes tensors on is the framework's."""
+    """Return the category of an event of PyTorch's profiler. One that only passes tensors on is framework overhead."""
     return next((kind for kind, parts in _TORCH_KINDS if any(part in name for part in parts)), "framework")

@@ -19,7 +19,7 @@ OPENINGS, OPENING_BYTES = 3, 4700
 
 
 def cpu_seconds(work: Callable[[], object], times: int) -> float:
-    """Median CPU time of doing it, all threads together."""
+    """Return the median CPU time of an action, over all threads."""
     taken = []
     for _ in range(times):
         start = time.process_time()
@@ -29,7 +29,8 @@ def cpu_seconds(work: Callable[[], object], times: int) -> float:
 
 
 def measure_disputes(played: int) -> list[dict[str, Any]]:
-    """The most moves and bytes of a dispute by size of the model; of the first ``played`` models a game is played."""
+    """Return the most moves and bytes of a dispute by size of the model; of the first ``played`` models a game is
+    played."""
     reveal = len(encode(Reveal((bytes(32),) * 2**FAN_LEVELS)))
     select = len(encode(Select(2**FAN_LEVELS - 1)))
     rows = []

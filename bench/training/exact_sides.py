@@ -51,7 +51,7 @@ QUICK_GELU = "quick_gelu"
 
 
 class Spent(NamedTuple):
-    """Seconds a step: of the clock, and of the processor over all threads of the process."""
+    """Seconds per step: wall time, and CPU time over all threads of the process."""
 
     wall: float
     cpu: float
@@ -190,7 +190,7 @@ def resident_bytes(field: str) -> int:
 
 
 def forget_peak() -> int:
-    """Give freed memory back, begin to count the peak anew, and return the bytes that are resident now."""
+    """Release freed memory, reset the peak, and return the bytes that are now resident."""
     gc.collect()
     try:
         ctypes.CDLL(None).malloc_trim(0)
@@ -201,7 +201,7 @@ def forget_peak() -> int:
 
 
 def requests(connection: Connection) -> Iterator[tuple[str, tuple[Any, ...]]]:
-    """What the parent asks for, as (method, arguments), until it hangs up."""
+    """Yield the parent's requests, as (method, arguments), until it disconnects."""
     while True:
         try:
             yield connection.recv()
@@ -221,7 +221,7 @@ def serve(connection: Connection, side: str, architecture: str, device: str) -> 
 
 
 class _Worker:
-    """What a side's process answers. Mutable: steps are numbered on from request to request."""
+    """The request handlers of a side's process. Mutable: step numbers continue across requests."""
 
     def __init__(self, side: str, architecture: Architecture, device: str) -> None:
         self.before = forget_peak() if side in ALL_SIDES[1:] else 0
@@ -230,7 +230,7 @@ class _Worker:
         self.number = 0
 
     def use(self, threads: int) -> dict[str, int]:
-        """Make ready for that many threads, run two steps, and say what is known of the program."""
+        """Prepare for that many threads, run two steps, and return what is known of the program."""
         self.side.use(threads)
         self.run(2)
         return self.side.facts()
@@ -243,7 +243,7 @@ class _Worker:
         return Spent((time.perf_counter() - wall) / steps, (time.process_time() - cpu) / steps)
 
     def peak(self) -> int:
-        """Bytes that training took at most, on top of what the process held before it: 0 where nobody knows."""
+        """Return the training's peak memory in bytes, above what the process held before; 0 if unknown."""
         return max(0, resident_bytes("VmHWM") - self.before) if self.before else 0
 
     def operators(self, steps: int) -> dict[str, float]:
@@ -255,7 +255,7 @@ class _Worker:
 
 
 class SideError(RuntimeError):
-    """A side cannot do what it was asked for; the message is its exception's."""
+    """A side failed a request. The message is its exception's."""
 
 
 def prepare_environment() -> bool:
@@ -295,7 +295,7 @@ class SideProcess:
             self.process.terminate()
 
     def ask(self, method: str, *arguments: Any) -> Any:
-        """The answer to one request. Raises `SideError`."""
+        """Return the answer to one request. Raises `SideError`."""
         self.connection.send((method, arguments))
         try:
             done, answer = self.connection.recv()

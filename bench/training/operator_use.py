@@ -26,7 +26,7 @@ ALONE = ""
 
 @dataclass(slots=True)
 class Use:
-    """What a model calls. Mutable while it is counted."""
+    """The operators that a model calls. Mutable while they are counted."""
 
     operators: set[str] = field(default_factory=set)
     refused: dict[str, str] = field(default_factory=dict)
@@ -34,7 +34,7 @@ class Use:
 
 
 class _Listing(Walk):
-    """A pass that notes what has no rule, and goes on with zeros in its place."""
+    """A pass that records operators without a rule, and continues with zeros in their place."""
 
     def __init__(self, model: nn.Module, builder: Builder, graph: torch.fx.GraphModule, use: Use) -> None:
         super().__init__(model, builder, graph)
@@ -83,7 +83,7 @@ class _Steps:
         return [name for name, one in self.model.named_parameters() if one.requires_grad]
 
     def output(self, state: dict[str, Tensor], values: Sequence[Tensor]) -> Tensor:
-        """The predictions. An input without a name goes by its place."""
+        """Return the predictions. An input without a name goes by its place."""
         pairs = zip(self.inputs.items(), values, strict=True)
         given = {name: value.to(example.dtype) for (name, example), value in pairs}
         places = (given.pop(ALONE),) if ALONE in given else ()
@@ -92,7 +92,7 @@ class _Steps:
         return own_loss(result) if logits is None else logits
 
     def train(self, state: dict[str, Tensor], *values: Tensor) -> list[Tensor]:
-        """The loss, the gradients, and the buffers as the forward pass leaves them."""
+        """Return the loss, the gradients, and the buffers as the forward pass leaves them."""
         buffers = [name for name, _ in self.model.named_buffers()]
         state = state | {name: state[name].clone() for name in buffers}
         loss = self.output(state, values).square().mean()
@@ -105,7 +105,7 @@ class _Steps:
 
 
 def _is_open(example: Any) -> bool:
-    """Whether a shape depends on data."""
+    """Return whether a shape depends on data."""
     parts = example if isinstance(example, tuple | list) else (example,)
     return any(isinstance(one, Tensor) and not all(isinstance(size, int) for size in one.shape) for one in parts)
 

@@ -42,12 +42,12 @@ class Outcome:
 
     @property
     def summary(self) -> str:
-        """What came of it, in one line."""
+        """The outcome, in one line."""
         return self.failed or "; ".join(why for _, why in self.refused) or "all operators have rules"
 
 
 class NothingChosen(SolventError):
-    """Nothing has the name that was asked for, or what has it is not installed."""
+    """No model has the requested name, or its library is not installed."""
 
 
 def run(quick: bool, progress: Progress, only: str = "", models: Sequence[PublicModel] | None = None) -> Report:
@@ -79,7 +79,7 @@ def _is_installed(library: str) -> bool:
 
 @contextmanager
 def _one_thread() -> Iterator[None]:
-    """A process that computes with more cannot be copied safely."""
+    """Limit PyTorch to one thread, since a process with more cannot be forked safely."""
     import torch
 
     before = torch.get_num_threads()

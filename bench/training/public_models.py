@@ -126,7 +126,7 @@ def _sizes(known: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _small(kind: str) -> Any:
-    """The configuration of an architecture of `transformers`, with small sizes in it and in its parts."""
+    """Return the configuration of an architecture of `transformers`, with small sizes in it and in its parts."""
     configurations = importlib.import_module("transformers").CONFIG_MAPPING
     known = configurations[kind]().to_dict()
     parts = {name: _sizes(part) for name, part in known.items() if name in ("text_config", "vision_config")}
@@ -220,7 +220,7 @@ def _from_segmentation(name: str) -> PublicModel:
 
 
 def list_models() -> list[PublicModel]:
-    """All, by library."""
+    """List all models, by library."""
     return [
         *_transformers(),
         *map(_from_torchvision, TORCHVISION.split()),

@@ -56,8 +56,8 @@ def measure(client: Client, node: int, parameters: int, folder: Path) -> tuple[i
 
 
 class Way(NamedTuple):
-    """Bytes that are moved of a whole task's states, seconds for which solver and verifiers wait after the last step,
-    and processor seconds of moving and checking."""
+    """One transfer strategy's cost for a task: the bytes moved, the seconds that solver and verifiers wait after the
+    last step, and the CPU seconds of moving and verifying."""
 
     bytes: int
     waited: float
@@ -68,8 +68,8 @@ class Way(NamedTuple):
 
 
 def compare(size: int, one: dict[str, Spent]) -> dict[str, Way]:
-    """What a task takes if its states are moved in one way or another. All are named while it is trained, and nobody
-    waits for that but for the last one."""
+    """Return a task's cost under each transfer strategy. All states are hashed during training, so only the last one's
+    hash is waited for."""
     states = SEGMENTS + 1
     uses = {
         "all": (states + DRAWN, ["send"] * states + ["fetch"] * DRAWN),
@@ -88,8 +88,8 @@ def compare(size: int, one: dict[str, Spent]) -> dict[str, Way]:
 
 
 def compare_frozen(found: dict[str, tuple[int, dict[str, Spent]]]) -> dict[str, Way]:
-    """What a task takes of which most is frozen, by `measure_frozen`. The processor's seconds have the saving in them,
-    which lean files make less of, too. A result that release 0.1.0 can read is handed over in a whole file besides."""
+    """Return the cost of a mostly frozen task, from `measure_frozen`. CPU seconds include saving, which partial
+    checkpoints also reduce. A result that release 0.1.0 can read is also uploaded as a full file."""
     ways = {}
     for kind, (size, one) in found.items():
         way, saving = compare(size, one)["all" if kind == "whole, sealed" else "needed"], one["save"]
@@ -101,7 +101,7 @@ def compare_frozen(found: dict[str, tuple[int, dict[str, Spent]]]) -> dict[str, 
 
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
-    """Every size, on a development chain."""
+    """Measure every size, on a development chain."""
     figures, rows, adapters = dict[str, Any](), [], []
     with tempfile.TemporaryDirectory() as made, Family(Path(made) / "logs") as family:
         folder, port = Path(made), free_port()

@@ -45,8 +45,7 @@ UNDISTURBED = 0.1
 
 
 class Case(NamedTuple):
-    """A task file, the steps that are trained, how often shards are merged, how many there are, and ``figures`` that
-    take the place of the file's own."""
+    """A task file, the steps to train, how often shards are merged, how many there are, and overrides (``figures``)."""
 
     file: str
     steps: int
@@ -60,7 +59,7 @@ class Case(NamedTuple):
 
 
 class Timed(NamedTuple):
-    """Processor seconds of a task: of its steps from the second on, and of all else, the first step included. A
+    """A task's CPU seconds: of its steps from the second on, and of everything else, including the first step. A
     verifier replays the part ``audited`` of them."""
 
     steps: list[float]
@@ -69,8 +68,8 @@ class Timed(NamedTuple):
 
 
 class Times(NamedTuple):
-    """Processor seconds: on the path, of steps and of what tasks add to them (reading programs, the merge, hashing the
-    end); and of all solvers and verifiers."""
+    """CPU seconds on the critical path, of steps and of task overhead (reading programs, the merge, hashing the final
+    state), and in total for all solvers and verifiers."""
 
     steps_s: float
     added_s: float
@@ -128,7 +127,7 @@ def _train(bundle: Bundle, seed: int) -> tuple[Tensors, Timed]:
 
 
 def add_up(rounds: Sequence[Sequence[Timed]]) -> Times:
-    """What a training takes. Tasks of rounds that are equally wide have the same step."""
+    """Add up a training's times. Tasks of equally wide rounds have the same step time."""
     steps = added = workers = 0.0
     for width in {len(tasks) for tasks in rounds}:
         alike = [one for tasks in rounds if len(tasks) == width for one in tasks]
@@ -141,13 +140,13 @@ def add_up(rounds: Sequence[Sequence[Timed]]) -> Times:
 
 
 def paths_of(times: dict[str, float]) -> list[float]:
-    """Seconds on the path: of steps, with what tasks add, and with the waits of each preset, too."""
+    """Return the critical path in seconds: of steps, with task overhead, and with each preset's block latency."""
     computed = times["steps_s"] + times["added_s"]
     return [times["steps_s"], computed, *(computed + times[name] for name in WAITS)]
 
 
 def speeds_of(alone: dict[str, float], shared: dict[str, float]) -> list[float]:
-    """How many times as fast shards are on each of these paths."""
+    """Return the speed-up of shards on each of these paths."""
     return [theirs / ours for theirs, ours in zip(paths_of(alone), paths_of(shared), strict=True)]
 
 
@@ -181,8 +180,8 @@ def time_round(width: int, blocks: int, folder: Path) -> dict[str, float]:
 
 
 def steps_for(speed: float, times: dict[str, float], alone: float = 0.0) -> int | None:
-    """How many steps a round must have on a testnet for that many times the speed of one trainer, where one does a part
-    ``alone`` of all steps first; None where no number is enough."""
+    """Return how many steps a round must have on a testnet for that many times the speed of one trainer, where one does
+    a part ``alone`` of all steps first; None where no number is enough."""
     begun = times["step_s"] * alone / (1 - alone)  # for each step of a shard
     gained = times["step_s"] + begun - speed * (times["shard_step_s"] + begun)
     if gained <= 0:
@@ -191,7 +190,7 @@ def steps_for(speed: float, times: dict[str, float], alone: float = 0.0) -> int 
 
 
 def compare(case: Case, progress: Progress = silent) -> dict[int, dict[str, float]]:
-    """The figures of a case, by the number of shards."""
+    """Return a case's results, by the number of shards."""
     found, scorer = dict[int, dict[str, float]](), None
     with tempfile.TemporaryDirectory() as folder:
         for shards in case.shards:

@@ -57,7 +57,7 @@ PATH = tuple(hash_tagged(b"bench:path", bytes([height])) for height in range(dep
 
 
 def keeping(world: World) -> Iterator[Case]:
-    """Turns availability on; ends with full rosters."""
+    """Yield the cases of data availability, which this turns on. It ends with full rosters."""
     world.write(lambda state: system.PARAMETERS.put(state, replace(system.parameters(state), blobs=LIVE_AVAILABILITY)))
     world.write(lambda state: put_holders(state, LIVE_AVAILABILITY.receipts))
     yield from demands(world)
@@ -81,7 +81,7 @@ def holder(number: int) -> bytes:
 
 
 def put_holders(state: State, count: int) -> None:
-    """So many holders, free to take a seat."""
+    """Store a number of holders that are free to take a seat."""
     members = tuple(holder(number) for number in range(count))
     for who in members:
         if not blobs.HOLDERS.contains(state, who):
@@ -199,7 +199,7 @@ def demands(world: World) -> Iterator[Case]:
 
 
 def rejection(world: World) -> Iterator[Case]:
-    """A reader shows two parts of a tensor that is another one."""
+    """Yield the case in which a reader proves with two parts that a tensor is wrong."""
     shape, placement = (1, 2 * CHUNK_BYTES // 4), bytes(32)
     program = Program(1, (Input("state", "w", "f32", shape),), (Node("neg", (), (0,)),), (Named("w", 1),), ())
     drawn = Node("uniform", (0, fat.MINUS_ONE, fat.ONE, *shape), (0,))

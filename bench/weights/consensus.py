@@ -29,7 +29,7 @@ OUTPUT = bytes([1]) * session.VRF_OUTPUT_BYTES
 
 
 def consensus(world: World) -> Iterator[Case]:
-    """Turns sessions on, and ends with them."""
+    """Yield the cases of consensus, which turn sessions on."""
     world.write(put_sessions)
     yield Case("system.note_finalized", lambda ctx: system.note_finalized(ctx, system.NoteFinalized(FINALIZED)))
     yield Case("session.note_rules", lambda ctx: session.note_rules(ctx, session.NoteRules(system.RULES_VERSION)))

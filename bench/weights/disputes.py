@@ -84,7 +84,7 @@ def play_positions(cheat: ReferenceTracer, honest: ReferenceTracer) -> list[Posi
 
 
 def heaviest_positions() -> dict[str, Position]:
-    """Of each kind of move the longest one that goes on, and of each kind that decides, one: ``Kind`` and ``Kind!``."""
+    """Return the longest move of each kind that continues the game (``Kind``), and one that decides it (``Kind!``)."""
     found: dict[str, Position] = {}
     honest = replay()
     for name, fault in FAULTS.items():

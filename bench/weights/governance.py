@@ -119,7 +119,7 @@ def put_council(state: State) -> None:
 
 
 def put_council_of_one(state: State) -> None:
-    """What its member wants is done at once."""
+    """Store a council of one member, whose motions pass at once."""
     council.MEMBERS.put(state, COUNCIL[:1])
     council.SEATS.put(state, 1)
 

@@ -32,7 +32,7 @@ LAST = fat.verifier(fat.BOARD - 1)
 
 @cache
 def layered_program(tensors: int) -> Program:
-    """A step with one product that replaces every tensor of the state, each by the last of a few nodes."""
+    """Build a step with one matmul that replaces every tensor of the state, each by the last of a few nodes."""
     names = tensor_names(tensors)
     inputs = tuple(Input("state", name, "f32", (1, 1)) for name in names)
     nodes = (Node("matmul", (0, 1), (0, 0)), *(Node("neg", (), (tensors,)) for _ in range(DEPTH * tensors)))
@@ -157,7 +157,7 @@ def stand(key: reports.ReportKey) -> Action:
 
 
 def continue_task(world: World, tensors: int) -> Action:
-    """What the tensors of the start cost that a stacked task names."""
+    """Return the action that weighs the start tensors of a continued task."""
     program, roots = fat.checked(layered_program(tensors)), roots_of(b"final", tensors)
     final, found = tasks.state_root_of(program, roots), list[bytes]()
     world.write(

@@ -108,7 +108,7 @@ def run(
 
 
 def rewrite(text: str, proposed: Mapping[str, int]) -> str:
-    """The source of the table with the proposed figures."""
+    """Return the table's source with the proposed weights."""
 
     def entry(match: re.Match[str]) -> str:
         name = match["name"]

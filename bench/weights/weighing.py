@@ -55,7 +55,7 @@ Action = Callable[[Context], object]
 
 
 def account(number: int) -> bytes:
-    """An account id; nobody has its key."""
+    """Return an account id whose key nobody has."""
     return hash_tagged(b"bench:account", number.to_bytes(8, "big"))
 
 
@@ -206,8 +206,8 @@ def schedule_alone(ctx: Context, queue: DeadlineQueue[T], item: T, at: int | Non
 def weigh(world: World, case: Case, samples: int, seconds: float = 4.0) -> int:
     """The 99th percentile of the case's cost in nanoseconds, over up to ``samples`` in about ``seconds``.
 
-    The lower figure of two rounds: what else the machine does disturbs one of them more. Whatever the action raises is
-    a mistake of the case.
+    It is the lower result of two rounds, since other load disturbs one of them more. An exception from the action is a
+    mistake in the case.
     """
     runs = MANY_RUNS if _sample(world, case, 1) < CHEAP else FEW_RUNS
     return min(_weigh_once(world, case, runs, samples, seconds / 2) for _ in range(2))

@@ -61,7 +61,7 @@ def plain(text: str) -> str:
 
 
 def summary(found: dict[str, Any]) -> str:
-    """What a proposal or a referendum would do."""
+    """Describe what a proposal or a referendum would do."""
     return plain(found["decision"]["summary"])
 
 

@@ -93,7 +93,7 @@ def watch(stage: Stage, client: Client, name: bytes, label: str, on_change: Call
 
 
 def dispute_note(client: Client, name: bytes, snapshot: Snapshot) -> str:
-    """Where an open dispute stands, for the progress bar."""
+    """Describe an open dispute's position, for the progress bar."""
     line = client.read(disputes.LINES, name) if snapshot.task.status == "disputed" else None
     game = client.read(disputes.GAMES, line.first) if line else None
     if game is None:
@@ -114,7 +114,7 @@ def honest_act(stage: Stage, client: Client, bundle: Bundle, name: bytes) -> Act
 
 
 def findings(stage: Stage, name: bytes) -> list[dict[str, object]]:
-    """What the whistleblower found out about a task."""
+    """Return the whistleblower's findings about a task."""
     return [one for one in stage.events("whistleblower", "finding") if one["task"] == name.hex()]
 
 

@@ -124,7 +124,7 @@ def tell(forum: Forum) -> dict[str, Any]:
 
 
 def transfer_fee(forum: Forum) -> int:
-    """What it costs to send somebody a token."""
+    """Return the fee for a transfer of one token."""
     return forum.do(SUBMITTER, balances.Transfer(account(PARTNER), TOKEN)).fee
 
 

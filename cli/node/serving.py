@@ -60,7 +60,7 @@ class Serving:
         )
 
     def _settings(self) -> RpcSettings:
-        """For the RPC server; ``auto`` serves unsafe methods to this machine only."""
+        """Return the RPC server's settings. ``auto`` serves unsafe methods to this machine only."""
         allows_unsafe = self.methods == "unsafe" or (self.methods == "auto" and not self.rpc_external)
         return RpcSettings(self.limits, self.cors, allows_unsafe)
 

@@ -55,12 +55,12 @@ class Member:
 
     @property
     def address(self) -> str:
-        """Where the other nodes find it."""
+        """The node's peer-to-peer address."""
         return f"/ip4/{self.host}/tcp/{self.port}/p2p/{self.peer}"
 
     @property
     def url(self) -> str:
-        """Where it answers RPC."""
+        """The node's RPC URL."""
         return f"http://{self.host}:{self.rpc_port}"
 
     @property

@@ -29,7 +29,7 @@ class TaskEarnings:
 
     @property
     def date(self) -> str:
-        """When that was, by this machine's clock."""
+        """The time of this entry, by this machine's clock."""
         return datetime.fromtimestamp(self.time / 1000).strftime("%Y-%m-%d %H:%M") if self.time else ""
 
 

@@ -27,7 +27,7 @@ if TYPE_CHECKING:
 
 
 def default_work_dir() -> Path:
-    """Where workers keep downloads and checkpoints unless told otherwise."""
+    """Return the default directory of workers' downloads and checkpoints."""
     return data_path("workers")
 
 

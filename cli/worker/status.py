@@ -17,7 +17,7 @@ from solvent.runtime.pallets.workers.storage import Chunk, Worker
 
 
 def free_at(standing: Standing, chunk: Chunk) -> str:
-    """When bonded money can be withdrawn, as a date of this machine."""
+    """Return when a bond can be withdrawn, as a local date."""
     seconds = standing.free_after(chunk)
     return "now" if not seconds else datetime.fromtimestamp(time.time() + seconds).strftime("%Y-%m-%d %H:%M")
 

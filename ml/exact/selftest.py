@@ -203,7 +203,7 @@ def open_cases(backend: Backend, cases: Sequence[Instruction]) -> Machine:
 
 
 def run_case(machine: Machine, index: int) -> list[Array]:
-    """What the case writes into the three output buffers, which are zeroed before."""
+    """Run a case, and return its three output buffers, which are zeroed before."""
     outputs = OUT, OUT2, OUT3
     for value in outputs:
         machine.write(value, np.zeros(ELEMENTS, np.uint32))

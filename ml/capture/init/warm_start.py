@@ -16,7 +16,7 @@ from solvent.runtime.vm.program import Input, Named, Program
 
 
 def find_common(init: CheckedProgram, before: Layout, names: Collection[str]) -> frozenset[str]:
-    """Those of the tensors ``names`` that another state has with the same name, dtype and shape."""
+    """Return those of the tensors ``names`` that another state has with the same name, dtype and shape."""
     made = state_layout(init)
     return frozenset(name for name in names if name in before and before[name] == made[name])
 

@@ -65,7 +65,7 @@ def normal_around(builder: Builder, node: Application) -> Ref:
 
 
 def _bounds(node: Application) -> tuple[float, float]:
-    """What `uniform_` and `normal_` are given after the tensor: (low, high), or (mean, deviation)."""
+    """Return the arguments of `uniform_` or `normal_` after the tensor: (low, high), or (mean, deviation)."""
     given = node.args[1:] if node.name in ("aten.uniform.default", "aten.normal_functional.default") else ()
     return float((*given, 0.0)[0]), float((*given, 0.0, 1.0)[1] if len(given) != 1 else 1.0)
 

@@ -148,7 +148,7 @@ def flip(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.roll.default")
 def roll(builder: Builder, node: Application) -> Ref:
-    """What leaves at one end comes in at the other. Without dimensions, all elements are one row."""
+    """Lower a roll: elements that leave at one end enter at the other. Without dimensions, the tensor is one row."""
     source, shifts, axes = first(node), node.args[1], node.argument(2, "dims", ())
     if not axes:
         source, axes = builder.reshape(source, (element_count(node.shape),)), [0]
@@ -164,7 +164,7 @@ def roll(builder: Builder, node: Application) -> Ref:
 
 
 def _strided(builder: Builder, node: Application, at: int) -> View:
-    """What `as_strided` sees of its first argument; its size is argument ``at``."""
+    """Return the view that `as_strided` takes of its first argument. Its size is argument ``at``."""
     size, strides, offset = tuple(node.args[at]), tuple(node.args[at + 1]), node.argument(at + 2, "storage_offset") or 0
     last = offset + sum((count - 1) * stride for count, stride in zip(size, strides, strict=True))
     inside = last < element_count(builder.shape(first(node)))

@@ -57,7 +57,7 @@ def _combine(builder: Builder, *parts: tuple[float, Ref]) -> Ref:
 
 
 def _scale(options: Mapping[str, Any], shape: Shape) -> float:
-    """What the learning rate is multiplied by for a matrix of this shape."""
+    """Return the learning rate's factor for a matrix of this shape."""
     rows, columns = shape
     if options["adjust_lr_fn"] in (None, "original"):
         return math.sqrt(max(1, rows / columns))

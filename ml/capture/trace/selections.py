@@ -98,7 +98,7 @@ class Selection(Tensor):
 
     @property
     def divisor(self) -> Tensor:
-        """What a mean divides by."""
+        """The divisor of a mean."""
         return self.count.clamp(min=1) if self.is_asked else self.count
 
 

@@ -64,7 +64,7 @@ def keeping_whole_stacks() -> Iterator[None]:
 
 
 def locate_error(error: BaseException, model: nn.Module) -> str:
-    """Where in the model an error came up: the user's innermost line, else the innermost layer that was running."""
+    """Locate an error in the model: the user's innermost line, or else the innermost layer that was running."""
     lines, layer, names = [], "", {id(module): name for name, module in model.named_modules() if name}
     traceback = error.__traceback__
     while traceback is not None:

@@ -292,7 +292,7 @@ def _take(data: Dataset, size: int, step: int) -> Batch:
 
 
 def _draw(train: Program, steps: Sequence[int]) -> list[Draws]:
-    """What the program's random nodes give at these steps, in the order in which they were traced."""
+    """Return the outputs of the program's random nodes at these steps, in the order in which they were traced."""
     nodes = sorted((node for node in train.nodes if node.op == "uniform"), key=lambda node: node.attributes[0])
     if not nodes:
         return [()] * len(steps)

@@ -109,7 +109,7 @@ def _trouble(training: Trainable, samples: Mapping[str, np.ndarray], batch_size:
 
 
 def _rare_places(array: np.ndarray) -> Iterator[Place]:
-    """Where the smallest and largest integers are, by column if there are few, and the first NaN or infinity."""
+    """Return the positions of the extreme integers (by column if there are few), and of the first NaN or infinity."""
     if not array.size or array.dtype == np.uint8:
         return
     if array.dtype == np.float32:
@@ -126,7 +126,7 @@ def _rare_places(array: np.ndarray) -> Iterator[Place]:
 
 
 def _negative_places(array: np.ndarray) -> Iterator[Place]:
-    """Where the first of each small negative integer is, and the smallest of all."""
+    """Return the first position of each small negative integer, and of the smallest of all."""
     if array.dtype != np.int32 or not array.size or array.min() >= 0:
         return
     for number in range(max(int(array.min()), -NEGATIVES), 0):

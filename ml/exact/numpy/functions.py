@@ -109,7 +109,7 @@ def _exp_double(x: Array) -> Array:
 
 
 def _log_double(x: Array) -> Array:
-    """For positive finite x."""
+    """Return the logarithm of a positive finite x, in double precision."""
     bits = x.astype(f64).view(np.uint64)
     biased = (bits - np.uint64(0x3FE6A09E667F3BCD) + np.uint64(1024 << 52)) >> np.uint64(52)
     e = biased.astype(f64) - f64(1024)
