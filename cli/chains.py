@@ -57,7 +57,7 @@ def chain_options(function: F) -> F:
 
 
 def data_of(chain: str | None, base_path: Path | None) -> Path:
-    """The data directory that the options name."""
+    """Return the data directory that the options name."""
     return base_path or default_base_path(str(load_chain(chain or "dev", template=True)["id"]))
 
 

@@ -49,7 +49,7 @@ def find_disk(folder: Path) -> Path:
 
 
 def size_of(folder: Path) -> int:
-    """Bytes of all files in a folder, which need not be there."""
+    """Return the bytes of all files in a folder, which need not exist."""
     return sum(one.stat().st_size for one in folder.rglob("*") if one.is_file()) if folder.is_dir() else 0
 
 

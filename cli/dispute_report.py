@@ -54,7 +54,7 @@ class DisputeRecord:
 
 
 def read_disputes(client: Client, task: bytes) -> list[DisputeRecord]:
-    """All disputes about a task, with every move."""
+    """Read all disputes about a task, with every move."""
     found = []
     for number, dispute in client.items(disputes.DISPUTES):
         if dispute.task == task:
@@ -82,7 +82,7 @@ def payment_documents(payments: Sequence[Payment], names: Names) -> list[dict[st
 
 
 def dispute_document(record: DisputeRecord, slashes: Sequence[Payment], names: Names) -> dict[str, Any]:
-    """A dispute as JSON; leaf, winner and loser are null without a verdict."""
+    """Render a dispute as JSON. Leaf, winner and loser are null without a verdict."""
     verdict, dispute = record.verdict, record.dispute
     trail = verdict.trail if verdict else ()
 
@@ -110,7 +110,7 @@ def dispute_document(record: DisputeRecord, slashes: Sequence[Payment], names: N
 
 
 def move_document(number: int, move: LoggedMove) -> dict[str, Any]:
-    """One move as JSON: who played what, and where the game stood then."""
+    """Render one move as JSON: who played what, and the game's position."""
     return {
         "number": number,
         "mover": move.mover,
@@ -125,7 +125,7 @@ def move_document(number: int, move: LoggedMove) -> dict[str, Any]:
 
 
 def leaf_document(evidence: Evidence) -> dict[str, Any]:
-    """The scalar operation at the end of a dispute as JSON; bit patterns in hexadecimal."""
+    """Render a dispute's final scalar operation as JSON, with bit patterns in hexadecimal."""
     return {
         "op": evidence.opcode,
         "operands": list(evidence.operands),
@@ -153,7 +153,7 @@ def as_float(bits: str) -> str:
 
 
 def print_moves(console: Console, record: DisputeRecord, names: Names) -> None:
-    """Every move of a dispute."""
+    """Print every move of a dispute."""
     table = Table(box=None, header_style="bold", pad_edge=False)
     for column in (">#", "who", "move", "next tree", ">leaves", ">height", ">node", ">bytes", ">block"):
         table.add_column(column.removeprefix(">"), justify="right" if column.startswith(">") else "left")
@@ -167,7 +167,7 @@ def print_moves(console: Console, record: DisputeRecord, names: Names) -> None:
 
 
 def print_leaf(console: Console, evidence: Evidence, names: tuple[str, str]) -> None:
-    """The scalar operation in which the dispute ended; ``names`` are (defender, challenger)."""
+    """Print a dispute's final scalar operation. ``names`` are (defender, challenger)."""
     what = f"step {evidence.step}, value {evidence.value} ({evidence.operator}), element {evidence.element}"
     lines = [f"{what}, operation {evidence.operation}:", f"  {evidence.opcode}"]
     lines += [f"    {'operand':<18} {bits}  {as_float(bits)}" for bits in evidence.operands]

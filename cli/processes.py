@@ -39,7 +39,7 @@ def interrupt(number: int, frame: FrameType | None) -> None:
 
 
 def solvent_command(*arguments: str) -> list[str]:
-    """The command line that runs ``solvent`` with this interpreter and this source tree. With -P, modules in the
+    """Return the command line that runs ``solvent`` with this interpreter and this source tree. With -P, modules in the
     working directory, such as a checkout without compiled kernels, do not take the place of installed ones."""
     return [sys.executable, "-P", "-c", "from solvent.cli.main import main; main()", *arguments]
 
@@ -107,7 +107,7 @@ class Child:
         self.process.wait()
 
     def tail(self, lines: int = 20) -> str:
-        """The last lines of the child's log."""
+        """Return the last lines of the child's log."""
         if self.log is None or not self.log.exists():
             return ""
         return "\n".join(self.log.read_text("utf-8", errors="replace").splitlines()[-lines:])
@@ -143,7 +143,7 @@ class Family:
         return None if self._log_folder is None else self._log_folder / f"{name}.log"
 
     def dead(self) -> list[Child]:
-        """The children that ended although nobody stopped them."""
+        """Return the children that ended although nobody stopped them."""
         return [child for child in self.children.values() if not child.running]
 
     def stop(self, name: str) -> None:

@@ -25,7 +25,7 @@ class UnreadableSecret(SolventError):
 
 
 def is_address(suri: str) -> bool:
-    """Whether a secret is named by the address of a key in the keystore."""
+    """Return whether a secret is named by the address of a key in the keystore."""
     return suri.startswith("5") and " " not in suri
 
 

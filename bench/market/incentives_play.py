@@ -78,7 +78,7 @@ class Market:
 
     @classmethod
     def open(cls, job: Job, seed: int, people: int = 12) -> Market:
-        """A new chain with an empty pot, half of whose verifiers and solvers begin by cheating."""
+        """Open a new chain with an empty pot, half of whose verifiers and solvers begin by cheating."""
         dice = random.Random(seed)
 
         def crowd(kind: str, low: float, high: float) -> list[Person]:

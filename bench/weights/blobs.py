@@ -95,7 +95,7 @@ def put_holders(state: State, count: int) -> None:
 
 
 def placements(world: World) -> Iterator[Case]:
-    """Placements of as many blobs as there may be, whose holders all leave with this seat."""
+    """Yield the cases of placements with the most blobs, whose holders all leave with this seat."""
     placed, asked = hash_tagged(b"bench:placed", b""), hash_tagged(b"bench:asked", b"")
     world.write(lambda state: put_placement(state, placed, "placed", True, FINALIZED))
     world.write(lambda state: put_placement(state, asked, "placing", False, FINALIZED + 9))
@@ -117,7 +117,7 @@ def placements(world: World) -> Iterator[Case]:
 
 
 def validators(world: World) -> Iterator[Case]:
-    """A state that as many validators hold as there may be; the last one's session key speaks."""
+    """Yield the cases of a state that the most validators hold. The last one's session key signs."""
     name, count = hash_tagged(b"bench:validators", b""), TESTNET.consensus.maximum_validators
     members = tuple(Member(holder(number), holder(count + number), TOKEN) for number in range(count))
 
@@ -135,7 +135,7 @@ def validators(world: World) -> Iterator[Case]:
 
 
 def release(name: bytes) -> Action:
-    """The end of a placement whose holders are paid, and leave."""
+    """Return the action that releases a placement whose holders are paid, and leave."""
 
     def run(ctx: Context) -> None:
         blobs.release_all(ctx, (name,))
@@ -149,7 +149,7 @@ def fields_of(key: blobs.ChallengeKey) -> tuple[bytes, bytes, int, int]:
 
 
 def put_placement(state: State, name: bytes, status: str, signed: bool, deadline: int) -> None:
-    """Its seats are those of the first holders, who leave with the last of them."""
+    """Store a placement whose seats are the first holders', who leave with their last seat."""
     seats = tuple(blobs.Seat(holder(number), signed) for number in range(SEATS))
     lock, pay = LIVE_AVAILABILITY.lock, LIVE_AVAILABILITY.price
     pot = blobs.COMMITTEES * LIVE_AVAILABILITY.committee * pay
@@ -167,7 +167,7 @@ def put_placement(state: State, name: bytes, status: str, signed: bool, deadline
 
 
 def put_challenge(state: State, key: blobs.ChallengeKey, deadline: int) -> None:
-    """The last of as many challenges as one placement may have open."""
+    """Store the last of the most challenges that one placement may have open."""
     bond = LIVE_AVAILABILITY.challenge_bond
     blobs.CHALLENGES.put(state, key, blobs.Challenge(fat.CHALLENGER, bond, deadline))
     CHALLENGED.put(state, key.placement, LIVE_AVAILABILITY.maximum_challenges)
@@ -178,8 +178,8 @@ def put_challenge(state: State, key: blobs.ChallengeKey, deadline: int) -> None:
 
 
 def demands(world: World) -> Iterator[Case]:
-    """A verifier demands the state before its last segment, of a task of which a thousand others were placed; the
-    solver places it, or does not."""
+    """Yield the cases in which a verifier demands its last segment's start state, of a task with a thousand placed
+    states, and the solver places it or does not."""
     demanded, segment = put_reporter(world, 160, FEW)
     old = DemandKey(demanded, segment)
     world.write(lambda state: put_demand(state, old, attempt=0))
@@ -220,13 +220,13 @@ def rejection(world: World) -> Iterator[Case]:
 
 
 def put_readers(state: State, task: bytes) -> None:
-    """As many readers as there may be, the last verifier among them."""
+    """Store the maximum number of readers, including the last verifier."""
     boxes = (*seal(len(MEMBERS) - 1, filling=0), groups.SealedKeys(LAST, bytes(groups.MAXIMUM_BOX)))
     groups.READERS.put(state, task, groups.Readers(fat.SUBMITTER, "", boxes, (), (public_key(fat.SECRET),)))
 
 
 def put_demand(state: State, key: DemandKey, attempt: int, answered: bool = False) -> None:
-    """An open demand of the last verifier."""
+    """Store an open demand of the last verifier."""
     DEMANDS.put(state, key, Demand(attempt, 0, LAST, True, bytes(32), FINALIZED + 100, answered, True))
     if attempt:
         proofs.DISPUTES.put(state, proofs.DisputeKey(key.task, key.segment, LAST, is_demand=True), attempt)
@@ -236,7 +236,7 @@ def put_demand(state: State, key: DemandKey, attempt: int, answered: bool = Fals
 
 
 def fall_due(hook: Callable[[Context], None], queue: DeadlineQueue[Any], item: Record) -> Action:
-    """The queue's hook with one item due."""
+    """Return the action of the queue's hook with one item due."""
 
     def run(ctx: Context) -> None:
         schedule_alone(ctx, queue, item)

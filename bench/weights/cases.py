@@ -51,7 +51,7 @@ LONG_REMARK = 64 * 1024
 
 
 def signed(number: int, data: bytes) -> bytes:
-    """A signed remark of an account that the world knows (see `put_signers`)."""
+    """Return a signed remark of an account that the world knows (see `put_signers`)."""
     seed = hash_tagged(b"bench:signer", bytes([number]))
     remark = Call("system", "remark", encode(system.Remark(data)))
     return encode(sign_extrinsic(seed, remark, 7, 1, IMMORTAL, bytes(32), bytes(32), system.SPEC_VERSION))
@@ -90,7 +90,7 @@ def simple(world: World) -> Iterator[Case]:
 
 
 def market_workers(world: World) -> Iterator[Case]:
-    """Long rosters, workers with 64 jobs, sixteen withdrawals waiting."""
+    """Yield the workers pallet's cases: long rosters, workers with 64 jobs, and sixteen waiting withdrawals."""
     novice, busy, leaving, gone = (account(number) for number in range(20, 24))
     chunks = tuple(workers.Chunk(TOKEN, number) for number in range(1, MAXIMUM_CHUNKS + 1))
     world.write(fat.fill_rosters)
@@ -123,7 +123,7 @@ def market_workers(world: World) -> Iterator[Case]:
 
 
 def market_tasks(world: World) -> Iterator[Case]:
-    """A task with long names and a long past. ``tasks.submit.*`` are the same submission with larger programs."""
+    """Yield the tasks pallet's cases: long names and a long history. ``tasks.submit.*`` have larger programs."""
     world.write(lambda state: give_held(state, account(30), 10**9 * TOKEN, {}))
     small = fat.wide_program(fat.SMALL_NODES)
     for name, unit, units, args in submissions(small):
@@ -146,7 +146,7 @@ def market_tasks(world: World) -> Iterator[Case]:
 
 
 def look(ctx: Context) -> None:
-    """The hook with a task that nobody wants."""
+    """Run the hook with a task that no worker takes."""
     schedule_alone(ctx, LOOKS, Look(bytes(32), 1, workers.SOLVER, 1, 0, 2**40))
     ctx.lowest_asks[workers.SOLVER] = 10
     tasks.process_looks(ctx)
@@ -154,7 +154,7 @@ def look(ctx: Context) -> None:
 
 
 def stale_turn(name: bytes) -> Action:
-    """The hook of the tasks pallet with a deadline that no longer applies."""
+    """Return the action of the tasks pallet's hook with a stale deadline."""
 
     def run(ctx: Context) -> None:
         schedule_alone(ctx, TURNS, Turn(name, 0))
@@ -164,7 +164,7 @@ def stale_turn(name: bytes) -> Action:
 
 
 def due_turn(name: bytes) -> Action:
-    """The hook of the tasks pallet with one task due."""
+    """Return the action of the tasks pallet's hook with one task due."""
 
     def run(ctx: Context) -> None:
         schedule_alone(ctx, TURNS, Turn(name, 1))
@@ -179,7 +179,7 @@ def due_turn(name: bytes) -> Action:
 
 
 def market_proofs(world: World) -> Iterator[Case]:
-    """Boards with 64 audits of 64 segments each, proofs with 1,024 checkpoints."""
+    """Yield the proofs pallet's cases: boards with 64 audits of 64 segments, and proofs with 1,024 checkpoints."""
     small = fat.wide_program(fat.SMALL_NODES)
     for name, segments in (("proofs.register", 64), ("proofs.register.long", fat.SEGMENTS)):
         found = list[bytes]()
@@ -216,7 +216,7 @@ def market_proofs(world: World) -> Iterator[Case]:
 
 
 def due_appointment(name: bytes, status: str) -> Action:
-    """The hook of the proofs pallet with one appointment due."""
+    """Return the action of the proofs pallet's hook with one appointment due."""
 
     def run(ctx: Context) -> None:
         board = proofs.AUDITS.get(ctx.state, name)
@@ -239,7 +239,7 @@ def _overdue(audit: proofs.Audit) -> proofs.Audit:
 
 
 def opening(world: World) -> Iterator[Case]:
-    """A dispute about a task that has sixty-four others open."""
+    """Yield the cases that open a dispute about a task with 64 others open."""
     passed = ("passed",) * 8
     open_name, name = (fat.put_audited(world, salt, phase, passed) for salt, phase in ((60, "window"), (62, "hearing")))
     for number in range(10**6, 10**6 + 64):
@@ -285,7 +285,7 @@ GROUPS = (
 
 
 def all_cases(world: World, only: str = "") -> Iterator[Case]:
-    """The cases whose names begin with ``only``. Each group prepares the world when its turn comes."""
+    """Yield the cases whose names begin with ``only``. Each group prepares the world when its turn comes."""
     for group in GROUPS:
         for case in group(world):
             if case.name.startswith(only):

@@ -58,7 +58,7 @@ def members(first: int, count: int) -> tuple[session.Member, ...]:
 
 
 def put_sessions(state: State) -> None:
-    """The last session of an era, whose candidates have as many withdrawals as there may be."""
+    """Store the last session of an era, whose candidates have the most withdrawals."""
     system.PARAMETERS.put(state, MAINNET)
     chunks = tuple(staking.Chunk(TOKEN, ERA + number) for number in range(1, staking.MAXIMUM_CHUNKS + 1))
     for number in range(CANDIDATES + 1):
@@ -82,7 +82,7 @@ def put_sessions(state: State) -> None:
 
 
 def keys_and_stakes(world: World) -> Iterator[Case]:
-    """The last candidate, and one more account that would like to be one."""
+    """Yield the cases of keys and stakes, for the last candidate and for one more account that wants to be one."""
     last, novice = validator(CANDIDATES - 1), validator(CANDIDATES)
     genesis = list[bytes]()
     world.write(lambda state: genesis.append(system.GENESIS_HASH.get(state)))
@@ -108,7 +108,7 @@ def keys_and_stakes(world: World) -> Iterator[Case]:
 
 
 def equivocations(world: World) -> Iterator[Case]:
-    """Two headers for one slot, by the only member of its session, and by the last one after all others offended."""
+    """Yield the cases of two headers for one slot: by a session's only member, and by the last of all offenders."""
     earlier = tuple(offences.Offender(validator(number), STAKE, 0) for number in range(MEMBERS - 1))
     world.write(lambda state: offences.OFFENDERS.put(state, PRESENT, earlier))
     for name, index, count in (
@@ -130,7 +130,7 @@ def seal(signer: bytes, slot: int, number: int) -> Header:
 
 
 def gather(ctx: Context) -> None:
-    """The first block of a session."""
+    """Run the first block of a session."""
     ctx.output = OUTPUT
     randomness.gather(ctx)
 
@@ -141,7 +141,7 @@ def elect(ctx: Context) -> None:
 
 
 def put_authors(state: State) -> None:
-    """Every member has authored blocks, and tasks have paid for them."""
+    """Make every member the author of blocks that tasks have paid for."""
     AUTHORS.put(state, tuple(map(validator, range(MEMBERS))))
     for number in range(MEMBERS):
         staking.EARNINGS.put(state, validator(number), staking.Earnings(10**6, 1 + number, STAKE, STAKE))
@@ -154,7 +154,7 @@ def reward(ctx: Context) -> None:
 
 
 def rotate(ctx: Context) -> None:
-    """The first block of an era: every member is another one."""
+    """Run the first block of an era in which every member changes."""
     ctx.slot, ctx.output, ctx.author = (PRESENT + 1) * LIMITS.epoch_slots, OUTPUT, public_key(seed(MEMBERS))
     begin_block(ctx)
     assert session.INDEX.get(ctx.state) == PRESENT + 1

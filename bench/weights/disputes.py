@@ -68,7 +68,7 @@ def replay(fault: Fault | None = None) -> ReferenceTracer:
 
 
 def play_positions(cheat: ReferenceTracer, honest: ReferenceTracer) -> list[Position]:
-    """A whole game against a faulty defender, move by move."""
+    """Play a whole game against a faulty defender, and list its positions."""
     players = {Party.DEFENDER: Defender(cheat).next_move, Party.CHALLENGER: Challenger(honest).next_move}
     game: Game | Verdict = open_game(Claim(cheat.job, cheat.state_roots()[-1]))
     positions: list[Position] = []
@@ -98,7 +98,7 @@ def heaviest_positions() -> dict[str, Position]:
 
 
 def moves(world: World) -> Iterator[Case]:
-    """``disputes.play.*``: each kind of move."""
+    """Yield ``disputes.play.*``: one case for each kind of move."""
     name = put_disputed_task(world)
     for number, (kind, position) in enumerate(heaviest_positions().items(), 1):
         world.write(lambda state, number=number, position=position: put_dispute(  # type: ignore[misc]
@@ -112,7 +112,7 @@ def moves(world: World) -> Iterator[Case]:
 
 
 def put_disputed_task(world: World) -> bytes:
-    """A disputed task whose eight verifiers have all passed the wrong segment, and the other disputes about it."""
+    """Store a disputed task whose eight verifiers have all passed the wrong segment, and its other disputes."""
     found = list[bytes]()
     program = fat.wide_program(PADDING)
     world.write(lambda state: found.append(fat.put_task(state, program, "disputed", 70)))
@@ -137,7 +137,7 @@ def _claimed(state: State, name: bytes) -> tuple[tasks.TaskSpec, proofs.Proof, i
 
 
 def put_dispute(state: State, name: bytes, number: int, position: Position) -> None:
-    """A dispute by the challenger that stands at a position."""
+    """Store a dispute by the challenger at a position."""
     put_record(state, name, number, fat.CHALLENGER, position.game, position.number)
 
 
@@ -169,7 +169,7 @@ def put_record(state: State, name: bytes, number: int, challenger: bytes, game: 
 
 
 def silence(number: int) -> Action:
-    """The hook with one empty clock, the defender's: it loses, as by a verdict."""
+    """Return the action of the hook in which the defender's clock has run out, so that it loses."""
 
     def run(ctx: Context) -> None:
         dispute = disputes.DISPUTES.get(ctx.state, number)
@@ -182,7 +182,7 @@ def silence(number: int) -> Action:
 
 
 def pass_over(number: int) -> Action:
-    """The hook with one deadline that a move has made stale."""
+    """Return the action of the hook with one deadline that a move has made stale."""
 
     def run(ctx: Context) -> None:
         schedule_alone(ctx, TIMEOUTS, Timeout(number, 10**6))

@@ -74,7 +74,7 @@ def checked(program: Program) -> CheckedProgram:
 
 
 def fat_source() -> DataSource:
-    """As many fields as there may be, with names as long as they may be."""
+    """Return a data source with the most fields and the longest names."""
     fields = tuple(Field(f"{number:02}" + "x" * 254, "f32", (1,) * 8) for number in range(64))
     return DataSource(hash_tagged(b"bench:data", b""), 60_000, fields, bytes(32), 64)
 
@@ -131,7 +131,7 @@ def verifier(number: int) -> bytes:
 
 
 def put_worker(state: State, who: bytes, role: str, jobs: tuple[bytes, ...] = (), bond: int = BOND) -> None:
-    """A worker whose bond backs those jobs."""
+    """Store a worker whose bond backs those jobs."""
     for job in jobs:
         workers.LOCKS.put(state, (who, job), workers.Lock(role, LOCK))
     locked = LOCK * len(jobs)
@@ -146,7 +146,7 @@ def other_jobs(count: int) -> tuple[bytes, ...]:
 
 
 def fill_rosters(state: State, size: int = ROSTER_SIZE - 1, roles: tuple[str, ...] = workers.ROLES) -> None:
-    """Rosters whose workers hold many jobs and could take one more."""
+    """Fill the rosters with workers that hold many jobs and could take one more."""
     for role in roles:
         first = FIRST_OTHER if role == workers.SOLVER else FIRST_OTHER + ROSTER_SIZE
         members = tuple(account(first + number) for number in range(size))
@@ -161,7 +161,7 @@ def fill_rosters(state: State, size: int = ROSTER_SIZE - 1, roles: tuple[str, ..
 
 
 def fat_task(spec: tasks.TaskSpec, status: str, figures: tasks.Estimate) -> tasks.Task:
-    """A task with a long past: earlier attempts, their reviewers, and every payment and slash of them."""
+    """Return a task with a long history: earlier attempts, their reviewers, and all their payments and slashes."""
     reviewers = tuple(account(FIRST_REVIEWER + number) for number in range(5 * BOARD))
     past = tuple(tasks.Payment(reviewer, "audit_repaid", 10**9) for reviewer in reviewers)
     return tasks.Task(

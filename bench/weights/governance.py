@@ -65,7 +65,7 @@ def referendum(status: str) -> Referendum:
 
 
 def put_votes(state: State) -> None:
-    """Every referendum that may run, as many that are over, and voters in all of them."""
+    """Store the most running referenda, as many ended ones, and voters in all of them."""
     for number in (*RUNNING, *OVER):
         democracy.REFERENDA.put(state, number, referendum(VOTING if number in RUNNING else PASSED))
     democracy.RUNNING.put(state, RUNNING[:-1])
@@ -83,7 +83,7 @@ def put_votes(state: State) -> None:
 
 
 def put_proposals(state: State) -> None:
-    """A full list, each with as many backers as there may be."""
+    """Store a full list of proposals, each with the most backers."""
     for number in range(MAXIMUM_PROPOSALS):
         democracy.PROPOSALS.put(state, number, Proposal(PAYMENT, DEPOSIT, BACKERS))
     democracy.PROPOSALS.put(state, 0, Proposal(PAYMENT, DEPOSIT, BACKERS[1:]))
@@ -94,7 +94,7 @@ def put_proposals(state: State) -> None:
 
 
 def put_council(state: State) -> None:
-    """The largest council, full lists, and a ballot with all its names."""
+    """Store the largest council, full lists, and a ballot with the most names."""
     council.MEMBERS.put(state, COUNCIL)
     council.SEATS.put(state, len(COUNCIL))
     council.CANDIDATES.put(state, CANDIDATES)
@@ -125,7 +125,7 @@ def put_council_of_one(state: State) -> None:
 
 
 def due(status: str) -> Action:
-    """The hook of referenda with one due."""
+    """Return the action of the referenda's hook with one due."""
 
     def run(ctx: Context) -> None:
         number = RUNNING[0] if status == VOTING else OVER[0]
@@ -137,7 +137,7 @@ def due(status: str) -> Action:
 
 
 def due_motion(number: int) -> Action:
-    """The hook of motions with one due."""
+    """Return the action of the motions' hook with one due."""
 
     def run(ctx: Context) -> None:
         schedule_alone(ctx, council.storage.DUES, council.storage.Due(number))
@@ -155,14 +155,14 @@ def due_part(ctx: Context) -> None:
 
 
 def put_pledge(state: State) -> None:
-    """The voter's stake backs all its locks."""
+    """Make the voter's stake back all its locks."""
     give_held(state, VOTER, 10**6 * TOKEN, {staking.REASON: 99 * TOKEN})
     balances.HOLDS.delete(state, (VOTER, governance.REASON))
     balances.set_pledge(state, VOTER, 99 * TOKEN)
 
 
 def lose_pledge(ctx: Context) -> None:
-    """A slash that reduces every lock, every vote and the ballot."""
+    """Apply a slash that reduces every lock, every vote and the ballot."""
     balances.move_held(ctx, VOTER, staking.REASON, treasury.ACCOUNT, 99 * TOKEN - TOKEN // 2)
     for hook in (reduce_locks, reduce_votes, reduce_ballots):
         hook(ctx)
@@ -170,7 +170,7 @@ def lose_pledge(ctx: Context) -> None:
 
 
 def governing(world: World) -> Iterator[Case]:
-    """Votes, the council, and the treasury's payments."""
+    """Yield the cases of votes, the council, and treasury payments."""
     for prepare in (put_votes, put_proposals, put_council):
         world.write(prepare)
     world.write(lambda state: give_held(state, NOVICE, 10**8 * TOKEN, {}))

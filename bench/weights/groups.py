@@ -19,13 +19,13 @@ FULL, FREE = "f" * 32, "r" * 32
 
 
 def seal(count: int, filling: int = 1) -> tuple[groups.SealedKeys, ...]:
-    """Boxes for the submitter and so many readers."""
+    """Return key boxes for the submitter and a number of readers."""
     box = bytes([filling]) * groups.MAXIMUM_BOX
     return tuple(groups.SealedKeys(who, box) for who in (OWNER, *MEMBERS[:count]))
 
 
 def grouping(world: World) -> Iterator[Case]:
-    """A group with all members, one with room for a last one, and a task for everybody in the first."""
+    """Yield the cases of a full group, one with a last free slot, and a task for all members of the first."""
     task = fat.SECRET
 
     def prepare(state: State) -> None:

@@ -45,7 +45,7 @@ ALIKE = {
 
 
 def of_distinct_nodes(make: Maker) -> Program:
-    """Some nodes of each pair of types, or with attributes of their own."""
+    """Build a program of distinct nodes: some for each pair of types, or with their own attributes."""
     inputs = (Input("state", "w", "f32", (1, fat.COLUMNS)), Input("key", "key", "u32", (2,)))
     body = [Node("fill", (0, 1, 1), ()), Node("fill", (0,), ())]
     columns, rows = range(4, 4 + SIDE), range(4 + SIDE, 4 + 2 * SIDE)
@@ -56,14 +56,14 @@ def of_distinct_nodes(make: Maker) -> Program:
 
 
 def of_alike_nodes(node: Node) -> Program:
-    """One node again and again, as far as a program of usual length goes."""
+    """Build a program that repeats one node, up to a usual program's length."""
     inputs = (Input("state", "w", "f32", (1, fat.COLUMNS)),)
     count = min(ALIKE_NODES, 200_000 // len(encode(node)))
     return Program(1, inputs, (Node("fill", (0, 1, 1), ()), *(node,) * count), (Named("w", 0),), ())
 
 
 def of_tensors() -> tuple[Program, Program]:
-    """As many tensors of a state as there may be, under short names, and what initialises them."""
+    """Build a program with the most state tensors, under short names, and its init program."""
     names = sorted(f"{number:x}" for number in range(TENSORS))
     inputs = tuple(Input("state", name, "f32", ()) for name in names)
     leaves = tuple(Named(name, number) for number, name in enumerate(names))
@@ -72,7 +72,7 @@ def of_tensors() -> tuple[Program, Program]:
 
 
 def submissions(small: Program) -> Iterator[tuple[str, str, int, tasks.SubmitCounted]]:
-    """Name, the weight's entry that grows with it, how much of that it has, and the call."""
+    """Yield each submission's name, the weight entry that grows with it, its number of those units, and the call."""
     found = _counted(small, fat.init_program())
     yield "tasks.submit", "tasks.submit.node", found.distinct_nodes, found
     for name, make in DISTINCT.items():

@@ -24,7 +24,7 @@ WIDTH = 16_000
 
 
 def lineages(world: World) -> Iterator[Case]:
-    """The last tensors of a state that has as many as can be."""
+    """Yield the cases that trace the last tensors of a state with the most tensors."""
     names = [f"{number:05}" for number in range(WIDTH)]
     start, end = (Tree([state_leaf(prefix + name, *KIND, fat.SECRET) for name in names]) for prefix in ("0/", ""))
     found = list[bytes]()

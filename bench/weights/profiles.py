@@ -42,7 +42,7 @@ from solvent.runtime.vm.tolerance import Judgement
 
 
 def profiling(world: World) -> Iterator[Case]:
-    """A verifier accepts and reports; somebody disputes what it said; it is refuted by as many as can be rewarded."""
+    """Yield the cases in which a verifier accepts and profiles, is disputed, and loses to the most winners."""
     drawn = put_profile(world, 160, FEW, profiles.DRAWN).task
     yield Case("profiles.accept", call(LAST, profiles.Accept(drawn)))
     yield Case("profiles.decline", call(LAST, profiles.Decline(drawn)))
@@ -60,7 +60,7 @@ def profiling(world: World) -> Iterator[Case]:
 
 
 def put_profile(world: World, salt: int, tensors: int, status: str) -> ProfileKey:
-    """A tolerant task that the last verifier profiles, and has found something about it."""
+    """Store a tolerant task with the last verifier's profile."""
     spec: dict[str, Any] = {"mode": tasks.TOLERANT, "precision": "bf16", "tau_max": 50_000_000}
     found = list[ProfileKey]()
 
@@ -82,14 +82,14 @@ def put_profile(world: World, salt: int, tensors: int, status: str) -> ProfileKe
 
 
 def commit(state: State, name: bytes, number: int, hidden: bytes) -> None:
-    """The challenger has committed to a dispute about the profile."""
+    """Store the challenger's commitment to a dispute about the profile."""
     made = disputes.Commitment(name, disputes.BEFORE_ANY, fat.CHALLENGER, hidden, TOKEN)
     disputes.COMMITMENTS.put(state, number, made)
     give_held(state, fat.CHALLENGER, 10**6 * TOKEN, {disputes.commitment_reason(number): TOKEN})
 
 
 def refute(key: ProfileKey) -> Action:
-    """The hook with one profile about which all disputes were lost."""
+    """Return the action of the hook with one profile that lost all its disputes."""
     winners = tuple(account(fat.FIRST_OTHER + number) for number in range(MAXIMUM_WINNERS))
 
     def run(ctx: Context) -> None:

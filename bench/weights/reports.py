@@ -57,7 +57,7 @@ def roots_of(label: bytes, tensors: int) -> tuple[bytes, ...]:
 
 
 def reporting(world: World) -> Iterator[Case]:
-    """The last of eight verifiers reports the last of its segments, or somebody disputes what it said."""
+    """Yield the cases in which the last of eight verifiers reports its last segment, or is disputed."""
     for salt, name, tensors, end in (
         (110, "reports.submit", FEW, b"replayed"),
         (111, "reports.submit.passed", FEW, b"end"),
@@ -93,7 +93,7 @@ def reporting(world: World) -> Iterator[Case]:
 
 
 def put_reporter(world: World, salt: int, tensors: int) -> tuple[bytes, int]:
-    """A tolerant task whose last verifier has reported on every segment but the last that it drew; returns both."""
+    """Store a tolerant task whose last verifier has reported on all its segments but the last. Return both."""
     program, mode = layered_program(tensors), {"mode": tasks.TOLERANT, "precision": "bf16", "tau_max": 50_000_000}
     statuses = ("passed",) * 7 + ("opened",)
     name = fat.put_audited(world, salt, "auditing", statuses, program, init=layered_init(tensors), **mode)
@@ -119,7 +119,7 @@ def put_reporter(world: World, salt: int, tensors: int) -> tuple[bytes, int]:
 
 
 def put_accusation(state: State, name: bytes, segment: int, until: int) -> None:
-    """A report of the last verifier that the segment is too far off."""
+    """Store the last verifier's report that the segment is beyond the tolerance."""
     board = proofs.AUDITS.get(state, name)
     assert board is not None
     *others, last = board.audits
@@ -132,21 +132,21 @@ def put_accusation(state: State, name: bytes, segment: int, until: int) -> None:
 
 
 def begin_disputes(state: State, name: bytes, first: int) -> None:
-    """Sixty-four disputes about a task are open."""
+    """Open 64 disputes about a task."""
     give_held(state, fat.SOLVER, 10**6 * TOKEN, {})
     for number in range(first, first + 64):
         join(state, name, number)
 
 
 def commit(state: State, name: bytes, number: int, hidden: bytes) -> None:
-    """In the hearing: the challenger has committed to a dispute about the proof."""
+    """Store the challenger's commitment to a dispute about a proof that is in its hearing."""
     disputes.COMMITMENTS.put(state, number, disputes.Commitment(name, 1, fat.CHALLENGER, hidden, TOKEN))
     give_held(state, fat.CHALLENGER, 10**6 * TOKEN, {disputes.commitment_reason(number): TOKEN})
     fat.change_board(state, name, phase="hearing", window=FINALIZED - 5, commitments=1)
 
 
 def stand(key: reports.ReportKey) -> Action:
-    """The hook with one accusation that nobody has refuted."""
+    """Return the action of the hook with one accusation that nobody has refuted."""
 
     def run(ctx: Context) -> None:
         schedule_alone(ctx, reports.ACCUSATIONS, key)

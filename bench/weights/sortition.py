@@ -45,7 +45,7 @@ def drawing(world: World) -> Iterator[Case]:
 
 
 def find_nobody(name: bytes, world: World) -> Action:
-    """A draw in which every candidate fails the last condition."""
+    """Return the action of a draw in which every candidate fails the last condition."""
     huge = tasks.Footprint(2**63 - 1, 0, 0)
     world.write(lambda state: tasks.FOOTPRINTS.put(state, name, huge))
 

@@ -60,7 +60,7 @@ def committed_entries() -> dict[str, int]:
 
 
 def round_up(nanoseconds: int) -> int:
-    """Two significant digits, rounded up: what noise leaves of a measurement."""
+    """Round up to two significant digits, which is all that noise leaves of a measurement."""
     unit: int = 10 ** max(len(str(nanoseconds)) - 2, 0)
     return -(-nanoseconds // unit) * unit
 

@@ -60,7 +60,7 @@ def account(number: int) -> bytes:
 
 
 def spin() -> int:
-    """CPU nanoseconds of a fixed piece of work such as the runtime does: records, hashes, dictionaries."""
+    """Return the CPU nanoseconds of a fixed piece of runtime-like work: records, hashes, dictionaries."""
     start = time.thread_time_ns()
     found: dict[bytes, balances.Account] = {}
     for number in range(SPINS):
@@ -70,7 +70,7 @@ def spin() -> int:
 
 
 def to_reference(cost: int, before: int, after: int) -> int:
-    """A CPU time as the reference core would take it, given what `spin` took before and after."""
+    """Scale a CPU time to the reference core, given what `spin` took before and after."""
     return cost * 2 * REFERENCE_NS // (before + after)
 
 

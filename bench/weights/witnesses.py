@@ -34,7 +34,7 @@ JACKPOT = fat.LOCK // 2
 
 
 def witnesses(world: World) -> Iterator[Case]:
-    """Each task is at another point between the end of its audits and its settlement."""
+    """Yield the jackpot pallet's cases: tasks at each point between the end of their audits and settlement."""
     last = fat.verifier(fat.BOARD - 1)
     window = put_bets(world, 80, "window", bets(EMPTY, MAXIMUM_COMMITMENTS - 1))
     yield Case("jackpot.commit", call(fat.CHALLENGER, jackpot.Commit(window, last, bytes(32))))
@@ -80,7 +80,7 @@ def put_bets(
     interval: int = INNER_STEPS + 1,
     count: int = VERIFIERS,
 ) -> bytes:
-    """A task whose eight audits have passed, so many of them with such a round; returns its id."""
+    """Store a task whose eight audits have passed, some of them with such a round, and return its id."""
     name = fat.put_audited(world, salt, phase, ("passed",) * VERIFIERS, checkpoint_interval=interval)
 
     def prepare(state: State) -> None:
@@ -110,7 +110,7 @@ def _unproven(audit: proofs.Audit, roots: tuple[bytes, ...], name: bytes) -> pro
 
 
 def prepare_reveal(state: State, name: bytes) -> None:
-    """The challenger has bet on the last audit, and sixty-four disputes about the task are open."""
+    """Store the challenger's bet on the last audit, and 64 open disputes about the task."""
     key = jackpot.RoundKey(name, 1, fat.BOARD - 1)
     found = jackpot.ROUNDS.get(state, key)
     assert found is not None
@@ -123,7 +123,7 @@ def prepare_reveal(state: State, name: bytes) -> None:
 
 
 def look(name: bytes) -> Action:
-    """The hook with one board to look at."""
+    """Return the action of the hook with one board to process."""
 
     def run(ctx: Context) -> None:
         schedule_alone(ctx, proofs.REVELATIONS, proofs.Appointment(name, 1, fat.BOARD, "revealing"))

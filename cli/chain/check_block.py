@@ -15,7 +15,7 @@ from solvent.cli.output import fail, print_json, say, show_amount
 
 
 def parse_blocks(ledger: Ledger, text: str) -> Iterator[bytes]:
-    """The hashes that ``0x...``, ``7`` or ``1..7`` name."""
+    """Return the hashes that ``0x...``, ``7`` or ``1..7`` name."""
     if text.startswith("0x") and len(text) == 66:
         yield bytes.fromhex(text[2:])
         return

@@ -118,7 +118,7 @@ def try_rules(folder: Path, copy: Path, count: int, is_kept: bool) -> dict[str, 
 
 
 def describe(head: int, version: int, migrated: Counter[str], trials: list[BlockTrial]) -> dict[str, Any]:
-    """A trial as JSON."""
+    """Render a dry run's result as JSON."""
     entries = sum((trial.entries for trial in trials), Counter[str]())
     return {
         "version": version,

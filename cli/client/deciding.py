@@ -126,7 +126,7 @@ def parse_value(bound: dict[str, Any], text: str) -> int:
 
 
 def show_bound(bound: dict[str, str], name: str) -> str:
-    """The lowest or highest value as `propose set` takes it."""
+    """Return the lowest or highest value as `propose set` takes it."""
     amount = format_amount(int(bound[name])).removesuffix(" SOLV")
     return amount if bound["unit"] in ("units", "parts") else f"{int(bound[name]):,}"
 

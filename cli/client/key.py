@@ -48,7 +48,7 @@ KEYSTORE = click.option(
 
 
 def read_new_password(password_file: Path | None) -> str:
-    """The password for a key file: from a file, or typed in twice."""
+    """Return the password for a key file: from a file, or typed in twice."""
     if password_file is not None:
         return read_password(password_file)
     return ask_unseen("Password", NAME_PASSWORD_FILE, is_new=True)

@@ -199,7 +199,7 @@ def items() -> None:
 
 
 def parse_key(text: str) -> Any:
-    """A map's key from the command line: a number, 0x bytes, an account, or a word."""
+    """Parse a map's key from the command line: a number, 0x bytes, an account, or a word."""
     if text.isdecimal():
         return int(text)
     if text.startswith("0x"):

@@ -46,7 +46,7 @@ def call(url: str, follow: bool, method: str, params: tuple[str, ...]) -> None:
 
 
 def parse(text: str) -> Any:
-    """A parameter from the command line."""
+    """Parse a parameter from the command line."""
     try:
         return json.loads(text)
     except ValueError:

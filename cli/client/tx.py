@@ -162,7 +162,7 @@ def remark(sending: Sending, text: str) -> None:
 
 
 def describe(outcome: Outcome) -> dict[str, Any]:
-    """An outcome as JSON."""
+    """Render an outcome as JSON."""
     return {
         "ok": outcome.ok,
         "blockNumber": outcome.block_number,

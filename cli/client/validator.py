@@ -177,7 +177,7 @@ def earnings(account: bytes, url: str, as_json: bool) -> None:
 
 
 def describe(client: Client, account: bytes) -> dict[str, Any]:
-    """The state of a validator as JSON, all of it as of one block."""
+    """Return the state of a validator as JSON, all of it as of one block."""
     at = client.finalized_hash()
     if client.read(system.PARAMETERS, at=at).block.instant_finality:
         fail("this is a development chain: one author makes every block, and there are no validators")

@@ -120,7 +120,7 @@ def require_writable(output: Path) -> None:
 
 @contextmanager
 def workplace(keep: Path | None) -> Iterator[Path]:
-    """The folder that everything happens in; a temporary one unless it is to be kept."""
+    """Return the folder that everything happens in; a temporary one unless it is to be kept."""
     if keep is not None:
         keep.mkdir(parents=True, exist_ok=True)
         yield Path(tempfile.mkdtemp(prefix="run-", dir=keep))
@@ -268,7 +268,7 @@ def prepare(stage: Stage, steps: int, cast: Sequence[Actor], options: Sequence[s
 
 
 def show_act(stage: Stage, act: Act) -> None:
-    """How a task ended, for people."""
+    """Print how a task ended."""
     from solvent.cli.demo.stage import NAMES
     from solvent.cli.demo.story import findings
 
@@ -316,7 +316,7 @@ def read_chain(client: Client) -> dict[str, Any]:
 
 
 def build_document(stage: Stage, client: Client, acts: tuple[Act, ...], record: DisputeRecord | None) -> dict[str, Any]:
-    """The members of the JSON object that every story has; ``dispute`` is null where nobody disputed anything."""
+    """Return the JSON members that every scenario has. ``dispute`` is null if nothing was disputed."""
     from solvent.cli.demo.stage import NAMES
     from solvent.cli.demo.story import findings
 

@@ -95,7 +95,7 @@ class Stage:
             raise StoryFailed(f"{child.name} exited unexpectedly with code {child.process.returncode}", child)
 
     def events(self, name: str, event: str) -> list[dict[str, object]]:
-        """The events of one kind that a worker has logged so far."""
+        """Return the events of one kind that a worker has logged so far."""
         path = self.family.log_of(name)
         lines = path.read_text("utf-8").splitlines() if path and path.exists() else []
         found = [json.loads(line) for line in lines if line.startswith("{") and line.endswith("}")]

@@ -144,7 +144,8 @@ def cheated_act(stage: Stage, client: Client, bundle: Bundle) -> tuple[Act, Disp
 
 
 def require_caught(stage: Stage, task: Task, decided: list[DisputeRecord]) -> DisputeRecord:
-    """The dispute that the cheat lost in a scalar operation. Raises `StoryFailed` unless the chain shows all of it."""
+    """Return the dispute that the cheat lost in a scalar operation. Raises `StoryFailed` unless the chain shows all of
+    it."""
     cheat = stage.family.children["cheat"]
     record = next((one for one in decided if one.loser == account(CHEAT)), None)
     if record is None or record.verdict is None:

@@ -152,7 +152,7 @@ TALES = {
 
 
 def write_genesis(folder: Path, tale: Tale) -> Path:
-    """The chain's genesis file."""
+    """Write the chain's genesis file."""
     path = folder / "genesis.json"
     path.write_text(canonical_json({**development_genesis(), "parameters": tale.parameters}), encoding="utf-8")
     return path
@@ -189,7 +189,7 @@ class Chronicle:
                 return entries
 
     def holds(self, event: str, fields: Mapping[str, Any]) -> bool:
-        """Whether an event happened with these fields; keys stand for their accounts."""
+        """Return whether an event happened with these fields; keys stand for their accounts."""
         pallet, name = event.split(".")
         wanted = {key: _account_json(value) for key, value in fields.items()}
         found = (one["fields"] for one in self.entries if (one["pallet"], one["name"]) == (pallet, name))

@@ -81,13 +81,13 @@ class Forum:
         return found
 
     def payment(self) -> dict[str, Any]:
-        """The only one that the treasury knows."""
+        """Return the treasury's only payment."""
         found: dict[str, Any] = self.client.call("governance_treasury")["payments"][0]
         return found
 
 
 def pallet_of(args: Record) -> str:
-    """The pallet whose call takes these arguments."""
+    """Return the pallet whose call takes these arguments."""
     return type(args).__module__.split(".pallets.")[1].split(".")[0]
 
 
@@ -173,7 +173,7 @@ def vote_on_fees(forum: Forum) -> int:
 
 
 def draw_bar(vote: dict[str, Any]) -> str:
-    """A vote as a line: yes from the left, no from the right, and a mark at what is needed."""
+    """Draw a vote as a bar: ayes from the left, nays from the right, and a mark at the threshold."""
     yes, mark = (WIDTH * int(vote[name]) // PARTS for name in ("share", "needed"))
     letters = ["█" if place < yes else "░" for place in range(WIDTH)]
     letters[min(mark, WIDTH - 1)] = "┃"
@@ -211,7 +211,7 @@ def change_rules(forum: Forum) -> dict[str, int]:
 
 
 def see_fees_fall(forum: Forum, number: int, before: int) -> int:
-    """The vote ends, its result takes effect, and a transfer costs half; returns what it costs."""
+    """Wait until the vote is enacted and a transfer costs half, and return that fee."""
     forum.stage.console.rule("[bold]5. The lower fees take effect", align="left")
     forum.until(f"the vote in referendum {number} ends", lambda: forum.referendum(number)["status"] != "voting")
     if not forum.referendum(number)["carried"]:

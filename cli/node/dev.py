@@ -31,7 +31,7 @@ BLOCK_SECONDS = 1.0
 
 @contextlib.contextmanager
 def base_path_of(base_path: Path | None, temporary: bool, chain_id: str) -> Iterator[Path]:
-    """The data directory; a temporary one is removed at the end."""
+    """Return the data directory; a temporary one is removed at the end."""
     if temporary and base_path is not None:
         raise click.UsageError("--tmp and --base-path cannot be combined")
     if not temporary:
@@ -42,7 +42,7 @@ def base_path_of(base_path: Path | None, temporary: bool, chain_id: str) -> Iter
 
 
 def print_report(report: BlockReport) -> None:
-    """The status line of a block."""
+    """Print the status line of a block."""
     content = f"{report.extrinsics} extrinsic{'' if report.extrinsics == 1 else 's'}" if report.extrinsics else "empty"
     failed = f", {report.failed} failed" if report.failed else ""
     waiting = f", {report.pool} in the pool" if report.pool else ""

@@ -103,7 +103,7 @@ def write_network(
 
 
 def read_network(folder: Path) -> list[Member]:
-    """The members of a network that `write_network` wrote, also where its folder was moved. Raises `NoNetwork`."""
+    """Read the members of a network that `write_network` wrote, even from a moved folder. Raises `NoNetwork`."""
     try:
         lines = (folder / "commands.sh").read_text(encoding="utf-8").splitlines()
         commands = [shlex.split(line)[2:] for line in lines if line.startswith("solvent node ")]

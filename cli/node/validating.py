@@ -28,7 +28,7 @@ class Validating:
     known: str | None
 
     def open_keys(self, folder: Path) -> SessionKeys | None:
-        """The session keys of a node that keeps its data in ``folder``; None for a full node."""
+        """Return the session keys of a node that keeps its data in ``folder``; None for a full node."""
         if self.known:
             return SessionKeys([development_session(self.known)])
         if self.validator:

@@ -19,7 +19,7 @@ import click
 
 
 def read_config(ctx: click.Context, _: click.Parameter, path: Path | None) -> Path | None:
-    """The callback of ``--config``: make what the file says the defaults of the command's other options."""
+    """Load ``--config``: make the file's values the defaults of the command's other options."""
     if path is None:
         return None
     try:
@@ -40,7 +40,7 @@ def read_config(ctx: click.Context, _: click.Parameter, path: Path | None) -> Pa
 
 
 def long_name(option: click.Parameter) -> str:
-    """The option's name as it is typed, without dashes before it."""
+    """Return the option's name as it is typed, without dashes before it."""
     return max(option.opts, key=len).removeprefix("--")
 
 
@@ -50,8 +50,8 @@ def _advice(key: str, options: dict[str, click.Parameter]) -> str:
 
 
 def _convert(ctx: click.Context, path: Path, key: str, option: click.Parameter, value: Any) -> Any:
-    """The value as the option takes it. Numbers may be given to options that take text, such as amounts, and a list to
-    those that may be given several times."""
+    """Return the value as the option takes it. Numbers may be given to options that take text, such as amounts, and a
+    list to those that may be given several times."""
     if isinstance(option, click.Option) and option.multiple:
         given = [_require_plain(path, key, one) for one in (value if isinstance(value, list) else [value])]
         _cast(ctx, path, key, option, given)

@@ -27,7 +27,7 @@ class WorkerCollector:
         self._session, self._role = session, role
 
     def collect(self) -> Iterator[Metric]:
-        """Every metric with its present value; the account and role are labels of ``solvent_worker_info``."""
+        """Yield every metric with its current value. The account and role are labels of ``solvent_worker_info``."""
         session, figures = self._session, self._session.figures
         info = GaugeMetricFamily(PREFIX + "info", "The worker's role and account", labels=["role", "account"])
         info.add_metric([self._role, session.address], 1)

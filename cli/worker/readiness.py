@@ -190,7 +190,7 @@ def _check_memory(limit: int | None) -> Check:
 
 
 def _available_memory() -> int:
-    """Bytes that programs may still take: the system's, or what is left to this container."""
+    """Return the bytes of available memory: the system's, or what is left to this container."""
     with Path("/proc/meminfo").open(encoding="ascii") as lines:
         free = next(int(line.split()[1]) * 1024 for line in lines if line.startswith("MemAvailable"))
     with suppress(OSError, ValueError):

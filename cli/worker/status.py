@@ -23,7 +23,7 @@ def free_at(standing: Standing, chunk: Chunk) -> str:
 
 
 def read_standings(client: Client, account: bytes) -> list[Standing]:
-    """The account in each role that it has."""
+    """Read the account's standing in each of its roles."""
     found, network, clock = [], client.read(system.PARAMETERS), client.read(system.CLOCK)
     for role in workers.ROLES:
         worker: Worker | None = client.read(workers.WORKERS, (account, role))

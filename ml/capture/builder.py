@@ -240,7 +240,7 @@ class Builder:
         return ref
 
     def is_bool(self, ref: Ref) -> bool:
-        """Whether a tensor is known to hold only 0 and 1."""
+        """Return whether a tensor is known to hold only 0 and 1."""
         return ref.value in self._bools
 
     @property

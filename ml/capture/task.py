@@ -164,7 +164,7 @@ def _state_input(name: str, tensor: Tensor) -> Input:
 
 
 def batch_input(field: Field, batch_size: int) -> Input:
-    """The input that holds a batch of a field."""
+    """Return the input that holds a batch of a field."""
     return Input(kind="batch", name=field.name, dtype=field.dtype, shape=(batch_size, *field.shape))
 
 

@@ -68,7 +68,7 @@ class Defender:
         return PostChunk(_chunk_of(self.tracer.step_values(game.step)[game.value], game.cursor.index))
 
     def _group(self, game: Game) -> Move:
-        """The registers around the group. The first one starts from constants, an only one ends in the element."""
+        """Return the registers around the group. The first starts from constants; a sole one ends in the element."""
         at = (game.step, game.value, game.element)
         operands = tuple(self.tracer.operands(*at, game.group))
         if recipe_of(game, self.tracer.checked).groups == 1:

@@ -80,7 +80,7 @@ class ExecutorTracer(ElementRuns):
         return self._roots
 
     def state(self, step: int) -> Tensors:
-        """The state after ``step`` steps of the segment, replayed from the nearest snapshot."""
+        """Return the state after ``step`` steps of the segment, replayed from the nearest snapshot."""
         nearest = max(known for known in self._snapshots if known <= step)
         if nearest == step:
             return self._snapshots[step]
@@ -173,13 +173,13 @@ class FaultyRunner(StepRunner):
 
 
 def kept_values(result: StepResult) -> list[bytes]:
-    """The bytes of every value of a step that was run with ``keep_values``."""
+    """Return the bytes of every value of a step that was run with ``keep_values``."""
     assert result.values is not None
     return [tensor_content(array) for array in result.values]
 
 
 def first_layer_gradient(checked: CheckedProgram) -> int:
-    """The value number of the first layer's weight gradient: the last matmul of a backward pass."""
+    """Return the value number of the first layer's weight gradient: the last matmul of a backward pass."""
     nodes = [number for number, node in enumerate(checked.program.nodes) if node.op == "matmul"]
     if not nodes:
         raise ValueError("the program has no matmul to corrupt; specify the value")
@@ -227,7 +227,7 @@ def products(recipe: Recipe, load: Load, last_only: bool) -> list[int]:
 
 
 def faulty_trace(recipe: Recipe, load: Load, operation: int, flip: int) -> list[Registers]:
-    """The trace of a recipe whose operation number ``operation`` leaves the bits of ``flip`` inverted."""
+    """Return the trace of a recipe whose operation number ``operation`` leaves the bits of ``flip`` inverted."""
     trace = [recipe.constants]
     for group in range(1, recipe.groups + 1):
         numbers = recipe.group_range(group)

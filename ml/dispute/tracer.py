@@ -36,19 +36,19 @@ class Tracer(Protocol):
         """Roots of the states s_0 .. s_n of the segment; s_0 is the job's start."""
 
     def state_values(self, step: int) -> Sequence[Buffer]:
-        """The tensors of the state after ``step`` steps, as ``checked.state`` lists them, or ``start_state``."""
+        """Return the tensors of the state after ``step`` steps, as ``checked.state`` lists them, or ``start_state``."""
 
     def step_values(self, step: int) -> Sequence[Buffer]:
         """Every value of step ``step`` (from 1) by its number in the program, inputs first."""
 
     def sample_tree(self) -> Tree:
-        """The tree over the data set: leaf = sample * fields + field."""
+        """Return the tree over the data set: leaf = sample * fields + field."""
 
     def sample_field(self, leaf: int) -> Buffer:
-        """The bytes behind one leaf of `sample_tree`."""
+        """Return the bytes behind one leaf of `sample_tree`."""
 
     def scalar_table(self) -> Buffer:
-        """The whole f32 table of step scalars."""
+        """Return the whole f32 table of step scalars."""
 
     def registers(self, step: int, value: int, element: int) -> Sequence[Registers]:
         """Registers of one element's recipe: the constants, then the state after every group of operations."""
@@ -116,7 +116,7 @@ class Trees:
         return self._get(("segment",), lambda: Tree(self.tracer.state_roots()))
 
     def step(self, step: int) -> Tree:
-        """The values of a step, then the root of the state after it."""
+        """Return the values of a step, then the root of the state after it."""
 
         def build() -> Tree:
             values = [tensor_root(value) for value in self.tracer.step_values(step)]
@@ -128,7 +128,7 @@ class Trees:
         return self._get(("tensor", step, value), lambda: tensor_tree(self.tracer.step_values(step)[value]))
 
     def state(self, step: int) -> Tree:
-        """The tensors of the state after ``step`` steps."""
+        """Return the tensors of the state after ``step`` steps."""
 
         def build() -> Tree:
             layout = self.tracer.checked.state if step else self.tracer.checked.start_state
@@ -147,7 +147,7 @@ class Trees:
         return self._get(("scalars",), lambda: tensor_tree(self.tracer.scalar_table()))
 
     def trace(self, step: int, value: int, element: int) -> Tree:
-        """The register trace of one element."""
+        """Return the register trace of one element."""
 
         def build() -> Tree:
             registers = self.tracer.registers(step, value, element)

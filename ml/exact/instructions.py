@@ -57,7 +57,7 @@ def merge_dimensions(sizes: Shape, strides: Sequence[Shape]) -> tuple[Shape, tup
 
 
 def build_instruction(checked: CheckedProgram, node: int) -> Instruction:
-    """The kernel instruction that computes every output of one node."""
+    """Return the kernel instruction that computes every output of one node."""
     application = checked.application(node)
     op = checked.program.nodes[node].op
     if op in BINARY and application.inputs[0].dtype == "f32":

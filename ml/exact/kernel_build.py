@@ -31,7 +31,7 @@ FOLDER = Path("solvent/ml/exact/csrc")
 
 
 def declarations(header: str) -> str:
-    """The part of solvent.h that Python sees: the instruction record and the public functions."""
+    """Return the part of solvent.h that Python sees: the instruction record and the public functions."""
     sizes = dict(re.findall(r"#define (SOLVENT_\w+) (\d+)", header))
     record = re.search(r"struct solvent_instruction \{.*?\};", header, re.DOTALL)
     if record is None:
@@ -82,7 +82,7 @@ def refresh_header(folder: Path) -> None:
 
 
 def build() -> Any:
-    """The extension as a `cffi.FFI`, which setuptools compiles. (Any: only a build needs cffi.)"""
+    """Return the extension as a `cffi.FFI`, which setuptools compiles. (Any: only a build needs cffi.)"""
     from cffi import FFI
 
     folder = Path(__file__).parent / "csrc"

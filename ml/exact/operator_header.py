@@ -15,7 +15,7 @@ NAME = "operators.h"
 
 
 def header() -> str:
-    """The text of the header."""
+    """Return the text of the header."""
     programs = [opcode for opcode in CODES if opcode.operation.program]
     functions = [
         f"UNARY(MAP_{one.name}, float, float, {one.name.removesuffix('_F32').lower()}_one(x))" for one in programs

@@ -99,7 +99,8 @@ class _Compact:
         self.pinned.add(value)
 
     def _alias_or_keep(self, index: int) -> bool:
-        """Whether the instruction has to run. A reshape of a canonical value needs no work and shares its storage."""
+        """Return whether the instruction has to run. A reshape of a canonical value needs no work and shares its
+        storage."""
         instruction = self.instructions[index]
         if self.checked.program.nodes[index].op != "reshape":
             return True

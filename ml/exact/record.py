@@ -34,5 +34,5 @@ def fill_record(ffi: Any, record: Any, instruction: Instruction, addresses: Sequ
 
 
 def code_words(instruction: Instruction) -> Array:
-    """The code of an instruction as i32."""
+    """Return the code of an instruction as i32."""
     return np.array(instruction.code, dtype=np.uint32).view(np.int32)

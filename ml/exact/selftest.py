@@ -174,7 +174,7 @@ AWKWARD_BROADCASTS = (
 
 
 def buffers() -> list[np.ndarray]:
-    """The arrays that `CASES` number: inputs, then three outputs."""
+    """Return the arrays that `CASES` number: inputs, then three outputs."""
     rate = np.full(16, 0x3DCCCCCD, dtype=np.uint32).view(np.float32)
     inputs = [
         ordinary_floats(ELEMENTS, 1),
@@ -258,7 +258,7 @@ def operation_examples(first: int = 0) -> Iterator[tuple[str, Example]]:
 
 
 def compute_node(backend: Backend, checked: CheckedProgram, given: Sequence[Array]) -> list[Array]:
-    """The outputs of a program of one node (`apply_once`) as a backend's kernel computes them."""
+    """Return the outputs of a program of one node (`apply_once`) as a backend's kernel computes them."""
     machine = backend.open(place_openly(checked, [build_instruction(checked, 0)]), checked.values)
     for value, array in enumerate(given):
         machine.write(value, array)

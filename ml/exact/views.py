@@ -68,7 +68,7 @@ class View:
         return View(offset, self.shape, tuple(strides))
 
     def is_contiguous(self) -> bool:
-        """Whether the elements are in C order without gaps."""
+        """Return whether the elements are in C order without gaps."""
         wanted = contiguous_strides(self.shape)
         pairs = zip(self.shape, self.strides, wanted, strict=True)
         return all(size == 1 or stride == step for size, stride, step in pairs)
@@ -109,5 +109,5 @@ class View:
 
 
 def covers(view: View, elements: int) -> bool:
-    """Whether the view is all of a tensor in C order."""
+    """Return whether the view is all of a tensor in C order."""
     return view.offset == 0 and view.is_contiguous() and element_count(view.shape) == elements

@@ -40,7 +40,7 @@ def seal(key: bytes, data: bytes | Path, root: bytes | None = None) -> Iterator[
 
 
 def is_sealed(data: bytes | Path) -> bool:
-    """Whether bytes or a file start with the header of an encrypted file."""
+    """Return whether bytes or a file start with the header of an encrypted file."""
     if isinstance(data, bytes):
         return data.startswith(MAGIC)
     with data.open("rb") as file:
@@ -75,7 +75,7 @@ def _nonce(salt: bytes, place: int, is_last: bool) -> bytes:
 
 
 def _cut(data: bytes | Path, start: int, length: int) -> Iterator[bytes]:
-    """The bytes from ``start`` on in pieces, of which there is at least one."""
+    """Return the bytes from ``start`` on in pieces, of which there is at least one."""
     if isinstance(data, bytes):
         yield from (data[at : at + length] for at in range(start, max(len(data), start + 1), length))
         return

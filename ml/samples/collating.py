@@ -74,7 +74,7 @@ def _is_near(one: Array, other: Array) -> bool:
 
 
 def has_collate(data: Any) -> bool:
-    """Whether this is a loader with a custom ``collate_fn``."""
+    """Return whether this is a loader with a custom ``collate_fn``."""
     return isinstance(data, DataLoader) and data.collate_fn is not torch_collate
 
 

@@ -51,7 +51,7 @@ def parts_of(sample: Any) -> dict[str, Array]:
 
 
 def _is_several(part: Any) -> bool:
-    """Whether part of a sample is a tuple of separate inputs, as in ((image, age), label)."""
+    """Return whether part of a sample is a tuple of separate inputs, as in ((image, age), label)."""
     return isinstance(part, tuple) and any(isinstance(one, torch.Tensor | Array) and one.ndim for one in part)
 
 

@@ -120,7 +120,7 @@ def _is_array(value: Any) -> bool:
 
 
 def _is_whole(value: Any) -> bool:
-    """Whether a value could be a whole dataset."""
+    """Return whether a value could be a whole dataset."""
     if isinstance(value, tuple):
         return len(value) > 0 and all(map(_is_array, value))
     kinds = (Dataset, TorchDataset, DataLoader, Mapping, list)

@@ -119,7 +119,7 @@ def read_number(text: str, decimal: str) -> float | None:
 
 
 def _is_heading(row: list[str], below: list[list[str]]) -> bool:
-    """Whether a first row names the columns. Names may be numbers: pandas counts from 0, and reports have years."""
+    """Return whether a first row names the columns. Names may be numbers, such as years or pandas' indices."""
     numbers = [cell for cell in row if _is_number(cell)]
     if not numbers:
         return True
@@ -184,7 +184,7 @@ def _find_separator(text: str) -> str:
 
 
 def _is_full(row: list[str]) -> bool:
-    """Whether a row can be a header or data. Titles leave cells empty.
+    """Return whether a row can be a header or data. Titles leave cells empty.
 
     An unnamed index, or a trailing separator, may leave the first or last cell empty.
     """

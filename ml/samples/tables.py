@@ -65,7 +65,7 @@ def list_classes(names: Sequence[str]) -> str:
 
 
 def is_field_name(name: str) -> bool:
-    """Whether a task's program can hold this as the name of a field."""
+    """Return whether a task's program can hold this as the name of a field."""
     return 1 <= len(name) <= MAX_NAME and name.isascii() and name.isprintable()
 
 
@@ -74,7 +74,7 @@ def is_table(path: Path) -> bool:
 
 
 def is_frame(value: Any) -> bool:
-    """Whether this is a data frame, of whatever library."""
+    """Return whether this is a data frame, of whatever library."""
     return hasattr(value, "columns") and hasattr(value, "shape") and len(value.shape) == 2
 
 
@@ -179,7 +179,7 @@ def find_layout(columns: Columns, target: str | None) -> Layout:
 
 
 def is_text(column: Array) -> bool:
-    """Whether a column holds text, or nothing at all."""
+    """Return whether a column holds text, or nothing at all."""
     if column.dtype.kind in "UST":
         return True
     return column.dtype == object and isinstance(

@@ -35,13 +35,13 @@ class Ruler:
         return {f"{of}/{name}": states[of][name] for of, name in entries}
 
     def measure(self, start: State, end: State) -> int:
-        """The segment's magnitude, as f32 bits."""
+        """Return the segment's magnitude, as f32 bits."""
         found = self.runner.executor.run_step(self.lay_out(start, end), self.runner.job, 0, {}, ())
         return int(found.state[MAGNITUDE].view(np.uint32)[0])
 
 
 def measure_path(ruler: Ruler, states: Iterable[State]) -> tuple[int, ...]:
-    """The magnitudes of the segments between consecutive checkpoints, of which no more than two are held at once."""
+    """Return the magnitudes of the segments between consecutive checkpoints, holding at most two at once."""
     return tuple(ruler.measure(start, end) for start, end in pairwise(states))
 
 

@@ -23,7 +23,7 @@ _WORD = 0xFFFFFFFF
 
 
 def number(bits: int) -> float:
-    """The float behind f32 bits."""
+    """Return the float behind f32 bits."""
     return float(np.uint32(bits).view(np.float32))
 
 
@@ -127,7 +127,7 @@ def _max_pool(node: Application, device: str) -> Function:
 
 
 def _max_pool_backward(node: Application, device: str) -> Function:
-    """An index outside its window, which `_max_pool` never returns, gets no gradient."""
+    """Build max pooling's gradient. An index outside its window, which `_max_pool` never returns, gets none."""
     outputs, taps, stride, before, apart = (node.attributes[first : first + 2] for first in range(0, 10, 2))
     shape = node.outputs[0].shape
     starts = [
@@ -173,7 +173,7 @@ def _random_words(count: int, stream: int, step: int, key: Tensor) -> Tensor:
 
 
 def uniform(node: Application, step: int, key: Tensor) -> Tensor:
-    """The one operator that depends on the step."""
+    """Build the uniform random operator, the only one that depends on the step."""
     stream, low, high = node.attributes[:3]
     words = _random_words(node.outputs[0].elements, stream, step, key)
     fraction = (words >> 8).float() * 2.0**-24

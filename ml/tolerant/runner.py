@@ -103,11 +103,11 @@ class TorchRunner:
         return {name: self._array(value, self._state[name], places.get(name)) for name, value, _ in self.checked.state}
 
     def batch(self, number: int) -> Tensors:
-        """The samples of a step by field."""
+        """Return the samples of a step by field."""
         return self._given.batch(number)
 
     def _read(self, number: int) -> dict[int, Tensor]:
-        """The values of a step's inputs."""
+        """Return the values of a step's inputs."""
         batch, scalars = self.batch(number), self._given.scalars(number)
         values = dict(self._keys)
         for value, source in enumerate(self.checked.program.inputs):

@@ -80,7 +80,7 @@ class Picture:
         self._has_state = True
 
     def hash(self) -> tuple[bytes, bytes]:
-        """The roots of the state and of the file."""
+        """Return the roots of the state and of the file."""
         for first, last in self._find_changed():
             leaves = chunk_leaves(self.content[first * CHUNK_BYTES : last * CHUNK_BYTES])
             self._leaves[first * HASH_BYTES : last * HASH_BYTES] = leaves

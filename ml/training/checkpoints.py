@@ -37,7 +37,7 @@ class Manifest(Record):
 
 
 def checkpoint_name(step: int, root: bytes) -> str:
-    """The file name of a checkpoint, on the solver's disk and below its URL."""
+    """Return the file name of a checkpoint, on the solver's disk and below its URL."""
     return f"step-{step:09d}-{root.hex()}.safetensors"
 
 
@@ -82,7 +82,7 @@ class CheckpointStore:
         return found
 
     def read(self, step: int, root: bytes) -> bytes:
-        """The bytes of one checkpoint's state file."""
+        """Return the bytes of one checkpoint's state file."""
         return self.path(step, root).read_bytes()
 
     def load(self, step: int, root: bytes) -> Tensors:
@@ -96,7 +96,7 @@ class CheckpointStore:
                 self.path(later, root).unlink(missing_ok=True)
 
     def last(self) -> tuple[int, bytes, Tensors] | None:
-        """The latest undamaged checkpoint (step, root, state); damaged ones are deleted."""
+        """Return the latest undamaged checkpoint (step, root, state); damaged ones are deleted."""
         for step, root in reversed(self.roots().items()):
             try:
                 return step, root, self.load(step, root)

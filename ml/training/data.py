@@ -77,7 +77,7 @@ class Dataset:
         return data_root_of(self.fields, self.layout)
 
     def source(self, order_seed: Hash, batch_size: int) -> DataSource:
-        """The data source of a job over all samples."""
+        """Return the data source of a job over all samples."""
         return DataSource(
             root=self.root,
             sample_count=len(self),
@@ -108,7 +108,7 @@ def _pick(array: Array, indices: Array | slice) -> Array:
 
 
 def data_tree_of(arrays: Mapping[str, Array], fields: tuple[Field, ...]) -> Tree:
-    """The tree that commits to every (sample, field); leaf = sample * fields + field."""
+    """Return the tree that commits to every (sample, field); leaf = sample * fields + field."""
     return Tree(list(_sample_roots(arrays, fields)))
 
 
@@ -141,7 +141,7 @@ def split(dataset: Dataset, test_samples: int) -> tuple[Dataset, Dataset]:
 
 
 def shuffled(dataset: Dataset) -> Dataset:
-    """The samples in a fixed random order, the same on every machine (PCG64, whose stream NumPy keeps stable)."""
+    """Return the samples in a fixed random order, the same on every machine (NumPy keeps PCG64 stable)."""
     keys = np.random.PCG64(SHUFFLE_SEED).random_raw(len(dataset))
     return dataset.take(np.argsort(keys, kind="stable"))
 

@@ -32,17 +32,17 @@ def get_root(array: np.ndarray) -> bytes | None:
 
 
 def tensor_content(array: np.ndarray) -> bytes:
-    """The little-endian, C-ordered bytes that a tensor's root commits to."""
+    """Return the little-endian, C-ordered bytes that a tensor's root commits to."""
     return np.ascontiguousarray(array).astype(array.dtype.newbyteorder("<"), copy=False).tobytes()
 
 
 def compute_state_root(state: Mapping[str, np.ndarray]) -> bytes:
-    """The root of a training state (``solvent.runtime.commitments``: sorted by name)."""
+    """Return the root of a training state (``solvent.runtime.commitments``: sorted by name)."""
     return join_roots(state, hash_tensors(state))
 
 
 def hash_tensors(state: Mapping[str, np.ndarray]) -> dict[str, bytes]:
-    """The root of every tensor, computed unless it is known."""
+    """Return the root of every tensor, computed unless it is known."""
     return {name: get_root(array) or tensor_root(_bytes_of(array)) for name, array in state.items()}
 
 
@@ -52,7 +52,7 @@ def list_roots(state: Mapping[str, np.ndarray]) -> tuple[bytes, ...]:
 
 
 def join_roots(state: Mapping[str, np.ndarray], roots: Mapping[str, bytes]) -> bytes:
-    """The root of a state whose tensors have been hashed."""
+    """Return the root of a state whose tensors have been hashed."""
     return state_tree(
         (name, dtype_name(array), tuple(array.shape), roots[name]) for name, array in sorted(state.items())
     ).root
@@ -66,7 +66,7 @@ class RootKeeper:
         self._known: dict[str, bytes] = {}
 
     def root_of(self, state: Mapping[str, np.ndarray]) -> bytes:
-        """The root of the next state."""
+        """Return the root of the next state."""
         new = hash_tensors({name: array for name, array in state.items() if name not in self._known})
         self._known |= {name: new[name] for name in self._untouched if name in new}
         return join_roots(state, self._known | new)

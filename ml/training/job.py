@@ -25,7 +25,7 @@ _TAG = b"solvent:shuffle"
 
 
 def epoch_order(data: DataSource, epoch: int) -> Array:
-    """The samples of one epoch in the order in which a job takes them: int64 of shape (sample_count,)."""
+    """Return the samples of one epoch in the order in which a job takes them: int64 of shape (sample_count,)."""
     key = epoch_key(data.order_seed, epoch)
     count = data.sample_count
     index = np.arange(count, dtype=np.int64)
@@ -75,14 +75,14 @@ class JobInputs:
         return np.concatenate(rows) if len(rows) > 1 else rows[0]
 
     def batch(self, step: int) -> dict[str, Array]:
-        """The samples of a global step by field: shape (batch_size, *field shape)."""
+        """Return the samples of a global step by field: shape (batch_size, *field shape)."""
         if not self.arrays:
             return {}
         indices = self.indices(step)
         return {name: array.take(indices, axis=0) for name, array in self.arrays.items()}
 
     def scalars(self, step: int) -> Array:
-        """The row of step scalars of a global step."""
+        """Return the row of step scalars of a global step."""
         return self.table[step] if self.table.size else np.zeros(len(self.job.scalar_names), dtype=np.float32)
 
     def _order(self, epoch: int) -> Array:
@@ -115,7 +115,7 @@ def run_segment(
 
 
 def compute_scalars_root(table: Array) -> Hash:
-    """The root that a job commits its table of step scalars with."""
+    """Return the root that a job commits its table of step scalars with."""
     return tensor_root(np.ascontiguousarray(table, dtype="<f4").tobytes())
 
 

@@ -65,12 +65,12 @@ def pack_listing(left_out: Sequence[Elsewhere]) -> Tensors:
 
 
 def is_worth_listing(one: Elsewhere) -> bool:
-    """Whether omitting a tensor makes the file smaller. Readers reject files above the limit of a full one."""
+    """Return whether omitting a tensor makes the file smaller. Readers reject files above the limit of a full one."""
     return len(encode(one)) < tensor_bytes(one.dtype, one.shape)
 
 
 def split_listing(stored: Tensors) -> tuple[Tensors, tuple[Elsewhere, ...]]:
-    """The tensors that a file has, and those that it leaves out; no name comes twice. Raises `ArtifactError`."""
+    """Return the tensors that a file has, and those that it leaves out; no name comes twice. Raises `ArtifactError`."""
     if LISTING not in stored:
         return stored, ()
     try:
@@ -141,7 +141,7 @@ class LeanStore(CheckpointStore):
 
 
 def is_lean(path: Path) -> bool:
-    """Whether a state file omits tensors."""
+    """Return whether a state file omits tensors."""
     try:
         with safetensors.safe_open(path, framework="np") as file:
             return LISTING in set(file.keys())

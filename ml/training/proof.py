@@ -95,7 +95,7 @@ def upload_manifest(blobs: Blobs, seed: bytes, manifest: Manifest) -> bytes:
 
 
 def read_manifest(blobs: Blobs, root: bytes) -> Manifest:
-    """The manifest of that root, unchecked."""
+    """Return the manifest of that root, unchecked."""
     return decode_manifest(blobs.get_blob(root, max_bytes=MAX_MANIFEST_BYTES))
 
 

@@ -34,13 +34,13 @@ def find_taken(init: CheckedProgram) -> frozenset[str]:
 
 
 def find_untouched(train: CheckedProgram) -> frozenset[str]:
-    """The tensors that a training step leaves as they are, such as frozen weights."""
+    """Return the tensors that a training step leaves as they are, such as frozen weights."""
     read = {name: value for name, value, _ in train.start_state}
     return frozenset(name for name, value, _ in train.state if read.get(name) == value)
 
 
 def find_drawn(init: CheckedProgram) -> Iterator[str]:
-    """The tensors that an init program draws from the task's seed."""
+    """Return the tensors that an init program draws from the task's seed."""
     random, ends = set[int](), (*init.node_starts, len(init.values))[1:]
     for node, start, end in zip(init.program.nodes, init.node_starts, ends, strict=True):
         if node.op == "uniform" or not random.isdisjoint(node.inputs):

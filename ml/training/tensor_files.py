@@ -31,7 +31,7 @@ HEADER_ALLOWANCE = 1024 * 1024
 
 
 def encode_tensors(tensors: Mapping[str, np.ndarray]) -> bytes:
-    """The tensors as safetensors; equal tensors give equal bytes."""
+    """Return the tensors as safetensors; equal tensors give equal bytes."""
     contiguous = {name: np.ascontiguousarray(tensors[name]).reshape(tensors[name].shape) for name in sorted(tensors)}
     return safetensors.numpy.save(contiguous)
 
@@ -95,7 +95,7 @@ def map_tensors(path: Path, layout: Layout) -> Tensors:
 
 
 def file_limit(layout: Layout) -> int:
-    """The most bytes that an honest file with these tensors takes."""
+    """Return the most bytes that an honest file with these tensors takes."""
     return sum(tensor_bytes(dtype, shape) for dtype, shape in layout.values()) + HEADER_ALLOWANCE
 
 
@@ -108,7 +108,8 @@ def decode_tensors(data: bytes, layout: Layout) -> Tensors:
 
 
 def parse_tensors(data: bytes) -> Tensors:
-    """The tensors of safetensors bytes, whatever they are, sorted by name. Raises `ArtifactError` for anything else."""
+    """Return the tensors of safetensors bytes, whatever they are, sorted by name. Raises `ArtifactError` for anything
+    else."""
     try:
         found = safetensors.numpy.load(data)
     except (safetensors.SafetensorError, KeyError, ValueError, TypeError) as error:

@@ -34,7 +34,7 @@ def dtype_name(array: np.ndarray) -> str:
 
 
 def layout_of(tensors: Mapping[str, np.ndarray]) -> dict[str, tuple[str, tuple[int, ...]]]:
-    """The layout that these tensors have."""
+    """Return the layout that these tensors have."""
     return {name: (dtype_name(array), tuple(array.shape)) for name, array in sorted(tensors.items())}
 
 

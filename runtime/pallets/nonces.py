@@ -61,5 +61,5 @@ def forget(ctx: Context, is_open: Callable[[State, bytes], bool]) -> None:
 
 @PALLET.on_upgrade(2)
 def take_over(state: State) -> None:
-    """Begin to look for accounts that were closed under version 1."""
+    """Start the sweep over the accounts that were reaped under runtime version 1."""
     OLD.begin(state)

@@ -154,7 +154,7 @@ def _take_report(ctx: Context, reporter: bytes, args: ReportEquivocation) -> Non
 def _punish(
     ctx: Context, reporter: bytes, accused: session.Session, everyone: tuple[Offender, ...], offending: int
 ) -> tuple[int, int]:
-    """Bring every offender of a session up to the present fraction; what was taken, and the reporter's part."""
+    """Slash every offender of a session up to the current fraction. Return the total, and the reporter's part."""
     taken = reward = 0
     updated = []
     for offender in everyone:
@@ -177,7 +177,7 @@ def _belongs(state: State, evidence: Evidence, accused: session.Session) -> bool
 
 @PALLET.on_initialize
 def forget(ctx: Context) -> None:
-    """Drop the offenders of sessions that are past punishing."""
+    """Prune the offenders of sessions that can no longer be slashed."""
     oldest = OLDEST.get(ctx.state)
     until = min(session.OLDEST.get(ctx.state), oldest + PRUNED_AT_ONCE)
     if oldest < until:
@@ -190,7 +190,7 @@ def forget(ctx: Context) -> None:
 
 
 def compute_forfeit(weight: int, offending: int, total: int) -> int:
-    """min((3 offending / total)^2, 1) of ``weight``, rounded down: the offender keeps the remainder."""
+    """Return min((3 offending / total)^2, 1) of ``weight``, rounded down: the offender keeps the remainder."""
     return weight * min(9 * offending * offending, total * total) // (total * total)
 
 

@@ -55,7 +55,7 @@ class RandomnessAnnounced(Record):
 
 @PALLET.on_initialize
 def gather(ctx: Context) -> None:
-    """Move on with the session, then add this block's VRF output."""
+    """Advance the randomness with the session, then add this block's VRF output."""
     state = ctx.state
     if system.has_one_author(state):
         return

@@ -46,8 +46,11 @@ class Unaffordable(DispatchError):
 
 @PALLET.on_finalize
 def adjust_multiplier(ctx: Context) -> None:
-    """Follow the demand for ordinary extrinsics that this block saw. One that is crowded with operational work counts
-    as full: to stop the clock of deadlines in that way costs more and more."""
+    """Adjust the fee multiplier to this block's demand for ordinary extrinsics.
+
+    A block that is crowded with operational calls counts as full, so pausing the deadline clock that way costs more and
+    more.
+    """
     params = system.parameters(ctx.state)
     fullness = compute_fullness(params.block, ctx.normal_weight, ctx.normal_length)
     if system.is_crowded(ctx):

@@ -44,7 +44,7 @@ class _Store:
         return self.capacity
 
     def reserve(self, key: bytes, blobs: object) -> None:
-        """Nothing is evicted here."""
+        """Reserve nothing, since this store evicts nothing."""
 
     def path(self, root: bytes) -> Path:
         if root in self.kept:
@@ -85,7 +85,7 @@ class Holder(BlobHolder):
         return is_busy
 
     def leave(self) -> None:
-        """A node that stops tells nobody."""
+        """Do nothing: a node that stops sends no call."""
 
     def start_soon(self, job: Callable[..., Coroutine[None, None, None]], *args: object) -> None:
         """Stand in for the nursery: the jobs below never wait, so they run at once."""

@@ -45,11 +45,11 @@ class AtOnce:
             return False
 
     def rest(self, seconds: float) -> bool:
-        """Nothing runs beside the turns."""
+        """Return at once, since nothing runs between turns."""
         return False
 
     def stop(self) -> None:
-        """Nothing runs beside the turns."""
+        """Do nothing, since nothing runs between turns."""
 
 
 class Market(Books):
@@ -185,7 +185,7 @@ class Market(Books):
         return until()
 
     def run(self, until: Callable[[], bool], blocks: int = 0) -> None:
-        """As `play`, and raise `AssertionError` with everybody's log where the condition does not come true."""
+        """Play as `play` does, and raise `AssertionError` with everybody's log if the condition is not met."""
         blocks = blocks or self.patience
         if not self.play(until, blocks):
             raise AssertionError(f"nothing after {blocks} blocks:\n{self.log()}")

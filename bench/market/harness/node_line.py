@@ -100,7 +100,7 @@ class NodeLine(Connection):
         )
 
     def _find(self, raw: bytes, first: int) -> Outcome | None:
-        """What became of an extrinsic in a block of the best chain above ``first``."""
+        """Return an extrinsic's outcome in a block of the best chain above ``first``."""
         ledger = self.machine.ledger
         hash_ = ledger.head
         while (block := ledger.block(hash_)) is not None and block.header.number > first:

@@ -111,7 +111,7 @@ class TaskFile:
         return self.names
 
     def _may_step(self, built: Any, fields: list[str]) -> bool:
-        """Whether ``step`` has the signature of a training step.
+        """Return whether ``step`` has the signature of a training step.
 
         In a file for 0.1.0, settings for learning rates or clipping show that it is not one.
         """
@@ -148,12 +148,12 @@ def _prefixed(name: str) -> str:
 
 
 def _is_old_data(source: Any) -> bool:
-    """Whether 0.1.0 may have accepted this ``DATA``: "mnist", a folder, or a function."""
+    """Return whether 0.1.0 may have accepted this ``DATA``: "mnist", a folder, or a function."""
     return callable(source) or (isinstance(source, str | Path) and not Path(source).suffix)
 
 
 def _is_plain(built: Any) -> bool:
-    """Whether ``build`` returned (model, loss, optimizer[, scheduler]), which trains without a ``step``."""
+    """Return whether ``build`` returned (model, loss, optimizer[, scheduler]), which trains without a ``step``."""
     if not isinstance(built, tuple | list) or len(built) not in (3, 4):
         return False
     is_one = len(list(find_all(built, Optimizer))) == 1 and isinstance(built[2], Optimizer)
@@ -161,7 +161,7 @@ def _is_plain(built: Any) -> bool:
 
 
 def _may_name_part(model: nn.Module, first: Any) -> bool:
-    """Whether a value is a count or a name of layers.
+    """Return whether a value is a count or a name of layers.
 
     A misspelt name counts, and is rejected later: ignoring it would upload samples that were meant to stay local.
     """

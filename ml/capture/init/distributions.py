@@ -23,7 +23,7 @@ def _moments(tensor: Tensor) -> tuple[float, float]:
 
 
 def _has_moments(tensor: Tensor, mean: float, deviation: float) -> bool:
-    """Whether mean and spread are within seven standard errors of a distribution's."""
+    """Return whether mean and spread are within seven standard errors of a distribution's."""
     count, (found, spread) = tensor.numel(), _moments(tensor)
     near = abs(found - mean) < 7 * deviation / math.sqrt(count)
     return near and abs(spread - deviation) < 7 * deviation / math.sqrt(2 * count)
@@ -37,7 +37,7 @@ class Uniform:
     high: float
 
     def fits(self, tensor: Tensor) -> bool:
-        """Whether a tensor could be a sample of this distribution.
+        """Return whether a tensor could be a sample of this distribution.
 
         The largest of n values is more than 14/n of the range from the limit once in a million times.
         """
@@ -66,7 +66,7 @@ class Normal:
     deviation: float
 
     def fits(self, tensor: Tensor) -> bool:
-        """Whether a tensor's mean and standard deviation are within seven standard errors."""
+        """Return whether a tensor's mean and standard deviation are within seven standard errors."""
         return tensor.numel() < 20 or _has_moments(tensor, self.mean, self.deviation)
 
     def scaled(self, factor: float) -> Normal:

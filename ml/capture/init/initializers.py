@@ -103,7 +103,7 @@ def _draw_anew(tensors: Mapping[str, Tensor], origins: Mapping[str, Origin]) -> 
 
 
 def _may_redraw(tensor: Tensor, origin: Origin) -> bool:
-    """Whether a tensor still holds its draw, except for a few rows of zeros."""
+    """Return whether a tensor still holds its draw, except for a few rows of zeros."""
     if tensor.dtype != torch.float32 or origin.draw is None:
         return False
     rows, others = _split_rows(tensor)
@@ -175,7 +175,7 @@ def _start(tensor: Tensor) -> tuple[float, ...]:
 
 
 def _is_as_made(layer: nn.Module, tensor: Tensor) -> bool:
-    """Whether only its layer's constructor is known to have written a tensor.
+    """Return whether only its layer's constructor is known to have written a tensor.
 
     The evidence is PyTorch's version counter, and the empty hook table that unpickling leaves. An embedding with no
     write at all was passed in.

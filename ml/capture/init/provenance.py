@@ -47,7 +47,7 @@ def origin_of(tensor: Tensor) -> Origin | None:
 
 
 def was_zeroed(origin: Origin) -> bool:
-    """Whether zeros among a draw's numbers may have been written, and not drawn."""
+    """Return whether zeros among a draw's numbers may have been written, and not drawn."""
     return any(one in _ZEROED for one in (origin, *origin.made_of))
 
 
@@ -125,7 +125,7 @@ def _note(tensor: Tensor, origin: Origin) -> None:
 
 
 def _written(func: Any, name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Iterator[Tensor]:
-    """The tensors that an operation writes to."""
+    """Return the tensors that an operation writes to."""
     yield from (args[place] for place in SILENT_WRITES.get(name, ()) if isinstance(args[place], Tensor))
     if func._schema.is_mutable:
         for place, argument in enumerate(func._schema.arguments):

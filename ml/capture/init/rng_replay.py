@@ -54,7 +54,7 @@ class Wanted(NamedTuple):
         return start, first, second
 
     def is_next(self, generator: torch.Generator) -> bool:
-        """Whether it is what the generator draws next."""
+        """Return whether it is what the generator draws next."""
         again = torch.empty(self.tensor.shape, dtype=torch.float32)
         if isinstance(self.draw, Uniform):
             again.uniform_(self.draw.low, self.draw.high, generator=generator)

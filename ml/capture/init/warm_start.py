@@ -44,7 +44,7 @@ def inherit(init: CheckedProgram, before: Layout, taken: Collection[str]) -> Pro
 
 
 def _needed_nodes(init: CheckedProgram, wanted: set[int], ends: tuple[int, ...]) -> list[int]:
-    """The nodes behind some values, in program order."""
+    """Return the nodes behind some values, in program order."""
     found = []
     for index in reversed(range(len(init.program.nodes))):
         if not wanted.isdisjoint(range(init.node_starts[index], ends[index])):

@@ -31,7 +31,7 @@ def threshold_backward(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.softshrink_backward.default", "aten.hardshrink_backward.default")
 def shrink_backward(builder: Builder, node: Application) -> Ref:
-    """The gradient is 0 between -l and l."""
+    """Lower the gradient of a shrink function, which is 0 between -l and l."""
     gradient, source, limit = node.args
     outside = builder.emit("less", [builder.constant(float(limit)), builder.emit("abs", [source])])
     return choose(builder, outside, gradient, 0.0)

@@ -52,7 +52,7 @@ def arc_sine(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.atan2.default")
 def arc_tangent_of_two(builder: Builder, node: Application) -> Ref:
-    """The angle of (x, y), from -pi to pi; 0 at the origin."""
+    """Return the angle of (x, y), from -pi to pi; 0 at the origin."""
     y, x = operands(builder, node)
     zero, turn = builder.constant(0.0), _with_sign(builder, builder.constant(math.pi), y)
     near = arc_tangent(builder, builder.emit("div", [y, x]))
@@ -63,7 +63,7 @@ def arc_tangent_of_two(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.asinh.default", "aten.acosh.default", "aten.atanh.default")
 def inverse_hyperbolic(builder: Builder, node: Application) -> Ref:
-    """As logarithms of one plus a number, which keep every digit near their zeros."""
+    """Lower inverse hyperbolic functions to log1p, which keeps every digit near their zeros."""
     source, one = first(node), builder.constant(1.0)
     size = builder.emit("abs", [source])
     if node.name == "aten.atanh.default":

@@ -38,7 +38,7 @@ def _for_each_query(builder: Builder, query: Ref, shared: Ref) -> Ref:
 
 
 def _of_shared(builder: Builder, gradient: Ref, shared: Ref) -> Ref:
-    """The gradient of what `_for_each_query` repeated."""
+    """Return the gradient of what `_for_each_query` repeated."""
     heads, (batch, own, *matrix) = builder.shape(gradient)[1], builder.shape(shared)
     if heads == own:
         return gradient
@@ -58,7 +58,7 @@ def attention(builder: Builder, node: Application) -> tuple[Ref, Ref]:
 
 @lowers("aten._scaled_dot_product_flash_attention_for_cpu_backward.default")
 def attention_backward(builder: Builder, node: Application) -> tuple[Ref, Ref, Ref]:
-    """The matmuls of the scores are shared with the forward pass, so nothing is computed twice."""
+    """Lower attention's gradients. They share the forward pass's matmuls of the scores."""
     gradient, query = node.args[:2]
     key, value = (_for_each_query(builder, query, shared) for shared in node.args[2:4])
     require(node.args[6] == 0, "dropout inside attention is not supported; set dropout_p=0")

@@ -85,7 +85,7 @@ def _largest(builder: Builder, table: Ref, index: Ref, bags: Ref, count: int) ->
 
 @lowers("aten._embedding_bag_backward.default")
 def embedding_bag_backward(builder: Builder, node: Application) -> Ref:
-    """The gradient of the embedding table."""
+    """Return the gradient of the embedding table."""
     gradient, index, _, bags, sizes, chosen, rows, by_frequency, mode, _, weights = node.args[:11]
     require(not by_frequency, "scale_grad_by_freq")
     width = builder.shape(gradient)[1]

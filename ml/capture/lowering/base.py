@@ -52,7 +52,7 @@ def require(condition: bool, why: str) -> None:
 
 
 def first(node: Application) -> Ref:
-    """The node's first argument, a tensor."""
+    """Return the node's first argument, a tensor."""
     ref: Ref = node.args[0]
     return ref
 
@@ -68,7 +68,7 @@ def tensor(builder: Builder, argument: Any, dtype: str = "f32") -> Ref:
 
 
 def integer(builder: Builder, number: int) -> Ref:
-    """An i32 of shape ()."""
+    """Return an i32 constant of shape ()."""
     require(-(1 << 31) <= number < 1 << 31, f"integer {number} does not fit in 32 bits")
     return builder.reshape(builder.emit("iota", (), (number, 0, 1)), ())
 

@@ -44,7 +44,7 @@ PARTWISE = frozenset(
 
 
 def is_complex(argument: Any) -> bool:
-    """Whether an argument is complex, or a list with such a one."""
+    """Return whether an argument is complex, or a list with such a one."""
     return isinstance(argument, Complex) or (isinstance(argument, list | tuple) and any(map(is_complex, argument)))
 
 
@@ -236,7 +236,7 @@ def transform(builder: Builder, node: Application) -> Complex:
 
 @_of_complex("aten._fft_r2c.default")
 def transform_real(builder: Builder, node: Application) -> Complex:
-    """The last dimension first, of which half is enough: the rest is its mirror image."""
+    """Lower a real FFT. The last dimension comes first, and half of it suffices: the rest is its mirror image."""
     source, given, normalisation, _ = node.args
     axes, last = _axes(given, len(node.shape)), given[-1] % len(node.shape)
     cosine, sine = _waves(builder, builder.shape(source)[last])
@@ -252,7 +252,7 @@ def transform_real(builder: Builder, node: Application) -> Complex:
 
 @_of_complex("aten._fft_c2r.default")
 def transform_to_real(builder: Builder, node: Application) -> Ref:
-    """From the half that `transform_real` gives: what lies between the first and the middle counts twice."""
+    """Lower the inverse of `transform_real`. Frequencies between the first and the middle one count twice."""
     number, given, normalisation, count = node.args
     axes, last = _axes(given, len(node.shape)), given[-1] % len(node.shape)
     for axis in axes[:-1]:

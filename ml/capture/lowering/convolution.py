@@ -66,7 +66,7 @@ class Geometry:
         return builder.reshape(split, shape)
 
     def _phase(self, builder: Builder, gradient: Ref, weight: Ref, small: Shape, phase: tuple[int, int]) -> Ref:
-        """The pixels at one phase of the stride: pixel t is the sum over m of grad[t + b - m] w[start + stride m]."""
+        """Return one stride phase's pixels: pixel t is the sum over m of grad[t + b - m] w[start + stride m]."""
         outputs, inner, *kernel = builder.shape(weight)
         grouped = builder.reshape(weight, (self.groups, outputs // self.groups, inner, *kernel))
         view, sides = builder.view(grouped), []
@@ -183,7 +183,7 @@ class Depth:
         return builder.reshape(windows, (count * self.windows, channels * self.kernel, *size))
 
     def gather(self, builder: Builder, gradient: Ref) -> Ref:
-        """The volumes' gradient from the images': each slice's is summed over the windows that cover it."""
+        """Return the volumes' gradient from the images': each slice's is summed over the windows that cover it."""
         count, channels, depth, *size = self.shape
         split = builder.reshape(gradient, (count, self.windows, channels, self.kernel, *size))
         last, parts = (self.windows - 1) * self.stride + 1, []

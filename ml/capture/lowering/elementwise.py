@@ -48,7 +48,7 @@ def _enter_binary(name: str, op: str, *, swap: bool = False, comparison: bool = 
 
 
 def extreme_integer(builder: Builder, op: str, left: Ref, right: Ref) -> Ref:
-    """The larger or the smaller of two integers."""
+    """Return the larger or the smaller of two integers."""
     less = builder.emit("less", [left, right])
     result = builder.emit("select", [less, *((right, left) if op == "maximum" else (left, right))])
     return builder.note_bool(result) if builder.is_bool(left) and builder.is_bool(right) else result
@@ -301,7 +301,7 @@ def whole_quotient(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.remainder.Scalar", "aten.remainder.Tensor", "aten.fmod.Scalar", "aten.fmod.Tensor")
 def remainder(builder: Builder, node: Application) -> Ref:
-    """The remainder has the divisor's sign, or the dividend's for `fmod`."""
+    """Lower a remainder, which has the divisor's sign, or the dividend's for `fmod`."""
     left, right = operands(builder, node)
     zero = tensor(builder, 0, builder.dtype(left))
     if builder.dtype(left) == "i32":

@@ -35,7 +35,7 @@ def _largest(builder: Builder, node: Application, source: Ref) -> tuple[Ref, Ref
 
 
 def _largest_integers(builder: Builder, rows: Ref) -> tuple[Ref, Ref]:
-    """By their upper halves, and among those that share the largest one by the rest: f32 holds both exactly."""
+    """Find the largest integers by their upper halves, then by the rest, since f32 holds both exactly."""
     high, low = halves(builder, rows)
     top = builder.emit_all("row_max", [builder.emit("cast", [high], [0])])[0]
     top = builder.emit("cast", [top], [1])
@@ -265,7 +265,7 @@ def _read(builder: Builder, source: Ref, given: Sequence[Ref | None], shape: Sha
 
 
 def _first_place(given: Sequence[Ref | None]) -> int:
-    """The position of the index dimensions in the result: unchanged if they are adjacent, else first."""
+    """Return the position of the index dimensions in the result: unchanged if they are adjacent, else first."""
     axes = [axis for axis, one in enumerate(given) if one is not None]
     return axes[0] if axes == list(range(axes[0], axes[-1] + 1)) else 0
 
@@ -321,7 +321,7 @@ def index_add(builder: Builder, node: Application) -> Ref:
 
 
 def places_of(builder: Builder, source: Ref, axis: int, index: Ref) -> Ref:
-    """The flat C-order position in the source of each element of an index; -1 if out of range."""
+    """Return the flat C-order position in the source of each element of an index; -1 if out of range."""
     shape, wide = builder.shape(source), builder.shape(index)
     axis %= len(shape)
     strides = contiguous_strides(shape)

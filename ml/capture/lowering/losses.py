@@ -71,7 +71,7 @@ def _is_ignored(builder: Builder, target: Ref, ignored: int) -> Ref:
 
 
 def _weights(builder: Builder, target: Ref, weight: Ref | None, ignored: int) -> Ref:
-    """The weight of each target: its class's weight or 1, and 0 if it is ignored."""
+    """Return the weight of each target: its class's weight or 1, and 0 if it is ignored."""
     if weight is None:
         return builder.step(
             Opcode.I32_TO_F32, builder.step(Opcode.SUB_I32, integer(builder, 1), _is_ignored(builder, target, ignored))
@@ -184,7 +184,7 @@ def huber_loss(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.huber_loss_backward.default", "aten.smooth_l1_loss_backward.default")
 def huber_loss_backward(builder: Builder, node: Application) -> Ref:
-    """The gradient times d, kept within delta; smooth L1 divides by delta."""
+    """Lower the Huber loss's gradient: the gradient times d, clamped to delta. Smooth L1 divides by delta."""
     gradient, source, target, reduction, delta = node.args
     difference = builder.emit("sub", [source, target])
     low, high = builder.constant(-float(delta)), builder.constant(float(delta))

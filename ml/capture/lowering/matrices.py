@@ -23,7 +23,7 @@ class Square:
 
     @classmethod
     def of(cls, builder: Builder, matrix: Ref) -> tuple[Square, Ref]:
-        """The loops for a matrix with any leading dimensions, and the matrix."""
+        """Return the loops for a matrix with any leading dimensions, and the matrix."""
         shape = builder.shape(matrix)
         require(shape[-1] <= LARGEST, f"a matrix of size {shape[-1]} exceeds the limit of {LARGEST} for linear algebra")
         return cls(builder, shape[-1]), _stacked(builder, matrix)
@@ -71,7 +71,7 @@ class Square:
         return matrix, builder.emit("add", [join(builder, joined, 1), integer(builder, 1)])
 
     def order(self, swaps: Ref) -> Ref:
-        """The row permutation after all swaps."""
+        """Return the row permutation after all swaps."""
         builder, count = self.builder, self.builder.shape(swaps)[0]
         order = builder.materialise(builder.expand(builder.unsqueeze(self.columns()), (count, self.size)))
         for place in range(self.size):
@@ -129,11 +129,11 @@ class Square:
         return choose(builder, builder.emit("less", [self.rows(), self.columns()]), 0.0, matrix)
 
     def one(self) -> Ref:
-        """The identity matrix."""
+        """Return the identity matrix."""
         return self.builder.emit("cast", [self.builder.emit("equal", [self.rows(), self.columns()])], [0])
 
     def signed_diagonal(self, factors: Ref, swaps: Ref) -> tuple[Ref, Ref]:
-        """The diagonal of U, and -1 for every swap, else 1."""
+        """Return the diagonal of U, and -1 for every swap, else 1."""
         builder, shape = self.builder, self.builder.shape(factors)
         chosen = builder.emit("mul", [factors, self.one()])
         is_kept = builder.emit("equal", [swaps, builder.emit("add", [self.columns(), integer(builder, 1)])])
@@ -158,7 +158,7 @@ def _flipped(builder: Builder, matrix: Ref) -> Ref:
 
 
 def _turned(builder: Builder, node: Application) -> Ref:
-    """For a contiguous input PyTorch factorises the transpose, and its gradient relies on that."""
+    """Transpose a contiguous input: PyTorch factorises its transpose, and its gradient relies on that."""
     matrix, rank = first(node), len(builder.shape(first(node)))
     return builder.permute(matrix, (*range(rank - 2), rank - 1, rank - 2)) if node.in_order else matrix
 

@@ -16,7 +16,7 @@ MOST_PAIRS = 1 << 28
 
 @lowers("aten.sort.default", "aten.sort.stable")
 def sort(builder: Builder, node: Application) -> tuple[Ref, Ref]:
-    """An element's rank is the number of smaller elements plus the equal ones that come earlier."""
+    """Lower a sort. An element's rank is the number of smaller elements plus the earlier equal ones."""
     source, shape = first(node), builder.shape(first(node))
     at = 2 if node.name == "aten.sort.stable" else 1  # after the flag ``stable``, which holds in any case
     axis = (node.args[at] if len(node.args) > at else node.kwargs.get("dim", -1)) % len(shape)
@@ -43,7 +43,7 @@ def sort(builder: Builder, node: Application) -> tuple[Ref, Ref]:
 
 @lowers("aten.median.dim", "aten.median.default", "aten.kthvalue.default")
 def place_in_between(builder: Builder, node: Application) -> Any:
-    """The k-th smallest element and its index. Of two middle elements, the median is the smaller."""
+    """Return the k-th smallest element and its index. Of two middle elements, the median is the smaller."""
     source, is_whole = first(node), node.name == "aten.median.default"
     if is_whole:
         source = builder.reshape(source, (element_count(builder.shape(source)),))

@@ -12,7 +12,7 @@ from solvent.runtime.commitments import element_count
 
 
 def _pool_attributes(node: Application, at: int, out: Shape) -> tuple[int, ...]:
-    """The attributes of ``max_pool`` from kernel, stride, padding and distance, which begin at argument ``at``."""
+    """Return the attributes of ``max_pool`` from kernel, stride, padding and dilation, starting at argument ``at``."""
     kernel = pair(node.args[at])
     stride = pair(node.argument(at + 1, "stride") or kernel)
     padding, apart = pair(node.argument(at + 2, "padding", 0)), pair(node.argument(at + 3, "dilation", 1))
@@ -50,7 +50,7 @@ class _Average:
 
 
 def _average(builder: Builder, node: Application, at: int, shape: Shape, out: Shape) -> _Average:
-    """The pool from one shape to another, whose kernel is argument ``at``."""
+    """Return the pool from one shape to another, whose kernel is argument ``at``."""
     require(len(shape) == 4, "pooling needs a batch dimension; add one with unsqueeze(0)")
     kernel = pair(node.args[at])
     stride, padding = pair(node.argument(at + 1, "stride") or kernel), pair(node.argument(at + 2, "padding", 0))
@@ -136,7 +136,7 @@ def _between(builder: Builder, left: Ref, planes: Ref, right: Ref) -> Ref:
 
 @lowers("aten._adaptive_avg_pool2d.default")
 def adaptive_average(builder: Builder, node: Application) -> Ref:
-    """One matmul per axis, since the average of a rectangle is an average of averages."""
+    """Lower adaptive average pooling to one matmul per axis: a rectangle's average is an average of averages."""
     source, shape = first(node), builder.shape(first(node))
     (rows, columns), (high, wide) = shape[-2:], node.shape[-2:]
     if (high, wide) == (1, 1):
@@ -146,7 +146,7 @@ def adaptive_average(builder: Builder, node: Application) -> Ref:
 
 
 def _means(builder: Builder, source: Ref) -> Ref:
-    """The mean of every plane."""
+    """Return the mean of every plane."""
     *leading, rows, columns = builder.shape(source)
     summed = builder.emit("row_sum", [builder.reshape(source, (element_count(tuple(leading)), rows * columns))])
     return builder.emit("mul", [summed, builder.constant(1 / (rows * columns))])

@@ -22,7 +22,7 @@ def bernoulli(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.multinomial.default")
 def draw_class(builder: Builder, node: Application) -> Ref:
-    """The first class whose cumulative probability exceeds a uniform number times the total."""
+    """Return the first class whose cumulative probability exceeds a uniform number times the total."""
     weights, count = node.args[:2]
     require(
         count == 1 or node.argument(2, "replacement", False),

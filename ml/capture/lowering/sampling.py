@@ -150,7 +150,7 @@ class Reading:
             yield combination, builder.materialise(row)
 
     def weight(self, combination: tuple[Neighbour, ...], steep: int | None = None) -> Ref:
-        """The product of the weights, as a column. Dimension ``steep`` contributes its derivative instead."""
+        """Return the product of the weights, as a column. Dimension ``steep`` contributes its derivative instead."""
         parts = [one.slope if axis == steep else one.weight for axis, one in enumerate(combination)]
         found = product(self.builder, *parts)
         return self.builder.reshape(found, (*self.builder.shape(combination[0].number), 1))

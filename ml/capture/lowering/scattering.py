@@ -82,7 +82,7 @@ def _before_last(builder: Builder, ref: Ref) -> Ref:
 
 
 def _joined(builder: Builder, rows: Ref, how: str) -> Ref:
-    """The largest, the smallest or the product of each row."""
+    """Return the largest, the smallest or the product of each row."""
     shape = builder.shape(rows)
     if how == "prod":
         multiplied: Ref = multiply_all(builder, Application("aten.prod.dim_int", (rows, -1), {}, shape[:-1], None))

@@ -219,7 +219,8 @@ def distances(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten._cdist_backward.default")
 def distances_backward(builder: Builder, node: Application) -> Ref:
-    """The first argument's: each difference over its distance, and 0 where that is 0; its sign for order 1."""
+    """Lower the gradient of pairwise distances by the first argument: each difference over its distance (0 where that
+    is 0), or its sign for order 1."""
     gradient, _, _, order, found = node.args
     apart, zero, shape = _differences(builder, node, 1), builder.constant(0.0), (*builder.shape(gradient), 1)
     if order == 1:
@@ -235,7 +236,7 @@ def distances_backward(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.searchsorted.Tensor", "aten.bucketize.Tensor")
 def place_in_order(builder: Builder, node: Application) -> Ref:
-    """How many of the sorted bounds are below a number, or not above it (``right``)."""
+    """Return how many of the sorted bounds are below a number, or not above it (``right``)."""
     bounds, numbers = node.args[:2] if node.name.startswith("aten.search") else node.args[1::-1]
     require(builder.dtype(bounds) == builder.dtype(numbers), "values and boundaries must have the same dtype")
     numbers = builder.reshape(numbers, (*builder.shape(numbers), 1))

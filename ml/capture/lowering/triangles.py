@@ -51,7 +51,7 @@ def _diagonal(node: Application, shape: Shape, at: int) -> tuple[int, int, int]:
 
 @lowers("aten.tril_indices.default", "aten.triu_indices.default")
 def triangle_indices(builder: Builder, node: Application) -> Ref:
-    """The row and column indices below or above a diagonal, row by row."""
+    """Return the row and column indices below or above a diagonal, row by row."""
     (height, wide), shift = node.args[:2], node.argument(2, "offset", 0)
     is_lower, rows, columns = node.name.startswith("aten.tril"), list[Ref](), list[Ref]()
     for row in range(height):

@@ -36,7 +36,7 @@ def upsample_backward(builder: Builder, node: Application) -> Ref:
 
 
 def _multiples(small: Sequence[int], large: Sequence[int]) -> tuple[int, int] | None:
-    """The scale factors of height and width, if they are integers."""
+    """Return the scale factors of height and width, if they are integers."""
     if any(wide % size for size, wide in zip(small[-2:], large[-2:], strict=True)):
         return None
     return large[-2] // small[-2], large[-1] // small[-1]
@@ -57,7 +57,7 @@ def _numbers(builder: Builder, count: int) -> Ref:
 
 
 def _step(size: int, new: int, scales: Sequence[float | None], axis: int) -> float:
-    """The width of an output pixel, in input pixels."""
+    """Return the width of an output pixel, in input pixels."""
     scale = scales[axis] if axis < len(scales) else None
     return size / new if scale is None else 1 / scale
 
@@ -130,7 +130,7 @@ def cubic(builder: Builder, distance: Ref, bend: float) -> Ref:
 
 
 def cubic_slope(builder: Builder, distance: Ref, bend: float) -> Ref:
-    """The derivative of `cubic` by the distance, which may be negative."""
+    """Return the derivative of `cubic` by the distance, which may be negative."""
     near, far = (3 * (bend + 2), -2 * (bend + 3), 0.0), (3 * bend, -10 * bend, 8 * bend)
     slope = _in_two_parts(builder, builder.emit("abs", [distance]), near, far)
     return choose(builder, builder.emit("less", [distance, builder.constant(0.0)]), builder.emit("neg", [slope]), slope)
@@ -175,7 +175,7 @@ def _smooth(builder: Builder, place: Ref, size: int, width: float, *, is_cubic: 
 
 @lowers(*(f"aten.replication_pad{rank}d_backward.default" for rank in (1, 2, 3)))
 def repeated_edge_backward(builder: Builder, node: Application) -> Ref:
-    """The gradient of replicated padding is added to the edge."""
+    """Lower the gradient of replicated padding, which is added to the edge."""
     result, sides = first(node), node.args[2]
     for number in range(len(sides) // 2):
         axis, before = len(node.shape) - 1 - number, sides[2 * number]

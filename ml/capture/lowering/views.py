@@ -184,7 +184,7 @@ def as_strided(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.as_strided_scatter.default")
 def as_strided_scatter(builder: Builder, node: Application) -> Ref:
-    """The gradient of `as_strided`, where that saw all elements in their order."""
+    """Return the gradient of `as_strided`, where that saw all elements in their order."""
     require(
         covers(_strided(builder, node, 2), element_count(node.shape)),
         "writing to part of a tensor through as_strided is not supported",
@@ -275,7 +275,7 @@ def _replace(builder: Builder, source: Ref, given: Ref, axis: int, start: int) -
 
 @lowers("aten.copy.default")
 def copy(builder: Builder, node: Application) -> Ref:
-    """The second tensor in the shape and dtype of the first."""
+    """Return the second tensor in the shape and dtype of the first."""
     result: Ref = convert(builder, replace(node, args=node.args[1:]))
     return result
 

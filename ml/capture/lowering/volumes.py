@@ -45,7 +45,8 @@ def _columns(builder: Builder, pictures: Ref, shape: Shape) -> Ref:
 
 
 def _split(node: Application, at: int) -> tuple[list[Any], list[Any]]:
-    """The options of a pool from its kernel on, for height and width, and for the layers: sizes that come in threes."""
+    """Return the options of a pool from its kernel on, for height and width, and for the layers: sizes that come in
+    threes."""
     kernel = _three(node.args[at])
     stride = _three(node.argument(at + 1, "stride") or kernel)
     padding = _three(node.argument(at + 2, "padding", 0))
@@ -76,7 +77,7 @@ def largest_in_volumes(builder: Builder, node: Application) -> tuple[Ref, Ref]:
 
 
 def _places(builder: Builder, source: Ref, within: Ref, places: Ref, shape: Shape) -> Ref:
-    """The number of each chosen element in its volume. ``within``: that in each layer, for every column."""
+    """Return the number of each chosen element in its volume. ``within``: that in each layer, for every column."""
     *leading, depth, columns = builder.shape(within)
     rows = (element_count(tuple(leading)), depth * columns)
     chosen = builder.reshape(places, (rows[0], element_count(builder.shape(places)) // rows[0]))

@@ -19,7 +19,7 @@ RATE, WEIGHT, DECAY = "lr", "weight", "decay"
 
 
 def kept_by_adafactor(options: Mapping[str, Any], shape: Shape) -> dict[str, Shape]:
-    """The state: row and column means over the last two dimensions, or per-element squares for a vector."""
+    """Return the state: row and column means over the last two dimensions, or per-element squares for a vector."""
     if len(shape) < 2:
         return {"square": shape}
     return {"rows": (*shape[:-1], 1), "columns": (*shape[:-2], 1, shape[-1])}
@@ -79,7 +79,7 @@ def _at_least(builder: Builder, source: Ref, least: float) -> Ref:
 
 
 def _size(builder: Builder, source: Ref) -> Ref:
-    """The root mean square."""
+    """Return the root mean square."""
     mean = [
         total(builder, builder.emit("mul", [source, source])),
         builder.constant(float(element_count(builder.shape(source)))),

@@ -19,7 +19,7 @@ RATE, DECAY = "lr", "decay"
 def apply_muon(
     builder: Builder, options: Mapping[str, Any], tensors: list[Ref], scalars: Mapping[str, Ref]
 ) -> list[Ref]:
-    """The next momentum and parameter. ``tensors``: the parameter, its gradient, the momentum."""
+    """Return the next momentum and parameter. ``tensors``: the parameter, its gradient, the momentum."""
     parameter, gradient, buffer = tensors
     momentum = options["momentum"]
     buffer = _mix(builder, buffer, gradient, 1 - momentum)
@@ -38,7 +38,7 @@ def _mix(builder: Builder, one: Ref, other: Ref, weight: float) -> Ref:
 
 
 def _orthogonal(builder: Builder, matrix: Ref, options: Mapping[str, Any]) -> Ref:
-    """The Newton-Schulz iteration towards the nearest orthogonal matrix."""
+    """Return the Newton-Schulz iteration towards the nearest orthogonal matrix."""
     (a, b, c), is_tall = options["ns_coefficients"], builder.shape(matrix)[0] > builder.shape(matrix)[1]
     x = builder.permute(matrix, (1, 0)) if is_tall else matrix
     norm = builder.emit("sqrt", [total(builder, builder.emit("mul", [matrix, matrix]))])
@@ -51,7 +51,7 @@ def _orthogonal(builder: Builder, matrix: Ref, options: Mapping[str, Any]) -> Re
 
 
 def _combine(builder: Builder, *parts: tuple[float, Ref]) -> Ref:
-    """The weighted sum of two matrices."""
+    """Return the weighted sum of two matrices."""
     one, other = (ref if weight == 1 else builder.emit("mul", [builder.constant(weight), ref]) for weight, ref in parts)
     return builder.emit("add", [one, other])
 

@@ -64,7 +64,7 @@ class Optimizer:
         return self.groups[name].kept(self.shapes[name])
 
     def table(self) -> np.ndarray:
-        """The f32 table of shape (steps, columns)."""
+        """Return the f32 table of shape (steps, columns)."""
         return np.stack(list(self.columns.values()), axis=1).astype(np.float32)
 
     def emit(

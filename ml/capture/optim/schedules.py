@@ -102,8 +102,8 @@ def run_schedules(
     steps: int,
     interval: Interval = EVERY_STEP,
 ) -> list[Course]:
-    """The course of each optimizer. ``order`` lists the optimizers and schedulers that a step calls. There are no
-    gradients yet, so that the optimizers' own steps do nothing. Schedulers step once in an ``interval`` of steps."""
+    """Return the course of each optimizer. ``order`` lists the optimizers and schedulers that a step calls. There are
+    no gradients yet, so that the optimizers' own steps do nothing. Schedulers step once in an ``interval`` of steps."""
     for scheduler in schedulers:
         if not isinstance(scheduler, LRScheduler) or isinstance(scheduler, ReduceLROnPlateau):
             name = type(scheduler).__name__

@@ -99,12 +99,12 @@ class Formula:
         return p, g
 
     def mean(self, m: Operand, g: Operand, beta: float | np.ndarray) -> Operand:
-        """The running mean m + (1 - beta) (g - m)."""
+        """Return the running mean m + (1 - beta) (g - m)."""
         weight = self.scalar(MOMENTUM) if isinstance(beta, np.ndarray) else self.line.number(1 - beta)
         return self.line.step(ADD, m, self.line.step(MUL, weight, self.line.step(SUB, g, m)))
 
     def mean_square(self, v: Operand, g: Operand, beta: float) -> Operand:
-        """The running mean beta v + (1 - beta) g g."""
+        """Return the running mean beta v + (1 - beta) g g."""
         square = self.line.step(MUL, self.line.step(MUL, self.line.number(1 - beta), g), g)
         return self.line.step(ADD, self.line.step(MUL, self.line.number(beta), v), square)
 
@@ -154,7 +154,7 @@ def _in_many_nodes(apply: Callable[[Builder, Options, list[Ref], Mapping[str, Re
 def _sgd(
     builder: Builder, group: Group, tensors: list[Ref], numbers: Mapping[str, Ref], factor: Ref | None
 ) -> list[Ref]:
-    """The `sgd` operator, whose momentum is fixed, and may be 0; or a formula."""
+    """Return the `sgd` operator, whose momentum is fixed, and may be 0; or a formula."""
     if MOMENTUM in group.columns or SHARE in group.columns or group.options["maximize"]:
         return _in_one_node(_sgd_by_formula)(builder, group, tensors, numbers, factor)
     options, has_momentum, tensors = group.options, len(tensors) == 3, _clipped(builder, tensors, factor)
@@ -182,14 +182,14 @@ def _rate(options: Options, rates: np.ndarray) -> Columns:
 
 
 def _sgd_columns(options: Options, rates: np.ndarray) -> Columns:
-    """With dampening, the momentum begins with the whole gradient."""
+    """Return SGD's step scalars. With dampening, the momentum begins with the whole gradient."""
     if not options["dampening"] or not np.any(options["momentum"]):
         return {RATE: rates}
     return {RATE: rates, SHARE: np.array([1.0] + [1 - options["dampening"]] * (len(rates) - 1))}
 
 
 def _decay(options: Options, rates: np.ndarray) -> Columns:
-    """The factor 1 - lr * weight decay of an optimizer whose decay is decoupled."""
+    """Return the factor 1 - lr * weight decay of an optimizer whose decay is decoupled."""
     decoupled = options["decoupled_weight_decay"] and options["weight_decay"]
     return {DECAY: 1 - rates * options["weight_decay"]} if decoupled else {}
 
@@ -234,7 +234,7 @@ def nadam_momenta(options: Options, steps: int) -> np.ndarray:
 
 
 def _nadam_columns(options: Options, rates: np.ndarray) -> Columns:
-    """The rates of the gradient and of its mean, 1 - beta2^t, and the decay; t counts from 1."""
+    """Return the rates of the gradient and of its mean, 1 - beta2^t, and the decay; t counts from 1."""
     momenta, times = nadam_momenta(options, len(rates) + 1), np.arange(1, len(rates) + 1)
     now, following, products = momenta[:-1], momenta[1:], np.cumprod(momenta)
     columns = {

@@ -58,7 +58,7 @@ class Draft:
         self.nodes = nodes
 
     def renumbered(self, optional: set[int]) -> tuple[list[Node], dict[int, int]]:
-        """The remaining nodes, and the new number of every value that is left; ``optional`` inputs go if unread."""
+        """Return the remaining nodes, and each remaining value's new number. Unread ``optional`` inputs are dropped."""
         read = {value for node in self.nodes if node is not None for value in node.inputs}
         kept_inputs = [value for value in range(self.inputs) if value not in optional or value in read]
         number = {value: place for place, value in enumerate(kept_inputs)}
@@ -97,7 +97,7 @@ class Line:
         return len(self.values) <= MAX_INPUTS and len(self.constants) + len(self.steps) <= MAX_CELLS
 
     def spans(self, shape: Shape, types: Sequence[TensorType]) -> bool:
-        """Whether the values it reads still broadcast to a shape."""
+        """Return whether the values it reads still broadcast to a shape."""
         wide: Shape = ()
         for value in self.values:
             wide = broadcast_shape(wide, types[value].shape)
@@ -117,7 +117,7 @@ class Line:
         )
 
     def node(self, outputs: Sequence[int] = ()) -> Node:
-        """The line as a map whose outputs are these steps' results, by default the last one's."""
+        """Return the line as a map whose outputs are these steps' results, by default the last one's."""
         results = outputs or [len(self.steps) - 1]
         values, constants = self.values, self.constants
         first = len(values) + len(constants)

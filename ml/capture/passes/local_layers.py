@@ -99,7 +99,7 @@ def run_until(handle: RemovableHandle, run: Callable[[], Any]) -> None:
 
 
 def gives(rest: Objective, model: Callable[..., Any], batch: Batch, whole: Any) -> bool:
-    """Whether the rest, on its samples, reproduces the ``whole`` model's output on the user's samples."""
+    """Return whether the rest, on its samples, reproduces the ``whole`` model's output on the user's samples."""
     try:
         with torch.no_grad():
             again = rest.output(model, batch)

@@ -106,7 +106,8 @@ def require_fresh(init: CheckedProgram, home: Tensors) -> None:
 
 
 def _find_layer(model: nn.Module, run: Callable[[], Any]) -> tuple[str, dict[str, nn.Module]]:
-    """The fully connected layer that reads the samples, and the layers without weights that these pass before it."""
+    """Return the fully connected layer that reads the samples, and the layers without weights that these pass before
+    it."""
     called = list[str]()
     modules = {name: one for name, one in model.named_modules() if not any(True for _ in one.children())}
     with ExitStack() as hooks, torch.no_grad():
@@ -180,7 +181,7 @@ SEED_BYTES = 32
 
 
 def draw_map(samples: np.ndarray) -> np.ndarray:
-    """The f32 matrix of shape (numbers, numbers) for ``samples`` of shape (rows, numbers)."""
+    """Return the f32 matrix of shape (numbers, numbers) for ``samples`` of shape (rows, numbers)."""
     digest = hashlib.blake2b(key=_read_seed(), digest_size=32)
     rows = max(1, PIECE_BYTES // max(1, samples[:1].nbytes))
     for start in range(0, len(samples), rows):

@@ -69,7 +69,7 @@ def _average(averaged: AveragedModel, model: nn.Module) -> None:
 
 
 def _mix(averaged: AveragedModel, old: Tensor, new: Tensor, count: Tensor) -> Tensor:
-    """The average of one tensor, by the functions that the model was given."""
+    """Return the average of one tensor, by the functions that the model was given."""
     if averaged.multi_avg_fn is not None:
         averaged.multi_avg_fn([old], [new], count)
         return old

@@ -136,7 +136,7 @@ def multi_margin_loss(
     reduction: str = "mean",
     **_: Any,
 ) -> Tensor:
-    """The mean over all other classes of max(0, margin - x[target] + x[class])^p."""
+    """Return the mean over all other classes of max(0, margin - x[target] + x[class])^p."""
     classes = found.shape[-1]
     own = found.gather(-1, target.unsqueeze(-1))
     beyond = (margin - own + found).clamp(min=0) ** p
@@ -158,7 +158,7 @@ def ctc_loss(
     reduction: str = "mean",
     zero_infinity: bool = False,
 ) -> Tensor:
-    """The negative log-probability of all alignments of the targets [N, S] with ``log_probs`` [T, N, C]."""
+    """Return the negative log-probability of all alignments of the targets [N, S] with ``log_probs`` [T, N, C]."""
     if log_probs.dim() == 2:
         return ctc_loss(
             log_probs.unsqueeze(1), targets.unsqueeze(0), _row(input_lengths), _row(target_lengths), blank, reduction

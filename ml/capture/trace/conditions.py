@@ -99,7 +99,7 @@ class Asking(TorchFunctionMode):
         return Question(compare(known[1], args[1]), is_some) if known and compare else None
 
     def _mask_behind(self, name: str, args: tuple[Any, ...]) -> Tensor | None:
-        """The mask that selects what a function gives."""
+        """Return the mask that selects what a function gives."""
         if name == "getitem" or name == "masked_select":
             index = args[1][0] if isinstance(args[1], tuple) and args[1] else args[1]
             return index if is_mask(index) else None
@@ -108,7 +108,7 @@ class Asking(TorchFunctionMode):
         return self.selected.get(id(args[0]), (None, None))[1] if name in ("squeeze", "flatten") else None
 
     def count(self, number: Tensor, mask: Tensor) -> Any:
-        """The number in a tensor that tells how many a mask selects."""
+        """Return the number in a tensor that tells how many a mask selects."""
         return self._as_count(int(number), mask)
 
     def _as_count(self, number: int, mask: Tensor) -> Count:
@@ -122,7 +122,7 @@ class Asking(TorchFunctionMode):
             return self.answer(mask)
 
     def _count(self, rows: Tensor, sizes: Any) -> Any:
-        """The size of rows, whose first number may be asked about."""
+        """Return the size of rows, whose first number may be asked about."""
         first, *rest = sizes or (0,) if isinstance(sizes, tuple) else (sizes,)
         if isinstance(rows, Selection) and isinstance(first, Unread):
             self.questions[id(first.tensor)] = first.tensor, Question(rows, True)

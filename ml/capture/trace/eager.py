@@ -68,7 +68,7 @@ class Trainable(ABC):
 
     @abstractmethod
     def compute_loss(self, batch: Batch, draws: Draws) -> Tensor:
-        """The loss of a batch, with these random numbers."""
+        """Return the loss of a batch, with these random numbers."""
 
     @abstractmethod
     def fingerprint(self, batch: Batch, draws: Draws) -> float:

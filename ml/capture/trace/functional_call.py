@@ -32,7 +32,7 @@ def holding(model: nn.Module, tensors: dict[str, Tensor]) -> Iterator[None]:
 
 
 def with_tensors(model: nn.Module, tensors: dict[str, Tensor]) -> Callable[..., Any]:
-    """The model with these parameters and buffers; its own stay as they are."""
+    """Return the model with these parameters and buffers; its own stay as they are."""
 
     def call(*given: Any, **named: Any) -> Any:
         with holding(model, tensors):

@@ -28,7 +28,7 @@ def log_gamma(source: Tensor) -> Tensor:
 
 
 def digamma(source: Tensor) -> Tensor:
-    """The derivative of `log_gamma`."""
+    """Return the derivative of `log_gamma`."""
     above, own = _moved(source)
     square = 1 / above**2
     series = above.log() - 0.5 / above - square * (1 / 12 - square * (1 / 120 - square / 252))

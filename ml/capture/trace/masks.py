@@ -161,7 +161,7 @@ class Selecting(TorchFunctionMode):
         return tuple(place for one in index for place in (self._places(one) if is_mask(one) else (one,)))
 
     def _places(self, mask: Tensor) -> tuple[Selection, ...]:
-        """The coordinates of what a mask selects."""
+        """Return the coordinates of what a mask selects."""
         places = torch.arange(mask.numel(), device=mask.device)
         found = []
         for size in reversed(mask.shape):
@@ -177,7 +177,7 @@ def find_use(parameter: Tensor) -> Tensor | None:
 
 
 def is_mask(one: Any) -> bool:
-    """Whether a value is a boolean mask."""
+    """Return whether a value is a boolean mask."""
     return isinstance(one, Tensor) and one.dtype == torch.bool and one.dim() > 0 and not isinstance(one, Selection)
 
 

@@ -111,7 +111,7 @@ class Objective:
 
 
 def is_of_classes(loss: Loss | None) -> bool:
-    """Whether a loss is one of PyTorch's that take class indices."""
+    """Return whether a loss is one of PyTorch's that take class indices."""
     functions = (nn.functional.cross_entropy, nn.functional.nll_loss)
     return isinstance(loss, nn.CrossEntropyLoss | nn.NLLLoss) or loss in functions
 
@@ -126,12 +126,12 @@ def describe_spreading(output: Tensor, targets: Iterable[Tensor]) -> str:
 
 
 def scale_bytes(batch: Tensor) -> Tensor:
-    """The default preparation: bytes become floats in [0, 1], everything else stays as it is."""
+    """Return the default preparation: bytes become floats in [0, 1], everything else stays as it is."""
     return batch.to(torch.float32) * (1 / 255) if batch.dtype == torch.uint8 else batch
 
 
 def own_loss(output: Any) -> Tensor:
-    """The loss in what a model returns: under that name, else the first part, else all of it."""
+    """Return the loss in what a model returns: under that name, else the first part, else all of it."""
     found = output.get("loss") if isinstance(output, Mapping) else getattr(output, "loss", None)
     if found is None:
         found = output[0] if isinstance(output, tuple | list) else output
@@ -145,7 +145,7 @@ def own_loss(output: Any) -> Tensor:
 
 
 def find_logits(output: Any) -> Tensor | None:
-    """The predictions in what a model returns; None where there are none."""
+    """Return the predictions in what a model returns; None where there are none."""
     if isinstance(output, Tensor):
         return output if output.ndim else None
     named = output.get("logits") if isinstance(output, Mapping) else getattr(output, "logits", None)
@@ -242,7 +242,7 @@ def _is_torchs(loss: Loss) -> bool:
 
 
 def _share(takes: _Taker, loss: Loss, names: Sequence[str]) -> tuple[tuple[Argument, ...], tuple[Argument, ...]]:
-    """The model's arguments and the loss's."""
+    """Return the model's arguments and the loss's."""
     function = loss.forward if isinstance(loss, nn.Module) else loss
     wants = _Taker.of(function, skipped=1)
     if len(names) == 2 and not (names[0] in TARGETS and names[1] in takes.names):

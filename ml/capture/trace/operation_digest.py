@@ -27,8 +27,8 @@ class _Incomplete(Exception):
 
 
 def digest_operations(training: Training, batch: Batch) -> str:
-    """The digest; empty where a branch or a shape depends on numbers, or the optimizer has hooks. The objects stay as
-    they are."""
+    """Return the digest; empty where a branch or a shape depends on numbers, or the optimizer has hooks. The objects
+    stay as they are."""
     if any(hooks for pair in training.hooks for hooks in pair):
         return ""
     given = as_tensors(batch)
@@ -85,12 +85,12 @@ def bytes_of(tensor: Tensor) -> memoryview:
 
 
 def _storage_of(tensor: Tensor) -> StorageWeakRef:
-    """No other storage gets the address of one while this reference lasts."""
+    """Return a reference to a tensor's storage, which keeps its address from being reused."""
     return StorageWeakRef(tensor.untyped_storage())  # type: ignore[no-untyped-call]
 
 
 def _reads_numbers(func: Any, args: Any) -> bool:
-    """Whether an operator hands numbers to Python, or makes a shape of them."""
+    """Return whether an operator hands numbers to Python, or makes a shape of them."""
     if func is torch.ops.aten.index.Tensor:
         return any(one is not None and one.dtype in (torch.bool, torch.uint8) for one in args[1])
     return torch.Tag.data_dependent_output in func.tags or torch.Tag.dynamic_output_shape in func.tags

@@ -40,7 +40,7 @@ class Lengths:
         return self.going.shape[1]
 
     def size(self, _: int) -> int:
-        """The number of steps."""
+        """Return the number of steps."""
         return self.going.shape[0]
 
 

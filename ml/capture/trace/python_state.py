@@ -48,7 +48,7 @@ class Place:
         return isinstance(self.holder, list | deque)
 
     def read(self) -> dict[Any, Any]:
-        """The variables as they are now."""
+        """Return the variables as they are now."""
         if isinstance(self.holder, CellType):
             with suppress(ValueError):  # nothing is assigned yet
                 return {"": self.holder.cell_contents}
@@ -181,7 +181,7 @@ def _names_in(code: CodeType) -> Iterator[str]:
 
 @functools.cache
 def _is_users(module: str | None) -> bool:
-    """Whether a module is neither Python's, nor Solvent's, nor installed."""
+    """Return whether a module is neither Python's, nor Solvent's, nor installed."""
     package = str(module).partition(".")[0]
     if package in sys.stdlib_module_names or package in ("solvent", "torch", "numpy"):
         return False

@@ -81,7 +81,7 @@ class Selection(Tensor):
         return Selection.of(rows, self.mask, self.key, self.is_asked)
 
     def counting(self) -> Tensor:
-        """The rows, with 0 in all that do not count."""
+        """Return the rows, with 0 in all that do not count."""
         return torch.where(beside(self.mask, self.rows), self.rows, 0)
 
     def view(self, *sizes: Any) -> Any:
@@ -89,7 +89,7 @@ class Selection(Tensor):
         return self.like(_in_shape(self, "view", sizes))
 
     def reshape(self, *sizes: Any) -> Any:
-        """As `view`."""
+        """Reshape as `view` does."""
         return self.like(_in_shape(self, "reshape", sizes))
 
     @property
@@ -112,7 +112,7 @@ def beside(mask: Tensor, rows: Tensor) -> Tensor:
 
 
 def first_for_others(rows: Tensor, mask: Tensor) -> Tensor:
-    """The first selected row in place of all that are not selected."""
+    """Return the first selected row in place of all that are not selected."""
     first = mask.float().argmax().reshape(1)
     return torch.where(beside(mask, rows), rows, rows.detach().index_select(0, first))
 
@@ -166,7 +166,7 @@ IN_PLACE = frozenset(("iadd", "isub", "imul", "itruediv"))
 
 
 def _goes_by_row(one: Selection, name: str, args: Given, named: Named) -> bool:
-    """Whether a function treats each row by itself."""
+    """Return whether a function treats each row by itself."""
     rank = one.rows.dim()
     if name in ONE_BY_ONE or name in IN_PLACE:
         return all(_goes_beside(other, rank) for other in args if isinstance(other, Tensor))
@@ -184,7 +184,7 @@ def _goes_by_row(one: Selection, name: str, args: Given, named: Named) -> bool:
 
 
 def _goes_beside(other: Tensor, rank: int) -> bool:
-    """Whether an operand is one for each row, or the same for all."""
+    """Return whether an operand is one for each row, or the same for all."""
     if isinstance(other, Selection):
         return other.rows.dim() == rank
     return other.dim() < rank or (other.dim() == rank and other.shape[0] == 1)
@@ -195,7 +195,7 @@ def _are_selected(given: Iterable[Any]) -> bool:
 
 
 def _meets_rows(one: Selection, name: str, args: Given, named: Named) -> bool:
-    """Whether a function along dimensions goes along that of the rows."""
+    """Return whether a function along dimensions goes along that of the rows."""
     at, without = ALONG[name]
     given = named.get("dim", named.get("axis", named.get("start_dim", args[at] if len(args) > at else without)))
     rank = one.rows.dim() + (name in ("unsqueeze", "stack"))

@@ -29,7 +29,7 @@ BIRTHPLACES: WeakKeyDictionary[nn.Module, str] = WeakKeyDictionary()
 
 
 def is_users(path: str) -> bool:
-    """Whether a source file is the user's: not torch's, not ours."""
+    """Return whether a source file is the user's: not torch's, not ours."""
     return not any(part in path for part in INSIDE)
 
 
@@ -79,7 +79,7 @@ def locate_error(error: BaseException, model: nn.Module) -> str:
 
 
 def locate(stack_trace: str, model: nn.Module) -> str:
-    """The user's innermost line of a stack trace; without one, the layer that ran and the line that made it."""
+    """Return the user's innermost line of a stack trace; without one, the layer that ran and the line that made it."""
     frames = re.findall(r'File "([^"]+)", line (\d+)', stack_trace)
     own = [f"{path}:{line}" for path, line in frames if is_users(path)]
     if own:

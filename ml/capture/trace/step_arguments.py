@@ -99,7 +99,8 @@ def find_parts(
 
 
 def bind_step(step: Step, built: int, data: Sequence[str]) -> tuple[list[str], dict[str, str]]:
-    """The parameters of ``step``, and the field that each gets after the ``built`` first. Raises `ObjectiveError`."""
+    """Return the parameters of ``step``, and the field that each gets after the ``built`` first. Raises
+    `ObjectiveError`."""
     taken = [one for one in inspect.signature(step).parameters.values() if one.kind in KINDS]
     places = [one.name for one in taken]
     needed = [one.name for one in taken[built:] if one.default is inspect.Parameter.empty]

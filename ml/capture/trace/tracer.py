@@ -135,7 +135,7 @@ def _trace_quickly(
 def _arguments(
     tensors: Mapping[str, Tensor], trained: Sequence[str], batch: Sequence[Input]
 ) -> tuple[list[str], list[bool], list[Tensor]]:
-    """The tensors' names in order, which of them are trained, and examples of all that a traced function is given."""
+    """Return the tensors' names in order, which are trained, and examples of a traced function's arguments."""
     names = sorted(tensors)
     flags = [name in trained for name in names]
     examples = [_example(tensors[name]).requires_grad_(flag) for name, flag in zip(names, flags, strict=True)]
@@ -143,7 +143,7 @@ def _arguments(
 
 
 def _flatten(function: Callable[..., list[Tensor]], tensors: Mapping[str, Tensor]) -> Callable[..., list[Tensor]]:
-    """The function with its state as single arguments."""
+    """Return the function with its state as single arguments."""
     names = sorted(tensors)
 
     def flat(*arguments: Tensor) -> list[Tensor]:
@@ -283,7 +283,7 @@ def _refuse_writes(
 
 
 def _memory(node: torch.fx.Node) -> tuple[bool, bool]:
-    """Whether the first argument is contiguous in PyTorch's memory, and whether its offset is 0."""
+    """Return whether the first argument is contiguous in PyTorch's memory, and whether its offset is 0."""
     given = node.args[0] if node.args else None
     source = given.meta.get("val") if isinstance(given, torch.fx.Node) else None
     return (source.is_contiguous(), source.storage_offset() == 0) if isinstance(source, Tensor) else (False, False)

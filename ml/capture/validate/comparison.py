@@ -103,7 +103,7 @@ class Reference:
 
 
 def _distance(one: Tensor, other: Tensor) -> float:
-    """The largest difference of an element; infinite where only one of them is a number."""
+    """Return the largest difference of an element; infinite where only one of them is a number."""
     if one.dtype == other.dtype == torch.float32 and one.numel():
         largest = _largest_element(one - other)
         if math.isfinite(largest):  # as nearly always, and soon found
@@ -116,7 +116,7 @@ def _distance(one: Tensor, other: Tensor) -> float:
 
 
 def _largest_element(tensor: Tensor) -> float:
-    """The largest absolute value, found without another tensor of that size; NaN where there is one."""
+    """Return the largest absolute value, found without another tensor of that size; NaN where there is one."""
     least, most = tensor.aminmax()
     return max(-float(least), float(most))
 
@@ -202,7 +202,7 @@ class Difference(NamedTuple):
 
 
 def _first_difference(reference: Reference, ours: Distances, drift: Distances) -> Difference | None:
-    """The first tensor that rounding does not explain, with its step."""
+    """Return the first tensor that rounding does not explain, with its step."""
     for number, (wanted, apart, rounding) in enumerate(zip(reference.states, ours, drift, strict=True), 1):
         sizes = _sizes(wanted)
         if not np.isfinite([*sizes.values()]).all():
@@ -232,7 +232,7 @@ def _sizes(state: Mapping[str, Tensor]) -> dict[str, float]:
 
 
 def _by_pytorch(training: Trainable, course: Course, roundings: int = 0) -> Iterator[dict[str, Tensor]]:
-    """The state after every step."""
+    """Return the state after every step."""
     for step, batch, draws in zip(course.steps, course.batches, course.draws, strict=True):
         loss = training.step(step, batch, draws, roundings)
         yield {"loss": torch.tensor(loss), **training.state()}
@@ -269,7 +269,7 @@ def _running(training: Trainable) -> Iterator[list[warnings.WarningMessage]]:
 
 
 def _plan(captured: CapturedTask, training: Trainable, data: Dataset) -> Course:
-    """The first steps, and those at the highest rate."""
+    """Return the first steps, and those at the highest rate."""
     total, checked = len(captured.scalars), check_program(captured.train)
     first, top = (1, 1) if step_time(checked) > LONG_STEP else (FIRST_STEPS, STEPS_AT_THE_TOP)
     rates = [0.0] * total if training.rates is None else [np.max(row) for row in training.rates]
@@ -330,7 +330,7 @@ def comparing_once(
 
 
 def _loaded_files(file: str) -> set[bytes]:
-    """The user's file and those of all modules, each with its size and the time of its last change."""
+    """Return the user's file and those of all modules, each with its size and the time of its last change."""
     paths = {file, *(path for module in [*sys.modules.values()] if (path := getattr(module, "__file__", None)))}
     found = set()
     for path in paths:

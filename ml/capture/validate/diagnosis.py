@@ -215,7 +215,7 @@ class Accidents(TorchFunctionMode):
 
 
 def _is_spread(output: Any, target: Tensor) -> bool:
-    """Whether the two differ by just a second dimension of 1, which pairs every sample with every other."""
+    """Return whether the two differ by just a second dimension of 1, which pairs every sample with every other."""
     if not isinstance(output, Tensor) or output.grad_fn is None or len(target) == 1:
         return False
     short, long = sorted((tuple(output.shape), tuple(target.shape)), key=len)

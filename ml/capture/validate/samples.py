@@ -56,7 +56,7 @@ def check_samples(training: Trainable, data: Dataset, batch_size: int) -> None:
 
 
 def is_taken(training: Trainable, batch: Dataset) -> bool:
-    """Whether model and loss take these samples as a batch."""
+    """Return whether model and loss take these samples as a batch."""
     with _evaluating(training):
         return _trouble(training, batch.fields, len(batch)) is None
 

@@ -108,7 +108,7 @@ def find_libraries(name: str, folder: str = "") -> list[str]:
 
 
 def is_available() -> bool:
-    """Whether NVRTC can be loaded here."""
+    """Return whether NVRTC can be loaded here."""
     try:
         _library()
     except CudaCompilerError:
@@ -117,7 +117,7 @@ def is_available() -> bool:
 
 
 def version() -> tuple[int, int]:
-    """The release of CUDA that the installed NVRTC belongs to."""
+    """Return the release of CUDA that the installed NVRTC belongs to."""
     ffi, lib = _library()
     major, minor = ffi.new("int *"), ffi.new("int *")
     _check(ffi, lib, lib.nvrtcVersion(major, minor))
@@ -125,7 +125,7 @@ def version() -> tuple[int, int]:
 
 
 def architectures() -> list[int]:
-    """The compute capabilities that the installed NVRTC compiles for."""
+    """Return the compute capabilities that the installed NVRTC compiles for."""
     ffi, lib = _library()
     count = ffi.new("int *")
     _check(ffi, lib, lib.nvrtcGetNumSupportedArchs(count))

@@ -26,7 +26,7 @@ class Launch(NamedTuple):
 
 
 def launches(instruction: Instruction) -> tuple[Launch, ...]:
-    """The launches that compute an instruction, in order. Raises KeyError for an operator without a kernel."""
+    """Return the launches that compute an instruction, in order. Raises KeyError for an operator without a kernel."""
     op, sizes = instruction.op, instruction.sizes
     if op == "scatter_rows":
         clear = Launch("solvent_clear_rows", _blocks(sizes[1] * sizes[2]))
@@ -43,7 +43,7 @@ def launches(instruction: Instruction) -> tuple[Launch, ...]:
 
 
 def kernels() -> list[str]:
-    """The name of every kernel."""
+    """Return the name of every kernel."""
     names = {kernel for kernel, _ in _ELEMENTS.values()} | set(_ROWS.values()) | {f"solvent_{op}" for op in _TILES}
     outputs = {f"solvent_output{number}" for number in range(MAX_OUTPUTS)}
     return sorted(names | outputs | {"solvent_clear_rows", "solvent_scatter_rows"})

@@ -26,7 +26,7 @@ class Inputs:
         self.places = places
 
     def flat(self, number: int, dtype: type, count: int) -> Array:
-        """The first ``count`` elements of an input."""
+        """Return the first ``count`` elements of an input."""
         size = np.dtype(dtype).itemsize
         return self.places[number][: count * size].view(dtype)
 
@@ -48,7 +48,7 @@ Operator = Callable[[Instruction, Inputs, int], Outputs]
 
 
 def scalar(bits: int) -> Array:
-    """The float32 of a bit pattern, of shape ()."""
+    """Return the float32 of a bit pattern, of shape ()."""
     return np.array(bits, u32).view(f32)
 
 

@@ -208,7 +208,7 @@ def _loss_key(key: ProfileKey) -> LossKey:
 
 
 def _refute(ctx: Context, key: ProfileKey, task: Task, profile: Profile, loss: Loss) -> None:
-    """Take a verifier's whole lock, half of it for who refuted it, and look for another one."""
+    """Slash a verifier's whole lock, pay half of it to those who refuted it, and draw another verifier."""
     task, spoils = tasks.end_refuted(ctx, task, key.verifier, loss.winners)
     LOSSES.put(ctx.state, _loss_key(key), replace(loss, share=spoils.share))
     ctx.deposit(ProfileRefuted(key.task, key.verifier, loss.winners, spoils.share, spoils.taken))
@@ -219,7 +219,7 @@ def _refute(ctx: Context, key: ProfileKey, task: Task, profile: Profile, loss: L
 
 
 def forget_profiles(state: State, name: bytes, task: Task) -> None:
-    """Remove what is kept of the profiles of a task."""
+    """Prune the profiles of a task."""
     for who in dict.fromkeys((*task.excluded, *task.reviewers)):
         PROFILES.delete(state, ProfileKey(name, who))
         FINDINGS.delete(state, ProfileKey(name, who))

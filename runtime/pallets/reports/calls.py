@@ -162,7 +162,7 @@ def contest(ctx: Context, origin: AccountId, args: Contest) -> None:
 
 
 def weigh_hidden(state: State, args: Any) -> int:
-    """`weigh_audit` for a call that opens commitment ``number``, which alone says what task it is about."""
+    """Return `weigh_audit` for a call that reveals commitment ``number``, which identifies its task."""
     found = disputes.COMMITMENTS.get(state, args.number)
     return 0 if found is None else weigh_audit(state, found.task)
 

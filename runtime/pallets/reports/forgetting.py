@@ -31,5 +31,5 @@ def forget_reports(ctx: Context) -> None:
 
 @PALLET.on_upgrade(2)
 def take_over(state: State) -> None:
-    """Begin to go through the reports that version 1 has kept."""
+    """Start the sweep over the reports that runtime version 1 kept."""
     OLD.begin(state)

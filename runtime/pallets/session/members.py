@@ -123,7 +123,7 @@ def disable(ctx: Context, account: bytes) -> None:
 
 
 def punishable_slots(state: State) -> int:
-    """Slots for which the members of a session can surely be slashed for what they sign (`is_punishable`)."""
+    """Return for how many slots a session's members can surely be slashed for what they sign (`is_punishable`)."""
     consensus = system.parameters(state).consensus
     return consensus.epoch_slots * consensus.era_sessions * max(consensus.unbonding_eras - 1, 0)
 
@@ -163,7 +163,7 @@ def leaf_of(member: Member) -> bytes:
 
 
 def commit_members(members: Sequence[Member]) -> tuple[int, int, bytes]:
-    """Number, total weight and Merkle root of members."""
+    """Return the number, total weight and Merkle root of members."""
     total = sum(member.weight for member in members)
     return len(members), total, Tree([leaf_of(member) for member in members]).root
 
