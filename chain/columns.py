@@ -28,7 +28,7 @@ PRUNED_AT_ONCE = 4
 """Blocks whose past is forgotten with each finalized block, at most: a window that was made smaller shrinks in time."""
 
 GENERATIONS = (b"sSnNpr", b"tTqQPR")
-"""Of each generation the first bytes of its keys: state, its past, tree nodes, their past, places, replaced."""
+"""Each generation's key prefixes: state, its past, tree nodes, their past, places, replaced."""
 
 
 class Replaced(Record):

@@ -34,12 +34,12 @@ _COUNTED = 256
 REMEMBERED_BYTES = 8 * 1024 * 1024
 """What a database remembers of its values, at most, keys and Python's own overhead included."""
 _ENTRY_BYTES = 250
-"""Of an entry of such a memory, beside its key and value."""
+"""The overhead of a cache entry, besides its key and value."""
 _LARGEST_REMEMBERED = 4096
 _WRITE_BUFFER = 4 << 20
 """LevelDB holds two of these in memory at times."""
 _BLOOM_BITS = 10
-"""For each key of a file, so that one look in a hundred for a key that is not there reads the disk."""
+"""Bloom filter bits per key, so that one in a hundred lookups of a missing key reads the disk."""
 
 _FILE_KINDS = (".ldb", ".sst", ".log", "MANIFEST", "CURRENT")
 _LOST_FILE_WORDS = ("no such file", "invalid argument", "input/output error")
@@ -120,7 +120,7 @@ class Database:
         self._memory = Memory()
         noted = _read_noted(path)
         if not (path / "CURRENT").exists() and (noted or any(path.glob("*.ldb")) or any(path.glob("*.log"))):
-            raise _corrupt(path, "its file CURRENT is missing")  # LevelDB would start anew, and delete the rest
+            raise _corrupt(path, "its file CURRENT is missing")  # LevelDB would start afresh, and delete the rest
         try:
             if create:
                 path.mkdir(parents=True, exist_ok=True)

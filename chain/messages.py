@@ -53,7 +53,7 @@ MAX_STATE_ENTRIES = 1024
 """About as many as a node reads and proves in a twentieth of a second."""
 MAX_PROOF_ITEMS = 1024
 UNIT_BYTES = 256 * 1024
-"""In which blobs are handed over; `solvent.node.blobs.units` says how one is proven."""
+"""The size of the units in which blobs are transferred; `solvent.node.blobs.units` says how one is proven."""
 MAX_UNITS = 16
 """Units that one request may ask for."""
 MAX_UNIT_PATH = 40

@@ -42,7 +42,7 @@ from solvent.runtime.releases.versions import newest_sealed
 from solvent.runtime.trees import hash_tagged
 
 HEARD = META + b"readiness"
-"""Where statements survive a restart, so that a node can tell of them when it starts."""
+"""The key under which statements survive a restart, so that a node can report them when it starts."""
 ASK_SECONDS = 30.0
 REFUSED_SECONDS = 3600.0
 VALID_SECONDS, RENEWAL_SECONDS = 24 * 3600, 6 * 3600

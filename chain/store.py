@@ -25,16 +25,15 @@ from solvent.runtime.pallets import system
 
 SCHEMA_VERSION = 2
 UPGRADED_SCHEMA = 3
-"""The same layout, of a chain that has left the first version of the rules. 0.1.0 knows no such layout, and so leaves
-alone what it could not execute."""
+"""The same layout, for a chain that has left runtime version 1. Release 0.1.0 does not know this number, and so refuses
+a database that it could not execute."""
 DEFAULT_WINDOW = 256
 
 META, HEIGHT, BLOCK, HEADER, OUTCOME, JOURNAL, JUSTIFICATION = b"m", b"h", b"b", b"k", b"o", b"j", b"f"
 RULES = META + b"rules"
 DRAFT = META + b"draft"
 JUSTIFICATION_PERIOD = 32
-"""Of every so many heights one justification is kept as long as its block, so that a newcomer meets one in every
-request."""
+"""One justification in this many heights is kept as long as its block, so that every sync request has one."""
 FORGOTTEN_AT_ONCE = 8
 """Blocks that are forgotten with each finalized block, at most."""
 

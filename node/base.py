@@ -43,7 +43,7 @@ logger = logging.getLogger("solvent.node")
 SLICE_SECONDS = 0.004
 """How long block execution may keep the thread before others get their turn."""
 SWAMPED_SLICE_SECONDS = 0.02
-"""The same where blocks come faster than they are executed: what others do meanwhile can wait a little longer."""
+"""The time slice while blocks arrive faster than they are executed: other work can then wait a little longer."""
 
 
 class BaseNode:

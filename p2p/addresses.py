@@ -28,7 +28,7 @@ PER_SUBNET = 4
 FIRST_RETRY = 2_000
 LAST_RETRY = 600_000
 MOST_FAILURES = 10
-"""Failures in a row after which a stranger's address is forgotten."""
+"""The consecutive failures after which an untrusted address is dropped."""
 SHORT_VISIT = 30_000
 """Who answers and is gone within that time is dialled less and less often."""
 _ADDRESS_BYTES = 200

@@ -135,9 +135,9 @@ class Limits:
     connections_per_address: int = 16
     """Connections from one IP address, in whatever state; a newcomer over it is closed at once."""
     connections_per_subnet: int = 24
-    """The same from one /24 or /48 of the public internet."""
+    """The most connections from one /24 or /48 of the public internet."""
     inbound_connections: int = 48
-    """Of `connections`; the rest are left for peers that this node chose itself, against eclipse."""
+    """The inbound part of `connections`. The rest is left for peers that this node dials, against eclipse attacks."""
     pending_handshakes: int = 32
     pending_per_address: int = 8
     handshake_seconds: float = 10.0

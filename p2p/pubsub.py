@@ -206,8 +206,8 @@ class GuardedPubsub(Pubsub):
             allowed_topics=set(topics),
         )
         self.counter = time.time_ns()
-        """Of this node's messages. The library begins with the second of its start, so that peers take the first ones
-        after a restart for old ones."""
+        """The sequence number of this node's messages. The library starts it at the current second, so that peers would
+        take the first messages after a restart for old ones."""
         self.seen_messages.stop()
         self.seen_messages = Seen()  # type: ignore[assignment]
         self.contents = Seen()

@@ -34,7 +34,8 @@ class Method:
     ends: bool = False
     """Whether it ends a subscription."""
     rationed: bool = False
-    """Whether strangers get only a part of the node's time for it (`solvent.rpc.transport.rations`)."""
+    """Whether untrusted callers are rate-limited in the time that they spend in it
+    (`solvent.rpc.transport.rations`)."""
 
 
 class Sessions(Protocol):

@@ -108,7 +108,7 @@ class MarketParameters(Record):
     pool_blocks: U63
     """A task that found no solver for so long expires."""
     verifier_search_blocks: U63
-    """An audit that found no verifier for so long goes on without, or fails the task when there is none at all."""
+    """The time after which an audit continues without a missing verifier, or fails the task if it has none at all."""
     maximum_attempts: U32
     """Solvers that a task is given to, one after the other."""
     deadlines_per_block: U32
@@ -179,9 +179,9 @@ LIVE_MARKET = replace(
     challenge_blocks=1_800,
     reveal_blocks=1_800,
 )
-"""Among strangers, with blocks of two seconds: whistleblowers have an hour to notice and to object, and
-half an hour to open a dispute. Profiles can be disputed for ten minutes: a false one costs nobody but its author much.
-A bond is free again after eleven days, long after the longest task and its windows."""
+"""For public networks with two-second blocks: whistleblowers have an hour to notice and to object, and half an hour to
+open a dispute. Profiles can be disputed for ten minutes: a false one costs nobody but its author much. A bond is free
+again after eleven days, long after the longest task and its windows."""
 
 
 def parts_of(amount: int, parts: int) -> int:

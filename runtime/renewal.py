@@ -13,7 +13,7 @@ from solvent.runtime.market_parameters import DEV_MARKET
 from solvent.runtime.parameters import Parameters
 
 WINDOW_BLOCKS = 32
-"""Of a window for challenges on a development chain: six seconds at the five blocks a second that there are at most."""
+"""The challenge window on a development chain: six seconds at its maximum of five blocks a second."""
 
 
 def renew(parameters: Parameters) -> Parameters:

@@ -23,7 +23,7 @@ FAN_IN = (PIXELS, PIXELS, HIDDEN, HIDDEN)
 SLACK = 3.0
 """The threshold is so many times the largest error of honest provers."""
 KS_LIMIT = 1.95
-"""Of the Kolmogorov-Smirnov statistic times the root of the sample: the one in a thousand."""
+"""The limit of the Kolmogorov-Smirnov statistic times the root of the sample size, at a level of 0.001."""
 
 Batch = tuple[Tensor, Tensor]
 """f32 pixels [rows, 784] and i64 labels [rows]."""

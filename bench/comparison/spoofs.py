@@ -24,18 +24,18 @@ from torch import Tensor
 from solvent.bench.comparison.learning_proofs import Batch, Proof, Segment, compute_gradient, compute_scores, train
 
 WALK = 0.9
-"""Of the threshold: the steps of a path on which nothing is trained."""
+"""The step size of a path on which nothing is trained, as a share of the threshold."""
 STEP_SHARE, FORGED_SHARE = 0.5, 0.45
-"""Of the threshold: the steps of a path with forged batches, and how far those may move the weights."""
+"""Shares of the threshold: the steps of a path with forged batches, and how far those may move the weights."""
 MATCHED_STEP, MATCHED_ERROR = 1.05, 0.98
-"""The same where the batches make the step: it may be larger than the threshold, the error left may not."""
+"""Shares of the threshold if the batches make the step: the step may exceed it, and the remaining error may not."""
 REAL_LEAD = 1.5
 """How many times larger than the false moves the real ones of `blindfold` are."""
 LASTING = 0.3
-"""Of what is good enough: how well a batch is forged that shall do for many checkpoints."""
+"""The share of the allowed error to which a batch is forged that must serve for many checkpoints."""
 FORGING_STEPS = 400
 TURNING_RATE, SHRINKING_RATE = 0.05, 1.0
-"""Of the optimizer that forges, in pixels: to turn a gradient, and to make it vanish."""
+"""The forging optimizer's rates, in pixels: to turn a gradient, and to make it vanish."""
 DOUBLE_BACKWARD = 3.0
 """A step of forging costs about three gradients: it differentiates through one."""
 

@@ -32,7 +32,7 @@ from solvent.runtime.vm.types import TensorType
 Sizes = tuple[int, int, int]
 """Rows, columns and inner dimension of a product."""
 OPEN_SECONDS = 120.0
-"""For the driver to start, and the compiler to finish."""
+"""The time for the driver to start and the compiler to finish."""
 SHORTEST_SECONDS = 0.3
 
 
@@ -163,7 +163,7 @@ class CardProcess:
         self.image = image
         self.process: Any = None
         self.ready = False
-        """Whether the process has opened the card."""
+        """Whether the process has opened the GPU."""
 
     def __enter__(self) -> CardProcess:
         return self

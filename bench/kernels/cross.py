@@ -60,7 +60,7 @@ BUILDS = (
     Build("x86_64", "gcc", ("-O3",)),
     Build("x86_64", "gcc", ("-O0",), note=" -O0"),
     Build("x86_64", "clang", ("-O3",), packages="clang"),
-    # zig's run-time library does not tell what the processor can do, so kernels that it compiled never leave SSE2.
+    # zig's run-time library does not detect the CPU's features, so kernels that it compiled never leave SSE2.
     Build("x86_64", "zig", ("-target", "x86_64-linux-musl", *STATIC), (), ("baseline",), "ziglang", ", musl"),
     Build("x86_64", "gcc", STATIC, ("qemu-x86_64", "-cpu", "Nehalem"), ("baseline",), "qemu-user", ", without AVX"),
     Build("aarch64", "aarch64-linux-gnu-gcc", STATIC, ("qemu-aarch64",), ("neon",), "gcc-aarch64-linux-gnu qemu-user"),
@@ -90,7 +90,7 @@ QUICK = (BUILDS[0], BUILDS[2])
 
 
 LACKING = "NOT RUN: this CPU lacks it"
-"""Of an instruction set. That is no fault of this machine, unlike a compiler that is not installed."""
+"""The result for an instruction set that the CPU lacks. Unlike a missing compiler, that is no fault."""
 
 
 @dataclass(frozen=True)

@@ -164,7 +164,7 @@ def _train(architecture: Architecture, steps: int, backend: Backend) -> None:
 
 
 BATCHES = (16, 8, 2, 2, 2, 1)
-"""Smaller than in the benchmark of speed: emulated processors are slow."""
+"""Batch sizes, smaller than in the speed benchmark because emulated CPUs are slow."""
 
 
 def record(quick: bool, progress: Callable[[str], None]) -> Suite:

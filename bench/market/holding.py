@@ -1,4 +1,4 @@
-"""The name under which releases 0.1.0 and 0.2.0 had `solvent.bench.market.harness.holder`."""
+"""Alias of `solvent.bench.market.harness.holder`, under its name in releases 0.1.0 and 0.2.0."""
 
 from solvent.bench.market.harness.holder import Holder as PersonWhoHolds
 

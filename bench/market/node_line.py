@@ -1,4 +1,4 @@
-"""The name under which release 0.2.0 had `solvent.bench.market.harness.node_line`."""
+"""Alias of `solvent.bench.market.harness.node_line`, under its name in release 0.2.0."""
 
 from solvent.bench.market.harness.node_line import NodeLine
 

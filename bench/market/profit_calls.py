@@ -1,4 +1,4 @@
-"""Calls generated from the runtime's metadata, with plausible arguments.
+"""Calls for the exploit search, generated from the runtime's metadata with plausible arguments.
 
 An argument takes a value that a field of the same name had in an event: the event that the call reacts to, one about
 the sender, or any recent one. Otherwise its type decides. A call added to the runtime is tried without a change here.

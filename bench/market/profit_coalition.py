@@ -1,4 +1,4 @@
-"""A coalition that plays its tactics, block by block.
+"""The exploit search's coalition, which plays its tactics block by block.
 
 It sees what anybody sees, and its members' secrets. It looks ahead in a copy of the state, which knows the published
 VRF outputs and no later ones.

@@ -1,4 +1,4 @@
-"""From a suspicious game to a finding.
+"""The exploit search's evidence: decides whether a suspicious game is a finding.
 
 A loss of an honest party is a finding as it stands. A gain or a won draw may be luck, so the strategy is played again
 on fresh seeds, and only those games count.

@@ -1,4 +1,4 @@
-"""The accounts of a game: what honest parties lost, what the coalition gained beyond pay for work, and its draws."""
+"""The exploit search's judge: honest parties' losses, and the coalition's unearned gains and draws in one game."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The network of one game: honest workers, a submitter and voters, beside the accounts of a coalition.
+"""The network of one exploit-search game: honest workers, a submitter, voters, and a coalition's accounts.
 
 Workers of both sides are the shipped ones, run by the market harness. The coalition is a minority: it has less than a
 third of the stake of each role where honest workers have one, and a quarter of the tokens that could vote.

@@ -185,7 +185,7 @@ class InTurns:
         self.close()
 
     def close(self) -> None:
-        """There is no socket to close."""
+        """Do nothing, since there is no socket."""
 
 
 def make_workload(client: Any, submitter: bytes, whole: Bundle, tale: Tale, request: Request = REQUEST) -> Run:

@@ -1,4 +1,4 @@
-"""The names under which releases 0.1.0 and 0.2.0 had `solvent.bench.market.harness.network`."""
+"""Aliases of `solvent.bench.market.harness.network`, under its names in releases 0.1.0 and 0.2.0."""
 
 from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.market import BALANCE, BOND, HOLDER

@@ -30,7 +30,7 @@ class Cluster(Protocol):
     can_cut: bool
     """Whether a node can be cut off from the network."""
     poll_seconds: float
-    """From one look at all nodes to the next: looking must not take the processor from nodes that start."""
+    """The time between two polls of all nodes. Polling must not take the CPU from nodes that start."""
 
     def look(self, node: str, heights: Sequence[int]) -> Sight | None:
         """Return a node's current view; None if it does not respond within a second."""

@@ -30,7 +30,7 @@ CONNECTIONS = 4
 RATE = 200
 SUBSCRIPTIONS, SUBSCRIBERS = 1_000, 20
 METHODS = ("system_health", "chain_getBlock", "state_getStorage", "explorer_search", "chain_getBlock of 200 transfers")
-"""The last one answers with a third of a megabyte, so the wished figures are not for it."""
+"""The measured methods. The last one returns a third of a megabyte, so the targets do not apply to it."""
 WAYS = tuple((transport, batch) for transport in ("http", "websocket") for batch in (1, BATCH))
 TARGETS = {"single_per_second": 1_000, "batched_per_second": 5_000, "p99_ms": 100}
 """The least calls a second of any method, one by one and in batches; and the longest that one in a hundred waits."""

@@ -51,13 +51,13 @@ TARGET = 300
 VALIDATORS = 4
 FIRST_SLOT = 1_000
 STEADY = 300
-"""From here on every block also forgets the past of one that leaves the window."""
+"""The height from which every block also prunes the history of one that leaves the window."""
 TURNS = 10
 """Into which the blocks low on the chain, and those high on it, are divided."""
 MEMORY_PERIOD = 500
 """Blocks from one look at the memory to the next."""
 FINALITY_PERIOD = 32
-"""Of so many blocks one gets a justification, besides those that change the authorities."""
+"""One in this many blocks gets a justification, besides those that change the authorities."""
 BLOCK_BYTES = 700
 """What an empty block leaves in the database."""
 LONGER = 16
@@ -138,7 +138,7 @@ class Newcomer:
     spent: float = 0.0
     cpu: float = 0.0
     own: float = 0.0
-    """Of ``cpu`` what this thread took; the rest is LevelDB, which merges its files in the background."""
+    """This thread's part of ``cpu``. The rest is LevelDB's compaction in the background."""
     marks: list[tuple[int, float, float]] = field(default_factory=list)
     """(height of the best block, ``cpu`` and ``own`` until then)"""
     memory: dict[int, float] = field(default_factory=dict)

@@ -33,7 +33,7 @@ class Kind:
     strangers: int
     own: int
     plain_bytes: int
-    """Of one sample as it is uploaded where everybody may read it."""
+    """The uploaded bytes of one sample in a public task."""
 
     @property
     def similar(self) -> tuple[np.ndarray, np.ndarray]:

@@ -15,12 +15,12 @@ import numpy as np
 from solvent.bench.privacy.people import Kind
 
 DIRECTIONS = 150
-"""In which samples differ most, and that are matched."""
+"""How many principal directions of the samples are matched."""
 ROUNDS = 20
 KNOWN_WEIGHT = 20.0
-"""Of a pair that is known, beside one that is guessed."""
+"""The weight of a known pair, relative to a guessed one."""
 WIDTH, RIDGE = 1.0, 0.1
-"""Of the kernel that reads features, in their standard deviations, and how much it is held back."""
+"""The width of the kernel that inverts features, in their standard deviations, and its regularization."""
 
 
 @dataclass(frozen=True)

@@ -29,7 +29,7 @@ TRAINED = 420
 """Frozen parameters for each that is trained: as with adapters of rank 8 on the attention of GPT-2 small."""
 KEPT = ("model.adapter", "mean.adapter", "square.adapter")
 KINDS = {"whole": (False, False), "lean": (True, False), "whole, sealed": (False, True), "lean, sealed": (True, True)}
-"""Name -> whether files are lean, and whether they are sealed."""
+"""Name -> whether checkpoints are partial, and whether they are encrypted."""
 
 
 def measure_frozen(client: Client, node: int, parameters: int, folder: Path) -> dict[str, tuple[int, dict[str, Spent]]]:

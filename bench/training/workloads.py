@@ -33,7 +33,7 @@ from solvent.runtime.parameters import DEV, TESTNET
 EXAMPLES = Path(__file__).parents[2] / "examples"
 SEED = 1
 SHARDS = 4
-"""Of the trainings whose rounds are timed."""
+"""The number of shards in the trainings whose rounds are timed."""
 AIMS = {"faster": (1, 0.0), "3 x, by mean": (3, 0.0), "3 x, with momentum": (3, ALONE)}
 """How many times as fast as one trainer they are to be, and which part of the steps one trainer does first."""
 PUBLISHED = {2: 0.007, 4: 0.02, 8: 0.039}
@@ -41,7 +41,7 @@ PUBLISHED = {2: 0.007, 4: 0.02, 8: 0.039}
 WAITS = {"dev_waited_s": DEV, "waited_s": TESTNET}
 """The presets whose waiting times are counted, by the name of that figure."""
 UNDISTURBED = 0.1
-"""The quantile of all steps' processor times that counts as a step's: neighbours on a core make them longer only."""
+"""The quantile of all steps' CPU times that counts as a step's: other load on a core only makes them longer."""
 
 
 class Case(NamedTuple):

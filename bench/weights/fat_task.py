@@ -29,7 +29,7 @@ ROSTER_SIZE = 1_024
 COLUMNS = 600
 """Terms of the longest sums of the program."""
 SMALL_NODES = 100
-"""Of the programs of tasks whose own size does not matter."""
+"""The nodes of the programs of tasks whose own size does not matter."""
 INTERVAL, SEGMENTS = 3, 1_023
 BOND = 100_000 * TOKEN
 LOCK = 1_000 * TOKEN
@@ -37,7 +37,7 @@ BOARD = 64
 LIMITS = workers.Limits(2**62, 2**62)
 """Every worker has stated some, and they keep it out of no draw."""
 NEEDED_RULES = 2
-"""Of workers, so that each draw looks at what they know."""
+"""The runtime version that tasks need, so that each draw checks the workers' versions."""
 SECRET, MANIFEST = hash_tagged(b"bench:secret", b""), hash_tagged(b"bench:manifest", b"")
 WITNESS, OTHER = bytes([1]) * 32, bytes([2]) * 32
 ONE, MINUS_ONE, SCALE = 0x3F800000, 0xBF800000, 0x3A800000

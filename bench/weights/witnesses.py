@@ -28,7 +28,7 @@ from solvent.runtime.trees import hash_tagged
 
 VERIFIERS = 8
 ROOTS = tuple(hash_tagged(b"bench:inner", number.to_bytes(4, "big")) for number in range(64 * INNER_STEPS))
-"""Of every inner step that a witness speaks of."""
+"""The state roots of every inner step that a witness covers."""
 FIRST_BETTOR = 6_000
 JACKPOT = fat.LOCK // 2
 

@@ -31,7 +31,7 @@ PREVOTE_AFTER = 2
 PRECOMMIT_AFTER = 4
 """In gossip times after the start of a round: how long a voter waits for others before each stage."""
 MISSING_AFTER = 12
-"""The same for blocks that were voted for: those made by other rules never come."""
+"""In gossip times: how long a voter waits for blocks that were voted for. Those of another runtime never come."""
 
 
 class Rounds:

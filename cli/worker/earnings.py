@@ -24,7 +24,7 @@ class TaskEarnings:
     """By the role in which it was paid, see `solvent.runtime.pallets.tasks.storage.Payment`."""
     penalties: int = 0
     block: int = 0
-    """Of the last payment or penalty, and its ``time`` in milliseconds."""
+    """The block of the last payment or penalty, and its ``time`` in milliseconds."""
     time: int = 0
 
     @property

@@ -73,7 +73,7 @@ class Builder:
     folder: Path
     request: Request
     bundles: Mapping[str, Bundle]
-    """By variant."""
+    """The compiled bundles, by variant."""
 
     def __post_init__(self) -> None:
         self._ends: dict[bytes, Base] = {}

@@ -30,7 +30,7 @@ FIRST_STEPS = 3
 LOSS_TOLERANCE, SCALAR_TOLERANCE = 1e-2, 1e-5
 """Relative differences that rounding does not explain."""
 MOST_OPERATIONS = 50 * 10**9
-"""Of a training that is replayed whole, which takes seconds."""
+"""The most scalar operations of a training that is replayed in full, which takes seconds."""
 
 
 class Verdict(Enum):

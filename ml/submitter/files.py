@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     """A task file, a compiled folder or the URL of one, or a bundle that was made of any."""
 
 MOST_RECORD_BYTES = 4 * MAX_PROGRAM_BYTES
-"""Three programs, and figures."""
+"""The size limit of a bundle's record: three programs, and the hyperparameters."""
 
 
 @dataclass(frozen=True)

@@ -24,7 +24,7 @@ Stored = TypeVar("Stored")
 NOTE_FILE = "note.json"
 TASK_ID = re.compile(r"(0x)?[0-9a-fA-F]{64}")
 USUAL_NAME = "task"
-"""Where nothing tells a better one."""
+"""The name of a task whose source suggests none."""
 
 
 @dataclass(frozen=True)

@@ -31,7 +31,7 @@ MODEL = "model."
 SCORED = 16
 """Batches whose loss is computed where a model has no accuracy: each takes as long as a step."""
 PROVEN = (PROVED, AUDITING, DISPUTED, SETTLED)
-"""A task has an end from which others can go on in these."""
+"""The statuses in which a task has a final state that others can start from."""
 
 
 @dataclass(frozen=True)

@@ -33,11 +33,11 @@ if TYPE_CHECKING:
 KEPT_BYTE_OPERATIONS = 200
 """Scalar operations that take as long as storing one byte of a checkpoint (`solvent bench protocol`)."""
 USUAL_AUDITS = 3
-"""Segments that each verifier replays where the submitter does not say."""
+"""The default number of segments that each verifier replays."""
 USUAL_TOLERANCE = {"fp32": 0.01, "tf32": 0.1, "bf16": 0.3}
-"""What a segment's end may be off by precision, where the submitter does not say."""
+"""The default maximum relative error of a segment, by precision."""
 USUAL_STEPS = 10
-"""Steps of a segment in tolerant mode, where the submitter does not say: rounding errors grow from step to step."""
+"""The default steps per segment in tolerant mode, where rounding errors grow from step to step."""
 TRAINING_BLOCKS = 5000
 """How long training may take where neither the submitter nor the work asks for more."""
 

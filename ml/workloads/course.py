@@ -229,11 +229,11 @@ ALONE = 0.06
 SCALING = ("square.", "rows.", "largest.", "sum.")
 """What optimizers keep of the gradients' size, by its name in the training state."""
 ROUNDS: Final = {MEAN: 5, MOMENTUM: 40}
-"""How often shards are merged unless somebody says it. Momentum goes on from one merge to the next."""
+"""The default number of rounds, by kind of merge. Momentum carries over from one merge to the next."""
 FEW_PASSES = 8
 """How often a training may see each sample for that."""
 LEAST_STEPS = 10
-"""Of such a round."""
+"""The fewest steps of a default round."""
 Compile = Callable[[Path, int], Bundle]
 """Compiles the task into a folder, with the batch of one of so many shards."""
 

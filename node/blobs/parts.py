@@ -12,7 +12,7 @@ from solvent.node.blobs.units import UNIT_BYTES, UnitHasher, compute_unit_root, 
 _ROOT_BYTES = 32
 _NO_ROOT = bytes(_ROOT_BYTES)
 UNITS_SUFFIX = ".units"
-"""Of the file with the unit roots, beside the one with the bytes."""
+"""The suffix of the file with a blob's unit roots."""
 _MISSING, _TAKEN, _HERE = 0, 1, 2
 
 

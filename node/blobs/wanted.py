@@ -11,8 +11,8 @@ from collections.abc import Iterable
 from itertools import takewhile
 
 MOST = 16_384
-"""Roots that are remembered; a stranger who asks for more than that between two looks of a solver delays a verifier by
-another try."""
+"""How many roots are remembered. A third party that requests more between two polls of a solver delays a verifier by
+another attempt."""
 
 
 class Wanted:

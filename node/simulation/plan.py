@@ -71,7 +71,7 @@ class Plan:
     work_seconds: tuple[float, ...] = ()
     """How long each node takes for one piece of work."""
     blocks: int = 0
-    """The run goes on until so many blocks are final everywhere."""
+    """The run continues until this many blocks are final everywhere."""
 
     @property
     def count(self) -> int:

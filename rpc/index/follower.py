@@ -34,7 +34,8 @@ from solvent.runtime.codec import U32, U63, Hash, Record, decode, encode
 from solvent.runtime.errors import CodecError
 
 SCHEMA = 3
-"""Of rows that changed. New kinds of rows begin where a release that has them goes on, and need no new index."""
+"""The version of the rows' layout. New kinds of rows start where a release that has them resumes, and need no new
+index."""
 CURSOR, UNDO = b"m", b"u"
 FRESH_BLOCKS = 32
 """Blocks that a reader waits for: more are left to the follower in the background."""

@@ -21,7 +21,7 @@ SEND_SECONDS = 20.0
 SLOWEST_READER = 16 * 1024
 """Bytes a second."""
 LAST_SECONDS = 2.0
-"""How long a WebSocket may go on when the other side has ended it."""
+"""How long a WebSocket may continue after the other side has ended it."""
 MAX_RATES = 4096
 CORKED_BYTES = 64 * 1024
 

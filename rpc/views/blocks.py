@@ -25,7 +25,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import session
 
 SHOWN_BYTES = 128
-"""Of each byte string in the arguments of listed extrinsics."""
+"""How much of each byte string is shown in the arguments of listed extrinsics."""
 
 
 class NoSuchBlock(UnknownBlock):

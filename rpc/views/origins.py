@@ -12,7 +12,7 @@ from solvent.runtime.pallets.proofs.lineage import find_footings
 from solvent.runtime.state import State
 
 MOST_ORIGINS = 256
-"""Tasks that one answer tells of, those with the fewest merges between first."""
+"""The most tasks in one response, those with the fewest merges between first."""
 
 
 def origins_of(state: State, name: bytes) -> list[OriginJson]:

@@ -24,7 +24,7 @@ from solvent.runtime.registry import decode_event
 from solvent.runtime.state import State
 
 MOST_EVENTS = 20_000
-"""Of a task, that are looked through for its payments."""
+"""The most events of a task that are searched for its payments."""
 
 
 def require_remembered(node: NodeView, name: bytes) -> None:

@@ -22,7 +22,7 @@ from solvent.runtime.pallets.blobs.storage import CHALLENGED, OPEN, PLACING, Chu
 from solvent.runtime.state import State
 
 MAX_EVENTS = 500
-"""Events of one placement that are looked at: challenges of its chunks may go on for as long as a task does."""
+"""The most events of one placement that are read: challenges of its chunks may continue as long as its task."""
 
 
 def render_holder(node: NodeView, holder: Holder) -> HolderJson:

@@ -37,7 +37,7 @@ CODES = tuple(opcode for opcode in Opcode if opcode >= Opcode.ADD_F32)
 MAX_INPUTS, MAX_OUTPUTS, MAX_CELLS = 8, 4, 30
 """Bounds on inputs and outputs, and on constants and operations together: each has a register."""
 _OPERATIONS = tuple((opcode, opcode.operation.sources or (), opcode.operation.result) for opcode in CODES)
-"""Of each operation, by code: its opcode, the kinds that it reads and the one that it gives."""
+"""Each operation by code: its opcode, the kinds that it reads and the one that it gives."""
 _PARTS = tuple(
     (Part(opcode.operation.since, opcode.name.lower()), 1 + len(opcode.operation.sources or ())) for opcode in CODES
 )

@@ -1,4 +1,4 @@
-"""Named accounts, and what they own."""
+"""Named accounts of the market harness, and their balances."""
 
 from __future__ import annotations
 

@@ -257,7 +257,7 @@ def _page(seed: int, page: int, has_outputs: bool) -> tuple[system.Link, ...]:
 
 
 def _lower(compute_next: Any, prices: Any, multiplier: int, blocks: int) -> int:
-    """The fee multiplier after so many empty blocks."""
+    """Return the fee multiplier after a number of empty blocks."""
     for _ in range(blocks):
         if multiplier == prices.minimum_multiplier:
             break

@@ -1,4 +1,4 @@
-"""What workers use of `solvent.Client`, without sockets. Each back end says how a call gets into a block."""
+"""The part of `solvent.Client` that workers use, without sockets. Each harness back end includes calls its own way."""
 
 from __future__ import annotations
 
@@ -99,7 +99,7 @@ class Connection(BlobsInMemory):
         return validate_extrinsic(self.state, self.head(), self.sign(seed32, args), verified=True).fee
 
     def foresee(self, seed32: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> None:
-        """Try nothing out, as a node of release 0.1.0: adversaries pay for what they send."""
+        """Skip the dry run, as a node of release 0.1.0 does: adversaries pay for what they send."""
 
     def wait(self, submitted: Any, timeout: float = 60.0) -> Outcome:
         outcome: Outcome = submitted

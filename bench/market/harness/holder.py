@@ -1,4 +1,4 @@
-"""The node's holder as a worker: `BlobHolder` decides, and only its sockets and its store are replaced."""
+"""The harness's holder: the node's `BlobHolder` as a worker, with only its sockets and its store replaced."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The back end with signatures and a state tree, but no network: workers take turns, and each call makes a block."""
+"""The in-process harness back end: signatures and a state tree but no network, and one block for each call."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What every back end shares: enrolling the shipped workers, giving them turns, and reading their logs."""
+"""The base of all harness back ends: it registers the shipped workers, gives them turns, and reads their logs."""
 
 from __future__ import annotations
 

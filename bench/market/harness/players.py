@@ -196,7 +196,7 @@ class Player(AtOnce):
         self.retries |= line.has_tried or waking.follows_blocks or waking.due < inf
 
     def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
-        """Run a job. As with the threads of a real worker, an error ends only that job, and the turn goes on."""
+        """Run a job. As with the threads of a real worker, an error ends only that job, and the turn continues."""
         calls = len(self.line.chain.sent)
         self.line.rewind()
         try:

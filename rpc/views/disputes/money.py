@@ -28,7 +28,7 @@ PUNISHED: dict[str, tuple[type[Record], str]] = {
     ClaimKind.REPORT: (proofs.VerifierRefuted, "verifier"),
     ClaimKind.PROFILE: (profiles.ProfileRefuted, "verifier"),
 }
-"""Kind of a false claim -> the event that tells of its author's punishment, and the field that names him."""
+"""Kind of a false claim -> the event that reports its author's slash, and the field that names the author."""
 
 
 def read_money(

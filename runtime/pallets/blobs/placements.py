@@ -265,7 +265,7 @@ def process_dues(ctx: Context) -> None:
     for due in DUES.drain(ctx, figures.deadlines_per_block, figures.deadline_weight):
         ctx.consume(CALLS["system.stale"])
         placement = PLACEMENTS.get(ctx.state, due.placement)
-        # A placement that was lost and opened anew has another deadline than the one that this may be left from.
+        # A placement that was lost and opened again has another deadline than the one that this may be left from.
         if placement is None or placement.committees != due.committees or placement.deadline > ctx.clock:
             continue
         if placement.status == DRAWING == due.status:

@@ -28,7 +28,7 @@ class PlacementStatus(StrEnum):
 
 
 DRAWING, PLACING, PLACED, FAILED, LOST = map(str, PlacementStatus)
-"""The same as plain strings, which is what records hold."""
+"""The statuses as plain strings, which is what records hold."""
 OPEN = (DRAWING, PLACING, PLACED, LOST)
 """Statuses in which the pot is held, and seats are answerable for what they signed."""
 

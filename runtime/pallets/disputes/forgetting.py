@@ -24,7 +24,7 @@ from solvent.runtime.sweeps import Sweep
 from solvent.runtime.weights import CALLS
 
 OLD: Sweep[DemandKey, Demand] = Sweep(PALLET, DEMANDS)
-"""Through the demands of the first version of the rules, which forgot none."""
+"""The sweep over the demands of runtime version 1, which pruned none."""
 
 
 @PALLET.on_initialize

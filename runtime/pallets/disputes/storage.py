@@ -37,7 +37,7 @@ class DisputeStatus(StrEnum):
 
 PROOF, WITNESS, REPORT, MAGNITUDE, PROFILE = map(str, ClaimKind)
 OPEN, CHALLENGER_WON, DEFENDER_WON = map(str, DisputeStatus)
-"""The same as plain strings, which is what records hold."""
+"""The statuses as plain strings, which is what records hold."""
 
 BEFORE_ANY = 0
 """The attempt of what is said about a task that no solver has been given yet: about its profile."""

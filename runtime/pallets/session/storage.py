@@ -90,7 +90,7 @@ ELECTED = PALLET.value("elected", bool, False)
 """Whether the queue is a newly elected set, so that a new era begins with it."""
 SLOT = PALLET.value("slot", U63, 0)
 CHANGED = PALLET.value("changed", U63, 0)
-"""The block that brought the present set."""
+"""The block that activated the current set."""
 KEYS: Map[bytes, Keys] = PALLET.map("keys", AccountId, Keys)
 KEY_OWNERS: Map[bytes, bytes] = PALLET.map("key_owners", AccountId, AccountId)
 KNOWN_RULES: Map[bytes, int] = PALLET.map("known_rules", AccountId, U32)
