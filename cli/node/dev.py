@@ -52,9 +52,7 @@ def print_report(report: BlockReport) -> None:
 
 def print_welcome(node: Node, base_path: Path) -> None:
     """Print the startup summary: RPC URL, data directory, runtime version and accounts."""
-    console.print(
-        f"[bold]{node.chain_name}[/bold]  solvent {node.version}, genesis 0x{node.ledger.genesis_hash.hex()[:16]}"
-    )
+    console.print(f"[bold]{node.chain_name}[/bold]  solvent {node.version}, genesis 0x{node.ledger.genesis_hash.hex()}")
     console.print(f"RPC      http://{node.config.rpc_host}:{node.rpc_port}")
     console.print(f"Data     {base_path}")
     console.print(f"Runtime  {describe_rules(node.ledger)}")

@@ -141,7 +141,7 @@ def _run(config: NetworkConfig, name: str) -> None:
     node = NetworkNode(config, lambda number, _: lines.show(number, node.ledger.head_number, node.peer_count()))
 
     def welcome() -> None:
-        say(f"{node.chain_name}  solvent {node.version}, genesis 0x{node.ledger.genesis_hash.hex()[:16]}")
+        say(f"{node.chain_name}  solvent {node.version}, genesis 0x{node.ledger.genesis_hash.hex()}")
         say(f"Name     {name}, {'full node' if config.keys is None else 'validator'}, process {os.getpid()}")
         for signer in config.keys.signers if config.keys else ():
             say(f"Key      {to_ss58(signer.public)}")

@@ -86,7 +86,7 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
 @command.command()
 @task_command
 @click.option("--timeout", type=float, help="Stop following after this many seconds.")
-@click.option("--suri", help=f"The submitter's secret, {SURI_HELP}. Rotates keys if a worker leaves the task's group.")
+@click.option("--suri", help=f"The submitter's secret: {SURI_HELP}. Rotates keys if a worker leaves the task's group.")
 def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_json: bool) -> None:
     """Follow TASK until it ends. The exit code is 0 only if it settled."""
     with Client(url) as client:

@@ -79,14 +79,15 @@ def _run_document(run: Journal, known: dict[bytes, Task]) -> dict[str, Any]:
     current = sorted({known[one.task].status for one in run.get_round(len(run.rounds)).values() if one.task in known})
     plan, status = run.plan[0].rpartition(":")[2], ", ".join(current) or "not submitted"
     paid = sum(paid_for(known[one.task]) if one.task in known else one.paid or 0 for one in run.entries)
-    status = "finished" if run.is_finished else status if plan == "Single" else f"round {len(run.rounds) + 1}: {status}"
-    ids, amounts = ["0x" + one.task.hex() for one in run.entries], {"paid": paid, "fees": run.fees, "budget": run.limit}
+    status = "finished" if run.is_finished else status if plan == "Single" else f"stage {len(run.rounds) + 1}: {status}"
+    ids = ["0x" + one.task.hex() for one in run.entries if one.task in known or not one.spec]  # not merely prepared
+    amounts = {"paid": paid, "fees": run.fees, "budget": run.limit}
     return {"name": run.name, "plan": plan, "status": status, "tasks": ids} | {k: str(v) for k, v in amounts.items()}
 
 
 @click.command()
 @task_command
-@option("--suri", required=True, help=f"Secret of the account that submitted it, {SURI_HELP}.")
+@option("--suri", required=True, help=f"Secret of the account that submitted it: {SURI_HELP}.")
 def cancel(name: bytes, suri: str, url: str, as_json: bool) -> None:
     """Cancel TASK before training starts. The escrow is refunded, minus the listing fee."""
     with Client(url) as client:
@@ -179,7 +180,7 @@ def result(
 
 @click.command(name="keys")
 @TASK_ARGUMENT
-@option("--suri", required=True, help=f"Secret of the submitter or of an allowlisted worker, {SURI_HELP}.")
+@option("--suri", required=True, help=f"Secret of the submitter or of an allowlisted worker: {SURI_HELP}.")
 @option(
     "--without", multiple=True, type=ACCOUNT, metavar="WORKER", help="Rotate the key to exclude WORKER; repeatable."
 )

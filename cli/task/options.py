@@ -232,7 +232,7 @@ task_options = combine(
     ),
 )  # fmt: skip
 paying_options = combine(
-    option("--suri", required=True, help=f"Secret of the paying account, {SURI_HELP}."),
+    option("--suri", required=True, help=f"Secret of the paying account: {SURI_HELP}."),
     option("--data-url", "data_urls", multiple=True, help="URL of data.safetensors, instead of an upload; repeatable."),
     option("--max-fee", type=AMOUNT, help="Refuse to submit if it may cost more than this, in SOLV."),
     option("--yes", is_flag=True, help="Do not ask for confirmation."),

@@ -50,8 +50,8 @@ def show_quote(run: Run) -> None:
         last = first + len(list(same)) - 1
         rows.append([f"{first} to {last}" if last > first else str(first), str(count), show_amount(fee, "up")])
         first = last + 1
-    print_table("", ["round", ">tasks per round", ">maximum fee per task"], rows)
-    say(describe_price(run.request.price_limit, quote.rounds[0][0].offer.needs.going))
+    print_table("", ["stage", ">tasks per stage", ">maximum fee per task"], rows)
+    say(describe_price(quote.rounds[0][0].offer))
     chosen = show_readers(run)
     if isinstance(run.plan, Parts) and len(quote.rounds) > 1 and not run.journal.entries:
         with suppress(SolventError):  # they may be too many steps for one task

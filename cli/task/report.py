@@ -12,7 +12,6 @@ from solvent.cli.output import console as terminal
 from solvent.cli.output import print_table, say, show_amount
 from solvent.ml import training
 from solvent.ml.submitter.continuing import drawn_anew
-from solvent.ml.submitter.market import USUAL_LIMIT
 from solvent.ml.submitter.private import Chosen, describe_readers, stays_at_home
 from solvent.ml.submitter.terms import Offer, paid_for
 from solvent.runtime.crypto import to_ss58
@@ -99,10 +98,11 @@ def describe_part(bundle: Bundle, spec: TaskSpec) -> str:
     return f"Trains {part}; continue it when it has settled." if last < spec.scalar_rows else ""
 
 
-def describe_price(limit: int | None, going: int | None) -> str:
+def describe_price(offer: Offer) -> str:
     """Compare the market's gas price with a task's limit."""
+    going, limit = offer.needs.going, offer.spec.price_limit
     market = "Too few workers for a market price" if going is None else f"Gas costs {going:,} nano-SOLV on the market"
-    return f"{market}; this task pays at most {limit or USUAL_LIMIT:,} (--price-limit)."
+    return f"{market}; this task pays at most {limit:,} nano-SOLV per gas (--price-limit; raised for tiny tasks)."
 
 
 def _uploaded(offer: Offer) -> Weights | None:
@@ -118,7 +118,7 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
     if needs.rules > system.FIRST_RULES:
         able = f"solvers: {needs.solvers}, verifiers: {needs.verifiers}"
         say(f"It needs workers that support runtime version {needs.rules}. This network has {able}.")
-    for line in filter(None, (describe_price(spec.price_limit, needs.going), needs.obstacle, lacking)):
+    for line in filter(None, (describe_price(offer), needs.obstacle, lacking)):
         say(line)
     audits = (
         f"{spec.verifiers} audit{'s' * (spec.verifiers > 1)} of {spec.audits} segment{'s' * (spec.audits > 1)} each"

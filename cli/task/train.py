@@ -101,7 +101,7 @@ def sweep(file: Path | str, choices: Sequence[str], url: str, as_json: bool, out
 
 @click.command()
 @click.argument("name")
-@option("--suri", help=f"Secret of the paying account, {SURI_HELP}. Default on a development chain: //Submitter.")
+@option("--suri", help=f"Secret of the paying account: {SURI_HELP}. Default on a development chain: //Submitter.")
 @option("--budget", type=AMOUNT, help="Change the run's budget, in SOLV. It includes what has been paid.")
 @option("--out", type=OUTPUT_FILE, help="Write the model to this file. Default: the one that the run started with.")
 @NODE_URL

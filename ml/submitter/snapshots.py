@@ -38,7 +38,7 @@ class Snapshot:
     @property
     def time_left(self) -> str:
         """The rest of the challenge window, as text to append to `stage`."""
-        return "" if self.seconds_left is None else ", {}:{:02} left".format(*divmod(self.seconds_left, 60))
+        return "" if self.seconds_left is None else ", up to {}:{:02} left".format(*divmod(self.seconds_left, 60))
 
     @property
     def over(self) -> bool:

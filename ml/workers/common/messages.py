@@ -12,7 +12,7 @@ SIZES = frozenset({"memory", "disk"})
 """Fields that hold units of balance, and bytes."""
 
 SENTENCES = {
-    "registered": "Registered {account} with a bond of {bond}, asking {price} per unit of gas.",
+    "registered": "Registered {account} with a bond of {bond}, asking {price} nano-SOLV per gas.",
     "bonded": "Raised the bond to {bond}.",
     "bond_not_raised": "The bond stays at {bond}: {reason}",
     "limits_stated": "Published limits of {memory} of memory and {disk} of disk.",
