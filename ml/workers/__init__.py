@@ -1,1 +1,1 @@
-"""The three worker roles as programs of their own: solver, verifier and whistleblower, over JSON-RPC."""
+"""The worker roles (solver, verifier and whistleblower), which run as separate programs and use a node's JSON-RPC."""

@@ -1,10 +1,9 @@
 """Training a tolerant task with PyTorch kernels, for as long as they stay within the tolerance.
 
-A segment of which the whole state, or any tensor, lies farther off than the tolerance costs the solver its stake. How
-much rounding matters changes in the course of a training, and a task may be built to fail solvers that train it so.
-Hence the first segment, and later ones that nobody can foretell, are judged here as a verifier would, and so is the one
-after a segment that came nearer than usual. Where one comes too near to the tolerance, all that was trained since the
-last good one is trained again, exactly: that is never wrong.
+If a segment's whole state, or any tensor, ends beyond the tolerance, the solver loses its stake. Sensitivity to
+rounding changes during training, and a task may be built to make such solvers fail. So the solver checks segments as a
+verifier would: the first, later ones chosen unpredictably, and any that follows an unusually close one. If one comes
+too close to the tolerance, everything since the last good segment is retrained with the exact kernels.
 
 That leaves a small risk for each audited segment, which a submitter could multiply by asking for many audits or a large
 stake. If the expected loss is too large a part of the fee, the whole task is trained exactly (`explain_risk`).
@@ -101,11 +100,11 @@ class CautiousLearner:
         return metrics
 
     def state(self, room: Tensors | None = None) -> Tensors:
-        """A copy of the resident state."""
+        """Return a copy of the resident state."""
         return self.learner.state(room)
 
     def _judge(self, start: Tensors, first: int, end: int) -> bool:
-        """Measure the segment that led to step ``end`` with noise of one's own. Whether it is near to the tolerance."""
+        """Measure the segment that ends at step ``end`` with local noise. Return whether it is near the tolerance."""
         replays = len(self.meter.states) - 3
         job = replace(self.meter.exact.job, first_step=first, steps=end - first)
         found = self.meter.measure(job, start, self.state(), [secrets.randbits(64) for _ in range(replays)])

@@ -1,11 +1,10 @@
 """A whistleblower's estimate of the reward and the cost of checking a proof.
 
-Who pays where something is false is whose claim it is: in an exact task the solver, in a tolerant one the verifier
-that reported on it. The chance of that is read off the chain: of all proofs that came to an end, how many were voided,
-or for how many a verifier was refuted, with a cautious prior for chains that have seen few. The reward is what one of
-two challengers earns of that lock: somebody else may find the same, and a cheat may have a friend. The cost is the gas
-of the replay at what a unit of gas costs this worker. So whistleblowers leave where nobody cheats, and come back as
-soon as cheating shows, each by its own figures.
+A false claim is paid for by its author: the solver in an exact task, and the reporting verifier in a tolerant one. The
+chance of finding one is estimated from the chain: the share of ended proofs that were voided, or in which a verifier
+was refuted, with a cautious prior for chains that have seen few. The reward is the share of one of two challengers,
+since another may find the same error and a cheater may have an accomplice. The cost is the replay's gas at this
+worker's cost per gas. So whistleblowers leave when nobody cheats, and return when cheating appears.
 """
 
 from __future__ import annotations
@@ -26,7 +25,7 @@ PRIOR_FALSE, PRIOR_PROOFS = 1, 20
 
 @dataclass(frozen=True)
 class Record:
-    """What became of the claims of one role on a chain."""
+    """The outcomes of one role's claims on a chain."""
 
     stood: int
     refuted: int
@@ -42,13 +41,13 @@ class Record:
 
 @dataclass(frozen=True)
 class Records:
-    """What became of proofs, which solvers answer for, and of what verifiers said of them and of tolerant tasks."""
+    """The outcomes of solvers' proofs, and of verifiers' claims about proofs and tolerant tasks."""
 
     solvers: Record = Record(0, 0)
     verifiers: Record = Record(0, 0)
 
     def of(self, task: Task) -> Record:
-        """The record of those whom a check of this task may find out."""
+        """Return the record of the role whose false claims a check of this task may find."""
         return self.verifiers if task.spec.mode == TOLERANT else self.solvers
 
     def __add__(self, other: Records) -> Records:
@@ -65,7 +64,7 @@ class History:
         self._past = Records()
 
     def read(self) -> tuple[dict[bytes, Task], Records]:
-        """The open tasks by name, and the record of all tasks until now."""
+        """Return the open tasks by name, and the record of all tasks until now."""
         start = escrow_reason(b"")
         holds = (reason for (_, reason), _ in self._chain.items(balances.HOLDS))
         names = {reason.removeprefix(start) for reason in holds if reason.startswith(start)}
@@ -82,7 +81,7 @@ class History:
 
 @dataclass(frozen=True)
 class Income:
-    """What one check is expected to bring and to cost, in units of balance."""
+    """The expected reward and cost of one check, in units."""
 
     chance: float
     reward: int
@@ -96,13 +95,13 @@ class Income:
 
     @property
     def pays(self) -> bool:
-        """Whether it brings more than it costs."""
+        """Whether the expected reward exceeds the cost."""
         return self.expected > self.cost
 
 
 def read_records(tasks: Iterable[Task]) -> Records:
-    """How many proofs were settled, how many were voided (then alone a solver loses its whole lock), and of how many
-    tasks a whistleblower was paid out of a verifier's lock."""
+    """Count the settled proofs, the voided ones (only then does a solver lose its whole lock), and the tasks in which a
+    whistleblower was paid from a verifier's lock."""
     settled = voided = refuted = 0
     for task in tasks:
         settled += task.status == SETTLED
@@ -113,8 +112,8 @@ def read_records(tasks: Iterable[Task]) -> Records:
 
 
 def estimate_income(task: Task, segments: Sequence[int], record: Record, price: int, jackpots: int) -> Income:
-    """What replaying these segments of a task is expected to bring, at ``price`` for a unit of gas. A segment that
-    several verifiers have reported on is named as often: the noise is each one's own."""
+    """Estimate the reward and cost of replaying these segments, at ``price`` per unit of gas. A segment is listed once
+    for each verifier that reported on it, since each has its own noise."""
     lock = task.estimate.verifier_lock if task.spec.mode == TOLERANT else task.estimate.solver_lock
     gas = replayed_gas(task.spec, task.estimate, segments)
     return Income(record.chance, spoils_share(lock, 2), jackpots, gas * price)

@@ -72,8 +72,8 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
 
 
 def _renew(session: Session, known: Worker, offer: Offer, limits: Sequence[workers.SetLimits]) -> bool:
-    """Change what differs from the offer; whether anything did. All in one turn, and the ask last: a pause that is
-    still there at the next turn would be taken for its owner's wish."""
+    """Update what differs from the offer, and return whether anything did. It takes one turn and sets the ask last: a
+    pause that lasted to the next turn would be taken for the operator's wish."""
     if limits:
         session.call_all("workers", limits)
         session.journal.event("limits_stated", memory=session.limits.memory, disk=session.limits.disk)
@@ -89,8 +89,8 @@ def _renew(session: Session, known: Worker, offer: Offer, limits: Sequence[worke
 
 
 def _is_leaving(session: Session, known: Worker | None, offer: Offer) -> bool:
-    """Whether the worker is to take no more tasks: by its offer, or because its owner has ended the ask since this
-    program made it."""
+    """Return whether the worker is to take no more tasks: by its offer, or because its owner has ended the ask since
+    this program made it."""
     made = session.figures.record
     is_ended = known is not None and made is not None and not known.capacity and known.since >= made.since
     return is_ended or not offer.capacity
@@ -116,7 +116,7 @@ def _state_terms(session: Session, terms: workers.SetTerms) -> None:
 
 
 def declare_rules(session: Session, role: str) -> None:
-    """Say which rules this release can work by, where the chain says otherwise. Under the first ones nobody asks."""
+    """Declare this release's runtime version, if the chain has another. Version 1 has no declarations."""
     said: workers.Knowledge | None = session.chain.read(workers.KNOWLEDGE, (session.account, role))
     in_force = session.chain.read(system.RUNTIME_VERSION)
     version = worker_version(in_force)
@@ -126,8 +126,8 @@ def declare_rules(session: Session, role: str) -> None:
 
 
 def _limits_to_state(session: Session, role: str) -> tuple[workers.SetLimits, ...]:
-    """The call that keeps this worker out of draws for tasks that are too large for it, unless the chain has its
-    limits. Under the first rules there is none."""
+    """Return the call that declares this worker's memory and disk limits, unless the chain has them. Runtime version 1
+    has no such call."""
     stated: workers.Limits | None = session.chain.read(workers.LIMITS, (session.account, role))
     limits = workers.Limits(min(session.limits.memory, MAXIMUM_AMOUNT), min(session.limits.disk, MAXIMUM_AMOUNT))
     if stated == limits or (stated is None and session.limits is UNLIKELY_REACHED):
@@ -137,8 +137,7 @@ def _limits_to_state(session: Session, role: str) -> tuple[workers.SetLimits, ..
 
 
 def _require_bond(session: Session, bond: int, more: int) -> None:
-    """Raises `BondNotPossible` unless the bond is large enough, `TooPoor` unless the account has what it takes
-    ``more``."""
+    """Raise `BondNotPossible` if the bond is too small, or `TooPoor` if the account lacks ``more`` units."""
     least = session.chain.read(system.PARAMETERS).market.minimum_bond
     if bond < least:
         raise BondNotPossible(f"--bond {format_amount(bond)} is below this network's minimum of {format_amount(least)}")
@@ -146,8 +145,8 @@ def _require_bond(session: Session, bond: int, more: int) -> None:
 
 
 def _can_raise(session: Session, known: Worker, offer: Offer) -> bool:
-    """Whether the bond can be brought up to the offer's. If not, that is said once, and the worker goes on with what it
-    has: its tasks at hand have deadlines."""
+    """Return whether the bond can be raised to the offer's. If not, that is logged once, and the worker continues with
+    its current bond, since its tasks have deadlines."""
     try:
         _require_bond(session, offer.bond, offer.bond - known.bond)
     except (TooPoor, BondNotPossible) as error:
@@ -164,7 +163,7 @@ def _require_capacity(chain: Chain, offer: Offer) -> None:
 
 
 def require_place(chain: Chain, role: str, offer: Offer) -> None:
-    """Raises `OfferNotPossible` where the chain would not take a newcomer with this offer."""
+    """Raise `OfferNotPossible` if the chain would not register a new worker with this offer."""
     _require_capacity(chain, offer)
     accounts = chain.read(workers.ROSTER, role) or ()
     if len(accounts) < chain.read(system.PARAMETERS).market.maximum_workers:
@@ -178,8 +177,8 @@ def require_place(chain: Chain, role: str, offer: Offer) -> None:
 
 
 def attend(session: Session, role: str, offer: Offer) -> tuple[bytes, ...]:
-    """Be registered, and return the tasks at hand; what those need stays reserved, and those that are over are told of
-    with what they brought."""
+    """Ensure the registration, and return the current tasks. Their reservations stay, and ended tasks are logged with
+    their earnings."""
     record = ensure_registered(session, role, offer)
     session.figures.record = record
     session.room.hold(record.jobs)

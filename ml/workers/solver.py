@@ -71,7 +71,7 @@ class Solver(HasStrategy):
     """One solver. Mutable: it keeps the materials of its tasks, and its players, which can all be rebuilt."""
 
     def __init__(self, session: Session, offer: Offer, strategy: Strategy | None = None, states_url: str = "") -> None:
-        """``states_url`` is where the session's folder is served, if it is."""
+        """Create a solver. ``states_url`` is where the session's folder is served, if it is."""
         self.session = session
         self.states_url = states_url.rstrip("/")
         self.offer = offer
@@ -111,11 +111,11 @@ class Solver(HasStrategy):
         return acts[status](name, task)
 
     def leave(self) -> None:
-        """Take no new tasks; those at hand go on when the worker comes back."""
+        """Take no new tasks. The current ones resume when the worker restarts."""
         pause(self.session, ROLE)
 
     def materials(self, name: bytes, task: Task) -> Materials:
-        """The task's programs and data, fetched once."""
+        """Return the task's programs and data, fetched once."""
         if name not in self._materials:
             is_taken = task.status != ASSIGNED
             is_served = self.states_url and not self.states_url.startswith("file:")  # that is for this machine alone
@@ -177,15 +177,15 @@ class Solver(HasStrategy):
         return True
 
     def _training_runner(self, materials: Materials) -> StepRunner:
-        """What computes the steps after the last checkpoint on disk."""
+        """Return the runner for the steps after the last checkpoint on disk."""
         return materials.trainer
 
     def _keeps(self, name: bytes, materials: Materials) -> bool:
-        """Whether the states of a task stay here until somebody needs them."""
+        """Return whether the states of a task stay here until somebody needs them."""
         return self._serves(name) or self.shelf.takes(materials)
 
     def _serves(self, name: bytes) -> bool:
-        """Whether verifiers are told where this solver's folder is: not where its files have to be sealed."""
+        """Return whether verifiers get the URL of this solver's folder, which they do not for a private task."""
         return bool(self.states_url) and find_readers(self.session, name) is None
 
     def _train_cautiously(self, trainer: Trainer, task: Task) -> bool:
@@ -211,8 +211,8 @@ class Solver(HasStrategy):
             return False  # the next turn goes on from there
 
     def _register(self, name: bytes, materials: Materials, known: Mapping[int, bytes], is_kept: bool) -> None:
-        """Post the proof. ``known`` has the blobs' roots of its states by step; the node should have them, or the last
-        one where the others are kept here."""
+        """Register the proof. ``known`` has its states' blob roots by step. The node should have those blobs, or only
+        the last one if the others are kept here."""
         session, spec = self.session, materials.spec
         shared = self._shared(name)
         self._share_start(materials)
@@ -251,7 +251,7 @@ class Solver(HasStrategy):
         return upload_manifest(shared, seed, whole)
 
     def _measure(self, materials: Materials) -> tuple[int, ...]:
-        """How far each segment has moved the state, which a tolerant proof says."""
+        """Return each segment's magnitude, for a tolerant proof."""
         store, known = materials.store, materials.store.roots()
         ruler = Ruler(materials.program, materials.trainer.executor.backend)
         states = (store.load(step, known[step]) for step in checkpoint_steps(materials.spec))
@@ -276,7 +276,7 @@ class Solver(HasStrategy):
         return deliver(self.session, self._shared(name), name, task, self.materials(name, task).store)
 
     def _shared(self, name: bytes) -> Blobs:
-        """Where this solver's states of a task go."""
+        """Return the blob store for this solver's states of a task."""
         return blobs_of(self.session, name)
 
     def _player(self, name: bytes, task: Task, dispute: Dispute, game: Game) -> Player:
@@ -296,18 +296,18 @@ class Solver(HasStrategy):
         return self._players[key]
 
     def _measurer(self, materials: Materials, proof: Proof, segment: int, job: Job) -> Defender:
-        """Who defends what this solver said of how far a segment moved the state."""
+        """Return the player that defends this solver's claim of a segment's magnitude."""
         steps, ruler = checkpoint_steps(materials.spec), Ruler(materials.program, materials.trainer.executor.backend)
         start, end = (materials.store.load(steps[at], proof.checkpoints[at]) for at in (segment - 1, segment))
         said = proof.magnitudes[segment - 1]
         return Defender(self._magnitude_tracer(ruler, job, ruler.lay_out(start, end), said))
 
     def _tracer(self, materials: Materials, segment: int, job: Job, start: State) -> ExecutorTracer:
-        """The replay from which a dispute about a segment is answered."""
+        """Return the replay from which a dispute about a segment is answered."""
         return ExecutorTracer(materials.runner(segment), job, start)
 
     def _magnitude_tracer(self, ruler: Ruler, job: Job, state: State, magnitude: int) -> ExecutorTracer:
-        """The measurement from which a dispute about a registered ``magnitude`` is answered."""
+        """Return the measurement from which a dispute about a registered ``magnitude`` is answered."""
         return ExecutorTracer(ruler.runner, job, state)
 
     def _forget(self, jobs: tuple[bytes, ...]) -> None:

@@ -2,8 +2,8 @@
 
 ``drawn -> accept -> (beacon) -> replay -> verdict``; after a *fail* it opens the dispute and plays it to the end, after
 a *pass* it opens a witness, and at the end of the window the secret behind it (`witnessing`). Its secrets follow from
-its key, the task and the attempt, so a restarted verifier knows them again and nobody else can. Tolerant tasks it also
-profiles, before anybody trains them (`vetting`).
+its key, the task and the attempt, so a restarted verifier knows them again and nobody else can. It also profiles
+tolerant tasks before they are trained (`vetting`).
 """
 
 from __future__ import annotations
@@ -82,7 +82,7 @@ class Verifier(HasStrategy):
         return False
 
     def _may_queue(self, name: bytes, audit: Audit | None = None) -> bool:
-        """Whether an audit, or else this worker's profile of the task, may still wait for other jobs."""
+        """Return whether an audit, or else this worker's profile of the task, may still wait for other jobs."""
         read = self.session.chain.read
         job = audit or read(profiles.PROFILES, profiles.ProfileKey(name, self.session.account))
         task: Task | None = read(tasks.TASKS, name)
@@ -98,15 +98,15 @@ class Verifier(HasStrategy):
         return task is not None and audit is not None and audit.status == status and self._act(name, task, audit)
 
     def leave(self) -> None:
-        """Take no new audits; those at hand go on when the worker comes back."""
+        """Take no new audits. The current ones resume when the worker restarts."""
         pause(self.session, ROLE)
 
     def secret(self, name: bytes, attempt: int) -> bytes:
-        """The draw secret for one audit."""
+        """Return the draw secret for one audit."""
         return hash_tagged(b"solvent:secret", self.session.seed + name + attempt.to_bytes(4, "big"))
 
     def _audit(self, name: bytes) -> Audit | None:
-        """This worker's audit of the task's latest proof."""
+        """Return this worker's audit of the task's latest proof."""
         board: Board | None = self.session.chain.read(proofs.AUDITS, name)
         mine = [audit for audit in board.audits if audit.verifier == self.session.account] if board else []
         return next((audit for audit in reversed(mine) if audit.status != REPLACED), None)
@@ -172,14 +172,14 @@ class Verifier(HasStrategy):
         return True
 
     def _find_failure(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> tuple[int, ...]:
-        """The first segment whose exact replay differs, if any: one decides. The initialisation comes first, since it
-        needs nothing that the solver could withhold. Raises `StateMissing`."""
+        """Return the first segment whose exact replay differs, if any: one decides. The initialisation comes first,
+        since it needs nothing that the solver could withhold. Raises `StateMissing`."""
         return tuple(islice((one for one in segments if not self.auditor.holds(name, task.spec, proof, one)), 1))
 
     def _report(
         self, name: bytes, task: Task, proof: Proof, audit: Audit, secret: bytes, segments: Sequence[int]
     ) -> bool:
-        """Report on the next segment of a tolerant task; whether there was one. Raises `StateMissing`."""
+        """Report on the next segment of a tolerant task, and return whether there was one. Raises `StateMissing`."""
         segment = next((one for one in segments if one and one not in audit.reported), 0)
         if not segment:
             return False
@@ -193,7 +193,7 @@ class Verifier(HasStrategy):
         return self.auditor.reporter.build_report(name, task.spec, proof, audit, segment, secret)
 
     def _witness(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Witness:
-        """The witness of this worker's replay."""
+        """Return the witness of this worker's replay."""
         return Witness(self.session, name, task.attempt, self.auditor.roots(name, task.spec, proof, segments))
 
     def _choose_witness(self, witness: Witness, audit: Audit) -> bytes:
@@ -208,7 +208,7 @@ class Verifier(HasStrategy):
         return True
 
     def _object(self, name: bytes, task: Task) -> bool:
-        """Challenge what the solver says of how far a segment moved the state, where this verifier found it wrong."""
+        """Challenge a segment's magnitude that this verifier has found to be wrong."""
         board: Board | None = self.session.chain.read(proofs.AUDITS, name)
         misstated = self.auditor.surveyor.find(name, task.attempt)
         if misstated is None or board is None:

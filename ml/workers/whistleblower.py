@@ -1,10 +1,9 @@
 """The whistleblower: replays the segments that verifiers passed, and disputes the false ones.
 
-It looks at tasks in their challenge window, in an order of its own, replays the segments that were audited and some
-that were not, and challenges what it finds: committed in the window, revealed when that has ended. It needs no
-registration: the bond of a dispute is all that it stakes. What verifiers say of tolerant tasks before anybody trains
-them, it checks likewise. It joins and leaves by its own estimate of income (`income`), and says why, and what a task
-has brought when that leaves its solver.
+It visits tasks in their challenge window, in its own order, and replays the audited segments and some others. It
+commits to a challenge in the window, and reveals it afterwards. It needs no registration: the bond of a dispute is all
+that it stakes. It also checks verifiers' profiles of tolerant tasks. It joins and leaves by its own estimate of income
+(`income`), and logs why. It logs its earnings from a task when the task leaves its solver.
 
 From runtime version 4 on it demands only the states of audited segments, which cost it nothing. It skips any other
 state that the solver does not serve.
@@ -89,7 +88,7 @@ class Whistleblower(HasStrategy):
         return False
 
     def _order(self, item: tuple[bytes, Task]) -> bytes:
-        """A random order that only this account knows, so that no proof can hide behind others."""
+        """Return a random order that only this account knows, so that no proof can hide behind others."""
         return hash_tagged(b"solvent:recheck", self.session.seed + b"order" + item[0])
 
     def _work(self, name: bytes) -> bool:
@@ -97,7 +96,7 @@ class Whistleblower(HasStrategy):
         return task is not None and self._act(name, task)
 
     def leave(self) -> None:
-        """Nothing to say: nobody waits for a whistleblower."""
+        """Do nothing, since nobody waits for a whistleblower."""
 
     def _act(self, name: bytes, task: Task) -> bool:
         board: Board | None = self.session.chain.read(proofs.AUDITS, name)
@@ -116,7 +115,7 @@ class Whistleblower(HasStrategy):
         return self._has_checked(name, task) and self.bettor.act(name, task, board, proof)
 
     def _is_due(self, name: bytes, task: Task, board: Board) -> bool:
-        """Whether to check a proof now: in its challenge window, if that is worth it."""
+        """Return whether to check a proof now: in its challenge window, if that is worth it."""
         return board.phase == WINDOW and self._is_worth_it(name, task, board)
 
     def _reveal(self, name: bytes, task: Task, board: Board) -> bool:
@@ -128,7 +127,7 @@ class Whistleblower(HasStrategy):
         return not mine and not self._has_checked(name, task) and self._has_agreed(name, task)
 
     def _has_agreed(self, name: bytes, task: Task) -> bool:
-        """Whether this worker's terms let it begin a check. It finishes its disputes in any case."""
+        """Return whether this worker's terms let it begin a check. It finishes its disputes in any case."""
         return self.private or task.submitter == self.session.account or find_readers(self.session, name) is None
 
     def _has_checked(self, name: bytes, task: Task) -> bool:
@@ -200,7 +199,7 @@ class Whistleblower(HasStrategy):
         return missing
 
     def _is_worth_it(self, name: bytes, task: Task, board: Board) -> bool:
-        """Whether checking a proof is expected to bring more than it costs; says so when that changes."""
+        """Return whether checking a proof is expected to earn more than it costs, and log when that changes."""
         segments = self._work_of(name, task, board)
         record = self._records.of(task)
         rarity = self.session.chain.read(system.PARAMETERS).market.forced_rarity
@@ -223,27 +222,27 @@ class Whistleblower(HasStrategy):
         return income.pays
 
     def _is_profile_worth_it(self, task: Task) -> bool:
-        """Whether measuring a task again is expected to bring more than it costs. No errors are forced there, so that
-        all there is to win is half of a liar's stake; submitters look after their own tasks at any rate."""
+        """Return whether repeating a profile is expected to earn more than it costs. It has no forced errors, so the
+        only reward is half of a liar's stake. Submitters always check their own tasks."""
         market: MarketParameters = self.session.chain.read(system.PARAMETERS).market
         reward = spoils_share(parts_of(task.estimate.profile_fee, market.verifier_lock), 2)
         cost = task.estimate.profile_gas * self.price
         return self.session.account == task.submitter or self._records.verifiers.chance * reward > cost
 
     def _work_of(self, name: bytes, task: Task, board: Board) -> list[int]:
-        """The segments that a check replays; in a tolerant task those of every report."""
+        """Return the segments that a check replays; in a tolerant task those of every report."""
         if task.spec.mode == tasks.TOLERANT:
             return [segment for audit in board.audits if audit.status == PASSED for segment in audit.segments]
         return self._choose(name, task, board)[1]
 
     def _choose(self, name: bytes, task: Task, board: Board) -> tuple[list[int], list[int]]:
-        """The segments that were audited, and those together with random others."""
+        """Return the segments that were audited, and those together with random others."""
         unaudited = board.required if is_unaudited(board) else ()
         audited = sorted({*unaudited, *(segment for audit in board.audits for segment in audit.segments)})
         return audited, [*audited, *self._others(name, task, audited)]
 
     def _others(self, name: bytes, task: Task, audited: list[int]) -> list[int]:
-        """Segments nobody audited, drawn from this account's own secret: a solver cannot know which."""
+        """Draw unaudited segments from this account's secret, so that a solver cannot predict them."""
         segments = range(first_segment(task.spec), segment_count(task.spec))
         left = [segment for segment in segments if segment not in audited]
         drawn = []

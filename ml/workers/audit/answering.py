@@ -11,9 +11,9 @@ from solvent.runtime.pallets.tasks import Task
 
 
 def answer_reports(auditor: Auditor, name: bytes, task: Task) -> bool:
-    """Dispute the first false claim of a report against this solver, once for each. Whether anything was done.
+    """Dispute the first false claim of each report against this solver, once. Return whether anything was done.
 
-    A report that is right in everything stands: then the solver was wrong, and says so in its log.
+    A report without a false claim stands: the solver was wrong, and logs that.
     """
     chain = auditor.session.chain
     board: Board | None = chain.read(proofs.AUDITS, name)

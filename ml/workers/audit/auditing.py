@@ -35,20 +35,22 @@ class Auditor(Replayer):
         self._players: dict[tuple[bytes, bytes, str], Challenger | Defender] = {}
 
     def open_dispute(self, name: bytes, segment: int) -> None:
-        """Follow up this verifier's failed verdict."""
+        """Open the dispute that follows this verifier's failing verdict."""
         self.session.call("disputes", disputes.Open(name, segment))
         self.session.journal.event("dispute_opened", task=name.hex(), segment=segment)
 
     def play(self, name: bytes, spec: TaskSpec, proof: Proof | None) -> bool:
-        """Make this account's moves in the disputes about a task's proof and its witnesses, or about its profile before
-        there is a proof. A dispute with the solver is first extended to the verifiers that passed its segment. Whether
-        anything was done."""
+        """Make this account's moves in a task's disputes, and return whether anything was done.
+
+        They are about the proof and its witnesses, or about the profile before there is a proof. A dispute with the
+        solver is first extended to the verifiers that passed its segment.
+        """
         if proof is not None and contest_passes(self.session, self.notebook, name, spec):
             return True
         return play_disputes(self.session, name, partial(self.player, name, spec, proof))
 
     def forget(self, names: set[bytes]) -> None:
-        """Drop what is kept of all tasks but these."""
+        """Drop the cached data of all tasks except these."""
         super().forget(names)
         for player in [key for key in self._players if key[0] not in names]:
             del self._players[player]
@@ -58,7 +60,7 @@ class Auditor(Replayer):
     def player(
         self, name: bytes, spec: TaskSpec, proof: Proof | None, dispute: Dispute, game: Game
     ) -> Challenger | Defender:
-        """Who plays this account's side of a dispute."""
+        """Return the player for this account's side of a dispute."""
         side = Defender if dispute.defender == self.session.account else Challenger
         key = (name, hash_tagged(b"solvent:claim", encode(game.claim)), side.__name__)
         if key not in self._players:

@@ -20,14 +20,14 @@ CHEAP_BETS = 4
 
 
 class Bettor:
-    """Compares witnesses with the own replay. It keeps nothing: salts follow from the key, replays are noted."""
+    """A bettor on witnesses. It is stateless: salts derive from the key, and replays are cached."""
 
     def __init__(self, session: Session, auditor: Auditor) -> None:
         self.session = session
         self.auditor = auditor
 
     def act(self, name: bytes, task: Task, board: Board, proof: Proof) -> bool:
-        """Do what is due about one of the proof's witnesses. Whether anything was."""
+        """Do what is due about one of the proof's witnesses, and return whether anything was done."""
         for place, audit in enumerate(board.audits):
             if audit.status != PASSED or audit.proven:
                 continue
@@ -44,8 +44,8 @@ class Bettor:
         return self.auditor.roots(name, task.spec, proof, audit.segments)
 
     def _commit(self, name: bytes, task: Task, board: Board, proof: Proof, audit: Audit, found: Round | None) -> bool:
-        """Commit to the own finding where it is not what the verifier shows, or stands by after a forced error, unless
-        the window is over."""
+        """Bet on this worker's witness if it differs from the one that the verifier shows, or stands by after a forced
+        error, unless the window is over."""
         witness = proofs.witness_root(audit.verifier, self._roots(name, task, proof, audit))
         is_shown = witness == (found.claim if found is not None and found.exposed else audit.witness)
         if is_shown or self.session.clock() >= board.window or not self._pays(task, audit, found):
@@ -58,7 +58,7 @@ class Bettor:
         return True
 
     def _pays(self, task: Task, audit: Audit, found: Round | None) -> bool:
-        """Whether a bet can win its fee back, from its share of the jackpot or of the verifier's stake."""
+        """Return whether a bet can win its fee back, from its share of the jackpot or of the verifier's stake."""
         taken, stake = len(found.sealed) if found is not None else 0, task.estimate.verifier_lock
         fee = compute_fee(self.session.chain.read(system.PARAMETERS).market.witness_fee, stake, taken)
         return taken < CHEAP_BETS or fee <= max(audit.jackpot, stake // 2) >> taken
@@ -78,5 +78,5 @@ class Bettor:
 
 
 def first_difference(own: Sequence[bytes], claimed: Sequence[bytes]) -> int:
-    """The first place where two lists of roots differ; 0 where they do not."""
+    """Return the first index at which two lists of roots differ; 0 if they do not."""
     return next((place for place, (one, other) in enumerate(zip(own, claimed, strict=True)) if one != other), 0)

@@ -1,7 +1,7 @@
 """Challenges by third parties: commit in the challenge window, and reveal in the hearing after it.
 
-Salts follow from the worker's key, and the segment is the one whose commitment hashes to what the chain has, so that a
-worker that is killed anywhere in between forgets nothing.
+Salts derive from the worker's key, and the segment is recovered from the commitment on chain. So a worker that is
+killed in between loses nothing.
 """
 
 from __future__ import annotations
@@ -25,11 +25,11 @@ from solvent.runtime.vm.tolerance import MAX_REPLAYS
 CONTEST_SINCE = 4
 """The first runtime version in which a pass can be disputed. Earlier ones slash the verifier with the solver."""
 MOST_CLAIMS = MAX_REPLAYS + 2
-"""Of one report: the exact replay, the perturbed ones, the comparison."""
+"""The most claims of one report: the exact replay, the perturbed ones, and the comparison."""
 
 
 def salt_of(session: Session, name: bytes, attempt: int) -> bytes:
-    """What hides this account's challenges of one proof."""
+    """Return the salt that hides this account's challenges of one proof."""
     return hash_tagged(b"solvent:secret", session.seed + name + attempt.to_bytes(4, "big") + b"challenge")
 
 
@@ -71,7 +71,7 @@ def commit_report_challenge(
 
 
 def _find_report(session: Session, name: bytes, number: int, hidden: bytes, salt: bytes) -> reports.Reveal | None:
-    """The claim of a report that one's own commitment is about."""
+    """Return the claim of a report that this account's commitment is about."""
     board: Board | None = session.chain.read(proofs.AUDITS, name)
     for audit in board.audits if board is not None else ():
         for segment, part in product(audit.reported, range(MOST_CLAIMS)):
@@ -83,7 +83,7 @@ def _find_report(session: Session, name: bytes, number: int, hidden: bytes, salt
 def reveal_challenges(
     session: Session, name: bytes, task: Task, board: Board, misstated: Misstated | None = None
 ) -> bool:
-    """Open the disputes that this account committed to, once nobody can join them any more. Whether any was.
+    """Reveal this account's commitments once nobody can join them, and return whether it opened a dispute.
     ``misstated`` is the segment whose magnitude one of them may be about."""
     if board.phase != HEARING or session.clock() < board.window:
         return False
@@ -147,8 +147,7 @@ def commit_profile_challenge(session: Session, key: ProfileKey, part: int) -> No
 
 
 def reveal_profile_challenge(session: Session, key: ProfileKey, profile: Profile) -> bool:
-    """Open the dispute of a profile that this account committed to, once nobody can join it any more. Whether any
-    was."""
+    """Reveal this account's challenge of a profile once nobody can join it, and return whether it did."""
     if profile.status != profiles.REPORTED or not 0 < profile.heard <= session.clock():
         return False
     salt = salt_of(session, key.task, disputes.BEFORE_ANY)

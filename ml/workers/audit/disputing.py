@@ -1,8 +1,8 @@
-"""Moves in disputes: read the game from the chain, let a player answer, send the move.
+"""Playing disputes: read the game from the chain, let a player compute its move, and submit that.
 
-A move answers the other side's last one. Where the chain forks, the other side may have moved differently on the two
-forks, and the right answer on one of them may lose on the other. So everything is read after one block, and the move
-is signed to be valid only on top of that block; if a fork without it wins, the next turn plays again.
+A move answers the opponent's last one. The opponent may have moved differently on two forks, and the right answer on
+one may lose on the other. So everything is read at one block, and the move is signed to be valid only on top of that
+block. If a fork without it wins, the next turn plays again.
 """
 
 from __future__ import annotations
@@ -45,17 +45,17 @@ class Turn:
 
     @property
     def takes_replay(self) -> bool:
-        """Whether the move rests on a root: one that is due, or one that has just been posted."""
+        """Whether the move needs a replay: for a root that is due, or one that was just posted."""
         cursor = self.game.cursor
         is_top = cursor.level in (Level.SEGMENT, Level.STEP) and cursor.height == depth_of(cursor.width)
         return self.game.phase in (Phase.SEGMENT_ROOT, Phase.STEP_ROOT) or (self.game.phase is Phase.SELECT and is_top)
 
 
 def play_disputes(session: Session, task: bytes, player_of: PlayerOf) -> bool:
-    """Move in the open disputes about a task in which it is this account's turn. Whether a move was made.
+    """Move in a task's open disputes in which it is this account's turn, and return whether it moved.
 
-    Moves that are at hand go out together, because all their clocks run. Where there is none, one replay is done: that
-    of the clock that ends first.
+    Moves that need no replay are sent together, because all their clocks run. If there is none, one replay is done, for
+    the clock that ends first.
     """
     head = session.chain.head()
     turns = sorted(

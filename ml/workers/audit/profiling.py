@@ -1,7 +1,7 @@
 """Noise calibration of tolerant tasks: measuring a profile before training, and finding false claims in one.
 
-Everything follows from the chain alone: the task says how its model begins, and the beacon that opened a profile says
-with which noise the first segment is replayed. So two honest workers always find the same.
+The chain determines the result: the task specifies the initial model, and the beacon that opened the profile seeds the
+noise of the first segment's replays. So two honest workers always measure the same.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Profiler:
         self.reporter = reporter
 
     def build_profile(self, name: bytes, spec: TaskSpec, profile: Profile) -> profiles.Submit:
-        """What this worker has to say of a task."""
+        """Build this worker's noise profile of a task."""
         found = self.measure(name, spec, ProfileKey(name, self.replayer.session.account), profile)
         start, first, replayed, *others = found.tensors
         return profiles.Submit(name, start, replayed, (first, *others), found.figures)
@@ -55,7 +55,7 @@ class Profiler:
     def find_false_claim(
         self, name: bytes, spec: TaskSpec, key: ProfileKey, profile: Profile, finding: Finding
     ) -> int | None:
-        """The first claim of a profile that differs from this worker's own finding."""
+        """Return the first claim of a profile that differs from this worker's own finding."""
         found = self.measure(name, spec, key, profile)
         program = self.reporter.meter(name, spec).exact.checked
         start, first, replayed, *others = (state_root_of(program, roots) for roots in found.tensors)
@@ -65,14 +65,14 @@ class Profiler:
         return next((part for part, (one, other) in enumerate(pairs) if one != other), None)
 
     def _start(self, name: bytes, spec: TaskSpec) -> Tensors:
-        """The state that training starts from."""
+        """Return the state that training starts from."""
         start = self.replayer.materials_of(name, spec).start()
         if not spec.init_program:
             return start
         return replay(self.replayer.runner(name, spec, 0), segment_job(spec, (), 0), start)
 
     def tracer(self, name: bytes, spec: TaskSpec, dispute: Dispute, job: Job) -> ExecutorTracer:
-        """What a dispute about a claim of a profile is played from."""
+        """Return the tracer for a dispute about a claim of a profile."""
         if dispute.segment == 0:
             return ExecutorTracer(
                 self.replayer.runner(name, spec, 0), job, self.replayer.materials_of(name, spec).start()
@@ -85,7 +85,7 @@ class Profiler:
         return ExecutorTracer(runner_of(meter, job), job, self._compared(name, spec, dispute, start))
 
     def _compared(self, name: bytes, spec: TaskSpec, dispute: Dispute, start: Tensors) -> Tensors:
-        """The states that a verifier's comparison reads, replayed again."""
+        """Return the states that a verifier's comparison reads, replayed again."""
         meter, job = self.reporter.meter(name, spec), _job(spec)
         profile: Profile = self.replayer.session.chain.read(profiles.PROFILES, ProfileKey(name, dispute.defender))
         noises = profiles.noises(profile.beacon, dispute.defender, len(meter.states) - 3)
@@ -94,5 +94,5 @@ class Profiler:
 
 
 def _job(spec: TaskSpec) -> Job:
-    """The first segment; its start state is what the replay begins with."""
+    """Return the first segment; its start state is what the replay begins with."""
     return segment_job(spec, (PADDING[0],), profiles.SEGMENT)

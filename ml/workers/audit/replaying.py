@@ -42,19 +42,19 @@ class Replayer:
         self._runners: dict[tuple[bytes, int], StepRunner] = {}
 
     def prepare(self, name: bytes, spec: TaskSpec) -> None:
-        """Fetch what replaying takes, before anything is promised. Raises `TaskRefused` where it does not fit."""
+        """Fetch what a replay needs, before accepting the job. Raises `TaskRefused` if it does not fit."""
         self.materials_of(name, spec)
 
     def holds(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int) -> bool:
-        """Whether replaying a segment ends in the registered checkpoint."""
+        """Return whether replaying a segment ends in the registered checkpoint."""
         return self._replay(name, spec, proof, segment)[-1] == proof.checkpoints[segment]
 
     def roots(self, name: bytes, spec: TaskSpec, proof: Proof, segments: Sequence[int]) -> tuple[bytes, ...]:
-        """The state roots behind the witness of these segments."""
+        """Return the state roots behind the witness of these segments."""
         return tuple(root for segment in segments for root in self._replay(name, spec, proof, segment)[:-1])
 
     def _replay(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int) -> list[bytes]:
-        """The state roots at a segment's inner steps and at its end, computed once and noted."""
+        """Return the state roots at a segment's inner steps and at its end, computed once and noted."""
         noted = self.notebook.read(name, _note_of(proof, segment))
         if noted is None:
             job = claim_of(spec, proof.checkpoints, segment).job
@@ -99,13 +99,13 @@ class Replayer:
         materials.store.save(step, kept | pack_listing(list(frozen.values())), root)
 
     def note_roots(self, name: bytes, proof: Proof, segment: int, roots: Sequence[bytes]) -> bytes:
-        """Note the state roots of an exact replay, at the inner steps and at the end."""
+        """Cache the state roots of an exact replay, at the inner steps and at the end."""
         noted = b"".join(roots)
         self.notebook.write(name, _note_of(proof, segment), noted)
         return noted
 
     def forget(self, names: set[bytes]) -> None:
-        """Drop what is kept of all tasks but these."""
+        """Drop the cached data of all tasks except these."""
         for name in [name for name in self._materials if name not in names]:
             del self._materials[name]
         for task in [key for key in self._runners if key[0] not in names]:
@@ -116,22 +116,24 @@ class Replayer:
         self._materials[materials.task] = materials
 
     def materials_of(self, name: bytes, spec: TaskSpec) -> Materials:
-        """What replaying a task takes, fetched once."""
+        """Return a task's programs and data, fetched once."""
         if name not in self._materials:
             self._materials[name] = fetch_materials(self.session, name, spec)
             self.session.room.keep(name, _kept_bytes(self._materials[name]), is_taken=True)  # from before a restart
         return self._materials[name]
 
     def runner(self, name: bytes, spec: TaskSpec, segment: int) -> StepRunner:
-        """What replays a segment exactly."""
+        """Return the runner that replays a segment exactly."""
         key = (name, min(segment, 1))
         if key not in self._runners:
             self._runners[key] = self.runner_of(self.materials_of(name, spec), segment)
         return self._runners[key]
 
     def state_before(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int) -> Tensors:
-        """The state that a segment starts from, kept or fetched, and checked: a registered one, or the task's start for
-        segment 0. That of one segment more than there are is the final state. Raises `StateMissing`."""
+        """Return a segment's verified start state: a registered one, or the task's start for segment 0.
+
+        One past the last segment gives the final state. Raises `StateMissing`.
+        """
         materials = self.materials_of(name, spec)
         if segment == 0:
             return materials.start()

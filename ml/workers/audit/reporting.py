@@ -1,8 +1,8 @@
-"""Reports on segments of tolerant tasks: making one, and finding the first false claim of somebody else's.
+"""Reports on segments of tolerant tasks: making one, and finding the first false claim in another verifier's.
 
-Both take the same measurement: the exact replay, perturbed ones with the noise that the chain has drawn for that
-verifier, and their comparison. It follows from chain and checkpoints alone, so that two honest workers always find the
-same; it is noted on the disk, since it takes several replays.
+Both need the same measurement: the exact replay, the perturbed replays with the noise that the chain drew for that
+verifier, and their comparison. It depends only on the chain and the checkpoints, so two honest workers always agree. It
+takes several replays, so it is cached on disk.
 """
 
 from __future__ import annotations
@@ -33,7 +33,7 @@ NO_INPUTS = Inputs({}, np.zeros((0, 0), "<f4"))
 
 
 class Noted(Record):
-    """A measurement on the disk."""
+    """A measurement that is cached on disk."""
 
     tensors: tuple[tuple[Hash, ...], ...]
     inner: tuple[Hash, ...]
@@ -49,13 +49,13 @@ class Reporter:
         self._meters: dict[bytes, Meter] = {}
 
     def forget(self, names: set[bytes]) -> None:
-        """Drop what is kept of all tasks but these."""
+        """Drop the cached data of all tasks except these."""
         self._meters = {name: meter for name, meter in self._meters.items() if name in names}
 
     def build_report(
         self, name: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int, secret: bytes
     ) -> reports.Submit:
-        """What the verifier of this audit has to say of a segment. Raises `StateMissing`."""
+        """Build this audit's report on a segment. Raises `StateMissing`."""
         found = self.measure(name, spec, proof, audit, segment)
         start, claimed, replayed, *noisy = found.tensors
         return reports.Submit(name, secret, segment, start, claimed, replayed, tuple(noisy), found.figures)
@@ -63,7 +63,7 @@ class Reporter:
     def find_false_claim(
         self, name: bytes, spec: TaskSpec, proof: Proof, audit: Audit, segment: int, report: Report
     ) -> int | None:
-        """The first claim of a report that differs from this worker's own finding. Raises `StateMissing`."""
+        """Return the first claim of a report that differs from this worker's own finding. Raises `StateMissing`."""
         found = self.measure(name, spec, proof, audit, segment)
         replays = [self._root_of(name, spec, roots) for roots in found.tensors[2:]]
         claimed = (report.replayed, *report.noisy)
@@ -79,7 +79,7 @@ class Reporter:
     def find_false_report(
         self, name: bytes, spec: TaskSpec, board: Board, proof: Proof
     ) -> tuple[bytes, int, int] | None:
-        """Verifier, segment and claim of the first false claim among all reports that passed. Raises `StateMissing`."""
+        """Return verifier, segment and claim of the first false claim in the passing reports. Raises `StateMissing`."""
         for audit in board.audits:
             for segment in audit.reported if audit.status == PASSED else ():
                 key = reports.ReportKey(name, board.attempt, audit.verifier, segment)
@@ -119,7 +119,7 @@ class Reporter:
         return Measurement(noted.tensors, noted.inner, noted.figures)
 
     def tracer(self, name: bytes, spec: TaskSpec, proof: Proof, dispute: Dispute, job: Job) -> ExecutorTracer:
-        """What a dispute about claim ``part`` of a report is played from."""
+        """Return the tracer for a dispute about claim ``part`` of a report."""
         meter = self.meter(name, spec)
         start = self.replayer.state_before(name, spec, proof, dispute.segment)
         if dispute.part == 0:
@@ -130,7 +130,7 @@ class Reporter:
         return ExecutorTracer(runner_of(meter, job), job, states)
 
     def _ends(self, name: bytes, spec: TaskSpec, proof: Proof, dispute: Dispute, start: State) -> list[State]:
-        """The states that the verifier's comparison reads, replayed again."""
+        """Return the states that the verifier's comparison reads, replayed again."""
         meter, segment = self.meter(name, spec), dispute.segment
         board: Board | None = self.replayer.session.chain.read(proofs.AUDITS, name)
         place = proofs.find_audit(board, dispute.defender) if board else None
@@ -143,7 +143,7 @@ class Reporter:
         return [start, claimed, replayed, *(meter.replay_noisily(job, start, noise) for noise in noises)]
 
     def meter(self, name: bytes, spec: TaskSpec) -> Meter:
-        """What measures the segments of a task."""
+        """Return the meter that measures a task's segments."""
         if name not in self._meters:
             exact, replays = self.replayer.runner(name, spec, 1), self.replayer.materials_of(name, spec).replays
             self._meters[name] = Meter(exact, spec.precision, replays)
@@ -151,7 +151,7 @@ class Reporter:
 
 
 def runner_of(meter: Meter, job: Job) -> StepRunner:
-    """Runs a perturbed replay, or the comparison."""
+    """Return the runner of a perturbed replay, or of the comparison."""
     is_replay = job.program == meter.perturbed.root
     checked = meter.perturbed if is_replay else meter.comparison
     inputs = meter.exact.inputs if is_replay else NO_INPUTS

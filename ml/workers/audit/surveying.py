@@ -1,8 +1,7 @@
 """Checking the magnitudes that a tolerant solver claims: how far each segment moved the state.
 
-A worker that has the states at hand for another reason checks the figure by the way. Whistleblowers also *survey* a
-stretch of segments that nobody drew: that takes no replay, only the checkpoints. One wrong figure is enough, and is
-noted.
+A worker that has the states for another reason also checks their magnitude. Whistleblowers also *survey* a range of
+segments that nobody drew, which needs only the checkpoints and no replay. One wrong magnitude suffices, and is cached.
 """
 
 from __future__ import annotations
@@ -25,15 +24,15 @@ SURVEYED_BYTES = 256 * 1024 * 1024
 
 
 class Misstated(Record):
-    """A segment whose magnitude is another one than its solver says. ``start`` and ``end`` are the tensors' roots, by
-    name, of the states around it."""
+    """A segment whose magnitude differs from its solver's claim. ``start`` and ``end`` are the tensor roots, by name,
+    of the states around it."""
 
     segment: U32
     start: tuple[Hash, ...]
     end: tuple[Hash, ...]
 
     def reveal(self, number: int, salt: bytes) -> magnitudes.Reveal:
-        """Opens the dispute that commitment ``number`` hides."""
+        """Return the call that reveals commitment ``number``, and so opens its dispute."""
         return magnitudes.Reveal(number, self.segment, salt, self.start, self.end)
 
 
@@ -45,16 +44,16 @@ class Surveyor:
         self._rulers: dict[bytes, Ruler] = {}
 
     def forget(self, names: set[bytes]) -> None:
-        """Drop what is kept of all tasks but these."""
+        """Drop the cached data of all tasks except these."""
         self._rulers = {name: ruler for name, ruler in self._rulers.items() if name in names}
 
     def find(self, name: bytes, attempt: int) -> Misstated | None:
-        """The segment of a proof that was found to be misstated."""
+        """Return the segment of a proof that was found to be misstated."""
         data = self.replayer.notebook.read(name, f"misstated-{attempt}")
         return None if data is None else decode(data, Misstated)
 
     def check(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int, start: State, end: State) -> None:
-        """Compare what the solver says of a segment with its states, and note the first that is wrong."""
+        """Compare a segment's claimed magnitude with its states, and cache the first that is wrong."""
         said, found = proof.magnitudes[segment - 1], self._ruler(name, spec).measure(start, end)
         if said == found or self.find(name, proof.attempt) is not None:
             return
@@ -66,8 +65,8 @@ class Surveyor:
         self.replayer.session.journal.event("magnitude_misstated", task=name.hex(), segment=segment, **figures)
 
     def survey(self, name: bytes, spec: TaskSpec, proof: Proof) -> None:
-        """Check as many segments in a row as `SURVEYED_BYTES` allow, from a place that no solver can know. Raises
-        `StateMissing`."""
+        """Check as many consecutive segments as `SURVEYED_BYTES` allow, from a position that no solver can predict.
+        Raises `StateMissing`."""
         count = len(proof.magnitudes)
         size = sum(kind.bytes for _, _, kind in self.replayer.runner(name, spec, 1).checked.state)
         length = min(count, max(1, SURVEYED_BYTES // max(size, 1)))
@@ -80,7 +79,7 @@ class Surveyor:
         self.replayer.session.journal.event("surveyed", task=name.hex(), first=first, segments=length)
 
     def tracer(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int, job: Job) -> ExecutorTracer:
-        """What a dispute about a segment's magnitude is played from. Raises `StateMissing`."""
+        """Return the tracer for a dispute about a segment's magnitude. Raises `StateMissing`."""
         ruler = self._ruler(name, spec)
         start, end = (self.replayer.state_before(name, spec, proof, number) for number in (segment, segment + 1))
         return ExecutorTracer(ruler.runner, job, ruler.lay_out(start, end))

@@ -1,4 +1,4 @@
-"""Vetting tolerant tasks before anybody trains them: a verifier measures each, whistleblowers check that."""
+"""Profiling of tolerant tasks before training: a verifier measures each, and whistleblowers check its profile."""
 
 from __future__ import annotations
 
@@ -14,14 +14,14 @@ from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT
 
 
 def profile_stage(session: Session, name: bytes) -> str:
-    """What this account's profile of a task waits for from it: empty for nothing."""
+    """Return what this account owes for its profile of a task; empty for nothing."""
     profile: Profile | None = session.chain.read(profiles.PROFILES, ProfileKey(name, session.account))
     is_due = profile is not None and profile.status in (profiles.DRAWN, profiles.OPENED, profiles.REPORTED)
     return profile.status if profile is not None and is_due else ""
 
 
 def continue_profile(auditor: Auditor, name: bytes, stage: str) -> bool:
-    """Do what a profile asks of its verifier, unless the job before this one just did it. Whether anything was done."""
+    """Do a profiling verifier's next duty, unless the previous job just did. Return whether anything was done."""
     session, key = auditor.session, ProfileKey(name, auditor.session.account)
     task: Task | None = session.chain.read(tasks.TASKS, name)
     profile: Profile | None = session.chain.read(profiles.PROFILES, key)
@@ -49,8 +49,11 @@ def continue_profile(auditor: Auditor, name: bytes, stage: str) -> bool:
 
 
 def question_profile(auditor: Auditor, name: bytes, may_check: bool) -> bool:
-    """What a whistleblower does about the profiles of a task: open what it has committed to, play its disputes, and
-    measure what it ``may_check`` to commit to the first false claim. Whether anything was done."""
+    """Check a task's profiles as a whistleblower, and return whether anything was done.
+
+    It reveals its commitments, plays its disputes, and measures what it ``may_check`` to challenge the first false
+    claim.
+    """
     session = auditor.session
     task: Task | None = session.chain.read(tasks.TASKS, name)
     if task is None or task.status != tasks.PROFILING:

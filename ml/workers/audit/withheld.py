@@ -1,8 +1,8 @@
 """Withheld checkpoints: demanding them on chain, answering demands, and challenging their holders.
 
-A verifier first asks its node for the solver's own files. When those do not come for a while, it demands the
-state; once a committee holds it, the tensors come from there, each a blob of its own. Where they do not come from there
-either, the verifier challenges every holder that signed for them, and demands the state again: then validators hold it.
+A verifier first asks its node for the solver's files. If they do not arrive in time, it demands the state. Once a
+committee holds the state, the verifier fetches each tensor as a separate blob. If that fails too, it challenges every
+holder that signed for them and demands the state again, so that validators hold it.
 """
 
 from __future__ import annotations
@@ -43,8 +43,8 @@ from solvent.runtime.pallets.tasks.pricing import LINE_SPEED
 AGAIN_SECONDS = 1.0
 """Between two tries to get a state."""
 GRACE_SECONDS = 20.0
-"""For how long a state may stay away before it is demanded: its solver has to notice that somebody wants it, and nodes
-may be between peers."""
+"""How long a state may be missing before it is demanded: its solver has to notice the request, and nodes may be between
+peers."""
 GRACE_BYTES = 16 * 1024 * 1024
 """A state has as long again for each of these: a large one takes long to come."""
 DEMANDED_SECONDS = 60.0
@@ -58,8 +58,8 @@ NOT_THERE = (BlobFailed, BadAnswer, FetchFailed, ArtifactError)
 
 
 class StateMissing(SolventError):
-    """Nobody gives the state that a segment starts from. ``item`` is the place of the tensor that the holders of
-    ``placement`` do not give; without one, nothing was placed. ``size`` is that of the state, where it is known."""
+    """A segment's start state is unavailable. ``item`` is the index of the tensor that the holders of ``placement`` do
+    not serve; without one, nothing was placed. ``size`` is the state's, if known."""
 
     def __init__(self, segment: int, reason: str, placement: bytes = b"", item: int = 0, size: int = 0) -> None:
         super().__init__(f"cannot fetch the state before segment {segment}: {reason}")
@@ -69,7 +69,7 @@ class StateMissing(SolventError):
 
 
 class StateForged(StateMissing):
-    """Holders were given something else than the state; ``shown`` tells the chain."""
+    """Holders were given the wrong state. ``shown`` is the proof for the chain."""
 
     def __init__(self, segment: int, reason: str, shown: disputes.RejectState) -> None:
         super().__init__(segment, reason)
@@ -77,8 +77,9 @@ class StateForged(StateMissing):
 
 
 def fetch_start(session: Session, materials: Materials, proof: Proof, segment: int) -> Tensors:
-    """The registered state that a segment starts from: of its holders where it is placed, else as the solver shares it.
-    What a task continues is not for its solver alone to give: there the task's own start will do.
+    """Fetch a segment's registered start state: from its holders if it is placed, otherwise from the solver.
+
+    For the state that a task continues, the task's own start will do.
 
     Raises `StateMissing`.
     """
@@ -108,8 +109,8 @@ def fetch_start(session: Session, materials: Materials, proof: Proof, segment: i
 
 
 def ask_for_all(session: Session, name: bytes, spec: TaskSpec, proof: Proof, segments: Sequence[int]) -> None:
-    """Ask for the states before several segments, so that their solver brings one while another is replayed: nodes note
-    what they are asked for in vain. None is fetched here."""
+    """Request the start states of several segments, so that the solver uploads one while another is replayed. Nodes
+    record requests for blobs that they lack. Nothing is fetched here."""
     with suppress(*NOT_THERE):
         manifest = fetch_manifest(blobs_of(session, name), proof.manifest, name, spec, proof.checkpoints)
         for segment in filter(None, segments):
@@ -118,8 +119,8 @@ def ask_for_all(session: Session, name: bytes, spec: TaskSpec, proof: Proof, seg
 
 
 def _fetch_served(session: Session, url: str, stored: StoredState, materials: Materials) -> Tensors | None:
-    """A state from where its solver serves it; None where it does not, or this worker may not go there. Then the node
-    is asked, for which the solver brings it."""
+    """Fetch a state from the solver's URL; None if it serves none, or this worker may not follow it. The node is then
+    asked, and the solver uploads the state."""
     from solvent.remote import fetch_checked
 
     if not url or session.reach is None:
@@ -142,7 +143,7 @@ def _find_demand(session: Session, name: bytes, attempt: int, segment: int) -> d
 
 
 def _can_appeal(session: Session, placement: bytes) -> bool:
-    """Whether holders have a placement, and this chain lets validators hold its state instead."""
+    """Return whether holders have a placement, and this chain lets validators hold its state instead."""
     fallback = session.chain.read(blobs.FALLBACKS, placement) if placement else None
     return fallback is not None and not fallback.validators
 
@@ -176,7 +177,7 @@ def _fetch_placed(
 def _unseal(
     seed: bytes, key: disputes.DemandKey, placement: bytes, item: int, sealed: bytes, size: int, root: bytes
 ) -> bytes:
-    """A tensor of a state that not everybody may read, as its holders have it. Raises `StateForged`."""
+    """Decrypt a tensor of a private task's state, as its holders store it. Raises `StateForged`."""
     try:
         return open_tensor(seed, placement, item, sealed, size, root)
     except OtherTensor as error:
@@ -197,7 +198,7 @@ class Demander:
     _again: dict[bytes, float] = field(default_factory=dict)
 
     def waits(self, name: bytes) -> bool:
-        """Whether it is too early to try again to replay a task."""
+        """Return whether it is too early to try again to replay a task."""
         left = self._again.get(name, 0.0) - time.monotonic()
         if left > 0:
             self.session.waking.within(left)
@@ -257,13 +258,13 @@ class Demander:
         return disputes.allows_demands(receipts, read(disputes.DEMANDS_SINCE), read(tasks.TASKS, name))
 
     def _awaits_chunks(self, placement: bytes) -> bool:
-        """Whether a challenge of this worker is open. A verifier has the time to wait for it, and does: holders that
-        lied would go free if the proof were void first."""
+        """Return whether a chunk challenge of this worker is open. A verifier has time to wait for it, and does:
+        dishonest holders would go unpunished if the proof were voided first."""
         keys = (key for key in self._challenged.values() if key.placement == placement)
         return any(self.session.chain.read(blobs.CHALLENGES, key) is not None for key in keys)
 
     def _wait_for(self, name: bytes, segment: int, secret: bytes, demand: disputes.Demand) -> bool:
-        """Have the chain give a verifier the time until a state is there that somebody else has demanded, once."""
+        """Ask the chain, once, for the time to wait for a state that somebody else has demanded."""
         if demand.demander == self.session.account or demand.placement in self._awaited:
             return False
         self._awaited.add(demand.placement)
@@ -272,7 +273,7 @@ class Demander:
         return True
 
     def _reject(self, name: bytes, attempt: int, missing: StateForged) -> bool:
-        """Show the chain what its holders were given, unless somebody has."""
+        """Prove to the chain that holders were given the wrong state, unless somebody has."""
         if self._is_doomed(name, attempt):
             return False
         self.session.call("disputes", missing.shown)
@@ -280,13 +281,13 @@ class Demander:
         return True
 
     def _is_doomed(self, name: bytes, attempt: int) -> bool:
-        """Whether the proof is void before long: then nobody has to replay it, and no state of it can be demanded."""
+        """Return whether the proof will be voided, so that nobody needs to replay it and no state can be demanded."""
         task: Task | None = self.session.chain.read(tasks.TASKS, name)
         key = proofs.LossKey(name, attempt, task.solver) if task is not None and task.solver else None
         return key is not None and self.session.chain.read(proofs.LOSSES, key) is not None
 
     def _challenge(self, missing: StateMissing) -> bool:
-        """Ask every holder that signed for a chunk, any one of it."""
+        """Challenge every holder that signed for a blob, for any one of its chunks."""
         placement: blobs.Placement | None = self.session.chain.read(blobs.PLACEMENTS, missing.placement)
         items = self.session.chain.read(blobs.ITEMS, missing.placement) or ()
         done = False
@@ -305,10 +306,10 @@ class Demander:
 
 
 def deliver(session: Session, shared: Blobs, name: bytes, task: Task, store: CheckpointStore) -> bool:
-    """Place the states of a task that are demanded of its solver; whether there was one. ``shared`` takes the blobs.
+    """Place a task's demanded states, and return whether there was one. ``shared`` receives the blobs.
 
-    Holders fetch one state after the other, across all the solver's tasks: else all might come too late. Only what must
-    be answered soon never waits.
+    Holders fetch one state at a time across all the solver's tasks, or all might arrive too late. Only a demand that
+    must be answered soon never waits.
     """
     record = session.figures.record
     mine = {name, *(record.jobs if record is not None else ())}
@@ -338,7 +339,7 @@ def _hand_over(
     contents: Sequence[bytes],
     roots: tuple[bytes, ...],
 ) -> disputes.PlaceState | disputes.PlaceSealed:
-    """Give the tensors of a state to the node; returns what the chain is told."""
+    """Upload a state's tensors to the node, and return the answer for the chain."""
     keys = find_keys(session, key.task)
     if not keys:
         for content, root in zip(contents, roots, strict=True):

@@ -14,33 +14,33 @@ from solvent.runtime.pallets import groups
 
 
 def find_readers(session: Session, task: bytes) -> groups.Readers | None:
-    """Who can read a task, if that is not everybody."""
+    """Return a private task's readers; None for a public task."""
     found: groups.Readers | None = session.chain.read(groups.READERS, task)
     return found
 
 
 def can_read(session: Session, task: bytes) -> bool:
-    """Whether this worker can."""
+    """Return whether this worker can read a task."""
     readers = find_readers(session, task)
     return readers is None or any(one.account == session.account for one in readers.keys)
 
 
 def blobs_of(session: Session, task: bytes, blobs: PlainBlobs | None = None) -> PlainBlobs:
-    """Where a worker puts the files of a task, and gets them from: its node, unless other ``blobs`` are given. Raises
-    `ArtifactError` where it has no keys to them."""
+    """Return the blob store for a task's files: the worker's node, unless other ``blobs`` are given. Raises
+    `ArtifactError` if the worker lacks the task's keys."""
     blobs = blobs or session.chain
     return SealedBlobs(blobs, partial(find_keys, session, task)) if find_keys(session, task) else blobs
 
 
 def naming_of(session: Session, task: bytes) -> Name:
-    """What tells the blobs that the files of a task would be."""
+    """Return the function that computes the blob roots of a task's files."""
     blobs = blobs_of(session, task)
     return blobs.name if isinstance(blobs, SealedBlobs) else name_plainly
 
 
 def find_keys(session: Session, task: bytes) -> Keys:
-    """This worker's keys to a task; none where everybody can read it. Who is left out later still has to answer for
-    what it trained, so that they are kept beside that."""
+    """Return this worker's keys to a task; none for a public task. A reader that is removed later must still defend
+    what it trained, so the keys are stored with those files."""
     readers = find_readers(session, task)
     if readers is None:
         return ()

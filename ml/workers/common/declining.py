@@ -1,8 +1,8 @@
 """Declining a job that this worker cannot do, before it has accepted.
 
-Data may be unreachable for a moment, and room on the disk may come back, so a worker tries for half of the time that it
-has to answer. Then it declines, which costs nothing, and another worker is drawn. What is beyond its limits or
-terms it declines at once: it is drawn for that only if it has changed them since, or the chain does not know them.
+Data may be unreachable for a moment, and disk space may be freed, so a worker retries for half of its time to accept.
+Then it declines, which costs nothing, and another worker is drawn. It declines at once a job beyond its limits or
+terms. It is drawn for such a job only if it has changed them since, or the chain does not know them.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ Decline = tasks.Decline | proofs.Decline | profiles.Decline
 SPARE_BLOCKS = 64
 """Blocks before a deadline in which a worker can still send a call instead of waiting for a download."""
 DECLINED_SINCE = 2
-"""The first version of the rules under which a job can be declined."""
+"""The first runtime version in which a job can be declined."""
 
 
 class NotAgreed(SolventError):
@@ -56,8 +56,10 @@ def _require_terms(session: Session, task: bytes) -> None:
 def prepare_or_decline(
     session: Session, duty: Duty, deadline: int, prepare: Callable[[], object], pallet: str, decline: Decline
 ) -> bool:
-    """Fetch what a job takes that must be accepted by a ``deadline``; whether it is there. Where it is not when half of
-    the time for that ``duty`` is over, the job is declined; before, what went wrong is raised."""
+    """Fetch what a job needs before its acceptance ``deadline``, and return whether that succeeded.
+
+    Errors are raised until half of the time for that ``duty`` is over. After that the job is declined.
+    """
     try:
         _require_terms(session, decline.task)
         with downloading_before(session, deadline):

@@ -22,8 +22,7 @@ class TaskProgress:
 
 
 class Unseen(NamedTuple):
-    """A call that was handed in: what the client knows it by, its name, and until when a block may still bring it, by
-    the monotonic clock."""
+    """A submitted call that is not yet in a block: its handle, its name, and when it expires on the monotonic clock."""
 
     submitted: Any
     name: str
@@ -32,7 +31,7 @@ class Unseen(NamedTuple):
 
 @dataclass
 class Figures:
-    """Counted since the worker started. Mutable; each figure has one writer, and readers may come from any thread."""
+    """A worker's counters since it started. Mutable; each has one writer, and any thread may read."""
 
     fees: int = 0
     """Units paid for calls that are in a block."""
@@ -47,7 +46,7 @@ class Figures:
     earned: int = 0
     slashed: int = 0
     told: dict[bytes, tuple[int, int]] = field(default_factory=dict)
-    """What these tasks had brought and cost in all when that was last reported."""
+    """The total earnings and costs of these tasks when they were last reported."""
     duties: dict[bytes, str] = field(default_factory=dict)
     """Task -> what was last due from this worker, as in "accept"; empty if a fine cannot be the reason for a loss."""
     ended: Counter[str] = field(default_factory=Counter)
@@ -70,7 +69,7 @@ class Figures:
             (self.trusted.add if outcome.ok else self.trusted.discard)(name)
 
     def note_jobs(self, jobs: Collection[bytes]) -> list[bytes]:
-        """Remember the tasks at hand; those that were at hand before and are no more, sorted."""
+        """Record the current tasks, and return those that have ended since the last call, sorted."""
         gone = sorted(self._jobs - set(jobs))
         self._jobs = frozenset(jobs)
         for task in gone:

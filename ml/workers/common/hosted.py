@@ -32,7 +32,7 @@ class HostedBlobs:
         return self.session.chain.put_blob(data, seed, root)
 
     def get_blob(self, root: bytes, max_bytes: int = MAX_BLOB_BYTES) -> bytes:
-        """A blob, from wherever it is to be had. Raises `BlobFailed` or `FetchFailed`."""
+        """Download a blob from the node or a URL. Raises `BlobFailed` or `FetchFailed`."""
         try:
             return self.session.chain.get_blob(root, max_bytes=max_bytes)
         except BlobFailed:
@@ -45,7 +45,7 @@ class HostedBlobs:
         return data
 
     def save_blob(self, root: bytes, path: Path, max_bytes: int = MAX_BLOB_BYTES) -> None:
-        """Write a blob to a file, from wherever it is to be had. Raises `BlobFailed` or `FetchFailed`."""
+        """Download a blob to a file, from the node or a URL. Raises `BlobFailed` or `FetchFailed`."""
         try:
             self.session.chain.save_blob(root, path, max_bytes)
         except BlobFailed:
@@ -57,8 +57,7 @@ class HostedBlobs:
             self._share(root, [path])
 
     def get_state(self, root: bytes, layout: Layout) -> Tensors:
-        """The state with this root, which is a file where it has a URL and a blob for each tensor at nodes. Raises
-        `FetchFailed`."""
+        """Download the state with this root: one file from a URL, or a blob per tensor. Raises `FetchFailed`."""
         from solvent.remote import fetch_checked
 
         check = partial(decode_state, layout=layout, root=root)
@@ -67,11 +66,11 @@ class HostedBlobs:
         return state
 
     def urls(self, root: bytes) -> list[str]:
-        """Where something may be had beside the node; nowhere for a worker that follows no URLs."""
+        """Return the URLs of a blob or state; none for a worker that follows no URLs."""
         return [one.url for one in self.locations if one.root == root and self.session.reach is not None]
 
     def _share(self, root: bytes, blobs: Sequence[bytes | Path]) -> None:
-        """Leave with the node what came from a URL."""
+        """Upload to the node what came from a URL."""
         size = sum(one.stat().st_size if isinstance(one, Path) else len(one) for one in blobs)
         self.session.journal.event("fetched_by_url", root=root.hex(), bytes=size)
         try:

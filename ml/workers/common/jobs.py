@@ -1,12 +1,11 @@
 """A worker's background jobs: training, replaying, fetching and answering disputes.
 
-A turn of a worker only looks at the chain; what takes long becomes the *job* of a task, on a thread of its own, at most
-one for each task. *Heavy* jobs compute for minutes or hours, and no more of them run at once than the worker's limit;
-the others, first of all moves in disputes, whose clocks run, never wait for a place. The kernels release Python's
-interpreter lock while they compute, so that several jobs really use several cores.
+A worker's turn only reads the chain. Long work becomes a *job* on its own thread, at most one per task. *Heavy* jobs
+compute for minutes or hours, and the worker limits how many run at once. Other jobs never wait for a slot, above all
+dispute moves, whose clocks are running. The kernels release the GIL, so several jobs use several cores.
 
-A job that fails is told of once, and tried again after a pause that doubles. Nothing but the disk and the chain
-remembers what a job did, so it may be killed anywhere.
+A failed job is logged once, and retried with exponential backoff. Its progress is only on disk and on chain, so it can
+be killed at any point.
 """
 
 from __future__ import annotations
@@ -44,10 +43,10 @@ class Jobs(Protocol):
         """How many heavy jobs run now."""
 
     def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
-        """Begin a job, unless the task has one or there is no place. Whether something was done already."""
+        """Start a job, unless the task has one or no slot is free. Return whether something was already done."""
 
     def rest(self, seconds: float) -> bool:
-        """Let time pass, but no longer than until a job has done something. Whether one has."""
+        """Sleep, at most until a job has done something, and return whether one has."""
 
     def stop(self) -> None:
         """Wait a moment for jobs that are about to stop."""
@@ -61,8 +60,8 @@ class _Failure:
 
 
 class ThreadedJobs:
-    """Jobs on threads. Mutable. ``limit`` is how many heavy ones run at once; ``waking`` hears when one that failed may
-    be tried again."""
+    """Runs jobs on threads. Mutable. ``limit`` is how many heavy ones run at once; ``waking`` is told when a failed one
+    may be retried."""
 
     def __init__(self, limit: int, journal: Journal, waking: Waking | None = None) -> None:
         self.limit, self._journal = limit, journal
@@ -103,7 +102,7 @@ class ThreadedJobs:
         return is_news
 
     def ring(self) -> None:
-        """End a `rest`, as a job does that has done something. Any thread may call it."""
+        """End a `rest`, as a job's progress does. Any thread may call it."""
         self._news.set()
 
     def stop(self) -> None:

@@ -31,11 +31,11 @@ class Journal:
         self._lock = threading.Lock()
 
     def event(self, name: str, **fields: Field) -> None:
-        """Record that something happened."""
+        """Log an event."""
         self._write("info", name, fields)
 
     def warn(self, name: str, **fields: Field) -> None:
-        """Record that something happened which its owner may have to see to."""
+        """Log an event that may need the operator's attention."""
         self._write("warning", name, fields)
 
     def _write(self, severity: str, name: str, fields: dict[str, Field]) -> None:
@@ -59,12 +59,12 @@ class Journal:
             self.stream.flush()
 
     def names(self) -> list[str]:
-        """The names of the recent events, oldest first."""
+        """Return the names of the recent events, oldest first."""
         return [name for name, _ in self.recent]
 
 
 def _finite(value: Field) -> Field:
-    """JSON has no NaN and no infinity: they become strings."""
+    """Convert NaN and infinity to strings, since JSON lacks them."""
     return str(value) if isinstance(value, float) and not math.isfinite(value) else value
 
 

@@ -1,8 +1,8 @@
 """A worker's memory and disk limits, and the reservations that it makes before it accepts a task.
 
-What a task *needs* follows from its spec and programs alone, before a byte of it is fetched. A worker holds a
-reservation for every task from the moment it takes it until the task is over, so that the sum of what its tasks may
-need never passes the limits. Where the disk is full of what tasks left that are over, the oldest of that goes first.
+A task's *needs* follow from its spec and programs, before anything is downloaded. A worker holds a reservation for
+every task from acceptance until the task ends, so their sum never exceeds the limits. If the disk is full, the files of
+ended tasks are deleted, oldest first.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ class TaskRefused(SolventError):
 
 
 class NoRoom(TaskRefused):
-    """A task wants more bytes of a resource than the limit leaves beside what other ``tasks`` have taken."""
+    """A task needs more bytes of a resource than the limit leaves after the other ``tasks``."""
 
     def __init__(self, what: str, wanted: int, taken: int, limit: int, tasks: int) -> None:
         others = f", of which {tasks} other task{'s' if tasks != 1 else ''} may take {_mib(taken)}" if taken else ""
@@ -65,7 +65,7 @@ class Need:
 
 
 def data_layout(spec: TaskSpec) -> dict[str, tuple[str, tuple[int, ...]]]:
-    """What the data blob must hold: one array [samples, *field shape] for each field."""
+    """Return the layout of the data blob: one array [samples, *field shape] for each field."""
     count = spec.data.sample_count
     return {one.name: (one.dtype, (count, *one.shape)) for one in spec.data.fields}
 
@@ -73,14 +73,14 @@ def data_layout(spec: TaskSpec) -> dict[str, tuple[str, tuple[int, ...]]]:
 def compute_need(
     spec: TaskSpec, programs: Sequence[CheckedProgram], trains: bool = False, start: Sequence[Item] = ()
 ) -> Need:
-    """What a task takes at most, by the figures that the chain's draws go by (`tasks.compute_footprint`)."""
+    """Return a task's maximum needs, from the footprint that the chain's draws use (`tasks.compute_footprint`)."""
     needed = compute_footprint(spec, programs, start).of(workers.SOLVER if trains else workers.VERIFIER)
     return Need(needed.memory, needed.disk, (spec.data_blob, spec.scalars_blob, *(item.root for item in start)))
 
 
 def usable_disk(folder: Path, limit: int) -> int:
-    """The ``limit``, or what a worker's folder can hold if that is less. That is rounded down by up to a quarter: else
-    it would be another figure at every start, and to state one costs a fee."""
+    """Return the ``limit``, or the space for a worker's folder if that is less. That is rounded down by up to a
+    quarter, or it would change at every start, and declaring it costs a fee."""
     there = shutil.disk_usage(folder).free + Room(folder, Limits(0, limit)).used_disk()
     dropped = max(there.bit_length() - 3, 0)
     return limit if there >= limit else there >> dropped << dropped
@@ -98,15 +98,15 @@ class Room:
     _lock: threading.RLock = field(default_factory=threading.RLock)
 
     def hold(self, tasks: Collection[bytes]) -> None:
-        """Keep what these tasks have; let go of the reservations of all others."""
+        """Keep the reservations of these tasks, and release all others."""
         with self._lock:
             self.held = set(tasks)
             self._needs = {task: need for task, need in self._needs.items() if task in self.held}
 
     def admit(self, task: bytes, need: Need, is_taken: bool = False) -> None:
-        """Reserve what a task needs, making room on the disk where that takes it. Raises `TaskRefused`.
+        """Reserve what a task needs, freeing disk space if necessary. Raises `TaskRefused`.
 
-        A task that ``is_taken`` already is admitted at any rate: to drop it would cost the worker its bond.
+        A task that ``is_taken`` already is always admitted: dropping it would cost the worker its bond.
         """
         with self._lock:
             if task in self._needs:
@@ -136,16 +136,16 @@ class Room:
             self._needs[task] = wanted
 
     def reserved_memory(self) -> int:
-        """Bytes of memory that the tasks at hand may take."""
+        """Return the bytes of memory that are reserved for the current tasks."""
         with self._lock:
             return sum(need.memory for need in self._needs.values())
 
     def used_disk(self) -> int:
-        """Bytes of files that are there."""
+        """Return the bytes of the files on disk."""
         return sum(_size(path) for path in self._entries())
 
     def _entries(self) -> Iterator[Path]:
-        """Every download and every task's folder."""
+        """List every download and every task's folder."""
         for path in self.folder.iterdir() if self.folder.exists() else ():
             if path.name == BLOBS:
                 yield from path.iterdir()

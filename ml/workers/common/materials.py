@@ -47,10 +47,13 @@ from solvent.runtime.vm.job import Job
 
 @dataclass(frozen=True)
 class Materials:
-    """One task, ready to be computed. ``folder`` is where its checkpoints go, ``replays`` how many noisy ones an audit
-    of a tolerant task takes. There is a ``start_state`` if the task continues another one or its submitter brings
-    weights. A task that continues another may have no init program; then only who trains it needs its start at any
-    rate. Its checkpoints ``may_be_lean`` at any rate where no worker of release 0.1.0 can be drawn for it."""
+    """A task's programs and data, ready to be computed.
+
+    ``folder`` is where its checkpoints go, and ``replays`` is the number of noisy replays in a tolerant audit. It has a
+    ``start_state`` if it continues another task or has uploaded weights. A continued task may have no init program;
+    then only its solver is sure to need the start. Its checkpoints can be partial (``may_be_lean``) at least if no
+    worker of release 0.1.0 can be drawn for it.
+    """
 
     task: bytes
     spec: TaskSpec
@@ -65,11 +68,11 @@ class Materials:
     may_be_lean: bool = False
 
     def start(self) -> Tensors:
-        """The state that the task starts from; no tensors, if there is none."""
+        """Return the state that the task starts from; no tensors, if there is none."""
         return self.start_state.read() if self.start_state else {}
 
     def find(self, wanted: Sequence[Elsewhere]) -> Tensors:
-        """Tensors that a checkpoint leaves out."""
+        """Return the tensors that a checkpoint leaves out."""
         return self.start_state.find(wanted) if self.start_state else find_nothing(wanted)
 
     @cached_property
@@ -94,18 +97,18 @@ class Materials:
 
     @cached_property
     def trainer(self) -> StepRunner:
-        """Runs training steps (segments from 1 on)."""
+        """The runner of training steps (segments from 1 on)."""
         return self._runner(self.program, 1, self.threads)
 
     @cached_property
     def initializer(self) -> StepRunner:
-        """Runs the init program (segment 0), where there is one."""
+        """The runner of the init program (segment 0), if there is one."""
         assert self.init_program is not None
         return self._runner(self.init_program, 0, 1)
 
     @cached_property
     def learner(self) -> Runner:
-        """What a solver trains with: ordinary PyTorch kernels where the task allows them."""
+        """The runner that a solver trains with: ordinary PyTorch kernels if the task allows them."""
         if self.spec.mode != tasks.TOLERANT:
             return self.trainer
         from solvent.ml.tolerant.runner import (
@@ -133,7 +136,7 @@ class FileBlobs(Blobs, Protocol):
 
 
 def fetch_file(blobs: FileBlobs, root: bytes, limit: int, cache: Path) -> Path:
-    """Where a blob lies in the cache folder, checked against its root, after it was fetched if need be."""
+    """Return a blob's verified file in the cache folder, fetching it if necessary."""
     path = cache / root.hex()
     if not path.exists() or path.stat().st_size > limit or root_of_file(path) != root:
         blobs.save_blob(root, path, limit)
@@ -141,7 +144,7 @@ def fetch_file(blobs: FileBlobs, root: bytes, limit: int, cache: Path) -> Path:
 
 
 def fetch_inputs(blobs: FileBlobs, spec: TaskSpec, cache: Path) -> Inputs:
-    """The task's samples and step scalars, checked against the roots in its spec. Raises `ArtifactError`."""
+    """Fetch the task's samples and step scalars, and check them against its spec. Raises `ArtifactError`."""
     layout: Layout = data_layout(spec)
     fields = map_tensors(fetch_file(blobs, spec.data_blob, file_limit(layout), cache), layout)
     if data_root_of(fields, spec.data.fields) != spec.data.root:
@@ -157,10 +160,10 @@ def fetch_inputs(blobs: FileBlobs, spec: TaskSpec, cache: Path) -> Inputs:
 def fetch_materials(
     session: Session, task: bytes, spec: TaskSpec, trains: bool = False, is_taken: bool = False
 ) -> Materials:
-    """Programs, samples and scalars of a task, for which room is reserved before anything large is fetched.
+    """Fetch a task's programs, samples and scalars, reserving space before anything large is downloaded.
 
-    Who ``trains`` keeps checkpoints, too. Raises `TaskRefused` where the task does not fit, unless it ``is_taken``, or
-    needs newer rules than this release knows.
+    A worker that ``trains`` also keeps checkpoints. Raises `TaskRefused` if the task does not fit, unless it
+    ``is_taken``, or if it needs a newer runtime version than this release supports.
     """
     needed = session.chain.read(tasks.NEEDS, task) or system.FIRST_RULES
     known = worker_version(session.chain.read(system.RUNTIME_VERSION))

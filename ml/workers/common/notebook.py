@@ -1,7 +1,7 @@
 """A worker's cached results for a task, as small files in the task's folder.
 
-Nothing here is needed to be right, since the chain and the key say it all; it only saves a replay after a restart. The
-files go when the task's folder goes (`limits.Room`).
+Everything here can be recomputed from the chain and the key; the cache only saves a replay after a restart. The files
+are deleted with the task's folder (`limits.Room`).
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ class Notebook:
         self.folder = folder
 
     def read(self, task: bytes, name: str) -> bytes | None:
-        """What was noted under that name, or None."""
+        """Return the note with that name, or None."""
         path = self._path(task, name)
         return path.read_bytes() if path.is_file() else None
 
     def write(self, task: bytes, name: str, data: bytes) -> None:
-        """Note something; it is whole or not there, whenever the process is killed."""
+        """Write a note atomically."""
         write_atomically(self._path(task, name), data)
 
     def _path(self, task: bytes, name: str) -> Path:

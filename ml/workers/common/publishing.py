@@ -15,15 +15,15 @@ from solvent.runtime.errors import SolventError
 class Publisher:
     """Uploads files one after the other, on a thread of its own, from the disk, so that they take no memory. Mutable.
 
-    What fails is told of once, and left to whoever uploads the whole proof in the end; so is what a worker that is
-    stopped had still to do.
+    A failure is logged once, and left to the upload of the whole proof at the end. So are the files that remain when
+    the worker is stopped.
     """
 
     def __init__(
         self, blobs: Blobs, seed: bytes, journal: Journal, is_kept: Callable[[int], bool] = lambda step: False,
         name: Name = name_plainly,
     ) -> None:  # fmt: skip
-        """Of the steps whose state ``is_kept`` here, only the blob's root is computed, by ``name``."""
+        """Create a publisher. For a step whose state ``is_kept`` locally, ``name`` only computes the blob's root."""
         self._blobs, self._seed, self._journal, self._is_kept, self._name = blobs, seed, journal, is_kept, name
         self._waiting = SimpleQueue[tuple[int, Path, bytes | None] | None]()
         self._has_failed = self._is_stopped = False
@@ -42,7 +42,7 @@ class Publisher:
         self._thread.join()
 
     def stop(self) -> None:
-        """Begin with no other file."""
+        """Start no further upload."""
         self._is_stopped = True
         self._waiting.put(None)
 

@@ -2,7 +2,7 @@
 
 A worker is a loop of short *turns*. Each turn reads the chain, does the next thing that is due and returns; nothing
 that matters is kept only in memory. So a lost connection, a restarted node or a ``kill -9`` all mean the same: read
-the chain again and go on.
+the chain again and continue.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ POLL_SECONDS = 0.2
 IDLE_POLLS = 10
 """After so many looks at an unchanged chain a worker takes its turn all the same: some things follow a clock."""
 LONGEST_SLEEP = 30.0
-"""Seconds after which it does so where the node tells of changes, in case that the node's word got lost."""
+"""The longest sleep if the node reports changes, in case a notification was lost."""
 FORGOTTEN_SECONDS = 120.0
 """A call that no block had by then is counted no more."""
 RETRY_SECONDS = 1.0
@@ -74,7 +74,7 @@ class Chain(Protocol):
 
 @dataclass(frozen=True)
 class Session:
-    """Who a worker is and how it speaks."""
+    """A worker's identity, and its connection to the chain."""
 
     chain: Chain
     seed: bytes
@@ -82,7 +82,7 @@ class Session:
     journal: Journal
     jobs: Jobs
     threads: int = 1
-    """Of the kernels, in each job."""
+    """The kernels' threads in each job."""
     device: str = "cpu"
     stopped: Callable[[], bool] = lambda: False
     limits: Limits = UNLIKELY_REACHED
@@ -102,7 +102,7 @@ class Session:
 
     @cached_property
     def room(self) -> Room:
-        """What the tasks of this worker may take of the machine."""
+        """The memory and disk reservations of this worker's tasks."""
         return Room(self.folder, self.limits)
 
     @cached_property
@@ -114,8 +114,8 @@ class Session:
         return to_ss58(self.account)
 
     def clock(self) -> int:
-        """The height that deadlines count in the next block, unless its author knows more to be final. Who asks may
-        have to ask again after every block."""
+        """Return the clock height of the next block, unless its author knows more to be final. It may change with every
+        block."""
         self.waking.follows_blocks = True
         read = self.chain.read
         is_instant = read(system.PARAMETERS).block.instant_finality
@@ -135,8 +135,8 @@ class Session:
         return self.call_all(pallet, (args,), anchor)[0]
 
     def call_all(self, pallet: str, calls: Sequence[Record], anchor: Header | None = None) -> list[Outcome]:
-        """As `call`, with several calls that may share a block: all are submitted before the first is waited for. Those
-        at the end are left out if the node has no room for them, or finds that they would fail."""
+        """Submit several calls that may share a block, then wait for all, as `call` does. The last ones are left out if
+        the node's pool is full, or their dry run fails."""
         names = [f"{pallet}.{type(args).__name__}" for args in calls]
         submitted: list[Any] = []
         for args in calls:
@@ -163,8 +163,8 @@ class Session:
         return outcomes
 
     def _send(self, pallet: str, args: Record, anchor: Header | None = None) -> Any:
-        """Raises `CallFailed` where the chain would refuse a call, before that costs a fee. Moves of a dispute, whose
-        clock runs, are not tried out as long as the chain accepts them."""
+        """Submit a call after a dry run, which raises `CallFailed` before a fee is paid. Dispute moves, whose clock
+        runs, skip the dry run as long as the chain accepts them."""
         name = f"{pallet}.{type(args).__name__}"
         is_routine = isinstance(args, disputes.Play) and name in self.figures.trusted
         try:
@@ -173,7 +173,7 @@ class Session:
             raise CallFailed(f"{name}: {error}") from None
 
     def post(self, pallet: str, args: Record) -> None:
-        """Submit a call that nothing depends on, unless it would fail, and go on: its fee is counted by and by."""
+        """Submit a call that nothing depends on, unless it would fail, without waiting. Its fee is counted later."""
         with suppress(CallFailed):
             self._leave_behind(self._send(pallet, args), f"{pallet}.{type(args).__name__}")
 
@@ -181,7 +181,7 @@ class Session:
         self.figures.unseen.append(Unseen(submitted, name, time.monotonic() + FORGOTTEN_SECONDS))
 
     def count_fees(self) -> None:
-        """See which of the calls that nobody waits for are in a block by now."""
+        """Count the fees of the calls that nobody waits for and that are now in a block."""
         for _ in range(len(self.figures.unseen)):
             one = self.figures.unseen.popleft()
             try:
@@ -221,7 +221,7 @@ def claim_folder(folder: Path) -> Iterator[None]:
 
 
 class Worker(Protocol):
-    """One role: `turn` begins what is due and says whether something was done at once; `leave` says goodbye."""
+    """One role: `turn` starts what is due and returns whether it did something at once; `leave` ends its offer."""
 
     session: Session
 
@@ -232,9 +232,9 @@ class Worker(Protocol):
 def run(worker: Worker, patience: float | None = None) -> None:
     """Give a worker its turns until it is told to stop.
 
-    A node that is away is told of once, and asked again after longer and longer pauses; only when that takes more than
-    ``patience`` seconds is `NodeUnreachable` raised. Every other error of the protocol concerns one task or one call:
-    it is logged once, and the worker goes on.
+    An unreachable node is logged once, and retried with increasing pauses. `NodeUnreachable` is raised only after
+    ``patience`` seconds. Every other protocol error concerns one task or call: it is logged once, and the worker
+    continues.
     """
     session, journal = worker.session, worker.session.journal
     lost_at: float | None = None
@@ -295,7 +295,7 @@ def _await_block(session: Session, head: Header) -> None:
 
 
 def _wait(session: Session, seconds: float) -> None:
-    """Let time pass, a second at a time, so that a worker that is told to stop does."""
+    """Sleep a second at a time, so that a worker stops promptly when told to."""
     while seconds > 0 and not session.stopped():
         session.jobs.rest(min(1.0, seconds))
         seconds -= 1.0

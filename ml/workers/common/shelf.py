@@ -1,10 +1,10 @@
 """Lazy upload: checkpoints stay on the solver's disk until somebody requests them.
 
-A proof lists the states of a training. Of these, verifiers replay from a few, and a submitter takes the last. So only
-that goes to the solver's node by itself. The node notes which of the others it is asked for, by its users or by peers,
-and tells the solver, which brings them. Who is away then is asked through the chain, and answers within
-the time that it gives, or pays (`solvent.ml.workers.audit.withheld`). States that not everybody may read are known by
-the blobs that they are once sealed, and sealed again when they are brought.
+A proof lists the states of a training. Verifiers replay from only a few, and the submitter needs the last, so only the
+last is uploaded unasked. The solver's node records requests for the others, by its users or peers, and notifies the
+solver, which uploads them. A solver that is offline then gets a demand on chain, and must answer in time or pay
+(`solvent.ml.workers.audit.withheld`). A private task's states are named by their encrypted blobs, and are encrypted
+again for upload.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class NotBrought(SolventError):
 
 
 class Kept(NamedTuple):
-    """The file behind a blob of a task. One that is lean ``is_made_whole`` for programs of release 0.1.0."""
+    """The file behind a blob of a task. A partial checkpoint ``is_made_whole`` for programs of release 0.1.0."""
 
     task: bytes
     path: Path
@@ -51,15 +51,17 @@ class Shelf:
     def __init__(
         self, session: Session, find_frozen: Callable[[bytes, Sequence[Elsewhere]], Tensors], at_once: int = AT_ONCE
     ) -> None:
-        """``find_frozen`` gives what the files of a task leave out."""
+        """Create a shelf. ``find_frozen`` returns the tensors that a task's files leave out."""
         self._session, self._find_frozen, self.at_once = session, find_frozen, at_once
         self._kept: dict[bytes, dict[bytes, Kept] | None] = {}
         """Task -> blob -> file; None where that is not known yet."""
 
     def takes(self, materials: Materials) -> bool:
-        """Whether the states of a task are kept here. They are not where nobody could demand them, unless one machine
-        makes the blocks: there a solver that is away would cost its verifiers their fee. Nor where the node does not
-        say what it is asked for, as one of release 0.1.0."""
+        """Return whether a task's states stay on this disk until they are requested.
+
+        They do not if nobody could demand them, unless the chain has one author: an offline solver would cost its
+        verifiers their fee. Nor do they if the node does not report requests, as in release 0.1.0.
+        """
         parameters = self._session.chain.read(system.PARAMETERS)
         absent = {one.name for one in materials.left_out}
         size = sum(tensor_bytes(*kind) for name, kind in materials.layout.items() if name not in absent)
@@ -73,7 +75,7 @@ class Shelf:
         return True
 
     def bring(self, names: Collection[bytes]) -> None:
-        """Begin to hand over what the node was asked for of the states of these tasks, whose proofs stand."""
+        """Start uploading the states that the node was asked for, of these tasks with standing proofs."""
         known = self._kept
         self._kept = {name: self._find(name) if known.get(name) is None else known[name] for name in names}
         places = {root: kept for files in self._kept.values() for root, kept in (files or {}).items()}
@@ -91,7 +93,7 @@ class Shelf:
             return []
 
     def _find(self, name: bytes) -> dict[bytes, Kept] | None:
-        """Where the states of a task's proof lie, by what its manifests call them."""
+        """Return the files of a proof's states, by the roots in its manifests."""
         proof: Proof | None = self._session.chain.read(proofs.PROOFS, name)
         if proof is None:
             return None
@@ -119,7 +121,7 @@ class Shelf:
         return True
 
     def _put(self, root: bytes, kept: Kept) -> int:
-        """Give a blob to the node; returns the bytes of its file."""
+        """Upload a blob to the node, and return its file's size in bytes."""
         blobs, seed = blobs_of(self._session, kept.task), self._session.seed
         if kept.is_made_whole:
             return put_whole(blobs, seed, kept.path, partial(self._find_frozen, kept.task), root)

@@ -1,8 +1,8 @@
-"""The state that a task starts from, for a worker.
+"""A task's start state in a worker: downloading, caching and hashing its tensors.
 
-Its tensors lie in blobs that other tasks name, too: each in one of its own, or in packs where not everybody may read
-them (`solvent.ml.privacy.packs`). A worker keeps these blobs among its downloads, packs as sealed as they came, and
-hashes each tensor once for as long as it runs. Checkpoints name the frozen ones instead of holding them.
+The tensors are in blobs that other tasks may share: one per tensor, or packs for a private task
+(`solvent.ml.privacy.packs`). A worker keeps these blobs among its downloads, with packs still encrypted, and hashes
+each tensor once per process. Checkpoints refer to the frozen tensors instead of containing them.
 """
 
 from __future__ import annotations
@@ -47,14 +47,14 @@ class StartState:
         """Its blobs where not everybody may read it: the task's own, then packs."""
 
     def read(self) -> Tensors:
-        """All of it, checked against the root in the spec."""
+        """Read the whole state, and check it against the root in the spec."""
         own, _ = self._read_own() if self.sealed else ({}, ())
         state = dict(sorted((own | self.find(self.places)).items()))
         return check_state(require_layout(state, self._layout), self._spec.start)
 
     @cached_property
     def places(self) -> Sequence[Elsewhere]:
-        """Where those of its tensors lie that are in blobs for other tasks, too."""
+        """The locations of those of its tensors that are in blobs shared with other tasks."""
         if not self.sealed:
             named = zip(self._layout.items(), self._items, strict=True)
             return [Elsewhere(name, *kind, item.root, item.root, item.size, 0, b"") for (name, kind), item in named]
@@ -66,22 +66,22 @@ class StartState:
         return listed
 
     def find(self, wanted: Sequence[Elsewhere]) -> Tensors:
-        """Some of these tensors, by their roots."""
+        """Return some of its tensors, by their roots."""
         by_blob = dict[tuple[bytes, bytes], list[Elsewhere]]()
         for one in self._locate(wanted):
             by_blob.setdefault((one.blob, one.key), []).append(one)
         return {name: array for together in by_blob.values() for name, array in self._read_blob(together).items()}
 
     def share(self, wanted: Sequence[Elsewhere]) -> None:
-        """See to it that the node keeps the blobs of some of these tensors. What it has is not sent."""
+        """Make sure that the node has the blobs of some of these tensors, uploading only the missing ones."""
         for one in {one.blob: one for one in self._locate(wanted)}.values():
             if not self._path(one.blob).exists():
                 self.find([one])
             self._session.chain.put_blob(self._path(one.blob), self._session.seed, one.blob)
 
     def _locate(self, wanted: Sequence[Elsewhere]) -> Iterator[Elsewhere]:
-        """Where tensors are read from. Where a file says that they lie does not count: who wrote it could have a worker
-        fetch anything."""
+        """Return where tensors are read from. Locations that a file names are ignored, or its author could make a
+        worker fetch anything."""
         for one in wanted:
             place = self._by_identity.get(_identity(one))
             if place is None:
@@ -101,7 +101,7 @@ class StartState:
         return self._session.folder / BLOBS / blob.hex()
 
     def _read_blob(self, tensors: Sequence[Elsewhere]) -> Tensors:
-        """Tensors of one blob, which is fetched unless it is here and undamaged."""
+        """Read the tensors of one blob, fetching it unless it is cached and undamaged."""
         first, path = tensors[0], self._path(tensors[0].blob)
         try:
             return _cut(path, tensors)
@@ -112,7 +112,7 @@ class StartState:
         return _cut(path, tensors)
 
     def _download(self, one: Elsewhere, path: Path) -> None:
-        """From nodes, else with all other tensors from a URL."""
+        """Download a blob from nodes, or else with all other tensors from a URL."""
         try:
             self._session.chain.save_blob(one.blob, path, one.size)
         except BlobFailed:
@@ -125,7 +125,7 @@ class StartState:
 
 
 def fetch_cached(blobs: Blobs, root: bytes, limit: int, cache: Path) -> bytes:
-    """A blob from the cache folder or the node, checked against its root."""
+    """Return a blob from the cache folder or the node, checked against its root."""
     path = cache / root.hex()
     if path.exists() and path.stat().st_size <= limit:
         data = path.read_bytes()

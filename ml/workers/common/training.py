@@ -46,7 +46,7 @@ class Trainer:
             return self._advance(saver, self._begin(saver))
 
     def _begin(self, saver: Saver) -> int:
-        """Load the last state on disk, or else the first one; after how many steps it is."""
+        """Load the last state on disk, or else the first one, and return its step."""
         last = self.materials.store.last()
         if last is None:
             step, state = checkpoint_steps(self.materials.spec)[0], initial_state(self.materials)
@@ -65,7 +65,7 @@ class Trainer:
             self.journal.event("checkpoint", step=step, root=root.hex(), loss=loss)
 
     def _advance(self, saver: Saver, step: int) -> bool:
-        """Train on from a step to the end; False when told to stop before."""
+        """Train from a step to the end. Return False if told to stop before."""
         wanted = checkpoint_steps(self.materials.spec)
         first, end, ends = wanted[0], wanted[-1], frozenset(wanted)
         began = beat = time.monotonic()
@@ -89,7 +89,8 @@ class Trainer:
 
 
 def initial_state(materials: Materials) -> Tensors:
-    """The state of the first checkpoint: that of the task's base, or what the init program makes of it and the seed."""
+    """Return the state of the first checkpoint: that of the task's base, or what the init program makes of it and the
+    seed."""
     start = materials.start()
     if materials.init_program is None:
         return start
@@ -98,7 +99,7 @@ def initial_state(materials: Materials) -> Tensors:
 
 
 def loss_of(metrics: dict[str, np.ndarray]) -> float:
-    """The metric ``loss``, else the first one; NaN where a program reports none."""
+    """Return the metric ``loss``, else the first one; NaN where a program reports none."""
     if not metrics:
         return float("nan")
     value = metrics["loss"] if "loss" in metrics else next(iter(metrics.values()))
@@ -106,5 +107,5 @@ def loss_of(metrics: dict[str, np.ndarray]) -> float:
 
 
 def loss_bits(metrics: dict[str, np.ndarray]) -> int:
-    """The loss as f32 bits, which heartbeats carry."""
+    """Return the loss as f32 bits, which heartbeats carry."""
     return int(np.float32(loss_of(metrics)).view(np.uint32))

@@ -1,9 +1,8 @@
 """A worker's wake-ups: it reads the chain again only when something may be due.
 
-A turn depends on what it reads of the chain, and some of it on the clock. So a worker that finds nothing to do sleeps
-until its node tells of a change in the market or is asked for what the worker keeps (`News`), a job of its own has done
-something, or the moment has come that whoever put something off has named (`Waking`). Where the node tells of no
-changes, as one of release 0.1.0, the worker looks for new blocks instead.
+A turn depends on the chain's state, and partly on the clock. So an idle worker sleeps until its node reports a change
+in the market or a request for one of the worker's blobs (`News`), one of its jobs makes progress, or a requested time
+has come (`Waking`). If the node reports no changes, as in release 0.1.0, the worker polls for new blocks.
 """
 
 from __future__ import annotations
@@ -40,7 +39,7 @@ RECONNECT_SECONDS, LONGEST_PAUSE = 1.0, 30.0
 
 
 def watched_prefixes() -> list[str]:
-    """The beginnings of all storage keys whose change may give a worker something to do."""
+    """Return the prefixes of all storage keys whose change may give a worker something to do."""
     items = [
         item for pallet in MARKET for name, item in pallet.PALLET.storage.items() if not name.endswith(UNREMARKABLE)
     ]
@@ -58,17 +57,17 @@ class Waking:
         """Whether something waits for a height, and so for the next block."""
 
     def begin(self) -> None:
-        """A turn begins, which looks at everything again."""
+        """Start a turn, which reads everything again."""
         self.due, self.follows_blocks = inf, False
 
     def within(self, seconds: float) -> None:
-        """Something is to be looked at again in so many seconds."""
+        """Request another turn within a number of seconds."""
         self.due = min(self.due, time.monotonic() + seconds)
 
 
 class News:
-    """A node's word that the market has changed, or that somebody asks for a blob which this worker keeps. Mutable: a
-    thread listens for each, and calls ``ring``, also when the node is lost or found."""
+    """A node's notifications that the market has changed, or that one of this worker's blobs was requested. Mutable: a
+    thread listens for each kind and calls ``ring``, also when the node is lost or found."""
 
     def __init__(self, client: Client, ring: Callable[[], None]) -> None:
         self.is_live = False
@@ -101,7 +100,7 @@ class News:
                 pause = min(2 * pause, LONGEST_PAUSE)
 
     def _follow(self, changes: Subscription) -> None:
-        """Ring at each change, the first word included: what was read before it may be old."""
+        """Ring at each change, and at the first notification, since earlier reads may be stale."""
         try:
             for _ in changes:
                 self.is_live = True
@@ -111,7 +110,7 @@ class News:
             self._ring()
 
     def _heed(self, requests: Subscription) -> None:
-        """Ring at the first word, too: who asked before it was not heard."""
+        """Ring at each request for a kept blob, and at the first notification, since earlier requests were missed."""
         for roots in requests:
             if not roots or not (self._kept or frozenset()).isdisjoint(map(bytes_of_hex, roots)):
                 self._ring()

@@ -57,8 +57,8 @@ from solvent.runtime.weights import CALLS
 MAXIMUM_BOARD = 64
 """Audits of one proof, replaced ones counted."""
 OWED = {DRAWN: ACCEPT_AUDIT, OPENED: REPLAY, CALLED: OPEN_WITNESS, FAILED: FOLLOW_UP}
-"""What a verifier must do, by the status of its audit. Nobody has to go on with a proof that is void anyway, except who
-says to know why."""
+"""What a verifier must do, by the status of its audit. Nobody has to continue with a doomed proof, except a verifier
+that has claimed to know why."""
 
 
 tasks.LATER_STAGES.append(APPOINTMENTS)
@@ -72,7 +72,7 @@ def start_searches(state: State) -> None:
 
 @PALLET.on_initialize
 def process_appointments(ctx: Context) -> None:
-    """Do what is due, oldest first. What no longer fits the state, or waits for a beacon, takes little of the block."""
+    """Process the due appointments, oldest first. Stale ones, and those that wait for a beacon, take little weight."""
     market = workers.parameters(ctx.state)
     due = APPOINTMENTS.drain(ctx, market.deadlines_per_block, market.deadline_weight)
     for item in chain(due, SEARCHES.drain(ctx, market.deadlines_per_block, market.deadline_weight // 4)):
@@ -121,7 +121,7 @@ def _beacon_block(item: Appointment, board: Board) -> int | None:
 
 
 def _attend(ctx: Context, item: Appointment, task: Task, board: Board, market: MarketParameters) -> None:
-    """A deadline of one audit."""
+    """Handle a deadline of one audit."""
     audit = board.audits[item.place]
     if audit.status == ACCEPTED:
         _open(ctx, item, task, board, audit)
@@ -137,7 +137,7 @@ def _attend(ctx: Context, item: Appointment, task: Task, board: Board, market: M
 
 
 def _open(ctx: Context, item: Appointment, task: Task, board: Board, audit: Audit) -> None:
-    """Give a verifier the randomness that, with its secret, draws its segments."""
+    """Give a verifier the beacon that, with its secret, selects its segments."""
     beacon = system.beacon(ctx.state, audit.accepted, b"segments", encode((item.task, item.attempt, item.place)))
     if beacon is None:
         APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, item)
@@ -148,7 +148,7 @@ def _open(ctx: Context, item: Appointment, task: Task, board: Board, audit: Audi
 
 
 def _call(ctx: Context, item: Appointment, board: Board, audit: Audit, market: MarketParameters) -> None:
-    """Give a verifier the randomness that, with its forcing secret, says which witness it must open."""
+    """Give a verifier the beacon that, with its forcing secret, selects the witness that it must open."""
     decider = forcing_beacon(ctx.state, item.task, board, audit)
     if decider is None:
         APPOINTMENTS.schedule(ctx.state, ctx.clock + 1, item)
@@ -191,9 +191,11 @@ def compute_jackpot(state: State, fee: int) -> int:
 
 
 def _draw_verifiers(ctx: Context, name: bytes, task: Task, board: Board, randomness: bytes) -> Board:
-    """Fill the board as far as verifiers can be found that have no other role on the task. When half of the time is
-    over, those may come who have less at stake than they should: that is better than nobody. So may the
-    submitter of a proof that nobody else can refute."""
+    """Fill the board with verifiers that have no other role on the task, as far as they can be found.
+
+    After half of the time, those with too little stake qualify too, which is better than none. So does the submitter of
+    a proof that nobody else can refute.
+    """
     market, lock = workers.parameters(ctx.state), tasks.reservation_of(ctx.state, task, workers.VERIFIER)
     is_early = ctx.clock - board.begun < market.verifier_search_blocks // 2
     barred = [task.solver, *task.excluded, *(audit.verifier for audit in board.audits)]

@@ -131,7 +131,7 @@ def put_audit(ctx: Context, name: bytes, board: Board, place: int, audit: Audit)
 
 
 def refresh_status(ctx: Context, task: Task, board: Board) -> Task:
-    """Let the task's status say what its board says."""
+    """Update the task's status from its board."""
     status = DISPUTED if board.disputes + board.contested else AUDITING if board.audits else PROVED
     return tasks.set_status(ctx, task, status)
 
@@ -142,7 +142,7 @@ def forcing_beacon(state: State, name: bytes, board: Board, audit: Audit) -> byt
 
 
 def count_missing(task: Task, board: Board) -> int:
-    """Verifiers still to be drawn."""
+    """Return the number of verifiers that are still to be drawn."""
     counted = sum(audit.status in (*UNDECIDED, PASSED) for audit in board.audits)
     return max(task.spec.verifiers - counted, 0)
 
@@ -222,13 +222,13 @@ def is_awaited(board: Board) -> bool:
 
 
 def reconsider(ctx: Context, name: bytes, board: Board) -> None:
-    """Have a board looked at whose disputes and commitments have all ended (`endings`)."""
+    """Schedule a board whose disputes and commitments have all ended (`endings`)."""
     if is_quiet(board):
         APPOINTMENTS.schedule(ctx.state, ctx.number, Appointment(name, board.attempt, 0, QUIET))
 
 
 def begin_hearing(ctx: Context, name: bytes, board: Board) -> Board:
-    """End the window: what people have committed to may be opened as soon as no fork can add to it."""
+    """End the challenge window. Commitments may be revealed as soon as no fork can add to them."""
     heard = replace(board, phase=HEARING, window=ctx.number)
     AUDITS.put(ctx.state, name, heard)
     ctx.deposit(HearingBegan(name, board.commitments))
@@ -249,13 +249,15 @@ def close(ctx: Context, name: bytes, board: Board, phase: str, completed: bool =
 
 
 def tell_jackpot(ctx: Context, name: bytes, board: Board, when: int) -> None:
-    """Have the jackpot pallet look at a board, and at all audits that it has now, at clock height ``when``."""
+    """Schedule a board, with all its current audits, for the jackpot pallet at clock height ``when``."""
     REVELATIONS.schedule(ctx.state, when, Appointment(name, board.attempt, len(board.audits), board.phase))
 
 
 def end_window(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) -> None:
-    """Nothing was found against the proof: pay everyone. Where people have bet against a witness, first learn whether
-    it was a forced error. Nobody needs to hear more of the others, so that their verifiers may be away."""
+    """End a challenge window in which nothing was found, and pay everyone.
+
+    A witness with bets against it must first be shown to be a forced error or not. The other verifiers may be offline.
+    """
     passed = [place for place, audit in enumerate(board.audits) if audit.status == PASSED and not audit.proven]
     doubted = {place for place in passed if any(ask(ctx.state, name, board, place) for ask in IS_DOUBTED)}
     for place in passed:
@@ -273,7 +275,7 @@ def end_window(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board
 
 
 def open_window(ctx: Context, name: bytes, task: Task, board: Board) -> Board:
-    """Give everybody time to challenge the proof and its witnesses."""
+    """Open the challenge window for the proof and its witnesses."""
     passed = sum(audit.status == PASSED for audit in board.audits)
     opened = lengthen_window(ctx, name, task, replace(board, phase=WINDOW, begun=ctx.clock, window=0))
     ctx.deposit(WindowOpened(name, passed, opened.window))
@@ -311,7 +313,7 @@ def move_window(ctx: Context, name: bytes, board: Board, end: int) -> Board:
 
 
 def settle(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) -> None:
-    """Nothing stands against the proof and its audits: pay everyone."""
+    """Settle a proof that nothing stands against, and pay everyone."""
     note_settlement(ctx, proof, board)
     close(ctx, name, board, DONE, completed=True)
     passed = [audit for audit in board.audits if audit.status == PASSED]

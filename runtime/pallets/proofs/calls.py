@@ -185,7 +185,7 @@ def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None
 
 
 def _require_reports(audit: Audit, segments: tuple[int, ...], failed: tuple[int, ...]) -> None:
-    """The verdict on a tolerant task speaks of the initialisation alone; reports say what became of the others."""
+    """Require the reports of a tolerant task: its verdict covers only the initialisation, and reports the rest."""
     missing = [segment for segment in segments if segment and segment not in audit.reported]
     if failed not in ((), (0,)):
         raise BadVerdict(f"segments {failed} of a tolerant task: use reports for training segments")
@@ -207,7 +207,7 @@ def open_witness(ctx: Context, origin: AccountId, args: OpenWitness) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Boards live with their tasks, locks with their audits, disputes are counted, and no deadline was missed."""
+    """Check that boards match tasks and locks match audits, that disputes are counted, and no deadline was missed."""
     now = system.CLOCK.get(state)
     queue = APPOINTMENTS.pending(state)
     behind = any(block <= now for block, _ in queue)

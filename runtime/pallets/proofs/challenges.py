@@ -71,7 +71,7 @@ def on_commitment(ctx: Context, name: bytes, challenger: bytes) -> tuple[Task, B
 
 
 def require_hearing(ctx: Context, name: bytes) -> None:
-    """Raises `NotHeardYet` as long as somebody could still commit to what he hears, be it on a fork."""
+    """Raise `NotHeardYet` while somebody could still copy a revealed challenge, even on a fork."""
     _, _, board = require_board(ctx.state, name)
     if not _is_heard(ctx, board):
         raise NotHeardYet(f"the proof is {board.phase} since or until {board.window}, it is {ctx.clock}")
@@ -89,7 +89,7 @@ def _is_heard(ctx: Context, board: Board) -> bool:
 
 
 def on_commitment_ended(ctx: Context, name: bytes) -> None:
-    """Count off a commitment that was revealed or has expired."""
+    """Stop counting a commitment that was revealed or has expired."""
     _, _, board = require_board(ctx.state, name)
     board = replace(board, commitments=board.commitments - 1)
     AUDITS.put(ctx.state, name, board)
@@ -148,8 +148,10 @@ def on_state_withheld(ctx: Context, name: bytes, segment: int, demander: bytes) 
 
 
 def on_state_rejected(ctx: Context, name: bytes, segment: int, reader: bytes) -> None:
-    """A reader has shown that the solver placed something else than the state that a segment starts from. Raises
-    `WindowClosed`, or `RoleConflict` for submitter and solvers."""
+    """Convict the solver, which a reader has shown to have placed the wrong start state of a segment.
+
+    Raises `WindowClosed`, or `RoleConflict` for the submitter and solvers.
+    """
     task, _, board = require_board(ctx.state, name)
     if board.phase not in (SEARCHING, AUDITS_RUN, WINDOW) or is_doomed(ctx.state, name, task):
         raise WindowClosed(f"the proof is {board.phase} or refuted")
@@ -197,7 +199,7 @@ def doom(  # noqa: PLR0913 - what users call keeps its arguments
 
 
 def on_challenger_lost(ctx: Context, name: bytes, segment: int, challenger: bytes) -> None:
-    """The claim stood. It stays open to others; a verifier that had failed the segment is slashed and replaced."""
+    """Handle a lost challenge. Others may still dispute; a verifier that had failed it is slashed and replaced."""
     task, board = _close_dispute(ctx, DisputeKey(name, segment, challenger, is_demand=False))
     place = find_audit(board, challenger)
     if place is not None and board.audits[place].status == DISPUTING and segment in board.audits[place].failed:

@@ -58,7 +58,7 @@ from solvent.runtime.weights import CALLS
 
 
 def conclude(ctx: Context, name: bytes, board: Board) -> None:
-    """Punish one of those that have lost, verifiers first; or go on from a hearing that has found nothing."""
+    """Slash one of the losers, verifiers first, or continue after a hearing that has found nothing."""
     if not is_live(board) or not is_quiet(board) or board.phase == REVEALING:
         return
     ctx.consume(CALLS["proofs.ending"])
@@ -137,7 +137,7 @@ def _end_attempt(ctx: Context, name: bytes, task: Task, board: Board, challenger
 
 
 def forget_proof(state: State, name: bytes, task: Task) -> None:
-    """Remove what is kept of the proofs of a task; of a settled one remains where its model is."""
+    """Prune the proofs of a task. A settled one keeps the location of its model."""
     proof, board = PROOFS.get(state, name), AUDITS.get(state, name)
     audits = board.audits if board else ()
     if proof is not None and board is not None and task.status == tasks.TaskStatus.SETTLED:
@@ -157,7 +157,7 @@ tasks.FORGETTERS.append(forget_proof)
 
 @PALLET.check
 def check_losses(state: State) -> None:
-    """Nobody was paid for a loss whose loser still has its lock."""
+    """Check that nobody was paid for a loss whose loser still has its lock."""
     for key, loss in LOSSES.items(state):
         board = AUDITS.get(state, key.task)
         place = None if board is None else find_audit(board, key.loser)

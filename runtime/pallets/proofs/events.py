@@ -40,7 +40,7 @@ class AuditAccepted(Record):
 
 @PALLET.event
 class AuditOpened(Record):
-    """The beacon is there: the verifier knows its segments, and owes a verdict by ``deadline``."""
+    """The beacon is final: the verifier knows its segments, and owes a verdict by ``deadline``."""
 
     task: Hash
     verifier: AccountId
@@ -50,7 +50,7 @@ class AuditOpened(Record):
 
 @PALLET.event
 class VerdictGiven(Record):
-    """A verifier opened its secret: the segments it replayed, at so much gas, and those that failed."""
+    """A verifier revealed its secret and its verdict: the segments it replayed, their gas, and those that failed."""
 
     task: Hash
     verifier: AccountId
@@ -61,7 +61,7 @@ class VerdictGiven(Record):
 
 @PALLET.event
 class WitnessCalled(Record):
-    """The beacon is there: the verifier knows which witness it must open, by ``deadline``."""
+    """The beacon is final: the verifier knows which witness it must open, by ``deadline``."""
 
     task: Hash
     verifier: AccountId

@@ -12,7 +12,7 @@ from solvent.runtime.pallets.proofs.storage import PALLET
 from solvent.runtime.state import Map, State
 
 MAXIMUM_WINNERS = 8
-"""Of one loser; a ninth share would be a 256th of the reward."""
+"""The most winners against one loser. A ninth share would be a 256th of the reward."""
 
 
 class LossKey(Record):
@@ -37,7 +37,7 @@ class Loss(Record):
 NOTHING = Loss((), (), (), 0)
 
 LOSSES: Map[LossKey, Loss] = PALLET.map("losses", LossKey, Loss)
-"""They stay, so that everybody can read what a dispute brought."""
+"""The losses are kept, so that everybody can read what a dispute paid."""
 
 
 def convict(state: State, key: LossKey, winner: bytes, segment: int | None, by_silence: bool) -> None:

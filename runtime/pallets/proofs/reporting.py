@@ -81,7 +81,7 @@ def on_verifier_lost(ctx: Context, name: bytes, verifier: bytes, segment: int, w
 
 
 def on_contest_ended(ctx: Context, name: bytes) -> None:
-    """Count off a dispute about a report or a pass."""
+    """Stop counting a dispute about a report or a pass."""
     task, _, board = require_board(ctx.state, name)
     board = replace(board, contested=board.contested - 1)
     AUDITS.put(ctx.state, name, board)

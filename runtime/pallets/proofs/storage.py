@@ -57,7 +57,7 @@ SEARCHING, AUDITS_RUN, WINDOW, HEARING, REVEALING, VOID, DONE = map(str, BoardPh
 """The values as plain strings, as records store them."""
 
 QUIET = "quiet"
-"""Of an appointment: look at the board because every dispute about it has ended."""
+"""An appointment's status: process the board, because every dispute about it has ended."""
 
 
 class Proof(Record):
@@ -171,7 +171,7 @@ PROOFS: Map[bytes, Proof] = PALLET.map("proofs", Hash, Proof)
 """The latest proof of each task."""
 AUDITS: Map[bytes, Board] = PALLET.map("audits", Hash, Board)
 RESULTS: Map[bytes, Result] = PALLET.map("results", Hash, Result)
-"""Of settled tasks whose proofs are pruned."""
+"""The results of settled tasks whose proofs are pruned."""
 DISPUTES: Map[DisputeKey, int] = PALLET.map("disputes", DisputeKey, U32)
 """Open disputes -> the attempt that they are about."""
 CONTESTED: Map[tuple[bytes, bytes, bytes], int] = PALLET.map("contested", tuple[Hash, AccountId, AccountId], U63)

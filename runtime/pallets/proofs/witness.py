@@ -31,7 +31,7 @@ def inner_steps(steps: int) -> tuple[int, ...]:
 
 
 def witnessed_steps(spec: TaskSpec, segments: Sequence[int]) -> list[tuple[int, int]]:
-    """(segment, step inside it) of every leaf of a witness, in its order."""
+    """List (segment, step inside it) of every leaf of a witness, in order."""
     return [(segment, step) for segment in segments for step in inner_steps(segment_steps(spec, segment))]
 
 

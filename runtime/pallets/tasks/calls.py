@@ -152,6 +152,7 @@ def _may_derive(args: Submit) -> bool:
 
 
 def weigh_counted(args: SubmitCounted) -> int:
+    """Return the weight of a submission that declares its distinct nodes, in nanoseconds."""
     return weigh_submission(args.submission, args.distinct_nodes)
 
 
@@ -375,7 +376,7 @@ def count_distinct(args: Submit, market: MarketParameters) -> int:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Escrows are held exactly while tasks live, solvers' locks match, and no task has outlived its deadline."""
+    """Check that escrows are held exactly while tasks live, solvers' locks match, and no task is past its deadline."""
     now = system.CLOCK.get(state)
     queue = [(block, item.task, item.turn) for block, item in TURNS.pending(state)]
     queue += [(block, item.task, item.turn) for block, item in (*LOOKS.pending(state), *RETRIES.pending(state))]

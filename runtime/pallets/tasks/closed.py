@@ -34,6 +34,7 @@ class SubmitFor(Record):
 
 
 def weigh_private(args: SubmitFor) -> int:
+    """Return the weight of a private task's submission, in nanoseconds."""
     return weigh_counted(args.counted) + weigh_keys(args.keys)
 
 

@@ -99,7 +99,7 @@ def require_task(state: State, task: bytes) -> Task:
 
 
 def require_status(task: Task, *statuses: str) -> None:
-    """Raises `WrongStatus` unless the task is in one of them."""
+    """Raise `WrongStatus` unless the task has one of these statuses."""
     if task.status not in statuses:
         raise WrongStatus(f"the task is {task.status}; this call requires it to be {' or '.join(statuses)}")
 

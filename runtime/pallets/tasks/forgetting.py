@@ -42,7 +42,7 @@ from solvent.runtime.weights import CALLS
 FORGETTERS: list[Callable[[State, bytes, Task], None]] = []
 """What removes the traces of a task from other pallets, the last one first. Those after this one enter themselves."""
 OLD: Sweep[bytes, Task] = Sweep(PALLET, TASKS)
-"""Through the tasks of runtime version 1, which counted no programs and forgot nothing."""
+"""The sweep over the tasks of runtime version 1, which counted no programs and pruned nothing."""
 
 
 def programs_of(state: State, name: bytes, spec: TaskSpec) -> tuple[bytes, ...]:

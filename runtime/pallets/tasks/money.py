@@ -1,4 +1,4 @@
-"""How a task's money moves: out of its escrow, and out of its workers' stakes. Every fine and slash is taken here.
+"""Payments of a task, from its escrow and from its workers' stakes. Every fine and slash is taken here.
 
 The rule of fault: **a worker that did what it was asked never loses stake through what third parties do or omit.**
 Only two things take stake, and both are the worker's own:
@@ -78,7 +78,7 @@ def note_payment(ctx: Context, task: Task, account: bytes, role: str, amount: in
 
 
 def note_slash(ctx: Context, task: Task, account: bytes, role: str, amount: int) -> Task:
-    """Record a slash that was made; the workers pallet has told of it by an event."""
+    """Record a slash that was made; the workers pallet has emitted its event."""
     if amount == 0:
         return task
     slashed = replace(task, slashes=(*task.slashes, Payment(account, role, amount)))

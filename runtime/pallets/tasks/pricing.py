@@ -52,7 +52,7 @@ class Estimate(Record):
     """The price of a task at its limit, part by part, in units; gas in thousands of scalar operations.
 
     ``program_gas`` and ``init_gas`` are the Merkle-sum roots over the nodes of each program, whose sums are the scalar
-    operations of one step; those of a stacked task's initialisation are 0. ``noise_operations`` is what the perturbed
+    operations of one step; those of a continued task's initialisation are 0. ``noise_operations`` is what the perturbed
     replays of an audited step take besides the exact one, and ``distance_operations`` what comparing a segment's ends
     takes; 0 in exact mode. ``audit_gas`` and ``verifier_fee`` are the most for one verifier. ``profile_gas`` and
     ``profile_fee`` are for profiling a tolerant task, and ``profile_blocks`` is how long its profile can be disputed; 0

@@ -38,13 +38,14 @@ class Reservation(NamedTuple):
 
     @property
     def total(self) -> int:
+        """The whole locked amount, in units."""
         return self.stake + self.reserve
 
 
 RESERVES: Map[bytes, Reserves] = PALLET.map("reserves", Hash, Reserves)
 """Task -> its reserves, fixed with the submission."""
 NO_RESERVES = Reserves(0, 0, 0)
-"""Of tasks that were submitted under runtime version 1."""
+"""The reserves of tasks that were submitted under runtime version 1."""
 
 
 def dispute_bond(network: Parameters, replaying: int) -> int:
@@ -87,6 +88,7 @@ def note_reserves(state: State, spec: TaskSpec, estimate: Estimate, program: Che
 
 
 def reserves_of(state: State, task: Task) -> Reserves:
+    """Return the reserves that a task's workers lock for their duties."""
     return RESERVES.get(state, task_id(task.spec)) or NO_RESERVES
 
 

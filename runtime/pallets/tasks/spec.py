@@ -48,7 +48,7 @@ class TaskSpec(Record):
     """One training task. Its canonical bytes are hashed into the task id; ``salt`` tells equal tasks apart.
 
     It begins with the state ``start``: that in which the settled task ``base`` ended or, where ``base`` is empty, what
-    the submitter brings, be it no tensors. ``init_program`` makes the first checkpoint of it; empty, it is the first
+    the submitter uploads, possibly nothing. ``init_program`` makes the first checkpoint of it; empty, it is the first
     checkpoint. ``first_step`` is the step of its schedule (the row of scalars, the place in the order of the samples)
     that comes next: 0 without a base.
 

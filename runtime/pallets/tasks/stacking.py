@@ -2,7 +2,7 @@
 
 The submitter names the roots of that state's tensors. Together with the names, dtypes and shapes that the first program
 reads they must hash to the root in the spec, which is the one that the chain has settled if there is a base. So a
-program that does not fit is refused, whatever its author says of it, and nothing but this very state can be placed with
+program that does not fit is refused, and only this state can be placed with
 holders and fetched by workers.
 
 What the base has proven is all that is known of the start: a base in tolerant mode was off by no more than its own

@@ -117,8 +117,8 @@ class AuditPrograms(Record):
 
 
 class Location(Record):
-    """A URL where something may be had beside the nodes' stores: a hint, since bytes count only if they hash to
-    ``root``. That is a blob's, or a state's, which the URL then gives as one safetensors file."""
+    """A URL that may serve a task's data outside the nodes' stores. It is a hint: bytes count only if they hash to
+    ``root``. That is a blob's root, or a state's, which the URL then serves as one safetensors file."""
 
     root: Hash
     url: str
@@ -369,7 +369,7 @@ class DuplicateTask(DispatchError):
 
 @PALLET.error
 class MarketFull(DispatchError):
-    """The chain is behind with its tasks: submit again later."""
+    """The chain has too many waiting tasks. Submit again later."""
 
 
 @PALLET.error

@@ -37,10 +37,12 @@ class Derived(NamedTuple):
 
     @property
     def checked(self) -> tuple[CheckedProgram, CheckedProgram]:
+        """The perturbed program and the distance program, checked."""
         return check_bytes(self.perturbed), check_bytes(self.distance)
 
     @property
     def roots(self) -> AuditPrograms:
+        """The roots of both programs."""
         return AuditPrograms(*(one.root for one in self.checked))
 
 

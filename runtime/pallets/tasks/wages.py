@@ -14,7 +14,7 @@ from solvent.runtime.weights import CALLS
 SOLVING = ("tasks.accept", "tasks.heartbeat", "tasks.heartbeat", "proofs.register")
 VERIFYING = ("proofs.accept_audit", "proofs.submit_verdict", "proofs.open_witness")
 CALL_BYTES = 1000
-"""Of one such call, signature and checkpoints included: few have more."""
+"""The bytes of one such call, signature and checkpoints included. Few have more."""
 
 
 def least_solver_price(estimate: Estimate, prices: FeeParameters, multiplier: int, demands: int = 0) -> int:

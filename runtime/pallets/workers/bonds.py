@@ -233,7 +233,7 @@ def commit_stakes(state: State) -> None:
 
 @PALLET.check
 def check(state: State) -> None:
-    """Locks add up to what each worker has locked, no bond is locked twice, and every bond is really held."""
+    """Check that locks add up to each worker's locked amount, no bond is locked twice, and every bond is held."""
     sums: dict[tuple[bytes, str], int] = {}
     counts: dict[tuple[bytes, str], int] = {}
     reserves = dict(RESERVED.items(state))

@@ -241,7 +241,7 @@ def _forget(state: State, who: bytes, role: str) -> None:
 
 @PALLET.check
 def check_limits(state: State) -> None:
-    """Limits are pruned with their worker."""
+    """Check that limits are pruned with their worker."""
     for key in LIMITS.keys(state):
         if not WORKERS.contains(state, key):
             raise InvariantBroken(f"{key} is no worker, and the chain keeps its limits")

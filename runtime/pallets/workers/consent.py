@@ -95,7 +95,7 @@ def forget(state: State, account: bytes, role: str) -> None:
 
 @PALLET.check
 def check_terms(state: State) -> None:
-    """Terms are removed with their worker, and a paused ask has no capacity."""
+    """Check that terms are removed with their worker, and that a paused ask has no capacity."""
     for key in TERMS.keys(state):
         if not WORKERS.contains(state, key):
             raise InvariantBroken(f"{key} is no worker, and the chain keeps its terms")

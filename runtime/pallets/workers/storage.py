@@ -79,6 +79,7 @@ class Limits(Record):
     disk: U63
 
     def covers(self, needed: Limits) -> bool:
+        """Return whether these limits cover the ``needed`` memory and disk."""
         return self.memory >= needed.memory and self.disk >= needed.disk
 
 
