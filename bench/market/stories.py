@@ -166,7 +166,7 @@ def play(stage: Stage, case: Case) -> Outcome:
 
 
 def tell(stage: Stage, case: Case, title: str) -> Outcome | None:
-    """Play a scenario once. Return None if a false alarm happened to be a real forced error.
+    """Play a scenario once. Return None if a forced error made a false alarm true, or paid the adversary a jackpot.
 
     Honest workers of the adversary's role join only after it has been drawn; the others join at once.
     """
@@ -190,9 +190,9 @@ def tell(stage: Stage, case: Case, title: str) -> Outcome | None:
         for one in names:
             market.join(one, role)
     market.run(lambda: is_over(market, name))
-    exposed = (event for _, event in market.history() if isinstance(event, jackpot.WitnessExposed))
-    if case.strategy == "false-alarm" and any(
-        one.forced and one.verifier == account(FAMILY[VERIFIER]) for one in exposed
+    forced = {one.verifier for _, one in market.history() if isinstance(one, jackpot.WitnessExposed) and one.forced}
+    if (case.strategy == "false-alarm" and account(FAMILY[VERIFIER]) in forced) or (
+        forced and case.role == WHISTLEBLOWER
     ):
         return None
     return judge(market, case, name, {one: market.wealth(one) - before[one] for one in PEOPLE})
