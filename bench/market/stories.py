@@ -32,7 +32,7 @@ from solvent.bench.market.harness.accounts import account, seed
 from solvent.bench.market.harness.market import HOLDER
 from solvent.bench.market.harness.network import Morning, NetworkMarket, first_morning
 from solvent.client import Client
-from solvent.ml.adversaries.strategies import SOLVER, VERIFIER
+from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
 from solvent.ml.capture.compiler import build_record
 from solvent.ml.capture.task import capture_task
 from solvent.ml.submitter.submission import submit_bundle
