@@ -75,7 +75,7 @@ test-slow: $(STAMP)  ## The long property tests and stories
 
 # Larger fixtures, and the surface that each release had, are used where they lie beside the checkout.
 FIXTURES := ../shared/compat
-QUICK_FIXTURES := files,keys,blocks,rehearsed,upgraded
+QUICK_FIXTURES := files,keys,blocks,gov,rehearsed,upgraded
 define check_fixtures
 	@if [ -d $(FIXTURES) ]; then set -e; unset PYTHONPATH SOLVENT_DRAFT_RUNTIME; mkdir -p build; \
 		$(BIN)/python $(FIXTURES)/surface.py . >build/surface.json; \
@@ -88,7 +88,7 @@ compat: $(STAMP)  ## Whether all that the releases stored still opens, and all t
 	$(BIN)/python -m pytest -n 2 -m "not slow" tests/compat
 	$(call check_fixtures)
 
-compat-quick: $(STAMP)  ## Of the larger fixtures only surfaces, files, keys and blocks
+compat-quick: $(STAMP)  ## Of the larger fixtures only surfaces, files, keys, blocks and governance
 	$(call check_fixtures,--only $(QUICK_FIXTURES))
 
 seal: $(STAMP)  ## Seal the draft runtime, and make this the release that has it

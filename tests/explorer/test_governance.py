@@ -74,7 +74,7 @@ def test_the_council_its_runners_up_and_the_treasurys_money_are_drawn(assembly: 
 def test_a_referendum_has_a_page_that_shows_its_way_and_what_it_takes(assembly: Assembly, window: Browser) -> None:
     window.open("governance")
     window.one("td a[href='#/referendum/0']").click()
-    window.wait_for("enacted", "Started by", "Base fee of an extrinsic", "the lower the turnout")
+    window.wait_for("enacted", "Started by", "What every extrinsic costs", "the lower the turnout")
     assert [one.get_attribute("class") for one in window.all(".station")] == ["station done"] * 3
     assert window.one("#nav a[aria-current]").text == "Governance"
     window.open("referendum/9")

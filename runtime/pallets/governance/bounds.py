@@ -31,7 +31,8 @@ class Change(Record):
 
 class Bound(NamedTuple):
     """One parameter that a vote may change: its group and name, the lowest and highest value, in which unit (``units``
-    of balance, ``parts`` per 10^9, ``blocks``, or a plain ``number``), when a change applies, and what it is."""
+    of balance, ``parts`` per 10^9, ``blocks``, or a plain ``number``), when a change applies, and what it is.
+    The RPC returns ``applies`` and ``words``, so released texts must not change."""
 
     group: str
     name: str
@@ -43,31 +44,31 @@ class Bound(NamedTuple):
 
 
 _BOUNDS = (
-    Bound(FEES, "base", 1_000, TOKEN // 10, "units", AT_ONCE, "base fee of an extrinsic"),
-    Bound(FEES, "per_byte", 10, 20_000, "units", AT_ONCE, "fee per byte of an extrinsic"),
-    Bound(FEES, "weight_price", PARTS // 100, 20 * PARTS, "parts", AT_ONCE, "fee per nanosecond of weight"),
-    Bound(FEES, "target_fullness", PARTS // 10, PARTS * 3 // 4, "parts", AT_ONCE, "fuller blocks raise the fees"),
-    Bound(FEES, "adjustment", 1_000, 10_000_000, "parts", AT_ONCE, "how fast the fee multiplier follows demand"),
-    Bound(FEES, "minimum_multiplier", PARTS // 100, 10 * PARTS, "parts", AT_ONCE, "minimum fee multiplier"),
-    Bound(FEES, "maximum_multiplier", 100 * PARTS, 10**6 * PARTS, "parts", AT_ONCE, "maximum fee multiplier"),
+    Bound(FEES, "base", 1_000, TOKEN // 10, "units", AT_ONCE, "what every extrinsic costs"),
+    Bound(FEES, "per_byte", 10, 20_000, "units", AT_ONCE, "what each byte of an extrinsic costs"),
+    Bound(FEES, "weight_price", PARTS // 100, 20 * PARTS, "parts", AT_ONCE, "units for a nanosecond of computing"),
+    Bound(FEES, "target_fullness", PARTS // 10, PARTS * 3 // 4, "parts", AT_ONCE, "fuller blocks raise the price"),
+    Bound(FEES, "adjustment", 1_000, 10_000_000, "parts", AT_ONCE, "how fast the price follows the demand"),
+    Bound(FEES, "minimum_multiplier", PARTS // 100, 10 * PARTS, "parts", AT_ONCE, "the least that demand makes of it"),
+    Bound(FEES, "maximum_multiplier", 100 * PARTS, 10**6 * PARTS, "parts", AT_ONCE, "the most that demand makes of it"),
     Bound(FEES, "treasury_share", 0, PARTS * 4 // 5, "parts", AT_ONCE, "the treasury's share of all fees"),
-    Bound(MARKET, "listing_fee", TOKEN // 100, 100 * TOKEN, "units", LATER_TASKS, "fee for a withdrawn task"),
-    Bound(MARKET, "treasury_share", 0, PARTS // 5, "parts", LATER_TASKS, "the treasury's surcharge on task fees"),
-    Bound(MARKET, "solver_lock", 2 * PARTS, 10 * PARTS, "parts", LATER_TASKS, "solver stake, relative to all fees"),
-    Bound(MARKET, "verifier_lock", 10 * PARTS, 50 * PARTS, "parts", LATER_TASKS, "verifier stake, relative to its fee"),
-    Bound(GOVERNANCE, "proposal_deposit", TOKEN, 10**5 * TOKEN, "units", LATER_VOTES, "minimum deposit of a proposal"),
-    Bound(GOVERNANCE, "candidacy_lock", TOKEN, 10**5 * TOKEN, "units", LATER_VOTES, "deposit of a council candidate"),
-    Bound(GOVERNANCE, "seats", 1, 31, "number", LATER_VOTES, "council seats, from the next election"),
-    Bound(GOVERNANCE, "payment_bond", PARTS // 100, PARTS // 5, "parts", LATER_VOTES, "bond of a treasury request"),
+    Bound(MARKET, "listing_fee", TOKEN // 100, 100 * TOKEN, "units", LATER_TASKS, "what a withdrawn task costs"),
+    Bound(MARKET, "treasury_share", 0, PARTS // 5, "parts", LATER_TASKS, "what submitters add for the treasury"),
+    Bound(MARKET, "solver_lock", 2 * PARTS, 10 * PARTS, "parts", LATER_TASKS, "a solver's stake, of all fees"),
+    Bound(MARKET, "verifier_lock", 10 * PARTS, 50 * PARTS, "parts", LATER_TASKS, "a verifier's stake, of its fee"),
+    Bound(GOVERNANCE, "proposal_deposit", TOKEN, 10**5 * TOKEN, "units", LATER_VOTES, "the deposit of a proposal"),
+    Bound(GOVERNANCE, "candidacy_lock", TOKEN, 10**5 * TOKEN, "units", LATER_VOTES, "what a candidate locks"),
+    Bound(GOVERNANCE, "seats", 1, 31, "number", LATER_VOTES, "members of the council, from its next election on"),
+    Bound(GOVERNANCE, "payment_bond", PARTS // 100, PARTS // 5, "parts", LATER_VOTES, "what asking the treasury binds"),
 )  # fmt: skip
 _TIMES = {
-    "launch_blocks": "time between public referenda",
-    "voting_blocks": "voting period",
-    "urgent_blocks": "voting period of an urgent referendum",
-    "enactment_blocks": "enactment delay after a referendum",
-    "term_blocks": "council term",
-    "motion_blocks": "voting period of a council motion",
-    "spend_blocks": "the treasury's spend period",
+    "launch_blocks": "between two public proposals that are put to the vote",
+    "voting_blocks": "how long a vote lasts",
+    "urgent_blocks": "how long an urgent vote lasts",
+    "enactment_blocks": "from a vote until its result takes effect",
+    "term_blocks": "a council's term",
+    "motion_blocks": "what the council has to decide on a motion",
+    "spend_blocks": "between two days of payment",
 }
 
 

@@ -52,7 +52,7 @@ def until(url: str, status: str) -> None:
 @pytest.mark.slow
 def test_a_newcomer_lowers_a_fee_and_has_the_tokens_back(url: str) -> None:
     told = gov(url, "propose", "set", "fees.base=0.00005", *ALICE)
-    assert "fees.base (base fee of an extrinsic): 0.0001 SOLV -> 0.00005 SOLV" in told
+    assert "fees.base (what every extrinsic costs): 0.0001 SOLV -> 0.00005 SOLV" in told
     until(url, "voting")
     assert "100 SOLV for referendum 0: unlocks in" in gov(url, "vote", "0", "yes", "100", "--from", "//Bob")
     assert "would pass" in gov(url, "show", "0")

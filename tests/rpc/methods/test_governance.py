@@ -49,7 +49,7 @@ def hall(tmp_path: Path) -> Townhall:
 def test_a_preview_says_what_changes_from_what_to_what_and_for_whom(hall: Townhall) -> None:
     shown = hall.preview(LOWER_FEE)
     assert shown["summary"] == (
-        "fees.base (base fee of an extrinsic): 0.0001 SOLV -> 0.00005 SOLV, for every extrinsic from the block on in "
+        "fees.base (what every extrinsic costs): 0.0001 SOLV -> 0.00005 SOLV, for every extrinsic from the block on in "
         "which it takes effect"
     )
     assert (shown["changes"][0]["before"], shown["changes"][0]["after"], shown["problem"]) == ("100000", "50000", None)
