@@ -26,6 +26,7 @@ from solvent.ml.submitter.snapshots import follow, take_snapshot
 from solvent.ml.submitter.submitter import limit_of
 from solvent.ml.submitter.terms import make_offer
 from solvent.runtime.crypto import public_key
+from solvent.runtime.market_parameters import PARTS
 
 LOCAL = (compile_file, run_program, measure_tolerance)
 ON_CHAIN = (train, sweep, resume, list_tasks, cancel, disputes, lineage, result, keys_command)
@@ -98,7 +99,7 @@ def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_jso
                 display.show(label, snapshot)
     task, found = snapshot.task, snapshot.finding
     if as_json:
-        noise = found and {name: relative(getattr(found.worst, name)) for name in ("distance", "threshold")}
+        noise = found and {"distance": relative(found.worst.distance), "threshold": found.worst.threshold / PARTS}
         profile = {"fit": found.fit, **noise} if found and noise else None
         print_json({**task_document(name, task), "step": snapshot.step, "loss": snapshot.loss, "profile": profile})
     else:

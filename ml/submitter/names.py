@@ -94,14 +94,14 @@ def find_task(text: str, client: Client | None = None) -> bytes:
     """Resolve a hex id, or a local or else public name. Raises `UnknownTask`, or `WrongRequest` if it is ambiguous."""
     if TASK_ID.fullmatch(text):
         return bytes.fromhex(text.removeprefix("0x"))
-    chain, names = _ask(client)
+    chain = genesis_of(client)
     known = [(task, note.written, note.chain) for task, note in read_notes() if note.name == text]
     known += [(x.latest, x.created, x.chain.hex()) for x in list_runs().values() if x.name == text and x.latest]
     known.sort(key=lambda one: -one[1])
     here = next((task for task, _, where in known if where == chain), None)
     if here is not None:
         return here
-    public = [task for task, name in names.items() if name == text]
+    public = [task for task, name in read_public_names(client).items() if name == text]
     if len(public) > 1:
         ids = ", ".join(f"0x{task.hex()}" for task in sorted(public))
         raise WrongRequest(f"{len(public)} tasks are called {text!r}; give the id of one: {ids}")
@@ -110,17 +110,25 @@ def find_task(text: str, client: Client | None = None) -> bytes:
     raise UnknownTask(f"no task is called {text!r}; `solvent task list` shows the names and the ids (0x and 64 digits)")
 
 
-def _ask(client: Client | None) -> tuple[str, dict[bytes, str]]:
-    """Return the chain's genesis hash and public task names; both are empty if no node answers."""
+def genesis_of(client: Client | None) -> str:
+    """Return the chain's genesis hash in hex; empty if no node answers."""
     try:
-        return (client.genesis_hash().hex(), dict(client.items(tasks.NAMES))) if client else ("", {})
+        return client.genesis_hash().hex() if client else ""
     except ClientError:
-        return "", {}
+        return ""
+
+
+def read_public_names(client: Client | None) -> dict[bytes, str]:
+    """Return the task names on chain; none if no node answers."""
+    try:
+        return dict(client.items(tasks.NAMES)) if client else {}
+    except ClientError:
+        return {}
 
 
 def list_names(client: Client) -> dict[bytes, str]:
     """Return the names of a chain's tasks: the local name, or else the public one."""
-    return _ask(client)[1] | {task: note.name for task, note in read_notes()}
+    return read_public_names(client) | {task: note.name for task, note in read_notes()}
 
 
 def require_public_name(client: Client, name: str) -> None:

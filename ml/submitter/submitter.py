@@ -50,7 +50,9 @@ class SubmittedTask:
 
     def wait(self, timeout: float | None = None) -> Snapshot:
         """Wait until the task ends, with any status. Raises `WaitTimedOut` after ``timeout`` seconds."""
-        snapshot = [take_snapshot(self.submitter.client, self.name), *self.follow(timeout)][-1]
+        snapshot = take_snapshot(self.submitter.client, self.name)
+        for later in self.follow(timeout):
+            snapshot = later
         if not snapshot.over:
             raise WaitTimedOut(f"task 0x{self.name.hex()} has not ended after {timeout:g} seconds: {snapshot}")
         return snapshot

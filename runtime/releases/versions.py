@@ -85,9 +85,9 @@ def draft_version() -> int:
     unless `DRAFT_NAME_VARIABLE` is set."""
     root = FOLDER.parent
     paths = (path for path in root.rglob("*.py") if FOLDER not in path.parents)
-    sources = {path.relative_to(root).as_posix(): path.read_text("utf-8") for path in paths}
-    digest = digest_of({"": name} if (name := os.environ.get(DRAFT_NAME_VARIABLE)) else sources)
-    return system.FIRST_DRAFT + int(digest, 16) % system.FIRST_DRAFT
+    name = os.environ.get(DRAFT_NAME_VARIABLE)
+    sources = {"": name} if name else {path.relative_to(root).as_posix(): path.read_text("utf-8") for path in paths}
+    return system.FIRST_DRAFT + int(digest_of(sources), 16) % system.FIRST_DRAFT
 
 
 def worker_version(chain_version: int) -> int:

@@ -10,7 +10,6 @@ committee's lifecycle, and `challenges` the chunk challenges.
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.blobs.challenges import ChallengeChunk, PostChunk, challenge_reason
 from solvent.runtime.pallets.blobs.holders import LeaveHolder, RegisterHolder

@@ -5,7 +5,6 @@
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.council.elections import (
     Elect, Retire, Stand, rank, support_of, was_counted, weight_per_name,

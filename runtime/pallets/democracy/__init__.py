@@ -7,7 +7,6 @@ referenda, and `votes` handles votes, delegations and their locks. `flow` has th
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.democracy.calls import Back, Delegate, EndDelegation, Propose, TakeBack, Unlock, Vote
 from solvent.runtime.pallets.democracy.decisions import CancelReferendum, Decision, ScheduleRules, SetParameters

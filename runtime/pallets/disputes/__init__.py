@@ -15,7 +15,6 @@ prunes.
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.disputes.calls import Play, is_turn_of
 from solvent.runtime.pallets.disputes.demands import (

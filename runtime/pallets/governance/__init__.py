@@ -7,7 +7,6 @@ voters' and candidates' tokens. Referenda are in `democracy`, the council in `co
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.governance.bounds import Bound, Change, apply_changes, bounds_for
 from solvent.runtime.pallets.governance.locks import backing, largest, locks_of, refresh, serve, set_lock

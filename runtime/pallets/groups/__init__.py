@@ -6,7 +6,6 @@ read a private task, and so who may be drawn for it or challenge it.
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.groups.members import Admit, Ask, Create, Disband, Remove
 from solvent.runtime.pallets.groups.readers import (

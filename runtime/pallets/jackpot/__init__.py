@@ -11,7 +11,6 @@ usual dispute game. A verifier that withholds is slashed as if it had been refut
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.jackpot.calls import Commit, Expose, Reveal, bond_reason, commitment_of
 from solvent.runtime.pallets.jackpot.outcome import process_rounds

@@ -10,7 +10,6 @@ profile loses its stake.
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.profiles.calls import Accept, Commit, Decline, Reveal, Submit
 from solvent.runtime.pallets.profiles.claims import SEGMENT, challenge_of, claims_of, noises

@@ -8,7 +8,6 @@ pays. `lineage` records which tasks another one starts from.
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.proofs.appointments import process_appointments
 from solvent.runtime.pallets.proofs.board import (

@@ -11,7 +11,6 @@ prunes.
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.reports.calls import Contest, Reveal, Submit
 from solvent.runtime.pallets.reports.claims import challenge_of, claims_of, noises

@@ -6,7 +6,6 @@ queries, `rotation` starts sessions, and `readiness` tracks which validators sup
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.session.calls import PurgeKeys, SetKeys, possession_message
 from solvent.runtime.pallets.session.members import (

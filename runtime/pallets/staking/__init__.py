@@ -6,7 +6,6 @@ slashes stakes, `elections` runs once per era, and `rewards` pays validators for
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.staking.calls import Bond, BondMore, Chill, Unbond, Validate, Withdraw
 from solvent.runtime.pallets.staking.elections import hold_election

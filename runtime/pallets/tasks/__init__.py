@@ -11,7 +11,6 @@ changes of status, and `money` all payments. From *proved* on, the proofs pallet
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.tasks.assignment import (
     DRAWS, LATER_STAGES, next_draw, process_looks, process_turns, retry_after,

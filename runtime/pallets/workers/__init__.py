@@ -6,7 +6,6 @@
 
 # Every import is a re-export.
 # mypy: implicit-reexport
-# ruff: noqa: F401, I001
 # fmt: off
 from solvent.runtime.pallets.workers.bonds import (
     draw_weight, free_spare, is_available, lock, locked, lowest_ask, require_worker, roster, slash, spare_bond,
