@@ -14,21 +14,11 @@ import click
 from solvent.certificates import Verified, verify_folder
 from solvent.certificates.evidence import show_hash
 from solvent.certificates.findings import Findings
-from solvent.cli.output import print_json
+from solvent.cli.output import BlockHashType, print_json
 from solvent.client import Client
 from solvent.runtime.errors import SolventError
 
 FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
-
-
-def _parse_hash(context: click.Context, option: click.Parameter, text: str | None) -> bytes | None:
-    try:
-        found = None if text is None else bytes.fromhex(text.removeprefix("0x"))
-    except ValueError:
-        found = b""
-    if found is not None and len(found) != 32:
-        raise click.BadParameter("expected a block hash: 0x and 64 hex digits")
-    return found
 
 
 def _parse_replay(context: click.Context, option: click.Parameter, text: str | None) -> str | None:
@@ -39,9 +29,9 @@ def _parse_replay(context: click.Context, option: click.Parameter, text: str | N
 
 @click.command(name="verify")
 @click.argument("folder", metavar="DIR", type=click.Path(exists=True, file_okay=False, path_type=Path))
-@click.option("--genesis", metavar="HASH", callback=_parse_hash, help="Trust the network with this genesis hash.")
+@click.option("--genesis", type=BlockHashType(), help="Trust the network with this genesis hash.")
 @click.option(
-    "--checkpoint", metavar="HASH", callback=_parse_hash,
+    "--checkpoint", type=BlockHashType(),
     help="Trust this block. Without --url, it must be the certificate's proof block or a validator set change.",
 )  # fmt: skip
 @click.option("--url", help="Renew the proof against the latest finalized block of this node.")
