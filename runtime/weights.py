@@ -134,7 +134,7 @@ CALLS = {
     "tasks.submit.byte": 330,
     "tasks.submit.node": 160_000,
     "tasks.submit.tensor": 5_800,
-    "tasks.submit_with_value": 500_000,
+    "tasks.submit_with_options": 500_000,
     "timestamp.set": 43_000,
     "workers.ask": 20_000,
     "workers.bond_more": 3_200_000,

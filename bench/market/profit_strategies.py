@@ -246,7 +246,7 @@ def _draw_calls(dice: Random, trigger: Trigger, setting: Setting, words: Vocabul
 
 def draw_value(dice: Random, strategy: Strategy, words: Vocabulary) -> Strategy:
     """Return the strategy with a random value for the coalition's tasks, if it has any and the runtime takes values."""
-    if not strategy.setting.own_tasks or "tasks.submit_with_value" not in words.calls:
+    if not strategy.setting.own_tasks or "tasks.submit_with_options" not in words.calls:
         return strategy
     return strategy._replace(setting=strategy.setting._replace(value=dice.choice(VALUES)))
 

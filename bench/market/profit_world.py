@@ -17,7 +17,7 @@ from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.harness.tasks import PRICE, TaskPlan, price_successor
 from solvent.bench.market.profit_strategies import Setting
 from solvent.runtime.governance_parameters import first_figures
-from solvent.runtime.pallets.tasks.value import VALUES_SINCE
+from solvent.runtime.pallets.tasks import OPTIONS_SINCE
 from solvent.runtime.parameters import PRESETS, TOKEN
 
 SUBMITTER, WHISTLEBLOWER, BANK, LEADER = "//Submitter", "//Whistleblower", "//Bank", "//Leader"
@@ -132,7 +132,7 @@ class World:
             readers=readers,
             value=self.setting.value * TOKEN if is_own else 0,
         )
-        if kind == "shard" and not plan.value and self.rules.version >= VALUES_SINCE:
+        if kind == "shard" and not plan.value and self.rules.version >= OPTIONS_SINCE:
             return plan._replace(value=price_successor(self.rules, self.market.state, plan))
         return plan
 

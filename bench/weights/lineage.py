@@ -10,7 +10,6 @@ from solvent.runtime.codec import replace
 from solvent.runtime.commitments import state_leaf
 from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs.lineage import note_footing
-from solvent.runtime.pallets.tasks.value import note_value
 from solvent.runtime.state import State
 from solvent.runtime.trees import Tree
 
@@ -53,4 +52,4 @@ def lineages(world: World) -> Iterator[Case]:
 
     world.write(depend)
     yield Case("proofs.lineage", lambda ctx: note_footing(ctx, found[1]), parts=BASES)
-    yield Case("tasks.submit_with_value", lambda ctx: note_value(ctx, found[0], 1))
+    yield Case("tasks.submit_with_options", lambda ctx: tasks.OPTIONS.put(ctx.state, found[0], tasks.Options(1)))

@@ -13,11 +13,10 @@ from solvent.client import Client
 from solvent.ml.submitter.budget import estimate_fees
 from solvent.ml.submitter.continuing import Part, Start, choose_part, with_init
 from solvent.ml.submitter.errors import NoResult, WrongRequest
-from solvent.ml.submitter.market import needs_of
 from solvent.ml.submitter.plan import UNSCORED, Finished, Job, Plan, Round, Schedules, Score, Single
 from solvent.ml.submitter.results import Base, End, fetch_end, find_end
 from solvent.ml.submitter.submission import Submission, prepare
-from solvent.ml.submitter.terms import Offer, Request, make_offer, most_of, price_fairly, spec_of
+from solvent.ml.submitter.terms import Offer, Request, make_offer, most_of, offer_for, spec_of
 from solvent.runtime.codec import Record
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 
@@ -125,8 +124,8 @@ class Builder:
             bare, first = with_init(self.bundles[job.variant], b""), done[-1].tasks[job.key].step
             if (kind := (job.variant, job.until - first)) not in self._offers:
                 part = Part(bytes(32), EMPTY_STATE_ROOT, first, job.until - first, None)
-                spec, estimate = price_fairly(self.client, bare, spec_of(self.client, bare, self.request, part))
-                self._offers[kind] = Offer(bare, spec, estimate, needs_of(self.client, bare, spec, estimate))
+                spec = spec_of(self.client, bare, self.request, part)
+                self._offers[kind] = offer_for(self.client, bare, spec, self.request)
             offer = self._offers[kind]
         return offer, estimate_fees(self.client, self.request, offer.bundle, offer.bundle.record.init)
 

@@ -17,11 +17,11 @@ from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks import Estimate, TaskSpec
 from solvent.runtime.pallets.tasks.needs import list_programs
+from solvent.runtime.pallets.tasks.pricing import largest_value
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import NO_RESERVES, Reserves, compute_reservation, compute_reserves
 from solvent.runtime.pallets.tasks.stakes import covered_by
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
-from solvent.runtime.pallets.tasks.value import VALUES_SINCE, largest_value
 from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
 from solvent.runtime.parameters import PARTS, PRESETS, BlockParameters
 from solvent.runtime.weights import compute_extrinsic_weight
@@ -100,15 +100,15 @@ def find_solvers(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estim
 def find_value(client: Client, spec: TaskSpec, estimate: Estimate, wanted: int) -> int:
     """Return the value to state for a task: as much of ``wanted`` as half of its solvers would stake for, each with a
     quarter of its free bond. It is 0 on a runtime without values."""
-    if not wanted or client.read(system.RUNTIME_VERSION) < VALUES_SINCE:
+    if not wanted or client.read(system.RUNTIME_VERSION) < tasks.OPTIONS_SINCE:
         return 0
-    knowing, terms = find_knowing(client, workers.SOLVER, VALUES_SINCE), dict(client.items(workers.TERMS))
+    knowing, terms = find_knowing(client, workers.SOLVER, tasks.OPTIONS_SINCE), dict(client.items(workers.TERMS))
     rooms = []
     for key, worker in client.items(workers.WORKERS):
         if worker.role == workers.SOLVER and worker.bond and worker.capacity and worker.price <= spec.price_limit:
             most = min((worker.bond - worker.locked) // 4, terms[key].maximum_stake if key in terms else worker.bond)
             rooms.append(max(most - estimate.solver_lock, 0) if worker.account in knowing else 0)
-    return min(wanted, largest_value(estimate), covered_by(median_low(rooms or [0])))
+    return min(wanted, largest_value(estimate.escrow, estimate.solver_lock), covered_by(median_low(rooms or [0])))
 
 
 def reserves_for(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> Reserves:

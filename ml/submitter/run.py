@@ -351,8 +351,8 @@ class Run:
         record(spec)
         later = self.quote.rounds[len(done) + 1 :] if job.is_interim else []  # these may start before it settles
         at_risk = sum(one.offer.estimate.escrow + one.fees for each in later for one in each)
-        value = find_value(client, spec, offer.estimate, at_risk)
-        submit_bundle(client, self._seed, offer.bundle, spec, locations, state, chosen, self._budget, record, value)
+        options = codec.replace(offer.options, value=find_value(client, spec, offer.estimate, at_risk))
+        submit_bundle(client, self._seed, offer.bundle, spec, locations, state, chosen, self._budget, record, options)
         calls = self.builder.complete(entry.task, job, done, bundle)
         for outcome in send_all(self._budget, self._seed, "proofs", calls):
             require_accepted(outcome, f"the lineage of task {entry.name}")

@@ -51,14 +51,13 @@ def prepare(
 def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, locations: Sequence[Location] = (),
     state: Tensors | None = None, chosen: Chosen | None = None, line: Line | None = None,
-    record: Callable[[TaskSpec], None] = lambda _: None, value: int = 0,
+    record: Callable[[TaskSpec], None] = lambda _: None, options: tasks.Options = tasks.NO_OPTIONS,
 ) -> bytes:  # fmt: skip
     """Upload a task's blobs, submit it through ``line``, and have holders keep its data; return its id.
 
     What the chain or the node has already is not sent again, so a call that was interrupted can be repeated. A private
     task is encrypted for its allowlist, ``chosen``. If somebody else has taken its id, it gets another salt, and
-    ``record`` is called first. A slashed solver pays the submitter ``value``. Raises `TooPoor`, before anything is
-    uploaded, or `ChainRefused`.
+    ``record`` is called first. Raises `TooPoor`, before anything is uploaded, or `ChainRefused`.
     """
     from solvent.ml.privacy.sealing import sealed_size
 
@@ -73,10 +72,12 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
                 keep_keys(task_id(spec), chosen.keys)
             record(spec)
             continue
-        require_means(client, public_key(seed), price(client, bundle, spec).escrow, "the task's escrow")
+        require_means(client, public_key(seed), price(client, bundle, spec, options).escrow, "the task's escrow")
         hosted = set() if is_placed else {location.root for location in locations}
         sent: Any = _upload(client, seed, bundle, spec, state or {}, chosen, hosted)
-        outcome = send_and_wait(line, seed, "tasks", tasks.SubmitWithValue(sent, value) if value else sent)
+        if options != tasks.NO_OPTIONS:
+            sent = tasks.SubmitWithOptions(sent, options)
+        outcome = send_and_wait(line, seed, "tasks", sent)
         if outcome.ok or client.read(tasks.TASKS, name) is None:
             require_accepted(outcome, "the task")
             break

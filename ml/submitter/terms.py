@@ -20,11 +20,11 @@ from solvent.ml.submitter.results import MODEL
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment
-from solvent.runtime.pallets.tasks import Estimate, Task, TaskSpec, validate_submission
+from solvent.runtime.pallets.tasks import NO_OPTIONS, Estimate, Options, Task, TaskSpec
 from solvent.runtime.pallets.tasks.needs import BROUGHT
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.wages import least_limit
-from solvent.runtime.releases.versions import as_of
+from solvent.runtime.releases.quotes import NoOptions, price_as_of
 from solvent.runtime.vm.tolerance import PRECISIONS
 
 if TYPE_CHECKING:
@@ -163,10 +163,14 @@ def allow_time(client: Client, bundle: Bundle, spec: TaskSpec) -> TaskSpec:
     return replace(spec, training_blocks=min(blocks, market.maximum_training_blocks))
 
 
-def price(client: Client, bundle: Bundle, spec: TaskSpec) -> Estimate:
-    """Return the chain's own estimate. Raises `WrongRequest` if the network cannot take uploaded weights yet."""
+def options_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) -> Options:
+    """Return the options that a request asks for. This is the one place where they are set."""
+    return Options()
+
+
+def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_OPTIONS) -> Estimate:
+    """Return the chain's own estimate. Raises `WrongRequest` if the network's runtime lacks what the task needs."""
     network, rules = client.read(system.PARAMETERS), client.read(system.RUNTIME_VERSION)
-    carried = tasks.carried_bytes(network.block)
     own = () if spec.base else tuple(name.removeprefix(MODEL) for name in bundle.start_layout)
     if own and rules < BROUGHT.since:
         raise WrongRequest(
@@ -175,18 +179,23 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec) -> Estimate:
         )
     programs = bundle.record.train, bundle.record.init
     tasks.require_keepable(spec, check_bytes(bundle.record.train), network.blobs)
-    return as_of(rules, validate_submission)(encode(spec), *programs, network.market, rules, carried=carried)[1]
+    try:
+        return price_as_of(rules, (encode(spec), *programs), network, options)[1]
+    except NoOptions as error:
+        raise WrongRequest(str(error)) from None
 
 
-def price_fairly(client: Client, bundle: Bundle, spec: TaskSpec) -> tuple[TaskSpec, Estimate]:
+def price_fairly(
+    client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_OPTIONS
+) -> tuple[TaskSpec, Estimate]:
     """Price a task, and raise its price limit if it is too small to cover its workers' transaction fees."""
-    estimate = price(client, bundle, spec)
+    estimate = price(client, bundle, spec, options)
     prices, multiplier = client.read(system.PARAMETERS).fees, client.read(transaction_payment.MULTIPLIER)
     least = least_limit(estimate, prices, multiplier, reserves_for(client, bundle, spec, estimate).demands)
     if least <= spec.price_limit:
         return spec, estimate
     raised = replace(spec, price_limit=least)
-    return raised, price(client, bundle, raised)
+    return raised, price(client, bundle, raised, options)
 
 
 def market_of(client: Client) -> MarketParameters:
@@ -201,6 +210,7 @@ class Offer(NamedTuple):
     spec: TaskSpec
     estimate: Estimate
     needs: Needs
+    options: Options = NO_OPTIONS
 
 
 def make_offer(client: Client, given: Bundle, request: Request = USUAL) -> Offer:
@@ -208,8 +218,14 @@ def make_offer(client: Client, given: Bundle, request: Request = USUAL) -> Offer
     bundle = choose_start(client, given, request.start)
     spec = spec_of(client, bundle, request)
     require_room(client, tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, ()))
-    spec, estimate = price_fairly(client, bundle, spec)
-    return Offer(bundle, spec, estimate, needs_of(client, bundle, spec, estimate))
+    return offer_for(client, bundle, spec, request)
+
+
+def offer_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) -> Offer:
+    """Price a spec with the options that a request asks for."""
+    options = options_for(client, bundle, spec, request)
+    spec, estimate = price_fairly(client, bundle, spec, options)
+    return Offer(bundle, spec, estimate, needs_of(client, bundle, spec, estimate), options)
 
 
 def require_affordable(fee: int, max_fee: int | None) -> None:

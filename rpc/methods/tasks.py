@@ -30,11 +30,11 @@ from solvent.rpc.views.render import hex_of, render_record
 from solvent.rpc.views.scalars import f32_number
 from solvent.rpc.views.timeline import timeline_page
 from solvent.runtime.codec import decode
-from solvent.runtime.errors import DispatchError
+from solvent.runtime.errors import CodecError, DispatchError
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import compute_reserves, require_paying
-from solvent.runtime.releases.versions import as_of
+from solvent.runtime.releases.quotes import price_as_of
 
 TABLE = MethodTable()
 MAX_POINTS = 2_000
@@ -42,16 +42,18 @@ MAX_HEARTBEATS = 50_000
 """Heartbeats of one task that are looked at for its curve."""
 
 
-@TABLE.method("tasks_estimate", spec=HEX, program=HEX, initProgram=HEX)
-def estimate(node: NodeView, spec: bytes, program: bytes, initProgram: bytes) -> EstimateJson:
+@TABLE.method("tasks_estimate", spec=HEX, program=HEX, initProgram=HEX, options=optional(HEX))
+def estimate(node: NodeView, spec: bytes, program: bytes, initProgram: bytes, options: bytes | None) -> EstimateJson:
     """Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow. Takes the
-    encoded spec and programs."""
+    encoded spec and programs, and the encoded `Options` of `tasks.submit_with_options`."""
     state = node.ledger.state()
     network, rules = system.parameters(state), system.RUNTIME_VERSION.get(state)
-    carried = tasks.carried_bytes(network.block)
     try:
-        validate = as_of(rules, tasks.validate_submission)
-        found, price = validate(spec, program, initProgram, network.market, rules, carried=carried)
+        asked = decode(options, tasks.Options) if options else tasks.NO_OPTIONS
+    except CodecError as error:
+        raise InvalidParameter("options", str(error)) from None
+    try:
+        found, price = price_as_of(rules, (spec, program, initProgram), network, asked)
         checked = check_bytes(program)
         tasks.require_keepable(found, checked, network.blobs)
         if rules > system.FIRST_RULES:

@@ -139,8 +139,8 @@ def test_each_tensor_is_shown_once_by_the_submitter_while_the_task_is_open() -> 
     market.reject(SUBMITTER, trace(market.second, 1), "WrongStatus")
 
 
-def valued(given: tasks.Submit, value: int) -> tasks.SubmitWithValue:
-    return tasks.SubmitWithValue(tasks.SubmitCounted(given, tasks.most_distinct(given)), value)
+def valued(given: tasks.Submit, value: int) -> tasks.SubmitWithOptions:
+    return tasks.SubmitWithOptions(tasks.SubmitCounted(given, tasks.most_distinct(given)), tasks.Options(value))
 
 
 class Rounds(Stacked):
@@ -238,7 +238,7 @@ def test_a_value_is_staked_only_by_a_solver_that_has_agreed_to_it() -> None:
     market.author(*[(who, workers.Declare("solver", 4)) for who in (careful, willing)])
     market.author((old, workers.SetAsk("solver", 1, 8)), (careful, workers.SetTerms("solver", 25 * TOKEN, False)))
     market.submit(willing, workers.SetAsk("solver", 400_000, 0))
-    for value in (0, 1_000 * TOKEN):
+    for value in (1_000 * TOKEN,):
         market.reject(SUBMITTER, valued(market.submission(), value), "InvalidSpec")
     market.submit(SUBMITTER, valued(market.submission(), 10 * TOKEN))
     market.skip(10)

@@ -197,7 +197,9 @@ def test_a_cheat_in_a_shard_is_merged_out_again(tmp_path: Path, whole: Bundle, m
     state, journal = play.stage.state, play.workload.journal
     wasted = sum(paid_for(tasks.require_task(state, one.task)) for one in journal.entries if one.is_dropped)
     repaid = next(one.amount for one in tasks.require_task(state, play.hers).payments if one.role == "refund")
-    assert 0 < wasted <= repaid == tasks.VALUES.get(state, play.hers), "the cheat pays for the rounds on its proof"
+    assert 0 < wasted <= repaid == tasks.options_of(state, play.hers).value, (
+        "the cheat pays for the rounds on its proof"
+    )
 
 
 @pytest.mark.extended

@@ -28,7 +28,6 @@ from solvent.runtime.pallets import proofs, tasks
 from solvent.runtime.pallets.proofs import lineage
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.pallets.tasks.pricing import estimate
-from solvent.runtime.pallets.tasks.value import VALUES_SINCE
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
@@ -206,14 +205,14 @@ def build_order(
     init = encode(tiny.init_program.program) if spec.init_program else b""
     plain = tasks.Submit(encode(spec), encode(tiny.program.program), init, tuple(map(tensor_root, tensors)))
     calls: list[Record] = [plain]
-    value = value if rules.version >= VALUES_SINCE else 0
+    value = value if rules.version >= tasks.OPTIONS_SINCE else 0
     if readers or value:
         given: tasks.SubmitCounted | tasks.SubmitFor
         given = counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, rules.workers.parameters(state)))
         if readers:
             boxes = seal_keys((key,), dict.fromkeys(map(account, (submitter, *readers))))
             given = tasks.SubmitFor(counted, "", boxes, (), public_keys((key,))[0])
-        calls = [tasks.SubmitWithValue(given, value) if value else given]
+        calls = [tasks.SubmitWithOptions(given, tasks.Options(value)) if value else given]
     if rules.blobs.is_on(state):
         calls.append(tasks.PlaceData(tasks.task_id(spec), len(data)))
     return Order(submitter, spec, tuple(calls), (data, tiny.scalars_blob, *tensors))

@@ -250,9 +250,9 @@ export interface MethodTypes {
   "system_version": { params: []; result: string };
   /**
    * Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow. Takes the
-   * encoded spec and programs.
+   * encoded spec and programs, and the encoded `Options` of `tasks.submit_with_options`.
    */
-  "tasks_estimate": { params: [spec: string, program: string, initProgram: string] | { spec: string; program: string; initProgram: string }; result: Estimate };
+  "tasks_estimate": { params: [spec: string, program: string, initProgram: string, options?: string | null] | { spec: string; program: string; initProgram: string; options?: string | null }; result: Estimate };
   /**
    * Return a task's spec, price, proof, audits, payments and disputes, or null if it is unknown. Fails with -32001 if
    * the task ended without a model and was pruned, but is in the node's index.
@@ -424,8 +424,8 @@ export interface CallTypes {
   "tasks.submit_for": { counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes };
   /** Replace the URLs of the task's samples, step scalars and start state. */
   "tasks.locate": { task: Bytes; locations: Array<{ root: Bytes; url: string }> };
-  /** A public or private task, whose solver pays the submitter `value` if it is slashed for its proof. */
-  "tasks.submit_with_value": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; value: Integer };
+  /** Submit a public or private task with `options`. */
+  "tasks.submit_with_options": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer } };
   /**
    * Show which tensors that a task starts from are those in which another one ended. The task calls them `prefix` and
    * their name there. `width` and `base_width` are how many tensors the two states have. Tensors come in the order of

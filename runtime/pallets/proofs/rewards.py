@@ -15,7 +15,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import MarketParameters, parts_of
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.proofs.storage import PALLET, Audit
-from solvent.runtime.pallets.tasks import VALUES, Task, task_id
+from solvent.runtime.pallets.tasks import Task, options_of, task_id
 from solvent.runtime.pallets.tasks.money import pot_budget, predates_upgrade, spoils_share
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.tasks.terms import terms_of
@@ -54,7 +54,7 @@ def funded_jackpot(state: State, task: Task, audits: Sequence[Audit]) -> int:
     if predates_upgrade(state, task):
         return MAXIMUM_AMOUNT
     market, verifiers = terms_of(state, task_id(task.spec)), task.spec.verifiers
-    claims = verifiers * task.estimate.verifier_fee + (VALUES.get(state, task_id(task.spec)) or 0)
+    claims = verifiers * task.estimate.verifier_fee + options_of(state, task_id(task.spec)).value
     funds = min(pot_budget(task), task.estimate.solver_lock // 2 - claims)
     share = min(funds // verifiers, funds - pot_due(state, task, audits))
     return share * market.jackpot // market.jackpot_share if share > 0 else 0

@@ -3,10 +3,10 @@
 ``(profiling) -> pooled -> assigned -> training -> proved -> auditing -> (disputed) -> settled``, or ``failed``,
 ``cancelled``, ``expired``
 
-`spec` defines a task, `pricing` its price, `stakes`, `value` and `reserves` what its workers lock, `needs` and
-`footprints` its requirements, and `duties` its deadlines. `programs` checks its programs, `stacking` its start state,
-and `tolerance` derives the programs of tolerant audits. `calls` has the extrinsics, `assignment` the hook, `flow` all
-changes of status, and `money` all payments. From *proved* on, the proofs pallet keeps the deadlines.
+`spec` defines a task, `options` submits one with options, `pricing` its price, `stakes` and `reserves` what its workers
+lock, `needs` and `footprints` its requirements, and `duties` its deadlines. `programs` checks its programs, `stacking`
+its start state, and `tolerance` derives the programs of tolerant audits. `calls` has the extrinsics, `assignment` the
+hook, `flow` all changes of status, and `money` all payments. From *proved* on, the proofs pallet keeps the deadlines.
 """
 
 # Every import is a re-export.
@@ -43,17 +43,17 @@ from solvent.runtime.pallets.tasks.programs import (
 )
 from solvent.runtime.pallets.tasks.reserves import dispute_bond, longest_replay, reservation_of
 from solvent.runtime.pallets.tasks.spec import (
-    EXACT, TOLERANT, Mode, SpecError, TaskSpec, claim_of, first_segment, segment_count, segment_job, segment_steps,
-    task_id, validate_bounds, validate_programs,
+    EXACT, NO_OPTIONS, OPTIONS_SINCE, TOLERANT, Mode, Options, SpecError, TaskSpec, claim_of, first_segment,
+    segment_count, segment_job, segment_steps, task_id, validate_bounds, validate_programs,
 )
 from solvent.runtime.pallets.tasks.stacking import require_base
 from solvent.runtime.pallets.tasks.stakes import enough_audits, required_stake
 from solvent.runtime.pallets.tasks.storage import (
-    AUDIT_PROGRAMS, LOCATIONS, NEEDS, OVER, PALLET, PROFILING, PROGRAMS, PROGRESS, STARTS, SWEPT, TASKS, TURNS, VALUES,
+    AUDIT_PROGRAMS, LOCATIONS, NEEDS, OPTIONS, OVER, PALLET, PROFILING, PROGRAMS, PROGRESS, STARTS, SWEPT, TASKS, TURNS,
     AcceptanceMissed, Accepted, Assigned, AuditPrograms, BadLocation, BadProgress, Cancelled, Continued, DuplicateTask,
     Expired, Failed, InvalidProgram, InvalidSpec, Located, Location, MarketFull, NotTheSolver, NotTheSubmitter, Paid,
     Payment, PaymentRole, Pooled, ProfileSought, Progress, Progressed, Settled, StatusChanged, Submitted, Task,
-    TaskStatus, TrainingMissed, UnknownTask, WrongBase, WrongStatus, kept_until,
+    TaskStatus, TrainingMissed, UnknownTask, WrongBase, WrongStatus, kept_until, options_of,
 )
 from solvent.runtime.pallets.tasks.terms import change_market, terms_of
-from solvent.runtime.pallets.tasks.value import SubmitWithValue
+from solvent.runtime.pallets.tasks.options import SubmitWithOptions

@@ -28,7 +28,16 @@ from solvent.runtime.pallets.tasks.needs import newest_part, note_needs, require
 from solvent.runtime.pallets.tasks.pricing import FETCHED_BYTES, Estimate, carried_bytes, estimate, scalar_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes, check_weight, put_program
 from solvent.runtime.pallets.tasks.reserves import note_reserves
-from solvent.runtime.pallets.tasks.spec import TOLERANT, TaskSpec, task_id, validate_bounds, validate_programs
+from solvent.runtime.pallets.tasks.spec import (
+    NO_OPTIONS,
+    TOLERANT,
+    Options,
+    TaskSpec,
+    task_id,
+    validate_bounds,
+    validate_options,
+    validate_programs,
+)
 from solvent.runtime.pallets.tasks.stacking import check_start
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
@@ -36,6 +45,7 @@ from solvent.runtime.pallets.tasks.storage import (
     CANCELLED,
     LIVE,
     LOOKS,
+    OPTIONS,
     PALLET,
     POOLED,
     PROFILING,
@@ -168,11 +178,12 @@ def submit_counted(ctx: Context, origin: AccountId, args: SubmitCounted) -> None
     enter(ctx, origin, args.submission, args.distinct_nodes)
 
 
-def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int) -> bytes:
+def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options: Options = NO_OPTIONS) -> bytes:
     """Store and queue a new task, and return its id."""
     network, rules = system.parameters(ctx.state), system.RUNTIME_VERSION.get(ctx.state)
     market, carried = network.market, carried_bytes(network.block)
-    spec, priced = validate_submission(args.spec, args.program, args.init_program, market, rules, distinct, carried)
+    given = args.spec, args.program, args.init_program
+    spec, priced = validate_submission(*given, market, rules, distinct, carried, options)
     name = task_id(spec)
     if TASKS.contains(ctx.state, name):
         raise DuplicateTask(f"task {name.hex()} exists already: change its salt")
@@ -185,6 +196,8 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int) -> bytes
     start = check_start(ctx.state, spec, init or program, args.start)
     balances.hold(ctx, origin, escrow_reason(name), priced.escrow)
     put_program(ctx.state, args.program)
+    if options != NO_OPTIONS:
+        OPTIONS.put(ctx.state, name, options)
     if start:
         STARTS.put(ctx.state, name, start)
     if spec.init_program:
@@ -322,7 +335,7 @@ def require_solver(task: Task, origin: bytes) -> None:
         raise NotTheSolver("the task is assigned to another account")
 
 
-def validate_submission(
+def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it is for
     spec_bytes: bytes,
     program_bytes: bytes,
     init_bytes: bytes,
@@ -330,6 +343,7 @@ def validate_submission(
     rules: int = system.RULES_VERSION,
     distinct: int = 5 * MAX_NODES,
     carried: int = FETCHED_BYTES,
+    options: Options = NO_OPTIONS,
 ) -> tuple[TaskSpec, Estimate]:
     """Return the spec and the price of a submission. It reads no state, and the RPC's ``tasks_estimate`` uses it too.
 
@@ -342,6 +356,7 @@ def validate_submission(
     try:
         spec: TaskSpec = decode(spec_bytes, TaskSpec, max_bytes=MAXIMUM_SPEC_BYTES)
         validate_bounds(spec, market)
+        validate_options(spec, options)
     except (CodecError, ProgramError) as error:
         raise InvalidSpec(str(error)) from None
     try:
@@ -361,7 +376,7 @@ def validate_submission(
         for data in derived or ():
             distinct -= check_bytes(data, distinct).distinct_nodes
         require_rules(newest_part(spec, program, init, derived), rules)
-        return spec, estimate(spec, program, init, market, audit_work(derived, market.noise_replays), carried)
+        return spec, estimate(spec, program, init, market, audit_work(derived, market.noise_replays), carried, options)
     except ProgramError as error:
         raise InvalidSpec(str(error)) from None
 

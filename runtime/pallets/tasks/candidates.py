@@ -12,7 +12,7 @@ from solvent.runtime.pallets.tasks.money import predates_upgrade
 from solvent.runtime.pallets.tasks.needs import needed_rules
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.spec import task_id
-from solvent.runtime.pallets.tasks.storage import VALUES, Task
+from solvent.runtime.pallets.tasks.storage import OPTIONS, Task
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.auction import draw_solver
 from solvent.runtime.pallets.workers.storage import GAS
@@ -42,7 +42,7 @@ class Candidates:
         self._size = task.estimate.gas if role == workers.SOLVER else lock.stake
         self._least = lock.total if least is None else least
         self._rules, self._footprint = needed_rules(state, name), FOOTPRINTS.get(state, name)
-        if role == workers.SOLVER and VALUES.contains(state, name):  # earlier releases cannot limit their stake
+        if role == workers.SOLVER and OPTIONS.contains(state, name):  # earlier releases cannot limit their stake
             self._rules = max(self._rules, consent.CONSENT_SINCE)
         allowed = groups.allowlist(ctx, name)
         ctx.consume(CALLS["sortition.candidate"] * len(allowed or ()))

@@ -13,7 +13,7 @@ from solvent.runtime.pallets import groups
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.groups.readers import weigh_keys
 from solvent.runtime.pallets.tasks.calls import SubmitCounted, enter, weigh_counted
-from solvent.runtime.pallets.tasks.spec import TOLERANT, task_id
+from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, TOLERANT, Options, task_id
 from solvent.runtime.pallets.tasks.storage import NEEDS, PALLET, Task
 from solvent.runtime.state import State
 
@@ -44,9 +44,9 @@ def submit_for(ctx: Context, origin: AccountId, args: SubmitFor) -> None:
     enter_private(ctx, origin, args)
 
 
-def enter_private(ctx: Context, origin: AccountId, args: SubmitFor) -> bytes:
+def enter_private(ctx: Context, origin: AccountId, args: SubmitFor, options: Options = NO_OPTIONS) -> bytes:
     """Store a new private task, and return its id."""
-    name = enter(ctx, origin, args.counted.submission, args.counted.distinct_nodes)
+    name = enter(ctx, origin, args.counted.submission, args.counted.distinct_nodes, options)
     groups.enter_readers(ctx, name, groups.Readers(origin, args.group, args.keys, args.start, (args.public,)))
     NEEDS.put(ctx.state, name, max(NEEDS.get(ctx.state, name) or 0, CLOSED_SINCE))
     return name

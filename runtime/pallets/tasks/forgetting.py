@@ -21,6 +21,7 @@ from solvent.runtime.pallets.tasks.storage import (
     DERIVED,
     ENDED,
     NEEDS,
+    OPTIONS,
     OVER,
     PALLET,
     PROGRESS,
@@ -28,7 +29,6 @@ from solvent.runtime.pallets.tasks.storage import (
     SWEPT,
     TASKS,
     USES,
-    VALUES,
     PaymentRole,
     Task,
     Turn,
@@ -106,7 +106,7 @@ def _forget(state: State, name: bytes, task: Task) -> None:
     for forget in reversed(FORGETTERS):
         forget(state, name, task)
     leave_programs(state, name, task.spec)
-    for needed in (PROGRESS, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, VALUES):
+    for needed in (PROGRESS, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, OPTIONS):
         needed.delete(state, name)
     if task.status == SETTLED:
         # Who was slashed, and who was paid for that, stays: by that whistleblowers judge how many lie.

@@ -27,11 +27,11 @@ from solvent.runtime.pallets.tasks.storage import (
     PALLET,
     PROFILING,
     TASKS,
-    VALUES,
     Paid,
     Payment,
     PaymentRole,
     Task,
+    options_of,
 )
 from solvent.runtime.pallets.tasks.terms import terms_of
 from solvent.runtime.pallets.workers import consent
@@ -182,7 +182,7 @@ def end_refuted(
         paid.append((account, PaymentRole.AUDIT_REPAID, min(wanted, left)))
         left -= min(wanted, left)
     paid.append((treasury.POT, PaymentRole.JACKPOT, min(pot, left)))
-    value = (VALUES.get(ctx.state, task_id(task.spec)) or 0) if who == task.solver else 0
+    value = options_of(ctx.state, task_id(task.spec)).value if who == task.solver else 0
     refund = min(spent_in_vain(task) + value, max(left - stake // UNRECOVERABLE, 0))
     task, taken, kept = _take(ctx, task, who, stake, paid, refund)
     return task, Spoils(taken, share, stake - share * len(winners) - left, kept)

@@ -14,16 +14,27 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import NamedTuple
 
+from solvent.runtime.amounts import show_amount
 from solvent.runtime.codec import U63, Record
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.market_parameters import MarketParameters, parts_of
-from solvent.runtime.pallets.tasks.spec import TOLERANT, SpecError, TaskSpec, segment_count, segment_steps
-from solvent.runtime.pallets.tasks.stakes import solver_stake
+from solvent.runtime.pallets.tasks.spec import (
+    NO_OPTIONS,
+    TOLERANT,
+    Options,
+    SpecError,
+    TaskSpec,
+    segment_count,
+    segment_steps,
+)
+from solvent.runtime.pallets.tasks.stakes import covering_stake, solver_stake
 from solvent.runtime.parameters import BlockParameters
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.gas import PADDING, GasNode, GasTree, gas_entries, gas_units, step_time
 
 MAXIMUM_AMOUNT = 2**63 - 1
+MAXIMUM_VALUE = 32
+"""The largest value, as a multiple of the task's escrow. Stating one is free, and locks the solver's bond."""
 MAXIMUM_BLOCKS = 2**40
 """Longest time for a verdict: far beyond any use, and far below what a height can hold."""
 
@@ -178,7 +189,7 @@ def data_blocks(spec: TaskSpec, start: int, carried: int = FETCHED_BYTES) -> int
 
 def estimate(
     spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, parameters: MarketParameters,
-    work: AuditWork = EXACTLY, carried: int = FETCHED_BYTES,
+    work: AuditWork = EXACTLY, carried: int = FETCHED_BYTES, options: Options = NO_OPTIONS,
 ) -> Estimate:  # fmt: skip
     """Price a task whose spec and programs are validated.
 
@@ -205,6 +216,9 @@ def estimate(
         raise SpecError("the programs compute nothing: there is nothing to pay for")
     if max(escrow, solver_lock, verifier_lock, work.noise, work.distance) > MAXIMUM_AMOUNT:
         raise SpecError(f"{gas} units of gas at up to {spec.price_limit} cost more units than can exist")
+    if options.value > (most := largest_value(escrow, solver_lock)):
+        raise SpecError(f"the value is {show_amount(options.value, 'up')}; state at most {show_amount(most, 'down')}")
+    solver_lock += covering_stake(options.value)
     times = _compute_times(spec, program, init, parameters, work, audited, carried)
     return Estimate(
         program_gas=program_gas,
@@ -228,6 +242,11 @@ def estimate(
         challenge_blocks=times.challenge,
         profile_blocks=times.profile,
     )
+
+
+def largest_value(escrow: int, solver_lock: int) -> int:
+    """Return the largest value of a task that has this escrow and this stake without one."""
+    return min(MAXIMUM_VALUE * escrow, (MAXIMUM_AMOUNT - solver_lock) // 3)
 
 
 def _profile_gas(

@@ -85,6 +85,33 @@ class TaskSpec(Record):
     training_blocks: U63
 
 
+class Options(Record):
+    """What a submitter may ask for besides the spec (`tasks.options`). They are not part of the task's id.
+
+    ``value`` is what the submitter loses if the proof is refuted, such as the tasks that have started from it. The
+    solver's stake grows to cover it, and a slashed solver pays it (`money.end_refuted`). It comes from that stake
+    alone, so a solver and a submitter that collude only lose. ``full_audit`` has every segment replayed.
+    ``challenge_blocks`` is a longer challenge window, 0 for the default. ``minimum_speed`` is 0 for none.
+    """
+
+    value: U63 = 0
+    full_audit: bool = False
+    challenge_blocks: U63 = 0
+    minimum_speed: U63 = 0
+
+
+NO_OPTIONS = Options()
+OPTIONS_SINCE = 4
+"""The first runtime version in which a task can have options."""
+
+
+def validate_options(spec: TaskSpec, options: Options) -> None:
+    """Raise `SpecError` if a task cannot have these options. `pricing.estimate` checks those that depend on a price."""
+    for name in ("full_audit", "challenge_blocks", "minimum_speed"):
+        if getattr(options, name):
+            raise SpecError(f"this runtime does not support the option {name}")
+
+
 def task_id(spec: TaskSpec) -> bytes:
     """Return a task's id: the hash of its canonical spec."""
     return hash_tagged(b"solvent:task", encode(spec))

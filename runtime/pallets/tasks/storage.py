@@ -10,8 +10,8 @@ from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Pallet
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks.pricing import Estimate
-from solvent.runtime.pallets.tasks.spec import TaskSpec
-from solvent.runtime.state import Map
+from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, Options, TaskSpec
+from solvent.runtime.state import Map, State
 
 PALLET = Pallet("tasks")
 
@@ -156,8 +156,8 @@ DERIVED: Map[bytes, bytes] = PALLET.map("derived", Hash, Hash)
 """Task -> what a dispute about its solver's magnitudes runs, if there was one."""
 NEEDS: Map[bytes, int] = PALLET.map("needs", Hash, U32)
 """Task -> the runtime version that its workers must know, where that is not the first one."""
-VALUES: Map[bytes, int] = PALLET.map("values", Hash, U63)
-"""Task -> what a slashed solver pays its submitter, if that stated a `value`."""
+OPTIONS: Map[bytes, Options] = PALLET.map("options", Hash, Options)
+"""Task -> its options, if it has any (`options_of`)."""
 PROGRESS: Map[bytes, Progress] = PALLET.map("progress", Hash, Progress)
 LOCATIONS: Map[bytes, tuple[Location, ...]] = PALLET.map("locations", Hash, tuple[Location, ...])
 """Task -> where its data and the state that it starts from may be had by URL, until the task is over."""
@@ -178,6 +178,11 @@ RETENTION = 300_000
 """Blocks of the clock from their end until then: a week on a live network."""
 SWEPT = 16
 """Entries of the first runtime version that a block takes over."""
+
+
+def options_of(state: State, task: bytes) -> Options:
+    """Return a task's options."""
+    return OPTIONS.get(state, task) or NO_OPTIONS
 
 
 def kept_until(ended: int) -> int:
