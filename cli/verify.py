@@ -79,18 +79,22 @@ def _check_inputs(
     verified: Verified, source: Path | None, replay: str | None, data: Path | None, base: Path | None, threads: int
 ) -> dict[str, float]:
     from solvent.ml.certificates.inputs import confirm_inputs, open_source, score_model
-    from solvent.ml.certificates.retraining import retrain
+    from solvent.ml.certificates.retraining import retrain, retrain_shards
 
     measured: dict[str, float] = {}
     with TemporaryDirectory(prefix="solvent-verify-") as scratch:
-        bundle = None
+        bundle, shards = None, {}
         if source is not None:
             bundle = open_source(verified, source, Path(scratch))
-            confirm_inputs(verified, bundle, source)
+            shards = confirm_inputs(verified, bundle, source)
             measured |= score_model(verified, bundle, threads)
         if replay is not None:
             limit = None if replay == "all" else int(replay)
-            measured["replayed"] = retrain(verified, limit, bundle, data, base, threads)
+            measured["replayed"] = (
+                retrain_shards(verified, limit, shards, threads)
+                if shards
+                else retrain(verified, limit, bundle, data, base, threads)
+            )
     return measured
 
 

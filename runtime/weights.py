@@ -122,6 +122,7 @@ CALLS = {
     "system.remark": 25_000,
     "system.stale": 500_000,
     "tasks.accept": 1_100_000,
+    "tasks.attach_losses": 420_000,
     "tasks.cancel": 2_200_000,
     "tasks.decline": 3_800_000,
     "tasks.deadline": 4_000_000,

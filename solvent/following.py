@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import struct
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
 
 from solvent.client import Client, Submitted
-from solvent.errors import NodeUnreachable, SubscriptionEnded, UnknownTask, WaitTimedOut
+from solvent.errors import BlobFailed, NodeUnreachable, SubscriptionEnded, UnknownTask, WaitTimedOut
 from solvent.outcomes import Outcome
+from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import OVER
+from solvent.runtime.pallets.tasks.curves import UNKNOWN_LOSS
 
 PAGE = 100
 RECONNECT_SECONDS = 0.5
@@ -131,3 +135,25 @@ def follow_loss(client: Client, task: bytes | str) -> Iterator[Heartbeat]:
     for entry in follow_task(client, task):
         if entry["kind"] == "heartbeat":
             yield Heartbeat(entry["attempt"], entry["step"], float(entry["loss"]), int(entry["block"], 16))
+
+
+def fetch_losses(client: Client, task: bytes) -> dict[int, float]:
+    """Return the training losses of a task's current attempt by step, counted from 1.
+
+    From runtime version 4 on, a solver attaches the loss of every step to its proof. Until it has, or if that blob is
+    gone, there are only the losses of its heartbeats, for which the node must keep an index.
+
+    :param client: The connection to a node.
+    :param task: The task id.
+    :raises UnknownTask: The chain has no such task.
+    """
+    record: tasks.Task | None = client.read(tasks.TASKS, task)
+    if record is None:
+        raise UnknownTask(f"the chain has no task 0x{task.hex()}; is this the right node?")
+    root, size = client.read(tasks.CURVES, task), record.spec.steps * len(UNKNOWN_LOSS)
+    with suppress(BlobFailed):
+        if root and record.spec.steps <= tasks.MAXIMUM_CURVE_STEPS and len(blob := client.get_blob(root, size)) == size:
+            entries = enumerate(struct.iter_unpack("4s", blob), 1)
+            return {step: struct.unpack("<f", bits)[0] for step, (bits,) in entries if bits != UNKNOWN_LOSS}
+    points = client.call("tasks_progress", "0x" + task.hex())
+    return {point["step"]: float(point["loss"]) for point in points if point["attempt"] == record.attempt}

@@ -135,6 +135,7 @@ def market_tasks(world: World) -> Iterator[Case]:
     yield Case("tasks.accept", call(fat.SOLVER, tasks.Accept(names["assigned"])))
     yield Case("tasks.decline", call(fat.SOLVER, tasks.Decline(names["assigned"])))
     yield Case("tasks.heartbeat", call(fat.SOLVER, tasks.Heartbeat(names["training"], 5, 7)))
+    yield Case("tasks.attach_losses", call(fat.SOLVER, tasks.AttachLosses(names["training"], bytes(32))))
     yield Case("tasks.cancel", call(fat.SUBMITTER, tasks.Cancel(names["assigned"])))
     yield Case("tasks.deadline", due_turn(names["assigned"]))
     yield Case("tasks.look", look)

@@ -12,6 +12,7 @@ from rich.markup import escape
 from solvent.cli.output import fail, print_json, say
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task.local import compile_file, measure_tolerance, opened, run_program
+from solvent.cli.task.losses import losses
 from solvent.cli.task.market import cancel, disputes, keys_command, lineage, list_tasks, result
 from solvent.cli.task.options import paying_options, take_request, task_command, task_options
 from solvent.cli.task.report import estimate_document, print_payments, relative, show_estimate, task_document
@@ -29,7 +30,7 @@ from solvent.runtime.crypto import public_key
 from solvent.runtime.market_parameters import PARTS
 
 LOCAL = (compile_file, run_program, measure_tolerance)
-ON_CHAIN = (train, sweep, resume, list_tasks, cancel, disputes, lineage, result, keys_command)
+ON_CHAIN = (train, sweep, resume, list_tasks, cancel, disputes, lineage, losses, result, keys_command)
 
 
 @click.group(name="task", commands=[*LOCAL, *ON_CHAIN])

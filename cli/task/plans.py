@@ -14,7 +14,8 @@ from solvent.cli.output import print_json, print_table, say, show_amount
 from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.local import describe_seconds
 from solvent.cli.task.report import describe_price
-from solvent.errors import RpcFailed
+from solvent.errors import RpcFailed, UnknownTask
+from solvent.following import fetch_losses
 from solvent.ml.submitter.events import RunFinished, TaskProgress
 from solvent.ml.submitter.plan import Parts, Rule, Single
 from solvent.ml.submitter.private import Chosen, describe_readers, find_chosen, find_lacking, stays_at_home
@@ -97,12 +98,12 @@ class Curves:
             self._points[event.key][event.snapshot.task.spec.first_step + event.snapshot.step] = event.snapshot.loss
 
     def draw(self, run: Run) -> str:
-        """Return the curves as SVG, including missed heartbeats if the node has an index."""
+        """Return the curves as SVG, with all the losses that the node has."""
         first = {name: schedule.start for name, schedule in run.builder.schedules.items()}
         for key, one in [item for done in run.journal.rounds for item in done.tasks.items()]:
-            with suppress(RpcFailed):
-                points = run.client.call("tasks_progress", "0x" + one.task.hex())
-                self._points[key] |= {first[key] + point["step"]: float(point["loss"]) for point in points}
+            with suppress(RpcFailed, UnknownTask):
+                losses = fetch_losses(run.client, one.task)
+                self._points[key] |= {first[key] + step: loss for step, loss in losses.items()}
             first[key] = one.step
         return draw_curves({key: sorted(one.items()) for key, one in self._points.items()}, "steps", "training loss")
 

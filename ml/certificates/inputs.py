@@ -9,7 +9,7 @@ from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.evidence import require, show_hash
 from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.certificates.statement import MODEL_FILE
-from solvent.ml.certificates.shards import is_made_from
+from solvent.ml.certificates.shards import rebuild_shards
 from solvent.ml.progress import stage
 from solvent.ml.submitter.equivalence import Verdict, compare_programs
 from solvent.ml.submitter.files import open_task
@@ -56,17 +56,18 @@ def load_samples(path: Path, data: DataSource) -> Tensors:
     return samples
 
 
-def confirm_inputs(verified: Verified, bundle: Bundle, source: Path) -> None:
-    """Compare the task that `open_source` made of ``source`` with the certified one, and add to the findings.
+def confirm_inputs(verified: Verified, bundle: Bundle, source: Path) -> dict[bytes, Bundle]:
+    """Compare the task that `open_source` made of ``source`` with the certified one, and add to the findings. Return
+    the bundles of its shards and merges, if it has any and they match.
 
     :raises InvalidCertificate: The data, the base model or the training differs.
     """
     certified, findings = verified.certified, verified.findings
-    first = list_parts(certified)[0]
+    first, shards = list_parts(certified)[0], dict[bytes, Bundle]()
     if not first.origins:
         load_samples(bundle.data_file, first.spec.data)
         findings.established.append("The task file's training data has the certified root.")
-    elif source.is_file() and is_made_from(certified, source, bundle.folder / "shards"):
+    elif source.is_file() and (shards := rebuild_shards(certified, source, bundle.folder / "shards")):
         findings.established.append("The task file gives the certified program, data and merge of every shard.")
     else:
         findings.warnings.append(
@@ -89,6 +90,7 @@ def confirm_inputs(verified: Verified, bundle: Bundle, source: Path) -> None:
         if [0, *(last for _, last in ran)] != [*(start for start, _ in ran), first.spec.scalar_rows]:
             shown = ", ".join(f"{start:,} to {last:,}" for start, last in ran)
             findings.warnings.append(f"Of the schedule's {first.spec.scalar_rows:,} steps, the training ran {shown}.")
+    return shards
 
 
 @dataclass(frozen=True)

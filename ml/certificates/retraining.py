@@ -5,6 +5,8 @@ A folder has the roots of the checkpoints, but not their states. So a replay run
 
 from __future__ import annotations
 
+from collections.abc import Callable, Mapping
+from itertools import takewhile
 from pathlib import Path
 
 import numpy as np
@@ -12,7 +14,7 @@ import numpy as np
 from solvent.certificates import Verified
 from solvent.certificates.evidence import require, show_hash
 from solvent.certificates.findings import count, describe_trust_in_workers
-from solvent.certificates.records import SettledTask, list_programs
+from solvent.certificates.records import SettledTask, list_bases, list_programs
 from solvent.ml.certificates.inputs import list_parts, load_samples
 from solvent.ml.progress import stage
 from solvent.ml.training.bundle import Bundle
@@ -43,7 +45,7 @@ def retrain(
     """
     parts = list_parts(verified.certified)
     if parts[0].origins:
-        raise CannotReplay("a training in shards cannot be replayed; leave out --replay")
+        raise CannotReplay("a training in shards is replayed from its task file: pass one that gives them as --task")
     state = parse_tensors(base.read_bytes()) if base else bundle.start if bundle and not parts[0].spec.base else {}
     if (start := compute_state_root(state)) in (starts := [one.spec.start for one in parts]):
         parts = parts[starts.index(start) :]
@@ -52,24 +54,65 @@ def retrain(
     require(start in starts, f"the base is not a state that training started from: its root is {show_hash(start)}")
     _require_replayable(verified, parts, limit)
     inputs = _load_inputs(verified, parts[0].spec, bundle, data)
-    total, matched = sum(len(one.segments) for one in parts), 0
-    wanted = min(limit or total, total)
+    return _replay_tasks(verified, parts, limit, state, lambda _: inputs, threads)
+
+
+def retrain_shards(verified: Verified, limit: int | None, bundles: Mapping[bytes, Bundle], threads: int) -> int:
+    """Replay a training in shards as `retrain` does, round by round, from the ``bundles`` of its tasks."""
+    order = [verified.certified.lineage[name] for name in bundles]
+    _require_replayable(verified, order, limit)
+
+    def load(one: SettledTask) -> Inputs:
+        return _load_inputs(verified, one.spec, bundles[one.id], None)
+
+    return _replay_tasks(verified, order, limit, bundles[order[0].id].start, load, threads)
+
+
+def _replay_tasks(
+    verified: Verified, order: list[SettledTask], limit: int | None, start: Tensors,
+    load: Callable[[SettledTask], Inputs], threads: int,
+) -> int:  # fmt: skip
+    """Replay tasks in training order. One that follows none of the others begins with ``start``."""
+    total, matched = sum(len(one.segments) for one in order), 0
+    wanted, ends = min(limit or total, total), dict[bytes, Tensors]()
+    last_use = {base: one.id for one in order for base, _ in list_bases(one.spec, one.origins)}
     with stage("replaying", wanted, "segments") as advance:
-        for one in parts:
-            runners: dict[bytes, StepRunner] = {}
+        for one in takewhile(lambda _: matched < wanted, order):
+            state = _collect_origins(verified, one, ends) if one.origins else ends.get(one.spec.base, start)
+            ends = {name: end for name, end in ends.items() if last_use[name] != one.id}
+            runners, inputs = dict[bytes, StepRunner](), load(one)
             for segment in one.segments[: wanted - matched]:
                 state = _replay_segment(verified, one, segment, state, runners, inputs, threads)
                 advance(matched := matched + 1)
+            ends[one.id] = state
+    _report(verified, matched, total, len(order))
+    return matched
+
+
+def _collect_origins(verified: Verified, one: SettledTask, ends: Mapping[bytes, Tensors]) -> Tensors:
+    """Return the tensors that a merge reads. It calls each by a number, a slash, and its name in its origin."""
+    names = [name for name, _, _ in check_bytes(verified.certified.programs[one.spec.init_program]).start_state]
+    bases = [origin.base for origin in one.origins for _ in range(origin.tensors)]
+    state = {name: ends[base].get(name.partition("/")[2]) for name, base in zip(names, bases, strict=False)}
+    found = {name: tensor for name, tensor in state.items() if tensor is not None}
+    is_start = compute_state_root(found) == one.spec.start
+    require(is_start, f"task {show_hash(one.id)} did not start from the results of the shards before it")
+    return found
+
+
+def _report(verified: Verified, matched: int, total: int, replayed_tasks: int) -> None:
+    earlier = len(verified.certified.lineage) - replayed_tasks
     if matched < total:
         outcome = f"the first {matched:,} of {count(total, 'segment')} gave the certified checkpoints bit for bit."
     else:
         outcome = f"all {count(total, 'segment')} gave this model bit for bit."
-        if len(parts) == len(verified.certified.lineage):
+        if not earlier:
             outcome += " So nothing is assumed about the solver or the verifiers."
             for assumption in describe_trust_in_workers(verified.certified):
                 verified.findings.assumed.remove(assumption)
+    if earlier:
+        outcome += f" It started from the given base, and left out {count(earlier, 'earlier task')}."
     verified.findings.established.append(f"A replay of {outcome}")
-    return matched
 
 
 def _require_replayable(verified: Verified, parts: list[SettledTask], limit: int | None) -> None:

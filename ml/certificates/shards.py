@@ -14,15 +14,16 @@ from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
 
 
-def is_made_from(certified: Certified, file: Path, scratch: Path) -> bool:
-    """Return whether a task file gives the programs, samples and learning rates of all shards, and their merges.
+def rebuild_shards(certified: Certified, file: Path, scratch: Path) -> dict[bytes, Bundle]:
+    """Return the bundle of every shard and merge by task, in training order, if the task file gives all their programs,
+    samples and learning rates. Otherwise return none.
 
-    The plan is inferred from the lineage. That fails for a training that stopped early, so False proves nothing.
+    The plan is inferred from the lineage. That fails for a training that stopped early, so failure proves nothing.
     """
     rounds = _list_rounds(certified)
     shards, is_alone = max(map(len, rounds)), len(rounds[0]) == 1
     if shards < 2:
-        return False
+        return {}
     steps, batch = sum(tasks[0].spec.steps for tasks in rounds[:-1]), rounds[-2][0].spec.data.batch_size * shards
     try:
         course = plan_course(
@@ -31,7 +32,7 @@ def is_made_from(certified: Certified, file: Path, scratch: Path) -> bool:
         )  # fmt: skip
         return _match_rounds(course, rounds)
     except (WrongRequest, CaptureFailed):
-        return False
+        return {}
 
 
 def _list_rounds(certified: Certified) -> list[list[SettledTask]]:
@@ -42,24 +43,26 @@ def _list_rounds(certified: Certified) -> list[list[SettledTask]]:
     return rounds
 
 
-def _match_rounds(course: Course, rounds: list[list[SettledTask]]) -> bool:
-    places: dict[bytes, tuple[int, int]] = {}
+def _match_rounds(course: Course, rounds: list[list[SettledTask]]) -> dict[bytes, Bundle]:
+    places, bundles = dict[bytes, tuple[int, int]](), dict[bytes, Bundle]()
     for number, tasks in enumerate(rounds[:-1]):
-        shards = {_summarize(course.bundle(number, shard)): shard for shard in course.scheme.shards_of(number)}
+        built = [course.bundle(number, shard) for shard in course.scheme.shards_of(number)]
+        shards = {_summarize(bundle): shard for shard, bundle in enumerate(built)}
         for one in tasks:
             if (shard := shards.get(_summarize_task(one))) is None:
-                return False
-            places[one.id] = number, shard
+                return {}
+            places[one.id], bundles[one.id] = (number, shard), built[shard]
             merged = [places[origin.base] for origin in one.origins]
             ends = [{part: part for past, part in merged if past == read} for read in course.scheme.read_by(number)]
             init = (
                 encode(merge_program(course.layout, course.order(ends, shard)[1])) if ends else course.whole.record.init
             )
             if hash_program(init) != one.spec.init_program:
-                return False
+                return {}
     last, blank = rounds[-1][0], course.whole.blank_state()
     final = course.final_bundle({places[origin.base][1]: blank for origin in last.origins})
-    return (_summarize(final), hash_program(final.record.init)) == (_summarize_task(last), last.spec.init_program)
+    is_same = (_summarize(final), hash_program(final.record.init)) == (_summarize_task(last), last.spec.init_program)
+    return bundles | {last.id: final} if is_same else {}
 
 
 def _summarize(bundle: Bundle) -> tuple[object, ...]:

@@ -20,6 +20,7 @@ from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.tolerant.magnitudes import Ruler, measure_path, to_float
 from solvent.ml.training.checkpoints import Manifest
 from solvent.ml.training.full_checkpoints import list_whole, put_whole
+from solvent.ml.training.loss_log import LOSS_FILE
 from solvent.ml.training.partial_checkpoints import Elsewhere
 from solvent.ml.training.proof import INTERIM, Blobs, checkpoint_steps, upload_manifest, upload_proof
 from solvent.ml.training.replay import State, StepRunner
@@ -231,8 +232,20 @@ class Solver(HasStrategy):
         moved = self._measure(materials) if spec.mode == tasks.TOLERANT else ()
         if spec.mode == tasks.TOLERANT:
             session.journal.event("magnitudes", task=name.hex(), moved=[f"{to_float(one):.4g}" for one in moved])
+        self._attach_losses(materials)
         session.call("proofs", proofs.RegisterProof(name, roots, moved, blob))
         session.journal.event("proof_registered", task=name.hex(), checkpoints=len(roots), manifest=blob.hex())
+
+    def _attach_losses(self, materials: Materials) -> None:
+        """Upload the loss of every step, and name it on chain. The proof does not wait for that, or depend on it."""
+        session, path = self.session, materials.folder / LOSS_FILE
+        if not materials.program.program.metrics or session.chain.read(system.RUNTIME_VERSION) < tasks.CURVES_SINCE:
+            return
+        try:
+            if path.exists() and session.chain.read(tasks.CURVES, materials.task) is None:
+                session.post("tasks", tasks.AttachLosses(materials.task, session.chain.put_blob(path, session.seed)))
+        except ClientError as error:
+            session.journal.warn("losses_lost", task=materials.task.hex(), error=str(error))
 
     def _share_start(self, materials: Materials) -> None:
         if materials.start_state is not None:

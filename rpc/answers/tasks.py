@@ -213,7 +213,8 @@ class StoredTaskJson(TaskSummaryJson):
     """A task's on-chain record, without its history. ``lineage`` lists up to 32 tasks that it continues, nearest first;
     the last one's lineage lists earlier ones. ``brought`` is the uploaded weights that the first of them started from,
     if any. Its workers must support runtime version ``rules``. If ``readers`` is not null, the task is private, and its
-    workers are drawn from that allowlist.
+    workers are drawn from that allowlist. ``losses`` is the blob with the loss of every step, as little-endian f32,
+    once the solver has attached it; all bits are set where a loss is unknown.
 
     A week after settlement, the chain prunes the program, profile and proof, which become null. A node with an index
     still returns the payments.
@@ -235,6 +236,7 @@ class StoredTaskJson(TaskSummaryJson):
     proof: ProofJson | None
     result: ResultJson | None
     readers: ReadersJson | None
+    losses: HashJson | None
 
 
 class TaskDetailJson(StoredTaskJson):

@@ -1,7 +1,9 @@
 // The task page: specification, progress, proof, audits, payments and timeline.
 
 import { h, p, f, disputeColumns, progressOf, unknown as missing } from "./page_kit.js";
+import { assurancePanel, certificatePanel } from "./assurance.js";
 import { lossCurve } from "./chart.js";
+import { completeCurve } from "./losses.js";
 import { segmentBar, segmentTable, auditColumns } from "./segments.js";
 import { demandColumns, placementTrack, seats } from "./placed.js";
 import { distancePanel } from "./distances.js";
@@ -36,7 +38,7 @@ async function timeline(visit, id) {
 }
 
 async function load(visit, id) {
-  const [task, points, entries, data, demands] = await Promise.all([
+  const [task, beats, entries, data, demands] = await Promise.all([
     visit.call("tasks_get", [id]),
     visit.indexed("tasks_progress", [id]),
     timeline(visit, id),
@@ -44,6 +46,7 @@ async function load(visit, id) {
     visit.indexed("disputes_demands", { task: id, limit: 100 }),
   ]);
   if (task === null) return null;
+  const points = await completeCurve(visit.state, task, beats);
   const reports = task.spec.mode === "tolerant" ? await visit.call("proofs_reports", [id]) : [];
   const origins = task.brought && !task.lineage.length ? await visit.call("tasks_origins", [id]) : [];
   return { task, points, entries, data, demands: demands?.items ?? [], reports, origins };
@@ -111,17 +114,6 @@ function money(task) {
     p.table("Payments and slashes", moneyColumns, rows, {
       empty: "No payments yet. Workers are paid after the challenge window closes.",
     }),
-  );
-}
-
-function certificatePanel(task) {
-  if (task.status !== "settled") return null;
-  const command = `solvent task result ${task.task} --folder model --url ${location.origin}`;
-  return p.section(
-    "Certificate",
-    "checked offline with solvent verify",
-    h("p", {}, "This command downloads the model with its certificate and a model card:"),
-    h("p", {}, h("code", { class: "mono wrap" }, command), p.copyButton(command, "command")),
   );
 }
 
@@ -311,8 +303,9 @@ function view({ task, points, entries, data, demands, reports, origins }) {
               points === null ? p.noIndex("The loss curve") : lossCurve(points, task.steps),
             ),
         isWaiting(task) ? dataPanel(data) : null,
-        proofPanel(task),
+        assurancePanel(task),
         certificatePanel(task),
+        proofPanel(task),
         distancePanel(reports),
         task.proof ? witnessPanel(task.proof, entries) : null,
         demandPanel(demands),

@@ -92,6 +92,7 @@ def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJ
         "proof": proof_of(node, state, name, task),
         "result": past.result_of(state, name, task),
         "readers": readers_of(state, name),
+        "losses": hex_of(curve) if (curve := tasks.CURVES.get(state, name)) else None,
     }
 
 

@@ -57,7 +57,8 @@ def verify_chain(evidence: Evidence) -> tuple[Chain, State]:
         raise InvalidCertificate(f"the finality proof is invalid on chain {show_hash(genesis)}: {error}") from None
     state = verify_entries(head, evidence.entries)
     require(system.GENESIS_HASH.get(state) == genesis, f"block {head.number} belongs to another chain")
-    slot = system.parameters(state).block.slot_milliseconds / 1000
+    # Former validators could state any slot length or unbonding period in their own block, but not in the genesis.
+    slot = system.parameters(first).block.slot_milliseconds / 1000
     chain = Chain(
         id=system.CHAIN_ID.get(state),
         genesis=genesis,
@@ -66,7 +67,7 @@ def verify_chain(evidence: Evidence) -> tuple[Chain, State]:
         time=timestamp.NOW.get(state) // 1000,
         validators=validators,
         is_development=not validators or system.parameters(first).preset == DEV.preset,
-        slashable=session.punishable_slots(state) * slot,
+        slashable=min(map(session.punishable_slots, (first, state))) * slot,
         anchors=_date_blocks(genesis, [block.header for block in evidence.blocks], slot),
     )
     return chain, state

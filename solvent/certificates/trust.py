@@ -30,7 +30,15 @@ def anchor_offline(certified: Certified, trusted: bytes | None, now: float, find
     )
     findings.assumed.insert(0, f"Block {show_hash(trusted)} belongs to the network that you mean.")
     age = now - chain.anchors[trusted]
-    if chain.validators and trusted != chain.block and age > chain.slashable:
+    if not chain.validators or trusted == chain.block:
+        return
+    if age <= chain.slashable:
+        findings.assumed.insert(
+            1,
+            f"That block is younger than the network's unbonding period. The certificate gives {age / DAY:,.1f} and "
+            f"{chain.slashable / DAY:,.1f} days for these, but former validators could forge that; --url rules it out.",
+        )
+    else:
         findings.warnings.append(
             f"The proof starts {age / DAY:,.1f} days ago, longer than the unbonding period of "
             f"{chain.slashable / DAY:,.1f} days. Former validators could have signed it at no risk. Renew it with "

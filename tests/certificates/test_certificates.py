@@ -46,6 +46,13 @@ def test_a_certificate_shows_who_replayed_which_segments_with_what_stake(dev: Se
     assert all(line in card for line in (warning, "3 of 5 segments", "the 2 segments that no verifier replayed"))
 
 
+@pytest.mark.extended
+def test_a_tolerant_task_is_certified_with_its_assumption(dev: Settled, tmp_path: Path) -> None:
+    name = dev.site.settle(PLAN._replace(salt=20, mode="tolerant"))
+    findings = verify_folder(dev.site.certify(name, tmp_path / "model"), dev.site.genesis).findings
+    assert any("in tolerant mode, replays do not compare bits" in line for line in findings.assumed)
+
+
 def test_a_lineage_leads_through_continued_tasks_and_merges(dev: Settled, tmp_path: Path) -> None:
     second = dev.site.settle(PLAN._replace(salt=1, base=dev.task))
     third = dev.site.settle(PLAN._replace(salt=2), origin=second)
@@ -143,6 +150,9 @@ def test_a_proof_leads_from_a_trusted_block_through_every_validator_set(network:
 
     change = header_hash(blocks[0].header)
     assert not warns(0, checkpoint=change)
+    assert (
+        "former validators could forge that" in verify_folder(folder, None, change, now=chain.time).findings.assumed[1]
+    )
     assert warns(chain.slashable + 1, checkpoint=change)
     assert warns(chain.slashable + 1, genesis=genesis)
     assert not warns(chain.slashable + 1, checkpoint=chain.block)

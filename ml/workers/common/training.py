@@ -11,13 +11,14 @@ from pathlib import Path
 import numpy as np
 
 from solvent.ml.training.checkpoint_writer import Saver
+from solvent.ml.training.loss_log import LossLog
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, keep_unchanged, replay
 from solvent.ml.training.start_weights import find_untouched
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.materials import Materials
-from solvent.runtime.pallets.tasks import segment_job
+from solvent.runtime.pallets.tasks import MAXIMUM_CURVE_STEPS, segment_job
 
 HEARTBEAT_SECONDS = (0.2, 30.0)
 """Shortest and longest time between heartbeats; in between, a tenth of the time trained so far: each costs a fee."""
@@ -70,6 +71,7 @@ class Trainer:
         first, end, ends = wanted[0], wanted[-1], frozenset(wanted)
         began = beat = time.monotonic()
         shortest, longest = HEARTBEAT_SECONDS
+        losses = LossLog(self.materials.folder, step - first) if end - first <= MAXIMUM_CURVE_STEPS else None
         while step < end:
             if self.stopped():
                 self.journal.event("stopped_training", step=step)
@@ -82,7 +84,11 @@ class Trainer:
             if metrics and is_due:  # a mere merge of models has no loss to tell
                 beat = now
                 self.heartbeat(step - first, loss_bits(metrics))
+            if metrics and losses:
+                losses.add(loss_bits(metrics))
             if step in ends:
+                if losses:
+                    losses.flush()
                 saver.take(self.runner.state)
                 saver.save(step, partial(self._on_saved, loss=loss_of(metrics)))
         return True

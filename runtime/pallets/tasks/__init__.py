@@ -56,4 +56,5 @@ from solvent.runtime.pallets.tasks.storage import (
     TaskStatus, TrainingMissed, UnknownTask, WrongBase, WrongStatus, kept_until, options_of,
 )
 from solvent.runtime.pallets.tasks.terms import change_market, terms_of
+from solvent.runtime.pallets.tasks.curves import CURVES, CURVES_SINCE, MAXIMUM_CURVE_STEPS, AttachLosses
 from solvent.runtime.pallets.tasks.options import SubmitWithOptions

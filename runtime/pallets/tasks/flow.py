@@ -20,6 +20,7 @@ from solvent.runtime.pallets.tasks.spec import task_id
 from solvent.runtime.pallets.tasks.storage import (
     ASSIGNED,
     CANCELLED,
+    CURVES,
     DRAWABLE,
     ENDED,
     EXPIRED,
@@ -137,7 +138,8 @@ def seek_profile(ctx: Context, task: Task, reason: str) -> Task:
 
 def enter_pool(ctx: Context, task: Task, reason: str) -> Task:
     """Let the task wait for a solver."""
-    PROGRESS.delete(ctx.state, task_id(task.spec))
+    for reported in (PROGRESS, CURVES):
+        reported.delete(ctx.state, task_id(task.spec))
     waiting = _wait_in_line(ctx, replace(task, status=POOLED, solver=b"", price=0))
     ctx.deposit(Pooled(task_id(task.spec), task.attempt, reason, waiting.deadline))
     return waiting

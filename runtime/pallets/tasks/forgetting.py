@@ -18,6 +18,7 @@ from solvent.runtime.pallets.tasks.reserves import RESERVES
 from solvent.runtime.pallets.tasks.spec import TaskSpec
 from solvent.runtime.pallets.tasks.storage import (
     AUDIT_PROGRAMS,
+    CURVES,
     DERIVED,
     ENDED,
     NEEDS,
@@ -106,7 +107,7 @@ def _forget(state: State, name: bytes, task: Task) -> None:
     for forget in reversed(FORGETTERS):
         forget(state, name, task)
     leave_programs(state, name, task.spec)
-    for needed in (PROGRESS, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, OPTIONS):
+    for needed in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, OPTIONS):
         needed.delete(state, name)
     if task.status == SETTLED:
         # Who was slashed, and who was paid for that, stays: by that whistleblowers judge how many lie.

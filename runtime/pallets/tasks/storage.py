@@ -159,6 +159,8 @@ NEEDS: Map[bytes, int] = PALLET.map("needs", Hash, U32)
 OPTIONS: Map[bytes, Options] = PALLET.map("options", Hash, Options)
 """Task -> its options, if it has any (`options_of`)."""
 PROGRESS: Map[bytes, Progress] = PALLET.map("progress", Hash, Progress)
+CURVES: Map[bytes, bytes] = PALLET.map("curves", Hash, Hash)
+"""Task -> the blob with the loss of every step, if its solver has attached one (`curves`)."""
 LOCATIONS: Map[bytes, tuple[Location, ...]] = PALLET.map("locations", Hash, tuple[Location, ...])
 """Task -> where its data and the state that it starts from may be had by URL, until the task is over."""
 STARTS: Map[bytes, tuple[Item, ...]] = PALLET.map("starts", Hash, tuple[Item, ...])

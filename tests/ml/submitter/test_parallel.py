@@ -60,8 +60,9 @@ def test_several_train_one_model_and_the_chain_knows_what_it_was_made_of(
     assert json.loads(again.stdout)["task"] == report["task"], "nothing is trained or paid for twice"
     folder = str(tmp_path / "certified")
     CliRunner().invoke(solvent, ("task", "result", report["task"], "--folder", folder, "--url", url))
-    checked = CliRunner().invoke(solvent, ("verify", folder, "--url", url, "--task", str(file), "--json"))
+    checked = CliRunner().invoke(solvent, ("verify", folder, "--url", url, "--task", str(file), "--replay", "all"))
     assert "certified program, data and merge of every shard" in checked.stdout, checked.output
+    assert "gave this model bit for bit. So nothing is assumed about the solver" in checked.stdout
 
 
 KILLED_OVER_A_SHARD = """

@@ -179,7 +179,8 @@ def test_reports_about_a_training_cost_a_tenth_of_its_pay_at_most(
     solver = market.solver("//Solver1")
     solver.session.figures.last_fees["tasks.Heartbeat"] = fee
     market.run_until(market.submit(tiny_task()), "proved", "auditing")
-    assert len(solver.session.figures.unseen) == reports, "the first and the last step are always told"
+    sent = [one.name for one in solver.session.figures.unseen]
+    assert sent.count("tasks.Heartbeat") == reports, "the first and the last step are always told"
 
 
 def test_a_refused_call_raises_with_the_chains_reason() -> None:

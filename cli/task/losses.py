@@ -1,0 +1,35 @@
+"""``solvent task losses``: a task's loss curve as CSV, JSON or a plot."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+
+import click
+
+from solvent.cli.output import print_json
+from solvent.cli.task.curves import draw_curves
+from solvent.cli.task.options import task_command
+from solvent.client import Client
+from solvent.following import fetch_losses
+
+
+@click.command()
+@task_command
+@click.option("--plot", type=click.Path(dir_okay=False, path_type=Path), help="Write the curve to this SVG file.")
+def losses(name: bytes, plot: Path | None, url: str, as_json: bool) -> None:
+    """Print the training loss of every step of TASK as CSV. The solver reports it; nobody verifies it.
+
+    Before the proof is posted, and under runtime version 2, there are only the losses of the solver's heartbeats.
+    """
+    with Client(url) as client:
+        curve = fetch_losses(client, name)
+    if plot is not None:
+        try:
+            plot.write_text(draw_curves({name.hex()[:8]: list(curve.items())}, "steps", "training loss"), "utf-8")
+        except OSError as error:
+            raise click.FileError(str(plot), error.strerror) from None
+    if as_json:
+        print_json([{"step": step, "loss": loss if math.isfinite(loss) else None} for step, loss in curve.items()])
+    elif plot is None:
+        click.echo("\n".join(["step,loss", *(f"{step},{loss:.9g}" for step, loss in curve.items())]))

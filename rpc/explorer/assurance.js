@@ -1,0 +1,36 @@
+// How sure a task's submitter can be of the model, and how to get its certificate.
+
+import { h, p, f } from "./page_kit.js";
+
+const PARTS = 1e9;
+
+export function assurancePanel({ assurance }) {
+  if (!assurance) return null;
+  const isFull = assurance.level === "full";
+  return p.section(
+    "Assurance",
+    isFull ? "every segment is replayed" : "sampled audits",
+    p.facts(
+      [
+        ["one false segment is caught", h("span", { class: "num" }, f.percent(assurance.detection, PARTS))],
+        ["the solver then loses", p.amount(assurance.loss, { rounding: "down" })],
+      ],
+      "columns",
+    ),
+    h("p", { class: "dim" }, f.clean(assurance.text, 600)),
+  );
+}
+
+const command = (text, what) => h("p", {}, h("code", { class: "mono wrap" }, text), p.copyButton(text, what));
+
+export function certificatePanel(task) {
+  if (task.status !== "settled") return null;
+  return p.section(
+    "Certificate",
+    "ties the weights to this task",
+    h("p", {}, `Download the model with its certificate and a model card${task.readers ? " (add --suri of a reader)" : ""}:`),
+    command(`solvent task result ${task.task} --folder model --url ${location.origin}`, "download command"),
+    h("p", {}, "Anybody can then check the folder offline, with a genesis hash from a source that they trust:"),
+    command("solvent verify model --genesis HASH", "verification command"),
+  );
+}
