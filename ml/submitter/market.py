@@ -15,7 +15,7 @@ from solvent.ml.submitter.errors import TooLarge
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item
-from solvent.runtime.pallets.tasks import Estimate, TaskSpec
+from solvent.runtime.pallets.tasks import NO_OPTIONS, Estimate, Options, TaskSpec
 from solvent.runtime.pallets.tasks.needs import list_programs
 from solvent.runtime.pallets.tasks.pricing import largest_value
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -52,21 +52,25 @@ def usual_limit(client: Client) -> int:
 
 class Needs(NamedTuple):
     """A task's runtime version (``rules``), how many bonded solvers and verifiers support it, why none would take the
-    task (``obstacle``; empty if some would), and the market's gas price (``going``; None without workers)."""
+    task (``obstacle``; empty if some would), and the market's gas price (``going``; None without workers). They hold
+    for a task with these ``options``."""
 
     rules: int
     solvers: int
     verifiers: int
     obstacle: str
     going: int | None = None
+    options: Options = NO_OPTIONS
 
 
-def needs_of(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> Needs:
+def needs_of(
+    client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, options: Options = NO_OPTIONS
+) -> Needs:
     """Return a submission's requirements, and how many workers meet them."""
     rules, footprint = _measure(client, bundle, spec)
     solvers, verifiers = (len(find_knowing(client, role, rules)) for role in workers.ROLES)
     obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate), footprint)
-    return Needs(rules, solvers, verifiers, obstacle, going_price(client))
+    return Needs(rules, solvers, verifiers, obstacle, going_price(client), options)
 
 
 def _measure(client: Client, bundle: Bundle, spec: TaskSpec) -> tuple[int, tasks.Footprint]:

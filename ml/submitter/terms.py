@@ -210,7 +210,11 @@ class Offer(NamedTuple):
     spec: TaskSpec
     estimate: Estimate
     needs: Needs
-    options: Options = NO_OPTIONS
+
+    @property
+    def options(self) -> Options:
+        """What is submitted besides the spec."""
+        return self.needs.options
 
 
 def make_offer(client: Client, given: Bundle, request: Request = USUAL) -> Offer:
@@ -225,7 +229,7 @@ def offer_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) 
     """Price a spec with the options that a request asks for."""
     options = options_for(client, bundle, spec, request)
     spec, estimate = price_fairly(client, bundle, spec, options)
-    return Offer(bundle, spec, estimate, needs_of(client, bundle, spec, estimate), options)
+    return Offer(bundle, spec, estimate, needs_of(client, bundle, spec, estimate, options))
 
 
 def require_affordable(fee: int, max_fee: int | None) -> None:
