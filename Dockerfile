@@ -11,17 +11,41 @@ ENV PATH=/opt/solvent/bin:$PATH PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK
 WORKDIR /source
 COPY constraints.txt .
 
-FROM tools AS build
-COPY . .
-RUN pip install --constraint constraints.txt .
+# Each stage copies only what it needs, so that a change to the Python sources rebuilds nothing but `package`.
+FROM tools AS requirements
+COPY pyproject.toml .
+RUN python -c 'import tomllib; toml = tomllib.load(open("pyproject.toml", "rb")); project = toml["project"]; \
+lists = {"build": toml["build-system"]["requires"], "node": project["dependencies"], "ml": project["optional-dependencies"]["ml"]}; \
+[print(*names, sep="\n", file=open(f"{name}.txt", "w"), flush=True) for name, names in lists.items()]'
 
-# PyTorch comes before the sources, which change more often. Its own wheels for Linux carry CUDA, three gigabytes that no
-# worker uses: name an index with wheels for the CPU with --build-arg PIP_EXTRA_INDEX_URL=... to leave it out.
-FROM tools AS build-worker
+FROM tools AS node-dependencies
+COPY --from=requirements /source/node.txt .
+RUN pip install --constraint constraints.txt --requirement node.txt
+
+# PyTorch's own wheels for Linux carry CUDA, three gigabytes that no worker uses: name an index with wheels for the CPU with
+# --build-arg PIP_EXTRA_INDEX_URL=... to leave it out.
+FROM tools AS worker-dependencies
 ARG PIP_EXTRA_INDEX_URL
 RUN pip install --constraint constraints.txt torch
+COPY --from=requirements /source/node.txt /source/ml.txt ./
+RUN pip install --constraint constraints.txt --requirement node.txt --requirement ml.txt
+
+FROM tools AS builder
+COPY --from=requirements /source/build.txt .
+RUN pip install --constraint constraints.txt --requirement build.txt
+
+FROM builder AS kernels
+COPY setup.py .
+COPY ml/exact/csrc solvent/ml/exact/csrc
+COPY ml/exact/kernel_build.py solvent/ml/exact/
+COPY runtime/blake2b.c runtime/blake2b.h solvent/runtime/
+RUN python setup.py build_ext --build-lib /kernels \
+    && ls /kernels/solvent/ml/exact/_kernels*.so /kernels/solvent/runtime/_blake2b*.so
+
+FROM builder AS package
 COPY . .
-RUN pip install --constraint constraints.txt '.[ml]'
+RUN SOLVENT_WITHOUT_KERNELS=1 pip install --no-deps --no-build-isolation --prefix /package .
+COPY --from=kernels /kernels /package/lib/python3.11/site-packages
 
 FROM python:3.11-slim-bookworm AS base
 RUN apt-get update \
@@ -38,14 +62,16 @@ VOLUME /data
 ENTRYPOINT ["solvent"]
 
 FROM base AS worker
-COPY --from=build-worker /opt/solvent /opt/solvent
+COPY --from=worker-dependencies /opt/solvent /opt/solvent
+COPY --from=package /package /opt/solvent
 ENV SOLVENT_URL=http://127.0.0.1:9944
 HEALTHCHECK --interval=10s --timeout=15s --start-period=120s --retries=6 \
     CMD ["python", "-c", "import os; from urllib.request import urlopen; urlopen(os.environ['SOLVENT_URL'] + '/health', timeout=12)"]
 CMD ["worker", "--help"]
 
 FROM base AS node
-COPY --from=build /opt/solvent /opt/solvent
+COPY --from=node-dependencies /opt/solvent /opt/solvent
+COPY --from=package /package /opt/solvent
 EXPOSE 30333 9944
 HEALTHCHECK --interval=10s --timeout=15s --start-period=120s --retries=6 \
     CMD ["python", "-c", "from urllib.request import urlopen; urlopen('http://127.0.0.1:9944/health', timeout=12)"]
