@@ -10,7 +10,7 @@ KERNEL_SOURCES := $(wildcard ml/exact/csrc/* runtime/blake2b.*)
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-stories test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
+.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-stories test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
 
 help:  ## List the targets
 	@./run
@@ -69,6 +69,10 @@ test-browser: $(STAMP)  ## The explorer in a real Chromium
 test-clients: $(STAMP)  ## The JavaScript package in TypeScript, and other people's JSON-RPC clients, on a running node
 	@command -v node >/dev/null && command -v npm >/dev/null || { echo "No Node.js, so nothing in JavaScript was tested: apt-get install nodejs npm"; exit 1; }
 	$(BIN)/python -m pytest tests/clients tests/rpc/transport/test_interop.py
+
+test-deploy: $(STAMP)  ## deploy/nginx.conf in a real nginx, and the systemd units
+	@PATH=$$PATH:/usr/sbin command -v nginx >/dev/null && command -v systemd-analyze >/dev/null || { echo "No nginx or systemd, so nothing was tested: apt-get install nginx openssl systemd"; exit 1; }
+	$(BIN)/python -m pytest tests/deploy
 
 test-slow: $(STAMP)  ## The long property tests and stories
 	$(BIN)/python -m pytest -m slow

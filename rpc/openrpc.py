@@ -122,9 +122,9 @@ returning null.
 it receives the newest head (and up to 15 before it), and complete timelines in batches. A client that does not read for
 20 seconds is disconnected.
 
-**Unsafe methods** are for the node's operator. They are served to local callers unless `--rpc-external` is given;
-`--rpc-methods safe` or `unsafe` overrides that. Browser requests are accepted from local origins and from those listed
-in `--rpc-cors`.
+**Unsafe methods** are for the node's operator. They are served to local callers unless `--rpc-external` is given
+or the request comes through a [reverse proxy](reverse-proxy.md); `--rpc-methods safe` or `unsafe` overrides that.
+Browser requests are accepted from local origins and from those listed in `--rpc-cors`.
 
 **Limits.** `--rpc-max-*` and `--rpc-rate-limit` limit connections, subscriptions, message sizes and call rates. All
 connections together may buffer 64 MiB (`--rpc-max-held`) of incomplete, unanswered or unread messages. Above that,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, fields
 from functools import wraps
+from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ from solvent.cli.output import AMOUNT
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.node.config import NodeConfig
 from solvent.node.keystore import SeedSigner
-from solvent.rpc.transport.settings import RpcLimits, RpcSettings
+from solvent.rpc.transport.settings import Network, RpcLimits, RpcSettings
 
 DEFAULTS = RpcLimits()
 MIB = 1024 * 1024
@@ -41,6 +42,7 @@ class Serving:
     prometheus_port: int | None
     prometheus_external: bool
     log_format: str
+    trusted_proxies: tuple[Network, ...] = ()
 
     def configure(self, folder: Path, genesis: dict[str, Any], index: bool) -> NodeConfig:
         """Build the configuration of a node with its data in ``folder``. ``index`` is the default of ``--index``."""
@@ -60,9 +62,9 @@ class Serving:
         )
 
     def _settings(self) -> RpcSettings:
-        """Return the RPC server's settings. ``auto`` serves unsafe methods to this machine only."""
+        """Return the RPC server's settings. ``auto`` serves unsafe methods only to direct, local requests."""
         allows_unsafe = self.methods == "unsafe" or (self.methods == "auto" and not self.rpc_external)
-        return RpcSettings(self.limits, self.cors, allows_unsafe)
+        return RpcSettings(self.limits, self.cors, allows_unsafe, self.methods == "unsafe", self.trusted_proxies)
 
 
 def _host(is_external: bool) -> str:
@@ -71,6 +73,13 @@ def _host(is_external: bool) -> str:
 
 def _split(_: click.Context, __: click.Parameter, value: str | None) -> tuple[str, ...]:
     return tuple(origin.strip() for origin in (value or "").split(",") if origin.strip())
+
+
+def _parse_networks(context: click.Context, option: click.Parameter, value: str | None) -> tuple[Network, ...]:
+    try:
+        return tuple(ip_network(text) for text in _split(context, option, value))
+    except ValueError as error:
+        raise click.BadParameter(f"{error}; give addresses or networks, such as 127.0.0.1,10.0.0.0/8") from None
 
 
 _OPTIONS = combine(
@@ -106,7 +115,16 @@ _OPTIONS = combine(
         type=click.Choice(["auto", "safe", "unsafe"]),
         default="auto",
         show_default=True,
-        help="Choose whether to serve unsafe RPC methods; auto serves them unless --rpc-external is set.",
+        help="Choose whether to serve unsafe RPC methods; auto serves them unless --rpc-external is set or the "
+        "request has a reverse proxy's forwarding headers.",
+    ),
+    click.option(
+        "--rpc-trusted-proxies",
+        "trusted_proxies",
+        callback=_parse_networks,
+        metavar="NETWORKS",
+        help="Take the client's address for rate limits from X-Forwarded-For if one of these reverse proxies sent it "
+        "(comma-separated addresses or networks). Default: none.",
     ),
     click.option(
         "--rpc-cors",

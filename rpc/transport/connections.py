@@ -1,6 +1,7 @@
 """RPC connection limits: connection counts, buffered bytes, slow readers, and error isolation.
 
-- At most ``connections`` at once, and half of that from one remote address; more are closed as they come.
+- At most ``connections`` at once, and half of that from one remote address that is no trusted reverse proxy; more are
+  closed as they come.
 - Together they may make the node hold `RpcLimits.held_bytes`; past that, a caller with more than an equal share is cut
   off, so that short requests continue while somebody floods.
 - A caller that reads slower than `SLOWEST_READER`, or stops reading for `SEND_SECONDS`, is cut off.
@@ -15,7 +16,8 @@ from contextlib import contextmanager
 
 import trio
 
-from solvent.rpc.transport.settings import RpcLimits
+from solvent.rpc.transport.forwarding import is_trusted
+from solvent.rpc.transport.settings import Network, RpcLimits
 
 SEND_SECONDS = 20.0
 SLOWEST_READER = 16 * 1024
@@ -143,8 +145,8 @@ class GuardedStream:
 class Gate:
     """Counts connections and calls. Mutable."""
 
-    def __init__(self, limits: RpcLimits) -> None:
-        self.limits = limits
+    def __init__(self, limits: RpcLimits, trusted_proxies: tuple[Network, ...] = ()) -> None:
+        self.limits, self._trusted_proxies = limits, trusted_proxies
         self.open: dict[GuardedStream, str] = {}
         self.refused = 0
         self.held = self.overdrawn = 0
@@ -158,7 +160,8 @@ class Gate:
         """Return whether another connection may stay."""
         address = address_of(stream)
         others = sum(other == address for other in self.open.values())
-        from_one = self.limits.connections if is_local(address) else max(self.limits.connections // 2, 1)
+        is_shared = is_local(address) or is_trusted(address, self._trusted_proxies)
+        from_one = self.limits.connections if is_shared else max(self.limits.connections // 2, 1)
         if len(self.open) >= self.limits.connections or others >= from_one:
             self.refused += 1
             return False

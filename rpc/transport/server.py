@@ -31,6 +31,7 @@ from solvent.rpc.node_view import NodeView
 from solvent.rpc.transport.blobs import handle_blob
 from solvent.rpc.transport.connections import Gate, GuardedStream, serve_connections
 from solvent.rpc.transport.draining import STREAM, drained, is_call
+from solvent.rpc.transport.forwarding import find_client, is_forwarded, rate_key
 from solvent.rpc.transport.health import check_health
 from solvent.rpc.transport.http import Connection
 from solvent.rpc.transport.metrics import build_metrics_app
@@ -78,7 +79,7 @@ class Server:
 
     def __init__(self, node: NodeView, settings: RpcSettings) -> None:
         self.node, self.settings = node, settings
-        self.gate = Gate(settings.limits)
+        self.gate = Gate(settings.limits, settings.trusted_proxies)
         self._rations = Rations(trio.current_time)
         self._origins = Origins(settings.origins)
 
@@ -94,11 +95,13 @@ class Server:
         app = Starlette(routes=routes)
 
         async def with_origin(scope: Scope, receive: Receive, send: Send) -> None:
-            """Refuse disallowed origins, and add CORS headers for the others."""
+            """Refuse disallowed origins, add CORS headers for the others, and put the real client into the scope."""
             if scope["type"] not in ("http", "websocket"):
                 await app(scope, receive, send)
                 return
             headers = Headers(scope=scope)
+            peer, port = scope.get("client") or ("", 0)
+            scope["client"] = (find_client(peer, headers, self.settings.trusted_proxies), port)
             origin = headers.get("origin")
             if not self._origins.allows(origin, headers.get("host")):
                 refusal = PlainTextResponse(f"origin {origin} is not allowed on this node; see --rpc-cors\n", 403)
@@ -117,8 +120,11 @@ class Server:
 
         return with_origin
 
-    def _caller(self, address: str) -> Caller:
-        return Caller(address, self._may_call, self.settings.allows_unsafe, None, self.gate.count, self._rations.spend)
+    def _caller(self, scope: Scope) -> Caller:
+        is_operator = self.settings.allows_forwarded_unsafe or not is_forwarded(Headers(scope=scope))
+        allows_unsafe = self.settings.allows_unsafe and is_operator
+        address = rate_key(scope["client"][0])
+        return Caller(address, self._may_call, allows_unsafe, None, self.gate.count, self._rations.spend)
 
     def _may_call(self, address: str) -> bool:
         return self.gate.may_call(address, trio.current_time())
@@ -142,16 +148,14 @@ class Server:
             late = PlainTextResponse("the request timed out\n", 408, {"Connection": "close"})
             await late(scope, receive, send)
             return
-        host = scope["client"][0] if scope.get("client") else ""
         pause, batch = trio.lowlevel.checkpoint, self.settings.limits.batch
-        content = await answer(TABLE, self.node, bytes(body), pause, self._caller(host), batch)
+        content = await answer(TABLE, self.node, bytes(body), pause, self._caller(scope), batch)
         headers = [] if content is None else [(b"content-length", str(len(content)).encode()), JSON_HEADER]
         await send({"type": "http.response.start", "status": 204 if content is None else 200, "headers": headers})
         await send({"type": "http.response.body", "body": content or b""})
 
     async def _websocket(self, websocket: WebSocket) -> None:
-        address = websocket.client.host if websocket.client else ""
-        await Session(TABLE, self.node, self.gate, websocket, self._caller(address)).run()
+        await Session(TABLE, self.node, self.gate, websocket, self._caller(websocket.scope)).run()
 
     async def _health(self, request: Request) -> Response:
         health = check_health(self.node)

@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from dataclasses import dataclass, field
+from ipaddress import IPv4Network, IPv6Network
+
+Network = IPv4Network | IPv6Network
 
 
 @dataclass(frozen=True, slots=True)
@@ -28,3 +31,7 @@ class RpcSettings:
     limits: RpcLimits = field(default_factory=RpcLimits)
     origins: tuple[str, ...] = ()
     allows_unsafe: bool = True
+    allows_forwarded_unsafe: bool = False
+    """Whether requests with forwarding headers get unsafe methods too (`solvent.rpc.transport.forwarding`)."""
+    trusted_proxies: tuple[Network, ...] = ()
+    """The reverse proxies whose ``X-Forwarded-For`` names the client."""

@@ -1,0 +1,101 @@
+"""``deploy/nginx.conf`` in a real nginx on loopback, with TLS, in front of a node."""
+
+from __future__ import annotations
+
+import json
+import random
+import shutil
+import socket
+import ssl
+import subprocess
+from collections.abc import Iterator
+from ipaddress import ip_network
+from pathlib import Path
+from typing import Any
+
+import httpx
+import pytest
+
+from solvent.client import Client
+from solvent.errors import RpcFailed
+from solvent.rpc.transport.settings import RpcLimits, RpcSettings
+from solvent.runtime.crypto import derive_seed
+from tests.support.node import ROOT, running_node
+
+NGINX = shutil.which("nginx") or shutil.which("nginx", path="/usr/sbin")
+RATE = 60
+pytestmark = [pytest.mark.story, pytest.mark.skipif(not NGINX, reason="needs nginx; make test-deploy insists on it")]
+
+
+def write_configuration(folder: Path, port: int, node: str) -> Path:
+    """The shipped file with this test's ports and certificate, inside the least that nginx needs around it."""
+    making = "openssl req -x509 -newkey ed25519 -nodes -keyout privkey.pem -out fullchain.pem -subj /CN=test -addext"
+    subprocess.run([*making.split(), "subjectAltName=IP:127.0.0.1"], cwd=folder, check=True, capture_output=True)
+    site = (ROOT / "deploy" / "nginx.conf").read_text(encoding="utf-8")
+    site = site.replace("listen 443", f"listen 127.0.0.1:{port}").replace("127.0.0.1:9944", node)
+    site = site.replace("/etc/letsencrypt/live/node.example.org", str(folder))
+    kinds = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    paths = " ".join(f"{kind}_temp_path {folder}/{kind};" for kind in kinds)
+    main = f"daemon off; master_process off; pid {folder}/pid; events {{}} http {{ access_log off; {paths}\n{site}}}"
+    (folder / "nginx.conf").write_text(main, encoding="utf-8")
+    return folder / "nginx.conf"
+
+
+@pytest.fixture
+def public(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
+    """A client of nginx, once that answers."""
+    settings = RpcSettings(RpcLimits(rate=RATE), trusted_proxies=(ip_network("127.0.0.1"),))
+    with running_node(tmp_path / "node", rpc=settings) as (node, direct):
+        assert direct.call("system_peers") == []
+        with socket.create_server(("127.0.0.1", 0)) as probe:
+            port = probe.getsockname()[1]
+        file = write_configuration(tmp_path, port, f"127.0.0.1:{node.rpc_port}")
+        monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "fullchain.pem"))
+        command = [str(NGINX), "-e", "stderr", "-c", str(file)]
+        with subprocess.Popen(command) as nginx:
+            try:
+                with Client(f"https://127.0.0.1:{port}", patience=20.0) as client:
+                    assert client.call("system_name")
+                    yield client
+            finally:
+                nginx.kill()
+
+
+def post(client: Client, source: str, body: Any, headers: dict[str, str]) -> Any:
+    transport = httpx.HTTPTransport(local_address=source, verify=ssl.create_default_context())
+    with httpx.Client(transport=transport) as http:
+        return http.post(client.url, content=json.dumps(body), headers=headers).json()
+
+
+def test_clients_get_safe_methods_only_whatever_headers_they_send(public: Client) -> None:
+    claims = ({}, {"X-Forwarded-For": ""}, {"X-Forwarded-For": "127.0.0.1"}, {"Connection": "X-Forwarded-For"})
+    for headers in claims:
+        answer = post(public, "127.0.0.2", {"jsonrpc": "2.0", "id": 1, "method": "system_peers"}, headers)
+        assert "unsafe" in answer["error"]["message"]
+
+
+def test_a_websocket_gets_subscriptions_and_safe_methods_only(public: Client) -> None:
+    with public.subscribe("chain_subscribeNewHeads") as heads:
+        assert "number" in next(iter(heads))
+    with pytest.raises(RpcFailed, match="unsafe"):
+        public.subscribe("system_peers")
+
+
+def test_a_large_blob_goes_up_and_comes_down(public: Client) -> None:
+    data = random.Random(1).randbytes(64 * 1024 * 1024)
+    root = public.put_blob(data, derive_seed("//Alice"))
+    assert public.get_blob(root) == data
+    part = httpx.get(f"{public.url}/blobs/{root.hex()}", headers={"Range": "bytes=5-9"})
+    assert (part.status_code, part.content) == (206, data[5:10])
+
+
+def test_each_client_has_its_own_rate_limit_and_cannot_claim_another(public: Client) -> None:
+    calls = [{"jsonrpc": "2.0", "id": number, "method": "system_name"} for number in range(RATE)]
+
+    def count_refused(source: str, claim: str) -> int:
+        headers = {"X-Forwarded-For": claim, "X-Real-IP": claim, "Forwarded": f"for={claim}"}
+        return sum("error" in answer for answer in post(public, source, calls, headers))
+
+    assert count_refused("127.0.0.2", "127.0.0.3") == 0
+    assert count_refused("127.0.0.2", "127.0.0.4") > RATE // 2
+    assert count_refused("127.0.0.3", "127.0.0.2") == 0
