@@ -40,6 +40,8 @@ SPECIALS = np.array(
     ],
     dtype=np.uint32,
 )  # fmt: skip
+HALF_SPECIALS = np.array([0x8000, 0x0001, 0x83FF, 0x0400, 0x7BFF, 0xFC00, 0x7C01, 0x7F7F, 0xFF80, 0x7F81], dtype="<u2")
+"""Zero, subnormals, the largest number, infinity and a NaN, of float16 and of bfloat16."""
 
 
 def words(count: int, seed: int) -> np.ndarray:
@@ -267,8 +269,10 @@ def compute_node(backend: Backend, checked: CheckedProgram, given: Sequence[Arra
 
 
 def example_array(kind: TensorType, seed: int) -> np.ndarray:
-    """Generate an example input: arbitrary floats, or integers mostly below 7 with some outliers."""
+    """Generate an example input: arbitrary floats or bytes, or integers mostly below 7 with some outliers."""
     raw = words(kind.elements, seed)
+    if kind.dtype == "u8":
+        return np.concatenate([HALF_SPECIALS.view(np.uint8), raw.astype(np.uint8)])[: kind.elements].reshape(kind.shape)
     near = np.where(raw % np.uint32(9) < 8, raw % np.uint32(7), raw).astype(np.uint32)
     data = wild_floats(kind.elements, seed) if kind.dtype == "f32" else near.astype(DTYPES[kind.dtype])
     return data.reshape(kind.shape)

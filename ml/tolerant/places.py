@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Sequence
+from functools import partial
 
 import numpy as np
+
 import torch
 from torch import Tensor
 from torch.nn import functional
@@ -92,9 +94,13 @@ def _concat(node: Application, device: str) -> Function:
     return lambda *parts: torch.cat(parts, node.attributes[0])
 
 
-def _take_rows(table: Tensor, index: Tensor) -> Tensor:
+def _take_rows(table: Tensor, index: Tensor, half: torch.dtype | None = None) -> Tensor:
     known, place = known_places(index, len(table))
-    return torch.where(known[..., None], table[place], NAN)
+    return torch.where(known[..., None], _widen(table[place], half) if half else table[place], NAN)
+
+
+def _widen(stored: Tensor, half: torch.dtype) -> Tensor:
+    return stored.contiguous().view(half).squeeze(-1).float()
 
 
 def _scatter_rows(node: Application, device: str) -> Function:
@@ -195,6 +201,10 @@ def _dither(node: Application, device: str) -> Function:
 OPERATORS: dict[str, Build] = {
     "transpose": same(torch.t),
     "take_rows": same(_take_rows),
+    "take_rows_bf16": same(partial(_take_rows, half=torch.bfloat16)),
+    "take_rows_f16": same(partial(_take_rows, half=torch.float16)),
+    "widen_bf16": same(partial(_widen, half=torch.bfloat16)),
+    "widen_f16": same(partial(_widen, half=torch.float16)),
     "reshape": _reshape,
     "broadcast_to": _broadcast_to,
     "cast": _cast,

@@ -119,6 +119,13 @@ def _program(function: Callable[[sf.Format, int], int], gas: int, since: int = 1
     return Operation((Kind.F32,), Kind.F32, partial(function, sf.F32), gas, program=True, since=since)
 
 
+def _widening(fmt: sf.Format) -> Operation:
+    def widen(low: int, high: int) -> int:
+        return sf.convert(fmt, sf.F32, (high & 0xFF) << 8 | low & 0xFF)
+
+    return Operation((Kind.U32, Kind.U32), Kind.F32, widen, since=4)
+
+
 def _comparison(function: Callable[[sf.Format, int, int], bool], fmt: sf.Format) -> Operation:
     return _float_operation(lambda f, a, b: int(function(f, a, b)), fmt, 2, result=Kind.I32)
 
@@ -132,8 +139,8 @@ class Opcode(IntEnum):
 
     SELECT picks its second source where the first (i32) is not 0, else its third. MOVE copies raw bits of any kind.
     PHILOX takes four counter words, two key words and the number of the word wanted. DITHER takes a number, a random
-    word and a mask of its lowest bits: it adds the word there, then clears them. An f32 result that is NaN is
-    canonical, except MOVE's.
+    word and a mask of its lowest bits: it adds the word there, then clears them. BF16_TO_F32 and F16_TO_F32 take a
+    number's low and high byte. An f32 result that is NaN is canonical, except MOVE's.
     """
 
     operation: Operation
@@ -163,7 +170,7 @@ class Opcode(IntEnum):
     PHILOX = Operation((_U32,) * 7, _U32, _philox_word, gas=16)
     DITHER_F32 = Operation((_F32, _U32, _U32), _F32, _dither)
 
-    # From here on what a `map` can do. Programs hold places in this part of the list: what is new comes last.
+    # From here on what a `map` can do, unless it reads u32. Programs hold places in this part: what is new comes last.
     ADD_F32 = _float_operation(sf.add, sf.F32, 2)
     SUB_F32 = _float_operation(sf.subtract, sf.F32, 2)
     MUL_F32 = _float_operation(sf.multiply, sf.F32, 2)
@@ -197,6 +204,8 @@ class Opcode(IntEnum):
     COS_F32 = _program(approximations.cosine, gas=24)
     QUICK_GELU_F32 = _program(quick_gelu.gelu, gas=12, since=2)
     QUICK_GELU_SLOPE_F32 = _program(quick_gelu.gelu_slope, gas=12, since=2)
+    BF16_TO_F32 = _widening(sf.BF16)
+    F16_TO_F32 = _widening(sf.F16)
 
 
 OPCODES = {opcode: opcode.operation for opcode in Opcode}

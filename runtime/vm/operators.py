@@ -16,6 +16,7 @@ from solvent.runtime.vm import (
     operators_normal,
     operators_training,
     operators_views,
+    operators_widening,
 )
 from solvent.runtime.vm.operator_base import Application, Operator
 
@@ -31,6 +32,7 @@ _FAMILIES = (
     operators_indexing,
     operators_normal,
     operators_training,
+    operators_widening,
 )
 
 OPERATORS: dict[str, Operator] = {operator.name: operator for family in _FAMILIES for operator in family.OPERATORS}

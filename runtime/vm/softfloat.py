@@ -37,6 +37,8 @@ def _format(width: int, fraction: int) -> Format:
     return Format(width, fraction, fraction + 1, 1 << (width - 1), infinity, nan, least_exponent)
 
 
+BF16 = _format(16, 7)
+F16 = _format(16, 10)
 F32 = _format(32, 23)
 F64 = _format(64, 52)
 

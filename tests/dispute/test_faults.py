@@ -47,7 +47,7 @@ def test_a_wrong_result_of_any_operator_is_found_at_its_element(value: int) -> N
     played = play_fault(toy, WrongResult(1, value, element, flip_of(toy, value)))
     evidence = evidence_of(played, Reason.WRONG_RESULT)
     node, _ = toy.checked.producer(value)
-    operator = ("key key", "noise noise")[value] if node < 0 else toy.checked.program.nodes[node].op
+    operator = ("key key", "noise noise", "state halves")[value] if node < 0 else toy.checked.program.nodes[node].op
     assert (evidence.value, evidence.element, evidence.operator) == (value, element, operator)
     assert int(evidence.claimed, 16) ^ int(evidence.computed, 16) == flip_of(toy, value)
     assert evidence.opcode == evidence.log[-1].opcode
@@ -58,9 +58,11 @@ def harmful_misreading(toy: Toy, value: int) -> WrongOperand:
     cheat = copy(toy.tracer())
     for element in range(min(2, toy.checked.values[value].elements)):
         honest = toy.tracer().run_element(1, value, element)
-        read = honest.operands[0]
+        read, (node, _) = honest.operands[0], toy.checked.producer(value)
+        reads_bytes = node < 0 or any(kind.dtype == "u8" for kind in toy.checked.application(node).inputs)
+        large = () if reads_bytes else (1 << 30, 1 << 31)
         for operand in range(len(read)):
-            for flip in (1 << 30, 1 << 31, 1, 2, 3, read[operand] ^ read[operand - 1]):  # the last makes two equal
+            for flip in (*large, 1, 2, 3, read[operand] ^ read[operand - 1]):  # the last makes two equal
                 cheat.fault = WrongOperand(1, value, element, operand, flip)
                 if cheat.run_element(1, value, element).registers[-1][0] != honest.registers[-1][0]:
                     return cheat.fault
@@ -73,7 +75,7 @@ def test_a_misread_operand_of_any_operator_is_found(value: int) -> None:
     fault = harmful_misreading(toy, value)
     evidence = evidence_of(play_fault(toy, fault), Reason.WRONG_OPERAND)
     assert (evidence.value, evidence.element) == (value, fault.element)
-    assert evidence.operand.startswith("value ")
+    assert evidence.operand.startswith("state" if toy.checked.producer(value)[0] < 0 else "value ")
     assert int(evidence.claimed, 16) ^ int(evidence.computed, 16) == fault.flip
 
 

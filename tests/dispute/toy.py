@@ -174,14 +174,15 @@ def long_sums() -> Toy:
 
 @cache
 def menagerie() -> Toy:
-    """Every operator's example, from two keys, with every value kept: whatever goes wrong shows in the end state."""
+    """Every operator's example, from two keys and some bytes. Every value is kept, so any fault shows in the end."""
     at = Builder()
     key, noise = at.input("key", "key", "u32", 2), at.input("noise", "noise", "u32", 2)
+    halves, stored = at.input("state", "halves", "u8", 3, 5, 2), pack("<15e", *[0.37 * k - 2 for k in range(15)])
 
     @cache
     def drawn(kind: TensorType) -> int:
-        if kind == ("u32", (2,)):
-            return key
+        if kind.dtype in ("u32", "u8"):
+            return key if kind.dtype == "u32" else halves
         low, high = (0.0, 3.0) if kind.dtype == "i32" else (-1.0, 2.0)
         number = at.node("uniform", key, attributes=(at.count, bits(low), bits(high), *kind.shape))
         return at.node("cast", number, attributes=(1,)) if kind.dtype == "i32" else number
@@ -192,8 +193,9 @@ def menagerie() -> Toy:
         outputs = len(operator.shapes(attributes, kinds))
         at.node(operator.name, *map(drawn, kinds), attributes=attributes, outputs=outputs)
     checked = at.check(**{f"value{value:03}": value for value in range(at.count)})
-    job = Job(checked.root, EMPTY_STATE_ROOT, 0, 1, 123456789, NOTHING, (), tensor_root(b""), 0, 987654321)
-    return Toy(checked, job, Inputs({}, (), b""))
+    start = state_tree([("halves", "u8", (3, 5, 2), tensor_root(stored))]).root
+    job = Job(checked.root, start, 0, 1, 123456789, NOTHING, (), tensor_root(b""), 0, 987654321)
+    return Toy(checked, job, Inputs({"halves": stored}, (), b""))
 
 
 Player = Callable[[Game], Move | None]

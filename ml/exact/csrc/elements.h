@@ -23,3 +23,37 @@ ELEMENT(nll) {
     int known = label >= 0 && label < columns;
     return known ? to_bits(((const float *)in->in[0])[at * columns + label]) ^ 0x80000000u : 0x7fc00000u;
 }
+
+/* Number `at` of a half-precision tensor, widened. A float16 subnormal is an integer times 2^-24, which is exact. */
+INLINE uint32_t half_at(const void *tensor, int64_t at) {
+    uint16_t half;
+    memcpy(&half, (const char *)tensor + 2 * at, 2); /* bytes in a mapped file need not be aligned */
+    return half;
+}
+INLINE uint32_t bf16_at(const void *tensor, int64_t at) { return half_at(tensor, at) << 16; }
+INLINE uint32_t f16_at(const void *tensor, int64_t at) {
+    uint32_t half = half_at(tensor, at), size = half & 0x7fffu;
+    uint32_t small = to_bits((float)(int32_t)size * 0x1p-24f), large = (size << 13) + (size >= 0x7c00u ? 0x70000000u : 0x38000000u);
+    uint32_t is_small = 0u - (size < 0x400u); /* a mask, since compilers do not vectorize a branch around a float operation */
+    return (half & 0x8000u) << 16 | (small & is_small) | (large & ~is_small);
+}
+
+ELEMENT(widen_bf16) { return bf16_at(in->in[0], at); }
+ELEMENT(widen_f16) { return f16_at(in->in[0], at); }
+
+/* Which number of the table an element of the looked-up rows is; -1 for a row outside of it, which reads NaN. */
+INLINE int64_t looked_up(const struct solvent_instruction *in, int64_t at) {
+    int64_t rows = in->stride[0][SOLVENT_RANK - 3], columns = in->stride[0][SOLVENT_RANK - 2];
+    int64_t row = ((const int32_t *)in->in[1])[at / columns];
+    return row >= 0 && row < rows ? row * columns + at % columns : -1;
+}
+
+ELEMENT(take_rows_bf16) {
+    int64_t place = looked_up(in, at);
+    return place < 0 ? 0x7fc00000u : bf16_at(in->in[0], place);
+}
+
+ELEMENT(take_rows_f16) {
+    int64_t place = looked_up(in, at);
+    return place < 0 ? 0x7fc00000u : f16_at(in->in[0], place);
+}

@@ -18,15 +18,17 @@
 #include "pooling.h"
 #include "elements.h"
 
-/* Operators of elements.h. Outputs that may read earlier ones are computed by one thread (ml/exact/instructions.py). */
+/* Operators of elements.h. Outputs that may read earlier ones are computed by one thread (ml/exact/instructions.py).
+ * No output can overwrite the copy of the record, so the compiler may keep it in registers and vectorize the loop. */
 #define ELEMENT_LOOP(code, name) \
     case code: \
         for (int k = 0; k < in->outputs; k++) { \
             struct share mine = share_of(in->size[k], part, parts); \
-            uint32_t *out = in->out[k]; \
+            const struct solvent_instruction node = *in; \
+            uint32_t *out = node.out[k]; \
             for (int64_t at = mine.first; at < mine.last; at++) { \
-                uint32_t bits = element_##name(in, k, at, step); \
-                out[at] = in->scalar[k] && (bits & 0x7fffffffu) > 0x7f800000u ? 0x7fc00000u : bits; \
+                uint32_t bits = element_##name(&node, k, at, step); \
+                out[at] = node.scalar[k] && (bits & 0x7fffffffu) > 0x7f800000u ? 0x7fc00000u : bits; \
             } \
         } \
         break;

@@ -1,6 +1,7 @@
 /* Softmax and layer norm over rows, with their gradients. size: rows, columns. */
 
-/* scalar: scale, causal flag; size[2]: rows of a matrix. out: max, total, probabilities. A row is computed up to the end of the
+/* scalar: scale, causal flag; size[2]: rows of a matrix; offset: rows of the matrix before the first.
+ * out: max, total, probabilities. A row is computed up to the end of the
  * span in which its mask begins. Each stage takes several rows, so that the processor can go on with one while another ends. */
 static void softmax(const struct solvent_instruction *in, int part, int parts) {
     enum { TOGETHER = 8 };
@@ -13,7 +14,7 @@ static void softmax(const struct solvent_instruction *in, int part, int parts) {
         for (int r = 0; r < rows; r++) {
             const float *x = (const float *)in->in[0] + (first + r) * columns;
             float *to = out[r] = (float *)in->out[2] + (first + r) * columns, filler = x[0] * scale;
-            seen[r] = in->scalar[1] ? between(0, (first + r) % in->size[2] + 1, columns) : columns;
+            seen[r] = in->scalar[1] ? between(0, (in->offset[0] + first + r) % in->size[2] + 1, columns) : columns;
             whole[r] = between(0, (seen[r] + SPAN - 1) / SPAN * SPAN, columns);
             INDEPENDENT
             for (int64_t c = 0; c < whole[r]; c++) to[c] = x[c] * scale;

@@ -55,12 +55,20 @@ enum solvent_op {
     OP_MOVE_BYTE,
     OP_IOTA,
     OP_NLL,
+    OP_WIDEN_BF16,
+    OP_WIDEN_F16,
+    OP_TAKE_ROWS_BF16,
+    OP_TAKE_ROWS_F16,
 };
 
 /* Operators whose kernel is their function in elements.h. */
 #define ELEMENTS(EACH) \
     EACH(OP_IOTA, iota) \
-    EACH(OP_NLL, nll)
+    EACH(OP_NLL, nll) \
+    EACH(OP_WIDEN_BF16, widen_bf16) \
+    EACH(OP_WIDEN_F16, widen_f16) \
+    EACH(OP_TAKE_ROWS_BF16, take_rows_bf16) \
+    EACH(OP_TAKE_ROWS_F16, take_rows_f16)
 
 /* Operations of a map's line, by code. */
 enum map_code {

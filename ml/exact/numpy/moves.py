@@ -7,6 +7,7 @@ from collections.abc import Callable
 import numpy as np
 
 from solvent.ml.exact.backend import Array, Instruction
+from solvent.ml.exact.halves import widen_halves
 from solvent.ml.exact.numpy import functions as fn
 from solvent.ml.exact.numpy.functions import canonical, f32, i32, i64, u32
 from solvent.ml.exact.numpy.sums import Inputs, Operator, Outputs, scalar
@@ -211,6 +212,24 @@ def take_rows(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
     return (canonical(np.where(known[:, None], table[np.where(known, index, 0)], NAN)),)
 
 
+def _read_halves(instruction: Instruction, inputs: Inputs) -> Array:
+    assert instruction.application is not None
+    stored = instruction.application.inputs[0]
+    return inputs.flat(0, np.uint8, stored.elements).reshape(stored.shape)
+
+
+def widen(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
+    return (canonical(widen_halves(_read_halves(instruction, inputs), instruction.op.rpartition("_")[2])),)
+
+
+def take_half_rows(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
+    table = _read_halves(instruction, inputs)
+    index = inputs.flat(1, i32, instruction.sizes[0] // table.shape[1])
+    known = (index >= 0) & (index < len(table))
+    rows = widen_halves(table[np.where(known, index, 0)], instruction.op.rpartition("_")[2])
+    return (canonical(np.where(known[:, None], rows, NAN)),)
+
+
 def scatter_rows(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
     places, columns, rows = instruction.sizes
     grad, index = inputs.table(0, places, columns), inputs.flat(1, i32, places)
@@ -281,6 +300,8 @@ OPERATORS: dict[str, Operator] = {
     "pad": pad,
     "concat": concat,
     "take_rows": take_rows,
+    **dict.fromkeys(("widen_bf16", "widen_f16"), widen),
+    **dict.fromkeys(("take_rows_bf16", "take_rows_f16"), take_half_rows),
     "scatter_rows": scatter_rows,
     "nll_backward": nll_backward,
     "max_pool": max_pool,

@@ -32,9 +32,10 @@ def test_every_operator_of_the_table_comes_out_near_the_exact_one() -> None:
     toy = menagerie()
     assert {node.op for node in toy.checked.program.nodes} == set(OPERATORS)
     runner = TorchRunner(toy.checked, toy.job, NOTHING, "fp32")
-    runner.load({})
+    start = {"halves": np.frombuffer(toy.inputs.state["halves"], np.uint8).reshape(3, 5, 2).copy()}
+    runner.load(start)
     runner.advance(0)
-    found, exact = runner.state(), Executor(toy.checked).run_step({}, toy.job, 0, {}, ()).state
+    found, exact = runner.state(), Executor(toy.checked).run_step(start, toy.job, 0, {}, ()).state
     for name, array in exact.items():
         node, output = toy.checked.producer(int(name.removeprefix("value")))
         operator = toy.checked.program.nodes[node].op if node >= 0 else "key"

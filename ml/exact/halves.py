@@ -1,0 +1,12 @@
+"""Half-precision tensors in NumPy, which has no bfloat16: ``u8[..., 2]`` arrays (`runtime.vm.operators_widening`)."""
+
+from __future__ import annotations
+
+import numpy as np
+
+
+def widen_halves(stored: np.ndarray, suffix: str) -> np.ndarray:
+    """Convert the bytes of ``bf16`` or ``f16`` numbers to float32, exactly. The last dimension is dropped."""
+    bits = np.ascontiguousarray(stored).view("<u2")
+    wide = bits.view("<f2").astype("<f4") if suffix == "f16" else (bits.astype("<u4") << np.uint32(16)).view("<f4")
+    return wide.reshape(stored.shape[:-1])
