@@ -105,6 +105,8 @@ class Importer:
     ) -> None:
         self._ledger, self._clock, self._is_verified = ledger, clock, is_verified
         self.limits = limits or ImportLimits()
+        self.allows: Callable[[int, bytes], bool] = lambda number, hash_: True
+        """Whether a block of this height and hash agrees with the trusted checkpoint."""
         self._ready: dict[bytes, Arrival] = {}
         """In the order of execution."""
         self._waiting: dict[bytes, Arrival] = {}
@@ -175,6 +177,8 @@ class Importer:
             return []
         if self.is_bad(header.parent):
             return self._reject(arrival, "its parent is invalid")
+        if not self.allows(header.number, hash_):
+            return self._reject(arrival, "it does not lead to the trusted checkpoint")
         effects = self._sort(arrival, now)
         return [*effects, *self.on_promised(hash_, now)] if hash_ in self._promised else effects
 

@@ -13,6 +13,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import Literal
 
+from solvent.chain.checkpoint import CheckpointConflict, TrustedChain
 from solvent.chain.clock_watch import ClockWatch
 from solvent.chain.db import Batch
 from solvent.chain.effects import Commit, Effect, Judge, NewBest, NewFinalized, Punish
@@ -55,9 +56,9 @@ from solvent.runtime.pallets.offences import HeaderEquivocation
 
 SWEPT_AT_ONCE = 2048
 
-NodeEffect = Effect | Imported | Missing | Equivocation | FinalityEffect | WarpRefused
-"""What happens inside. Out come `Effect`, `Equivocation`, `ReportEquivocation`, `KeyInUse`, `FinalityBroken` and
-`WarpRefused`."""
+NodeEffect = Effect | Imported | Missing | Equivocation | FinalityEffect | WarpRefused | CheckpointConflict
+"""What happens inside. Out come `Effect`, `Equivocation`, `ReportEquivocation`, `KeyInUse`, `FinalityBroken`,
+`WarpRefused` and `CheckpointConflict`."""
 Step = Callable[[float], list[NodeEffect]]
 _VERDICTS: dict[bool | None, Literal["accept", "ignore", "reject"]] = {True: "accept", False: "ignore", None: "reject"}
 
@@ -91,6 +92,7 @@ class ChainNode:
         self.sync = Sync(ledger, self.importer, self.requests, self.clock)
         self._statuses = Statuses(ledger, self.requests, self.sync)
         self.warp = Warp(ledger, self.clock, self.requests, self.sync.peers, warp) if warp else None
+        self.trusted: TrustedChain | None = None
         self.history = History(ledger, self.requests, self.sync.peers)
         self.keys = Keyring() if keys is None else keys
         self.readiness = ReadinessExchange(ledger, self.keys, self.clock, self.requests)
@@ -108,6 +110,11 @@ class ChainNode:
         if self.warp is None or self.warp.download is None:
             self._todo.append(self._sweep)
 
+    def trust(self, checkpoint: bytes) -> None:
+        """Execute only blocks that lead to this one, and those after it. Call it before the first peer connects."""
+        self.trusted = TrustedChain(self.ledger, self.requests, self.sync.peers, checkpoint)
+        self.importer.allows = self.trusted.allows
+
     # --- driving
 
     @property
@@ -116,12 +123,17 @@ class ChainNode:
         return self.warp is not None and self.warp.is_active
 
     @property
+    def is_behind(self) -> bool:
+        """Whether most peers are far ahead, or the trusted checkpoint is still to come."""
+        return self.sync.is_behind or (self.trusted is not None and not self.trusted.is_reached)
+
+    @property
     def sync_state(self) -> SyncState:
         """This node's sync progress."""
         download = self.warp.download if self.warp is not None else None
         share = (0.0 if download is None else download.share) if self.is_warping else None
         head = self.ledger.head_number
-        highest, is_syncing = max(head, self.sync.credible_target), self.is_warping or self.sync.is_behind
+        highest, is_syncing = max(head, self.sync.credible_target), self.is_warping or self.is_behind
         return SyncState(self._started_at, head, highest, is_syncing, share, self.history.missing)
 
     @property
@@ -215,6 +227,8 @@ class ChainNode:
         """Ask for what is missing: the state while warping, else the blocks ahead; when there are none, older ones."""
         if self.warp is not None and self.warp.is_active:
             return [*self.warp.advance(now)]
+        if self.trusted is not None and not self.trusted.is_traced:
+            return [*self.trusted.advance(now)]
         effects: list[NodeEffect] = [*self.sync.advance(now)]
         if not effects and self.sync.is_idle:
             effects += self.history.advance(now)
@@ -320,11 +334,11 @@ class ChainNode:
             self._ask_statuses,
             lambda later: [*self._finality_requests.on_time(self.sync.peers, later)],
             lambda later: [*self.readiness.on_time(later, self._statuses.peers, may_sign=not self.is_quiet)],
-            lambda later: [*self.propagation.on_time(later, () if self.sync.is_behind else self._statuses.peers)],
+            lambda later: [*self.propagation.on_time(later, () if self.is_behind else self._statuses.peers)],
         ]
         if self.is_quiet:
             steps.append(self._listen)
-        elif not self.sync.is_behind:
+        elif not self.is_behind:
             self.author.on_time(now, self.importer.is_swamped(now))
         return self._run(now, *steps)
 
@@ -332,7 +346,7 @@ class ChainNode:
         """Start signing once no other node has used these keys for long enough. Old messages prove nothing."""
         slot = self.clock.slot_at(now)
         is_cut_off = not self._statuses.peers and len(self.finality.voter.voters) > 1
-        if self.sync.is_behind or is_cut_off or self._quiet_until < 0:
+        if self.is_behind or is_cut_off or self._quiet_until < 0:
             self._quiet_until = slot + self._quiet_slots
         if slot < self._quiet_until:
             return []

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import fields
 from functools import wraps
+from ipaddress import ip_address
 from typing import Any
 
 import click
@@ -61,6 +62,21 @@ def parse_size(text: str) -> int:
     if unit is None:
         raise click.BadParameter(f"{text!r} is not a size such as 20GiB or 500MiB")
     return int(number) * unit
+
+
+class IpAddressType(click.ParamType[str]):
+    """The IPv4 or IPv6 address of an interface."""
+
+    name = "ip"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        try:
+            return str(ip_address(str(value).strip("[]")))
+        except ValueError:
+            self.fail(f"{value!r} is not an IP address such as 10.0.0.5, 0.0.0.0 or ::1", param, ctx)
+
+
+IP_ADDRESS = IpAddressType()
 
 
 class SizeType(click.ParamType[int]):

@@ -25,8 +25,19 @@ DEVELOPMENT_ACCOUNTS = (
 DEVELOPMENT_BALANCE = 1_000_000 * TOKEN
 DEVELOPMENT_WINDOW = 16 * DEFAULT_WINDOW
 """Blocks whose state can still be read: a busy development chain makes many blocks a second."""
+BLOB_CAPACITY = 20 * 1024**3
 LEAST_WINDOW = 16
 """Fewer past blocks would be gone before a peer that is a little behind can ask for them."""
+
+
+def http_url(host: str, port: int) -> str:
+    """Return the URL of a server at an IPv4 or IPv6 address."""
+    return f"http://[{host}]:{port}" if ":" in host else f"http://{host}:{port}"
+
+
+def local_url(interface: str, port: int) -> str:
+    """Return the URL at which this machine reaches its own server that listens on ``interface``."""
+    return http_url("127.0.0.1" if interface in ("0.0.0.0", "::") else interface, port)
 
 
 def development_genesis() -> dict[str, Any]:
@@ -67,7 +78,7 @@ class NodeConfig:
     rpc_port: int = 9944
     seal_seconds: float = 1.0
     coalesce_seconds: float = 0.002
-    blob_capacity: int = 20 * 1024**3
+    blob_capacity: int = BLOB_CAPACITY
     blob_account_capacity: int = 10 * 1024**3
     state_window: int | None = DEVELOPMENT_WINDOW
     block_window: int | None = None

@@ -16,6 +16,7 @@ from typing import Any
 import trio
 
 from solvent.chain import messages
+from solvent.chain.checkpoint import CheckpointConflict
 from solvent.chain.effects import Ask, Commit, Judge, Leave, NewBest, NewFinalized, Publish, Punish, ReportDefect
 from solvent.chain.finality import FinalityBroken
 from solvent.chain.grandpa.effects import ReportEquivocation
@@ -65,6 +66,8 @@ SHORTEST_WAIT = 0.002
 """Seconds between two looks at the clock, so that a deadline that stays overdue cannot keep the thread."""
 WARNING_SECONDS = 60.0
 """Between two warnings of a clock that is off."""
+CHECKPOINT_SECONDS = 20.0
+"""Between two warnings that no peer has the checkpoint."""
 MAX_UNJUDGED = 8192
 """Messages whose verdict is still to come; the host gives up on older ones by itself."""
 
@@ -89,13 +92,17 @@ class NetworkNode(BaseNode):
             warp=self._plan_warp(config),
             quiet_slots=self._quiet_slots(config),
         )
+        if config.checkpoint is not None and not config.warp:
+            self.chain.trust(config.checkpoint)
         folder = config.folder
         self.host = SocketHost(
             config.node_key or load_node_key(folder),
             self.ledger.genesis_hash.hex(),
             TOPICS,
             config.listen,
-            contacts=Contacts(config.bootnodes, known=load_peers(folder), save=partial(save_peers, folder)),
+            contacts=Contacts(
+                config.bootnodes, known=load_peers(folder), save=partial(save_peers, folder), public=config.public
+            ),
             limits=replace(Limits(), connections_per_address=config.connections_per_address),
         )
         self.exchange = BlobExchange(self.host, self.blobs)
@@ -107,6 +114,7 @@ class NetworkNode(BaseNode):
         self._nursery: trio.Nursery | None = None
         self._is_warned = False
         self._next_warning = 0.0
+        self._next_reminder = time.time() + CHECKPOINT_SECONDS
         self._latest = 0.0
         self._due = 0.0
 
@@ -248,6 +256,7 @@ class NetworkNode(BaseNode):
                 self._dispatch(self.chain.on_time(now))
                 self._warn_of_pruned_peers()
                 self._warn_of_clock(now)
+                self._warn_of_checkpoint(now)
             if self.chain.has_work:
                 seconds = SWAMPED_SLICE_SECONDS if self.chain.importer.is_swamped(now) else SLICE_SECONDS
                 self._dispatch(self.chain.work(self._now(), slice_is_over(seconds)))
@@ -262,6 +271,13 @@ class NetworkNode(BaseNode):
         if lowest is not None and not self.chain.is_warping and not self._is_warned:
             self._is_warned = True
             logger.warning("peers have pruned the blocks below %d; restart with --sync warp", lowest)
+
+    def _warn_of_checkpoint(self, now: float) -> None:
+        trusted = self.chain.trusted
+        if trusted is not None and trusted.number is None and self.peer_count() and now >= self._next_reminder:
+            self._next_reminder = now + CHECKPOINT_SECONDS
+            advice = "nothing is imported until one does; check --checkpoint and --bootnodes"
+            logger.warning("no peer has the checkpoint 0x%s, and %s", trusted.checkpoint.hex(), advice)
 
     def _warn_of_clock(self, now: float) -> None:
         """Warn periodically while the clock is off, since peers then reject this validator's blocks and votes."""
@@ -338,7 +354,7 @@ class NetworkNode(BaseNode):
                 self._fall_silent(key, what)
             case FinalityBroken(reason):
                 self.fail(ChainBroken(reason))
-            case WarpRefused(reason):
+            case WarpRefused(reason) | CheckpointConflict(reason):
                 self.fail(CheckpointNeeded(reason))
             case _:
                 logger.debug("no handler for %s", effect)

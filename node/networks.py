@@ -122,9 +122,9 @@ class NetworkConfig:
     """A node's network configuration. ``keys`` are a validator's; a full node has none.
 
     Without a ``node_key``, the one in `folder` is used, and created on first use. With ``warp``, a node that is far
-    behind starts from the state of a finalized block; ``checkpoint`` is a trusted block's hash for that, and overrides
-    the genesis file's. A validator listens for ``quiet_slots`` before it signs; by default for `QUIET_SLOTS` if its
-    database has no signing history.
+    behind starts from the state of a finalized block. ``checkpoint`` is the hash of a trusted block that the chain must
+    contain, and overrides the genesis file's. A validator listens for ``quiet_slots`` before it signs; by default for
+    `QUIET_SLOTS` if its database has no signing history. ``public`` are the addresses that it announces to peers.
     """
 
     node: NodeConfig
@@ -136,6 +136,7 @@ class NetworkConfig:
     checkpoint: bytes | None = None
     quiet_slots: int | None = None
     connections_per_address: int = Limits().connections_per_address
+    public: tuple[str, ...] = ()
 
     @property
     def folder(self) -> Path:

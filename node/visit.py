@@ -36,14 +36,19 @@ class Heard:
     """What peers said who tried to reach this machine."""
     foreign: set[str] = field(default_factory=set)
     """Boot nodes that are on another chain."""
+    mistaken: dict[str, str] = field(default_factory=dict)
+    """Boot nodes at whose address another peer answered, and that peer."""
 
 
-def visit(genesis: str, listen: str, contacts: Contacts, slots: SlotClock) -> Heard:
-    """Join the network of a genesis for some slots, with a temporary identity. Raises `AddressInvalid`."""
-    return trio.run(_visit, genesis, listen, contacts, slots)
+def visit(genesis: str, listen: str, contacts: Contacts, slots: SlotClock, public_port: int = 0) -> Heard:
+    """Join the network of a genesis for some slots, with a temporary identity. Raises `AddressInvalid`.
+
+    Peers are asked to dial ``public_port``, by default the one that is listened on.
+    """
+    return trio.run(_visit, genesis, listen, contacts, slots, public_port)
 
 
-async def _visit(genesis: str, listen: str, contacts: Contacts, slots: SlotClock) -> Heard:
+async def _visit(genesis: str, listen: str, contacts: Contacts, slots: SlotClock, public_port: int) -> Heard:
     heard, place = Heard(), parse_address(listen)
     async with trio.open_nursery() as nursery:
         host = SocketHost(os.urandom(32), genesis, (BLOCKS,), listen, contacts=contacts)
@@ -54,11 +59,11 @@ async def _visit(genesis: str, listen: str, contacts: Contacts, slots: SlotClock
             anywhere = f"/{place.kind}/{place.host}/tcp/0"
             host = SocketHost(os.urandom(32), genesis, (BLOCKS,), anywhere, contacts=contacts)
             await nursery.start(host.run)
-        port = place.port or parse_address(host.addresses()[0]).port
+        port = public_port or place.port or parse_address(host.addresses()[0]).port
         slots_to_wait = PATIENCE_SLOTS if host.book.candidates(1, (), 0) else 0
         with trio.move_on_after(slots_to_wait * slots.slot_milliseconds / 1000):
             await _listen(host, heard, ClockWatch(slots), port)
-        heard.foreign = host.foreign_bootnodes
+        heard.foreign, heard.mistaken = host.foreign_bootnodes, host.mistaken_bootnodes
         nursery.cancel_scope.cancel()
     return heard
 

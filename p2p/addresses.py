@@ -31,6 +31,7 @@ MOST_FAILURES = 10
 """The consecutive failures after which an untrusted address is dropped."""
 SHORT_VISIT = 30_000
 """Who answers and is gone within that time is dialled less and less often."""
+ALL_INTERFACES = ("0.0.0.0", "::")
 _ADDRESS_BYTES = 200
 
 
@@ -60,10 +61,17 @@ class Address:
         return "" if self.kind == "dns" else subnet_of(self.host)
 
 
+def unmapped(host: str) -> str:
+    """Return a socket's remote IP address without its zone, and as IPv4 if it is an IPv4 peer of an IPv6 socket."""
+    host = host.partition("%")[0]
+    return host.removeprefix("::ffff:") if "." in host else host
+
+
 def reach_of(host: str) -> int:
     """Return an IP address's scope: 0 for this machine, 1 for a private network, 2 for the internet."""
     ip = ipaddress.ip_address(host)
-    return 0 if ip.is_loopback else 2 if ip.is_global else 1
+    ip = getattr(ip, "ipv4_mapped", None) or ip
+    return 0 if ip.is_loopback or ip.is_unspecified else 2 if ip.is_global else 1
 
 
 def subnet_of(host: str) -> str:
@@ -102,6 +110,14 @@ def parse_address(text: str) -> Address:
         if parts[5] != "p2p" or not (peer.isascii() and peer.isalnum()):
             raise AddressInvalid(f"{text}: the address must end with /p2p/ and a peer id")
     return Address(kind, host, int(parts[4]), peer)
+
+
+def parse_public_address(text: str) -> Address:
+    """Return an address that a node announces as its own, without a peer id. Raises `AddressInvalid`."""
+    address = parse_address(text)
+    if address.host in ("", *ALL_INTERFACES) or not address.port:
+        raise AddressInvalid(f"{text} cannot be dialled; give the host and port at which peers reach this node")
+    return Address(address.kind, address.host, address.port, "")
 
 
 @dataclass(slots=True)

@@ -18,6 +18,7 @@ Comments in ``p2p/`` cite the library's bugs by these numbers, in brackets:
 11. Idle sockets lock out new peers: `solvent.p2p.places` evicts the oldest handshake.
 12. Slow readers cut off the sender, and dead peers linger: credits (`solvent.p2p.requests`) and our own pings.
 13. Unclosed streams block new ones: `open_pipe` wraps every stream.
+14. IPv6 connections have no remote address: `_note_remote_address`.
 
 Concurrent gossip writes interleave large frames, so `GuardedPubsub.write_msg` replaces the library's. Three features
 are disabled: background identify reads without limit (`solvent.p2p.identify` replaces it); the auto-dialler ignores a
@@ -28,7 +29,7 @@ from __future__ import annotations
 
 import logging
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any
 
 import trio
@@ -47,6 +48,7 @@ from libp2p.network.exceptions import SwarmException
 from libp2p.network.swarm import Swarm
 from libp2p.peer.id import ID
 from libp2p.peer.peerstore import PeerStore
+from libp2p.security.noise.exceptions import PeerIDMismatchesPubkey
 from libp2p.security.noise.transport import PROTOCOL_ID as NOISE
 from libp2p.security.noise.transport import Transport as NoiseTransport
 from libp2p.stream_muxer.muxer_multistream import MuxerMultistream
@@ -54,7 +56,9 @@ from libp2p.stream_muxer.yamux.yamux import PROTOCOL_ID as YAMUX
 from libp2p.stream_muxer.yamux.yamux import Yamux, YamuxStream
 from libp2p.transport.tcp.tcp import TCP
 from libp2p.transport.upgrader import TransportUpgrader
+from multiaddr import Multiaddr
 
+from solvent.p2p.addresses import unmapped
 from solvent.p2p.interface import Limits, PeerId
 from solvent.p2p.places import Places
 
@@ -79,8 +83,10 @@ class Guard:
         limits: Limits,
         is_welcome: Callable[[PeerId, str], bool],
         on_violation: Callable[[PeerId, str], None],
+        on_mismatch: Callable[[PeerId, PeerId], None] = lambda expected, found: None,
     ) -> None:
         self.limits, self.is_welcome, self.on_violation = limits, is_welcome, on_violation
+        self.on_mismatch = on_mismatch
         self.places = Places(limits)
 
 
@@ -220,6 +226,32 @@ class _GuardedMuxer(MuxerMultistream):
         return GuardedYamux(conn, peer_id, self._guard)
 
 
+class _Noise(NoiseTransport):
+    """Noise that reports who answered in place of the dialled peer. The library's dialler discards that."""
+
+    def __init__(self, keys: KeyPair, guard: Guard) -> None:
+        super().__init__(keys, noise_privkey=create_noise_key_pair().private_key)
+        self._guard = guard
+
+    async def secure_inbound(self, conn: Any) -> Any:
+        _note_remote_address(conn.stream)
+        return await super().secure_inbound(conn)
+
+    async def secure_outbound(self, conn: Any, peer_id: ID) -> Any:
+        _note_remote_address(conn.stream)
+        try:
+            return await super().secure_outbound(conn, peer_id)
+        except PeerIDMismatchesPubkey as error:
+            self._guard.on_mismatch(peer_id.to_base58(), str(error).rpartition("=")[2])
+            raise
+
+
+def _note_remote_address(tcp: Any) -> None:
+    """Tell the library a socket's remote address, which it cannot read for IPv6 [14]."""
+    host, port = tcp.stream.socket.getpeername()[:2]
+    tcp._cached_remote_address = (unmapped(host), port)
+
+
 class _NoDialling(AutoConnector):
     """A disabled auto-dialler. The library's dials every known peer up to half its limit; `solvent.p2p.host` dials
     here."""
@@ -240,7 +272,7 @@ class GuardedSwarm(Swarm):
     def __init__(self, keys: KeyPair, guard: Guard) -> None:
         peer, store, limits = ID.from_pubkey(keys.public_key), PeerStore(), guard.limits
         store.add_key_pair(peer, keys)
-        noise = NoiseTransport(keys, noise_privkey=create_noise_key_pair().private_key)
+        noise = _Noise(keys, guard)
         upgrader = TransportUpgrader({NOISE: noise}, {TProtocol(YAMUX): Yamux}, int(limits.handshake_seconds))
         upgrader.muxer_multistream = _GuardedMuxer(guard, limits.handshake_seconds)
         most = limits.connections
@@ -264,7 +296,7 @@ class GuardedSwarm(Swarm):
         connection = RawConnection(read_write_closer, False)
         place = None
         try:
-            host = str(read_write_closer.stream.socket.getpeername()[0])
+            host = unmapped(read_write_closer.stream.socket.getpeername()[0])
             place = self._guard.places.admit(host) if self._guard.is_welcome("", host) else None
             if place is None:
                 return
@@ -294,9 +326,10 @@ class GuardedSwarm(Swarm):
 class GuardedHost(BasicHost):
     """The library's host without its background identification, which reads without a bound in a task of trio's own."""
 
-    def __init__(self, keys: KeyPair, guard: Guard) -> None:
+    def __init__(self, keys: KeyPair, guard: Guard, announced: Sequence[str] = ()) -> None:
         self.swarm = GuardedSwarm(keys, guard)
-        super().__init__(self.swarm, disable_identify_address_discovery=True)
+        addresses = [Multiaddr(address) for address in announced] or None
+        super().__init__(self.swarm, announce_addrs=addresses, disable_identify_address_discovery=True)
         self.remove_stream_handler(ID_PUSH)
 
     def _schedule_identify(self, peer_id: ID, *, reason: str) -> None:

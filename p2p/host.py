@@ -20,13 +20,13 @@ from libp2p.peer.peerinfo import info_from_p2p_addr
 from libp2p.tools.anyio_service import background_trio_service
 from multiaddr import Multiaddr
 
-from solvent.p2p.addresses import Address, AddressBook, parse_address, subnet_of
+from solvent.p2p.addresses import Address, AddressBook, parse_address, parse_public_address, subnet_of
 from solvent.p2p.base_host import BaseHost, now_milliseconds
 from solvent.p2p.containment import Guard, GuardedHost, create_keys, protocol_name
 from solvent.p2p.dial_back import DialBack
 from solvent.p2p.discovery import ASK_SECONDS, PeerExchange
 from solvent.p2p.engine import Engine, Notifee, close_host, first_error, probe, resolve
-from solvent.p2p.identify import PARTING_SECONDS, STRANGER_MILLISECONDS, is_alive, read_identity
+from solvent.p2p.identify import PARTING_SECONDS, STRANGER_MILLISECONDS, confirm, is_alive, read_identity
 from solvent.p2p.interface import (
     AddressInUse,
     AddressInvalid,
@@ -60,12 +60,13 @@ _CLOSE_SECONDS = 5.0
 @dataclass(frozen=True, slots=True)
 class Contacts:
     """The peers that a node dials while it has fewer than ``target_peers``. ``save`` is called to store the address
-    book, and ``known`` is the stored one."""
+    book, and ``known`` is the stored one. ``public`` are the node's own addresses, which it announces to them."""
 
     bootnodes: tuple[str, ...] = ()
     target_peers: int = 24
     known: bytes = b"[]"
     save: Callable[[bytes], None] = lambda data: None
+    public: tuple[str, ...] = ()
 
 
 class SocketHost(BaseHost):
@@ -89,6 +90,7 @@ class SocketHost(BaseHost):
         self._prefix = f"/solvent/{network}"
         contacts = contacts or Contacts()
         self._listen, self._target_peers = parse_address(listen), contacts.target_peers
+        self._public = tuple(str(parse_public_address(address)) for address in contacts.public)
         self._random = Random(seed)
         self.book = AddressBook(self._id, self._random, contacts.save)
         self.book.load(contacts.known)
@@ -102,11 +104,13 @@ class SocketHost(BaseHost):
         self._engine: Engine | None = None
         self.restarts = 0
         self.foreign_bootnodes: set[PeerId] = set()
+        self.mistaken_bootnodes: dict[PeerId, PeerId] = {}
+        """Boot nodes at whose address another peer answered, and that peer."""
         self._exchange = PeerExchange(self, self.book)
         DialBack(self)
 
     def addresses(self) -> tuple[str, ...]:
-        return () if self._engine is None else (f"{self._listen}/p2p/{self._id}",)
+        return () if self._engine is None else tuple(f"{one}/p2p/{self._id}" for one in (*self._public, self._listen))
 
     # Running.
 
@@ -136,8 +140,8 @@ class SocketHost(BaseHost):
     async def _built(self) -> AsyncIterator[Engine]:
         """Build the library's objects, run them, and take them down in an order that frees every socket."""
         self._listen = await probe(self._listen)
-        guard = Guard(self._limits, self._is_welcome, self._on_violation)
-        host = GuardedHost(self._keys, guard)
+        guard = Guard(self._limits, self._is_welcome, self._on_violation, self._on_mismatch)
+        host = GuardedHost(self._keys, guard, (*self._public, str(self._listen)))
         topics = tuple(f"{self._prefix}/{topic}" for topic in self._topics)
         pubsub = GuardedPubsub(host, topics, self._limits, self._parameters, self._on_message, self._on_violation)
         for protocol in self._responder.handlers:
@@ -224,6 +228,15 @@ class SocketHost(BaseHost):
         self.report(peer, VIOLATION_POINTS, reason)
         self.disconnect(peer)
 
+    def _on_mismatch(self, expected: PeerId, found: PeerId) -> None:
+        """Warn once if a boot node's address belongs to another peer."""
+        if self.book.is_trusted(expected) and expected not in self.mistaken_bootnodes:
+            self.mistaken_bootnodes[expected] = found
+            advice = "correct the address in --bootnodes if that is the node you mean"
+            _log.warning(
+                "the boot node %s has the wrong peer id: %s answers there; %s", self.book.get(expected), found, advice
+            )
+
     def _on_message(self, peer: PeerId, topic: str, data: bytes, name: bytes) -> bool:
         message = Incoming(name, topic.removeprefix(f"{self._prefix}/"), data, peer)
         return self.inbox.put(message, trio.current_time())
@@ -267,12 +280,15 @@ class SocketHost(BaseHost):
     async def _learn_address(self, engine: Engine, peer: Peer) -> None:
         try:
             with trio.move_on_after(self._limits.ping_timeout_seconds):
+                seen_at = self._hosts.get(peer.id, "")
                 async with open_pipe(engine.host, peer.id, str(IDENTIFY)) as pipe:
-                    named, networks = await read_identity(pipe, peer.id, self._hosts.get(peer.id, ""))
+                    named, networks, public = await read_identity(pipe, peer.id, seen_at)
                 if networks and self._prefix not in networks:
                     engine.nursery.start_soon(self._part_with, peer.id, min(networks))
                     return
-                self.book.on_seen(peer.id, named[0] if named and peer.inbound else None)
+                if peer.inbound:
+                    confirmed = await confirm(public, seen_at) if public else None
+                    self.book.on_seen(peer.id, confirmed or next(iter(named), None))
         except Exception as error:
             _log.debug("identify of %s: %r", peer.id, error)
 

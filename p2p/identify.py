@@ -11,8 +11,10 @@ from libp2p.host.ping import ID as PING
 from libp2p.identity.identify.pb.identify_pb2 import Identify
 from multiaddr import Multiaddr
 
-from solvent.p2p.addresses import Address, parse_address
+from solvent.p2p.addresses import ALL_INTERFACES, Address, parse_address, reach_of
 from solvent.p2p.containment import GuardedHost
+from solvent.p2p.dial_back import greets
+from solvent.p2p.engine import resolve
 from solvent.p2p.interface import AddressInvalid, Limits, PeerId
 from solvent.p2p.requests import Malformed, Pipe, open_pipe
 
@@ -27,17 +29,21 @@ PARTING_SECONDS = 1.0
 
 
 class Identity(NamedTuple):
-    """A peer's listen addresses, and the prefix of its Solvent protocols: ``/solvent/GENESIS``."""
+    """A peer's listen addresses, and the prefix of its Solvent protocols: ``/solvent/GENESIS``.
+
+    ``public`` is its first address, if that is not at the IP address where it was seen. It is unverified.
+    """
 
     addresses: list[Address]
     networks: set[str]
+    public: Address | None = None
 
 
 async def read_identity(pipe: Pipe, peer: PeerId, seen_at: str) -> Identity:
     """Return a peer's identity, with only the TCP addresses at the IP address where it was ``seen_at``.
 
-    A peer that listens on all interfaces is reachable at that one. It may not name others, or every node that hears of
-    them would dial them.
+    A peer that listens on all interfaces is reachable at that one. Another address must pass `confirm` first, or every
+    node that hears of it would dial it.
     """
     data = await pipe.receive_varint_prefixed(_RECORD_BYTES)
     record = Identify()
@@ -45,15 +51,28 @@ async def read_identity(pipe: Pipe, peer: PeerId, seen_at: str) -> Identity:
         record.ParseFromString(data)
     except Exception:
         raise Malformed("a malformed identify record") from None
-    addresses = []
+    addresses: list[Address] = []
+    public = None
     for raw in record.listen_addrs[:_ADDRESSES]:
         try:
             address = parse_address("/".join(str(Multiaddr(bytes(raw))).split("/")[:5]))
         except (AddressInvalid, ValueError, KeyError, TypeError):
             continue
-        if address.host in (seen_at, "0.0.0.0", "::"):
+        if address.host in (seen_at, *ALL_INTERFACES):
             addresses.append(Address("ip6" if ":" in seen_at else "ip4", seen_at, address.port, peer))
-    return Identity(addresses, {found[0] for one in record.protocols if (found := _NETWORK.match(str(one)))})
+        elif not addresses and public is None:
+            public = Address(address.kind, address.host, address.port, peer)
+    return Identity(addresses, {found[0] for one in record.protocols if (found := _NETWORK.match(str(one)))}, public)
+
+
+async def confirm(public: Address, seen_at: str) -> Address | None:
+    """Return a peer's public address as an IP address, if a libp2p node answers there.
+
+    It costs the address one connection for each of the peer's own. An address of a smaller scope than the peer's, such
+    as one on this machine, is never dialled.
+    """
+    place = next((one for one in await resolve(public) if reach_of(one.host) >= reach_of(seen_at)), None)
+    return place if place is not None and await greets(place.host, place.port) else None
 
 
 async def is_alive(host: GuardedHost, peer: PeerId, question: bytes, limits: Limits) -> bool:

@@ -19,7 +19,13 @@ from solvent.cli.node.workers import WORKERS, require_workers, worker_arguments
 from solvent.cli.output import console, fail, show_amount
 from solvent.cli.paths import default_base_path
 from solvent.cli.processes import Family
-from solvent.node.config import DEVELOPMENT_ACCOUNTS, DEVELOPMENT_BALANCE, require_development_genesis
+from solvent.node.config import (
+    DEVELOPMENT_ACCOUNTS,
+    DEVELOPMENT_BALANCE,
+    http_url,
+    local_url,
+    require_development_genesis,
+)
 from solvent.node.keystore import development_signer
 from solvent.node.service import BlockReport, Node, run_node
 from solvent.node.upgrades import describe_rules
@@ -53,7 +59,7 @@ def print_report(report: BlockReport) -> None:
 def print_welcome(node: Node, base_path: Path) -> None:
     """Print the startup summary: RPC URL, data directory, runtime version and accounts."""
     console.print(f"[bold]{node.chain_name}[/bold]  solvent {node.version}, genesis 0x{node.ledger.genesis_hash.hex()}")
-    console.print(f"RPC      http://{node.config.rpc_host}:{node.rpc_port}")
+    console.print(f"RPC      {http_url(node.config.rpc_host, node.rpc_port)}", markup=False)
     console.print(f"Data     {base_path}")
     console.print(f"Runtime  {describe_rules(node.ledger)}")
     if node.ledger.head_number:
@@ -105,11 +111,11 @@ def command(
     run_development(load_chain(chain), base_path, temporary, quiet, serving, block_time, workers)
 
 
-def start_workers(family: Family, folder: Path, rpc_port: int, log_format: str) -> None:
+def start_workers(family: Family, folder: Path, url: str, log_format: str) -> None:
     """Start one worker of each role. They work one after another, so each may use all cores."""
     shared = ["--threads", str(min(os.cpu_count() or 1, 256)), "--log-format", log_format]
     for role in WORKERS:
-        family.start(role, *worker_arguments(folder, role, f"http://127.0.0.1:{rpc_port}"), *shared)
+        family.start(role, *worker_arguments(folder, role, url), *shared)
 
 
 def run_development(
@@ -134,7 +140,7 @@ def run_development(
             def start() -> None:
                 print_welcome(node, folder)
                 if workers:
-                    start_workers(family, folder, node.rpc_port, serving.log_format)
+                    start_workers(family, folder, local_url(serving.rpc_interface, node.rpc_port), serving.log_format)
 
             run_node(node, start, family.stop_all)
         except (SolventError, OSError) as error:

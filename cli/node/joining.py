@@ -13,7 +13,8 @@ from solvent.cli.node.syncing import Syncing, syncing_options
 from solvent.cli.node.validating import Validating, validating_options
 from solvent.cli.options import gather
 from solvent.node.networks import NetworkConfig
-from solvent.p2p.interface import Limits
+from solvent.p2p.addresses import parse_public_address
+from solvent.p2p.interface import AddressInvalid, Limits
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,6 +28,15 @@ class Joining:
     port: int
     listen_addr: str | None
     connections_per_address: int
+    public_addr: tuple[str, ...]
+
+    @property
+    def listen(self) -> str:
+        """The multiaddress to listen on for peers."""
+        return (
+            self.listen_addr
+            or f"/{'ip6' if self.serving.ipv6 else 'ip4'}/{self.serving.interface(True)}/tcp/{self.port}"
+        )
 
     def configure(self, folder: Path, genesis: dict[str, Any]) -> NetworkConfig:
         """Build the configuration of a node with its data in ``folder``. Only full nodes index by default."""
@@ -36,13 +46,21 @@ class Joining:
             replace(config, state_window=self.syncing.state_window, block_window=self.syncing.block_window),
             keys,
             self.validating.node_key,
-            self.listen_addr or f"/ip4/0.0.0.0/tcp/{self.port}",
+            self.listen,
             self.bootnodes,
             warp=self.syncing.warp,
             checkpoint=self.syncing.checkpoint,
             quiet_slots=self.validating.quiet_slots,
             connections_per_address=self.connections_per_address,
+            public=self.public_addr,
         )
+
+
+def _read_public(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) -> tuple[str, ...]:
+    try:
+        return tuple(str(parse_public_address(text)) for text in texts)
+    except AddressInvalid as error:
+        raise click.BadParameter(str(error)) from None
 
 
 joining_options = gather(
@@ -66,6 +84,14 @@ joining_options = gather(
         "--listen-addr",
         metavar="ADDRESS",
         help="Listen for peers on this multiaddress, such as /ip4/192.0.2.1/tcp/30333. Overrides --port.",
+    ),
+    click.option(
+        "--public-addr",
+        multiple=True,
+        metavar="ADDRESS",
+        callback=_read_public,
+        help="Announce this multiaddress to peers, such as /dns/node.example.org/tcp/30333. Use it behind port "
+        "forwarding or in a container. Repeatable.",
     ),
     click.option(
         "--connections-per-address",

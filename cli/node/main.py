@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Any
 
 import click
+from rich.markup import escape
 
 from solvent.cli.chains import CHAIN_HELP, load_chain
 from solvent.cli.checks import tell
@@ -17,7 +18,7 @@ from solvent.cli.node.logs import configure_logging
 from solvent.cli.options import combine
 from solvent.cli.output import console, fail, say
 from solvent.cli.paths import default_base_path
-from solvent.node.config import has_one_author
+from solvent.node.config import has_one_author, http_url
 from solvent.node.networks import NetworkConfig
 from solvent.node.upgrades import describe_rules
 from solvent.runtime.crypto import to_ss58
@@ -147,7 +148,7 @@ def _run(config: NetworkConfig, name: str) -> None:
             say(f"Key      {to_ss58(signer.public)}")
         if config.keys is not None and not config.keys.signers:
             say("Key      none yet: generate and register one with solvent validator rotate-key")
-        say(f"RPC      http://{config.node.rpc_host}:{node.rpc_port}")
+        say(f"RPC      {escape(http_url(config.node.rpc_host, node.rpc_port))}")
         for address in node.host.addresses():
             say(f"Network  {address}")
         say(f"Data     {config.node.base_path}")

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import socket
 from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
@@ -14,10 +13,12 @@ from solvent.chain.slots import SlotClock
 from solvent.cli.checks import Check, find_disk, refused, size_of
 from solvent.cli.node.joining import Joining
 from solvent.client import Client, ClientError
+from solvent.node.config import BLOB_CAPACITY, local_url
 from solvent.node.networks import load_peers
 from solvent.node.visit import Heard, visit
 from solvent.p2p.addresses import parse_address
 from solvent.p2p.host import Contacts
+from solvent.rpc.transport.server import PortUnavailable, bind_socket
 from solvent.runtime import merkle
 from solvent.runtime.block import genesis_header, header_hash
 from solvent.runtime.crypto import to_ss58
@@ -34,26 +35,27 @@ def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Itera
     state = build_genesis(genesis)
     hash_ = header_hash(genesis_header(merkle.update(lambda path: None, state.changes()).root))
     slots = SlotClock(system.parameters(state).block.slot_milliseconds)
-    running = _find_running(joining.serving.rpc_port, hash_)
+    running = _find_running(local_url(joining.serving.rpc_interface, joining.serving.rpc_port), hash_)
     yield _check_keys(joining, folder, running)
     yield _check_disk(folder, joining.serving.blob_capacity)
     yield _check_rpc(joining, running)
-    listen = joining.listen_addr or f"/ip4/0.0.0.0/tcp/{joining.port}"
+    listen = joining.listen
+    public_port = parse_address(joining.public_addr[0]).port if joining.public_addr else 0
     contacts = Contacts(joining.bootnodes, known=load_peers(folder / "network"))
     try:
-        heard = visit(hash_.hex(), listen, contacts, slots)
+        heard = visit(hash_.hex(), listen, contacts, slots, public_port)
     except SolventError as error:
         yield Check("port", str(error), "choose another with --listen-addr or --port")
         return
     if heard.is_taken and running is None:
         port = parse_address(listen).port
         yield Check("port", f"port {port} is in use by another program", "stop it, or choose another with --port")
-    yield from judge(heard, parse_address(listen).port, bool(joining.bootnodes))
+    yield from judge(heard, public_port or parse_address(listen).port, bool(joining.bootnodes), bool(public_port))
 
 
-def _find_running(port: int, genesis: bytes) -> Client | None:
+def _find_running(url: str, genesis: bytes) -> Client | None:
     """Return a client for the local node of this chain, if one is running."""
-    client = Client(f"http://127.0.0.1:{port}", timeout=5.0, patience=0.0)
+    client = Client(url, timeout=5.0, patience=0.0)
     with suppress(ClientError):
         if client.block_hash(0) == genesis:
             return client
@@ -91,7 +93,10 @@ def _check_disk(folder: Path, blobs: int) -> Check:
     if free >= needed:
         return Check("disk", found)
     if free > LEAST_DISK + gib:
-        return Check("disk", found, f"limit blob storage with --blob-capacity {(free + used - LEAST_DISK) // gib}GiB")
+        advice = f"limit blob storage with --blob-capacity {(free + used - LEAST_DISK) // gib}GiB"
+        if blobs == BLOB_CAPACITY:  # nobody asked for that much, and few nodes ever use it
+            return Check("disk", f"{found}; to be safe, {advice}", is_known=False)
+        return Check("disk", found, advice)
     return Check("disk", found, "free some space, or choose another disk with --base-path")
 
 
@@ -99,17 +104,20 @@ def _check_rpc(joining: Joining, running: Client | None) -> Check:
     port = joining.serving.rpc_port
     if running is not None:
         return Check("rpc", f"a node of this chain is running at {running.url}")
-    with socket.socket() as trial:
-        trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            trial.bind(("0.0.0.0" if joining.serving.rpc_external else "127.0.0.1", port))
-        except OSError as error:
-            return Check("rpc", f"cannot bind port {port} ({error.strerror})", "choose another with --rpc-port")
+    try:
+        bind_socket(joining.serving.rpc_interface, port).close()
+    except PortUnavailable as error:
+        return refused("rpc", error)
     return Check("rpc", f"port {port} is free")
 
 
-def judge(heard: Heard, port: int, has_bootnodes: bool) -> Iterator[Check]:
-    """Turn the result of a test connection to the network into checks of peers, clock and port."""
+def judge(heard: Heard, port: int, has_bootnodes: bool, is_public: bool = False) -> Iterator[Check]:
+    """Turn the result of a test connection to the network into checks of peers, clock and port.
+
+    Only a node that announces a public address (``is_public``) has to be reachable.
+    """
+    for expected, found in heard.mistaken.items():
+        yield Check("bootnode", f"{found} answers in place of {expected}", "correct its address in --bootnodes")
     if heard.foreign:
         found = f"{', '.join(sorted(heard.foreign))} of --bootnodes is on another chain"
         yield Check("chain", found, "pass that network's genesis file to --chain, or use other boot nodes")
@@ -129,6 +137,8 @@ def judge(heard: Heard, port: int, has_bootnodes: bool) -> Iterator[Check]:
         yield Check("clock", "no peer announced a block to compare it with", is_known=False)
     if True in heard.reached:
         yield Check("port", f"peers can reach port {port}")
+    elif heard.reached and not is_public:
+        yield Check("port", f"peers cannot reach port {port}, as is usual behind NAT; the node dials them instead")
     elif heard.reached:
         yield Check("port", f"peers cannot reach port {port}", "open it in the firewall, and forward it in the router")
     else:

@@ -5,13 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from dataclasses import dataclass, fields
 from functools import wraps
-from ipaddress import ip_network
+from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import Any
 
 import click
 
-from solvent.cli.options import SizeType, combine
+from solvent.cli.options import IP_ADDRESS, SizeType, combine
 from solvent.cli.output import AMOUNT
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.node.config import NodeConfig
@@ -43,19 +43,31 @@ class Serving:
     prometheus_external: bool
     log_format: str
     trusted_proxies: tuple[Network, ...] = ()
+    rpc_host: str | None = None
+    prometheus_host: str | None = None
+    ipv6: bool = False
+
+    @property
+    def rpc_interface(self) -> str:
+        """The IP address that the RPC server listens on."""
+        return self.rpc_host or self.interface(self.rpc_external)
+
+    def interface(self, is_external: bool) -> str:
+        """Return the IP address that stands for all interfaces, or for localhost."""
+        return "127.0.0.1" if not is_external else "::" if self.ipv6 else "0.0.0.0"
 
     def configure(self, folder: Path, genesis: dict[str, Any], index: bool) -> NodeConfig:
         """Build the configuration of a node with its data in ``folder``. ``index`` is the default of ``--index``."""
         return NodeConfig(
             folder,
             genesis=genesis,
-            rpc_host=_host(self.rpc_external),
+            rpc_host=self.rpc_interface,
             rpc_port=self.rpc_port,
             blob_capacity=self.blob_capacity,
             blob_account_capacity=self.blob_capacity // 2,
             index=index if self.index is None else self.index,
             rpc=self._settings(),
-            metrics_host=_host(self.prometheus_external),
+            metrics_host=self.prometheus_host or self.interface(self.prometheus_external),
             metrics_port=self.prometheus_port,
             holder=SeedSigner(read_secret(self.holder)) if self.holder else None,
             holder_bond=self.holder_bond,
@@ -63,12 +75,10 @@ class Serving:
 
     def _settings(self) -> RpcSettings:
         """Return the RPC server's settings. ``auto`` serves unsafe methods only to direct, local requests."""
-        allows_unsafe = self.methods == "unsafe" or (self.methods == "auto" and not self.rpc_external)
+        allows_unsafe = self.methods == "unsafe" or (
+            self.methods == "auto" and ip_address(self.rpc_interface).is_loopback
+        )
         return RpcSettings(self.limits, self.cors, allows_unsafe, self.methods == "unsafe", self.trusted_proxies)
-
-
-def _host(is_external: bool) -> str:
-    return "0.0.0.0" if is_external else "127.0.0.1"
 
 
 def _split(_: click.Context, __: click.Parameter, value: str | None) -> tuple[str, ...]:
@@ -91,6 +101,8 @@ _OPTIONS = combine(
         help="Serve RPC and the explorer on this port; 0 picks a free one.",
     ),
     click.option("--rpc-external", is_flag=True, help="Serve RPC on all interfaces, not only on localhost."),
+    click.option("--rpc-host", type=IP_ADDRESS, help="Serve RPC on the interface with this address only."),
+    click.option("--ipv6", is_flag=True, help="Listen on IPv6 as well as IPv4 wherever all interfaces are used."),
     click.option(
         "--blob-capacity",
         default="20GiB",
@@ -115,7 +127,7 @@ _OPTIONS = combine(
         type=click.Choice(["auto", "safe", "unsafe"]),
         default="auto",
         show_default=True,
-        help="Choose whether to serve unsafe RPC methods; auto serves them unless --rpc-external is set or the "
+        help="Choose whether to serve unsafe RPC methods; auto serves them unless RPC is open to others or the "
         "request has a reverse proxy's forwarding headers.",
     ),
     click.option(
@@ -181,6 +193,7 @@ _OPTIONS = combine(
         help="Serve Prometheus metrics at /metrics on this port; 0 picks a free one.",
     ),
     click.option("--prometheus-external", is_flag=True, help="Serve metrics on all interfaces."),
+    click.option("--prometheus-host", type=IP_ADDRESS, help="Serve metrics on the interface with this address only."),
     click.option("--no-prometheus", is_flag=True, help="Do not serve metrics."),
     click.option(
         "--log-format",
@@ -205,6 +218,9 @@ def serving_options(function: Callable[..., Any]) -> Callable[..., Any]:
             given.pop("rpc_rate_limit"),
             given.pop("rpc_max_held") * MIB,
         )
+        for name in ("rpc", "prometheus"):
+            if given[f"{name}_host"] and given[f"{name}_external"]:
+                raise click.UsageError(f"--{name}-host names one interface, and --{name}-external all; use one of them")
         if given.pop("no_prometheus"):
             given["prometheus_port"] = None
         said = {one.name: given.pop(one.name) for one in fields(Serving) if one.name in given}

@@ -49,7 +49,11 @@ def syncing_options(function: Callable[..., Any]) -> Callable[..., Any]:
         help="Choose the sync mode: full executes every block; warp verifies only finality proofs, then "
         "downloads a finalized state.",
     )
-    @click.option("--checkpoint", type=BLOCK_HASH, help="With --sync warp: start from this recent trusted block.")
+    @click.option(
+        "--checkpoint",
+        type=BLOCK_HASH,
+        help="Accept only a chain that contains this trusted, finalized block. For --sync warp it must be recent.",
+    )
     @click.option(
         "--state-pruning",
         type=Window(),
@@ -68,8 +72,6 @@ def syncing_options(function: Callable[..., Any]) -> Callable[..., Any]:
     def command(
         sync: str, checkpoint: bytes | None, state_pruning: int | str, blocks_pruning: int | str, **others: Any
     ) -> Any:
-        if checkpoint is not None and sync != "warp":
-            raise click.UsageError("--checkpoint requires --sync warp; a full sync verifies every block itself")
         state, blocks = (None if window == ARCHIVE else int(window) for window in (state_pruning, blocks_pruning))
         return function(syncing=Syncing(sync == "warp", checkpoint, state, blocks), **others)
 

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from solvent.cli.options import NODE_URL, SizeType, combine
+from solvent.cli.options import IP_ADDRESS, NODE_URL, SizeType, combine
 from solvent.cli.output import ACCOUNT, AMOUNT, print_json, say
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.url_options import take_reach, url_options
@@ -108,7 +108,14 @@ _options = combine(
     click.option(
         "--metrics-port",
         type=click.IntRange(0, 65535),
-        help="Serve Prometheus metrics on this port of 127.0.0.1; 0 picks a free one. Default: off.",
+        help="Serve Prometheus metrics on this port; 0 picks a free one. Default: off.",
+    ),
+    click.option(
+        "--metrics-host",
+        type=IP_ADDRESS,
+        default="127.0.0.1",
+        show_default=True,
+        help="Serve metrics on the interface with this address; 0.0.0.0 or :: for all.",
     ),
     click.option(
         "--log-format",
@@ -394,7 +401,8 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
             if options["metrics_port"] is not None:
                 from solvent.cli.worker.metrics import serve_metrics
 
-                journal.event("metrics_served", port=serve_metrics(session, role, options["metrics_port"]))
+                port = serve_metrics(session, role, options["metrics_port"], options["metrics_host"])
+                journal.event("metrics_served", port=port)
             run(worker, options["patience"])
             try:
                 worker.leave()

@@ -80,13 +80,14 @@ def _gauge(name: str, text: str, value: float) -> Metric:
     return GaugeMetricFamily(PREFIX + name, text, float(value))
 
 
-def serve_metrics(session: Session, role: str, port: int) -> int:
-    """Serve the worker's metrics at 127.0.0.1; the port that was taken, for a ``port`` of 0 any."""
+def serve_metrics(session: Session, role: str, port: int, host: str = "127.0.0.1") -> int:
+    """Serve the worker's metrics on the interface ``host``, and return the port; 0 picks a free one."""
     registry = CollectorRegistry()
     registry.register(WorkerCollector(session, role))
     ProcessCollector(PREFIX.rstrip("_"), registry=registry)
     try:
-        server, _ = start_http_server(port, "127.0.0.1", registry)
+        server, _ = start_http_server(port, host, registry)
     except OSError as error:
-        raise MetricsPortTaken(f"port {port} of --metrics-port: {error.strerror}; choose another, or 0") from None
+        found = f"port {port} of --metrics-port at {host}: {error.strerror}"
+        raise MetricsPortTaken(f"{found}; choose another, or 0") from None
     return int(server.server_port)

@@ -29,6 +29,8 @@ LATEST_TASKS = 20
 """The number of recent tasks whose price limits are compared with ``--price``."""
 LEAST_DISK = GIB
 """A task's data and checkpoints are seldom less."""
+LEAST_MEMORY = GIB
+"""What a worker needs for itself and a small task."""
 OLDEST_SECONDS = 60.0
 """A best block older than this suggests a wrong clock or a stalled network."""
 
@@ -186,6 +188,8 @@ def _check_memory(limit: int | None) -> Check:
     wanted = limit or os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") // 4 * 3
     found = f"{free / GIB:,.1f} GiB are free, and the worker may use {wanted / GIB:,.1f} GiB"
     least = f"--max-memory {max(free * 3 // 4 // 2**20, 1)}MiB"
+    if limit is None and LEAST_MEMORY <= free < wanted:  # other programs always take some
+        return Check("memory", f"{found}; if other programs keep the rest, set {least}", is_known=False)
     return Check("memory", found, "" if free >= wanted else f"set {least}, so that it declines tasks that do not fit")
 
 

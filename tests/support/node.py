@@ -92,7 +92,7 @@ def dev_process(*arguments: str, **settings: Any) -> Iterator[tuple[subprocess.P
         seen = ""
         for line in process.stdout:
             seen += line
-            found = re.search(r"http://127\.0\.0\.1:\d+", line)
+            found = re.search(r"http://(127\.0\.0\.1|\[::1\]):\d+", line)
             if found:
                 break
         else:

@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import shutil
 import socket
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -41,15 +43,46 @@ def test_a_node_is_told_what_it_lacks_before_it_starts(tmp_path: Path) -> None:
         (Heard(2, 5, "", False, {True, False}), {"peers": "ok", "clock": "ok", "port": "ok"}),
         (
             Heard(2, 5, "its clock is 9 seconds behind: have NTP set it", False, {False}),
-            {"clock": "wrong", "port": "wrong"},
+            {"clock": "wrong", "port": "ok"},
         ),
         (Heard(1, foreign={"12D3KooW"}), {"chain": "wrong"}),
+        (Heard(1, 1, mistaken={"12D3KooWa": "12D3KooWb"}), {"bootnode": "wrong", "peers": "ok"}),
         (Heard(1), {"clock": "?", "port": "?"}),
     ],
 )
 def test_what_peers_say_decides_about_clock_and_port(heard: Heard, verdicts: dict[str, str]) -> None:
     found = {one.name: one.verdict for one in judge(heard, 30333, has_bootnodes=True)}
     assert found.items() >= verdicts.items()
+
+
+def test_only_a_node_that_announces_an_address_has_to_be_reachable() -> None:
+    behind_nat = Heard(2, 5, reached={False})
+    assert all(one.is_good for one in judge(behind_nat, 30333, has_bootnodes=True))
+    (wrong,) = (one for one in judge(behind_nat, 30333, has_bootnodes=True, is_public=True) if not one.is_good)
+    assert wrong.name == "port"
+
+
+def test_a_small_disk_fails_only_a_blob_capacity_that_was_asked_for(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: SimpleNamespace(free=12 * 2**30))
+    assert look("--base-path", str(tmp_path))[1]["disk"].startswith("?")
+    assert look("--base-path", str(tmp_path), "--blob-capacity", "9GiB")[1]["disk"].startswith("wrong")
+
+
+@pytest.mark.parametrize(
+    ("options", "said"),
+    [
+        (("--public-addr", "/ip4/0.0.0.0/tcp/30333"), "cannot be dialled"),
+        (("--public-addr", "example.org:30333"), "is not a multiaddress"),
+        (("--rpc-host", "localhost"), "is not an IP address"),
+        (("--rpc-host", "::1", "--rpc-external"), "use one of them"),
+    ],
+)
+def test_a_wrong_address_is_refused_before_anything_starts(options: tuple[str, ...], said: str) -> None:
+    done = CliRunner().invoke(command, ["--chain", "local", *options])
+    assert done.exit_code == 2
+    assert said in done.output
 
 
 def test_a_node_is_one_validator() -> None:

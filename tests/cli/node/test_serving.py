@@ -50,3 +50,12 @@ def test_a_development_chain_makes_blocks_as_often_as_it_is_told() -> None:
     with dev_process("--tmp", "--quiet", "--no-prometheus", "--block-time", "0.05") as (_, url), Client(url) as client:
         poll_head(client, 20)
         assert client.call("explorer_statistics")["blockMilliseconds"] < 900
+
+
+@pytest.mark.extended
+def test_rpc_listens_on_the_chosen_interface_only() -> None:
+    with dev_process("--tmp", "--quiet", "--no-prometheus", "--rpc-host", "::1") as (_, url), Client(url) as client:
+        assert url.startswith("http://[::1]:")
+        assert client.call("system_peers") == [], "localhost gets the unsafe methods"
+        with pytest.raises(httpx.ConnectError):
+            httpx.get(url.replace("[::1]", "127.0.0.1"))

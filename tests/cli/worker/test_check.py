@@ -10,6 +10,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
+from solvent.cli.worker import readiness
 from solvent.cli.worker.main import command
 from tests.support.node import dev_process
 
@@ -49,3 +50,9 @@ def test_what_is_missing_has_a_line_that_says_what_to_do(url: str, tmp_path: Pat
     _, found = look("--url", "http://127.0.0.1:1")
     assert "`solvent key generate`" in found["key"]["do"]
     assert found["node"]["found"] == "no node answers at http://127.0.0.1:1"
+
+
+def test_a_busy_machine_fails_only_a_memory_limit_that_was_asked_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(readiness, "_available_memory", lambda: readiness.LEAST_MEMORY)
+    assert readiness._check_memory(None).is_good
+    assert "--max-memory 768MiB" in readiness._check_memory(2 * readiness.LEAST_MEMORY).advice
