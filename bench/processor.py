@@ -1,4 +1,4 @@
-"""Measure the CPU time of other processes, and of work that they take part in."""
+"""Measure the CPU time and memory of other processes, and of work that they take part in."""
 
 from __future__ import annotations
 
@@ -24,6 +24,18 @@ def seconds_of(process: int) -> float:
     except OSError:
         return 0.0
     return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
+
+
+def peak_bytes_of(process: int) -> int:
+    """Return a running process's peak resident size."""
+    lines = Path(f"/proc/{process}/status").read_text(encoding="utf-8").splitlines()
+    return next(int(line.split()[1]) * 1024 for line in lines if line.startswith("VmHWM"))
+
+
+def list_children(process: int) -> dict[int, list[str]]:
+    """Return the command lines of a process's children, by process id."""
+    found = (pid for path in Path(f"/proc/{process}/task").glob("*/children") for pid in path.read_text().split())
+    return {int(pid): Path(f"/proc/{pid}/cmdline").read_text().split("\0") for pid in found}
 
 
 @contextmanager

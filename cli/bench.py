@@ -75,6 +75,26 @@ def exact(quick: bool, as_json: bool, device: str, only: str) -> None:
 
 @command.command()
 @bench_options
+@click.option(
+    "--model", "models", multiple=True, type=click.Choice(["tiny", "135M", "1.1B"]),
+    help="Measure this model; repeatable. Default: 135M and 1.1B.",
+)  # fmt: skip
+@click.option(
+    "--tokens", "lengths", multiple=True, type=click.IntRange(2, 8192),
+    help="Train on rows of this length; repeatable. Default: 256 and 2048.",
+)  # fmt: skip
+@click.option("--steps", default=2, show_default=True, type=click.IntRange(1, 6), help="Train this many steps.")
+@click.option("--cheat", is_flag=True, help="Have the solver lie in attention's backward pass; measure the dispute.")
+def large(quick: bool, as_json: bool, **options: Any) -> None:
+    """Fine-tune Llama-type models with LoRA: each role's CPU time and peak memory, compared with PyTorch.
+
+    It needs transformers and peft, and takes about an hour on two cores.
+    """
+    measure("training.large", quick, as_json, is_long=True, **options)
+
+
+@command.command()
+@bench_options
 def functions(quick: bool, as_json: bool) -> None:
     """Time exp, GELU, sigmoid and other element-wise functions against PyTorch, in ns per element."""
     measure("kernels.functions", quick, as_json)

@@ -3,7 +3,7 @@
 One task, `_seal`, owns the chain: it alone executes blocks, a few milliseconds at a time, so that requests are answered
 in between and always see the last committed block. A block is made as soon as an extrinsic is ready, and every
 ``seal_seconds`` regardless, because deadlines count blocks; it is final at once. Challenge windows span many blocks, so
-their last blocks are produced faster.
+their last blocks are produced faster, and the others without a pause once nobody needs the time.
 """
 
 from __future__ import annotations
@@ -21,8 +21,9 @@ from solvent.chain.views import Layer
 from solvent.node.base import BaseNode, log_defect, run_node, slice_is_over
 from solvent.node.blobs.validator import ValidatorHolder
 from solvent.node.config import NodeConfig
+from solvent.node.hurrying import can_hurry
 from solvent.runtime.block import Extrinsic, Slot, decode_extrinsic
-from solvent.runtime.pallets import profiles, proofs, system
+from solvent.runtime.pallets import profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles.storage import REPORTED
 from solvent.runtime.pallets.proofs.storage import WINDOW
 from solvent.runtime.releases.versions import describe_version
@@ -34,6 +35,8 @@ logger = logging.getLogger("solvent.node")
 
 WINDOW_SECONDS = 0.25
 """Between two blocks while a window for challenges is open."""
+HURRIED_SECONDS = 0.001
+"""Between two blocks that only pass time; requests are answered meanwhile."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,10 +56,16 @@ class Node(BaseNode):
 
     is_development = True
 
-    def __init__(self, config: NodeConfig, on_block: Callable[[BlockReport], None] = lambda report: None) -> None:
-        """Open the node as `BaseNode` does. ``on_block`` is called for every block."""
+    def __init__(
+        self,
+        config: NodeConfig,
+        on_block: Callable[[BlockReport], None] = lambda report: None,
+        is_finished: Callable[[bytes, tasks.Task], bool] | None = None,
+    ) -> None:
+        """Open the node as `BaseNode` does. ``on_block`` is called for every block. ``is_finished`` reports whether the
+        chain's own workers have trained and checked a task, so that its challenge window can be hurried."""
         super().__init__(config)
-        self._on_block = on_block
+        self._on_block, self._is_finished = on_block, is_finished
         self._earliest = 0.0
         """When the next block may be sealed for an extrinsic."""
         self._plan_upgrade()
@@ -96,6 +105,9 @@ class Node(BaseNode):
         All deadlines count blocks. With one block per extrinsic, a stream of remarks would make everybody's time run
         out.
         """
+        if self._is_finished and can_hurry(self.ledger.state(), self._is_finished):
+            await trio.sleep(HURRIED_SECONDS)
+            return
         longest = self.config.seal_seconds
         if longest > WINDOW_SECONDS and self._is_window_closing():
             longest = WINDOW_SECONDS

@@ -15,7 +15,7 @@ import click
 from solvent.cli.chains import load_chain
 from solvent.cli.node.logs import configure_logging
 from solvent.cli.node.serving import Serving, serving_options
-from solvent.cli.node.workers import WORKERS, require_workers, worker_arguments
+from solvent.cli.node.workers import WORKERS, require_workers, watch_workers, worker_arguments
 from solvent.cli.output import console, fail, show_amount
 from solvent.cli.paths import default_base_path
 from solvent.cli.processes import Family
@@ -135,7 +135,8 @@ def run_development(
         try:
             require_development_genesis(genesis)
             config = replace(serving.configure(folder, genesis, index=True), seal_seconds=block_time)
-            node = Node(config, (lambda report: None) if quiet or workers else print_report)
+            on_block = (lambda report: None) if quiet or workers else print_report
+            node = Node(config, on_block, watch_workers(folder) if workers else None)
 
             def start() -> None:
                 print_welcome(node, folder)

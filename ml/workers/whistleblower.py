@@ -21,7 +21,7 @@ from solvent.ml.workers.audit.vetting import question_profile
 from solvent.ml.workers.audit.withheld import Demander, StateForged, StateMissing
 from solvent.ml.workers.common.closed import can_read, find_readers
 from solvent.ml.workers.common.declining import downloading_before
-from solvent.ml.workers.common.notebook import Notebook
+from solvent.ml.workers.common.notebook import Notebook, finished_note
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.income import History, Records, estimate_income
@@ -112,7 +112,17 @@ class Whistleblower(HasStrategy):
         if self._may_check(name, task) and self._is_due(name, task, board):
             with downloading_before(self.session, board.window):
                 return self._check(name, task, board, proof)
-        return self._has_checked(name, task) and self.bettor.act(name, task, board, proof)
+        if self._has_checked(name, task) and self.bettor.act(name, task, board, proof):
+            return True
+        if board.phase == WINDOW:
+            self._note_finished(name, task)
+        return False
+
+    def _note_finished(self, name: bytes, task: Task) -> None:
+        """Tell a development node on the same disk that this worker needs no more of a challenge window."""
+        note = finished_note(task)
+        if self.session.chain.read(system.PARAMETERS).block.instant_finality and self.notebook.read(name, note) is None:
+            self.notebook.write(name, note, b"")
 
     def _is_due(self, name: bytes, task: Task, board: Board) -> bool:
         """Return whether to check a proof now: in its challenge window, if that is worth it."""

@@ -18,6 +18,7 @@ from solvent.chain.ledger import WrongGenesis, open_ledger
 from solvent.client import Client
 from solvent.node.blobs.pins import find_pinned
 from solvent.node.config import DEVELOPMENT_ACCOUNTS, NodeConfig, development_genesis
+from solvent.node.hurrying import can_hurry
 from solvent.node.network_service import NetworkNode
 from solvent.node.networks import NetworkConfig
 from solvent.node.service import Node
@@ -28,7 +29,8 @@ from solvent.runtime.codec import decode, encode
 from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.known_answers import WrongLibrary
 from solvent.runtime.pallets import balances, system
-from tests.market.market import Market
+from solvent.runtime.renewal import WINDOW_BLOCKS
+from tests.market.market import SUBMITTER, Market, submission, with_salt
 from tests.support.node import ROOT, dev_process, poll_head, running_node
 from tests.support.validators import network_genesis
 
@@ -180,6 +182,23 @@ def test_the_last_blocks_of_a_window_for_challenges_come_quickly(
     monkeypatch.setattr(Node, "_is_window_closing", lambda node: True)
     with running_node(tmp_path, seal_seconds=3600.0) as (_, client):
         poll_head(client, 2)
+
+
+def test_a_window_is_hurried_only_while_nobody_needs_the_time() -> None:
+    def hurries(is_finished: bool = True) -> bool:
+        return can_hurry(market.state, lambda name, task: is_finished)
+
+    market = Market(challenge_blocks=WINDOW_BLOCKS + 4)
+    assert not hurries()
+    market.to_training()
+    assert not hurries()
+    market.to_window()
+    assert (hurries(), hurries(is_finished=False)) == (True, False)
+    market.skip(4)
+    assert not hurries(), "the last blocks keep their pace"
+    market = Market(challenge_blocks=100).to_window()
+    market.submit(SUBMITTER, submission(with_salt(1)))
+    assert not hurries(), "another task has deadlines"
 
 
 def test_nothing_is_pinned_without_an_open_task(tmp_path: Path) -> None:

@@ -9,6 +9,12 @@ from __future__ import annotations
 from pathlib import Path
 
 from solvent.ml.training.atomic_files import write_atomically
+from solvent.runtime.pallets.tasks import Task
+
+
+def finished_note(task: Task) -> str:
+    """Return the name of the note that a whistleblower has nothing more to do about a task's current proof."""
+    return f"finished-{task.attempt}"
 
 
 class Notebook:

@@ -31,7 +31,7 @@ from solvent.runtime.state import Map
 from solvent.websocket import Subscription
 
 MARKET = (blobs, disputes, groups, jackpot, profiles, proofs, reports, tasks, workers)
-UNREMARKABLE = ("_cursor", "_counts", "progress", "_nodes", "_next_node", "_versions", "_offers", "_obsolete")
+UNREMARKABLE = ("_cursor", "_counts", "progress", "curves", "_nodes", "_next_node", "_versions", "_offers", "_obsolete")
 """Endings of the names of what changes without making anything due: the queues' own notes, heartbeats, and the trees of
 the sortition. A node lets a subscription watch 100 items at most."""
 RECONNECT_SECONDS, LONGEST_PAUSE = 1.0, 30.0
