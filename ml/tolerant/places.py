@@ -7,7 +7,6 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 import numpy as np
-
 import torch
 from torch import Tensor
 from torch.nn import functional
