@@ -83,7 +83,7 @@ def exact(quick: bool, as_json: bool, device: str, only: str) -> None:
     "--tokens", "lengths", multiple=True, type=click.IntRange(2, 8192),
     help="Train on rows of this length; repeatable. Default: 256 and 2048.",
 )  # fmt: skip
-@click.option("--steps", default=2, show_default=True, type=click.IntRange(1, 6), help="Train this many steps.")
+@click.option("--steps", default=2, show_default=True, type=click.IntRange(2, 6), help="Train this many steps.")
 @click.option("--cheat", is_flag=True, help="Have the solver lie in attention's backward pass; measure the dispute.")
 def large(quick: bool, as_json: bool, **options: Any) -> None:
     """Fine-tune Llama-type models with LoRA: each role's CPU time and peak memory, compared with PyTorch.

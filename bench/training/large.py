@@ -129,7 +129,7 @@ def _settle(case: Case) -> dict[str, Any]:
         began, task = time.monotonic(), case.submit()
         case.ask("watch", task, "--url", case.url)
         seconds = time.monotonic() - began
-        case.ask("result", task, "--url", case.url, "--state", str(case.folder / "state.safetensors"))
+        case.ask("result", task, "--url", case.url, "--out", str(case.folder / "model.safetensors"))
         commands = list_children(node)
         case.note({role: pid for role in WORKERS for pid in commands if role in commands[pid]} | {NODE: node})
         return {"outcome": "settled", "wall_seconds": seconds, "footprint_bytes": _footprint(case, task)}
@@ -139,7 +139,7 @@ def _refute(case: Case) -> dict[str, Any]:
     """Have the solver change the first gradient of attention scores, and wait for the verifier to win its dispute."""
     program = check_bytes(Bundle.open(case.folder / "task").record.train)
     node = next(index for index, one in enumerate(program.program.nodes) if one.op == "softmax_backward")
-    lie = ("--strategy", "corrupt", "--corrupt-step", "0", "--corrupt-value", str(program.node_starts[node]))
+    lie = ("--strategy", "corrupt", "--corrupt-value", str(program.node_starts[node + 1] - 1))
     with Family(case.folder) as family, Client(case.url, patience=120.0) as client:
         family.start(NODE, *case.node, "--quiet")
         for role, options in (("solver", lie), ("verifier", ())):
