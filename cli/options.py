@@ -49,7 +49,7 @@ NODE_URL = click.option(
     show_default=True,
     show_envvar=True,
     is_eager=True,  # arguments that name a task ask the node
-    help="Connect to the node at this RPC URL.",
+    help="Connect to the node at this RPC URL. Give several, separated by commas, to fail over between them.",
 )
 """Which node to talk to."""
 BYTES_OF_UNIT = {"KiB": 1024, "MiB": 1024**2, "GiB": 1024**3, "TiB": 1024**4}

@@ -11,17 +11,20 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, TypeVar
 
 import httpx
 
-from solvent.errors import BadAnswer, BlobFailed
+from solvent.endpoint import Endpoint, require_node
+from solvent.errors import BadAnswer, BlobFailed, RateLimited
 from solvent.runtime.blob_access import upload_message
 from solvent.runtime.commitments import CHUNK_BYTES, chunk_leaves, tensor_root
 from solvent.runtime.crypto import public_key, sign, to_ss58
 from solvent.runtime.hashing import HASH_BYTES
 from solvent.runtime.trees import FAN_LEVELS, climb, depth_of
 from solvent.transport import Transport
+
+T = TypeVar("T")
 
 PIECE_BYTES = 256 * 1024
 HASHED_BYTES = 256 * CHUNK_BYTES
@@ -30,6 +33,8 @@ CHECKED_BYTES = 8 * 1024 * 1024
 """An upload's timeout grows by one second per this many bytes, because the node rereads and hashes the blob."""
 MAX_RESUMES = 20
 """The number of interruptions after which an upload fails."""
+BUSY_SECONDS, BUSY_PATIENCE = 0.5, 120.0
+"""The first pause, and the longest wait, while a node or its reverse proxy has too many transfers."""
 ON_TRANSFER: ContextVar[Callable[[int], object]] = ContextVar("on transfer", default=lambda _: None)
 """Called with the length of each piece that is uploaded or downloaded, to show progress."""
 _DEADLINE = ContextVar("download_deadline", default=math.inf)
@@ -84,12 +89,13 @@ def put_blob(
     authorization = f"Solvent {to_ss58(public_key(seed))} {signature}"
     broken = 0
 
-    def attempt() -> bool:
+    def attempt(node: Endpoint) -> bool:
         """Upload the missing bytes, and return whether the node now has the whole blob."""
         nonlocal broken
         broken += 1
         asking = {"Authorization": authorization, "Content-Range": f"bytes */{size}"}
-        kept = transport.http.put(f"/blobs/{root.hex()}", headers=asking)
+        kept = node.http.put(f"/blobs/{root.hex()}", headers=asking)
+        require_node(kept)
         if kept.status_code == 200:
             return True
         if kept.status_code != 202:
@@ -100,19 +106,49 @@ def put_blob(
         headers = {"Authorization": authorization, "Content-Length": str(size - offset)}
         if offset:
             headers["Content-Range"] = f"bytes {offset}-{size - 1}/{size}"
-        content, usual = _pieces(data, offset), transport.http.timeout
+        content, usual = _pieces(data, offset), node.http.timeout
         patience = None if usual.read is None else usual.read + size / CHECKED_BYTES
         longer = httpx.Timeout(connect=usual.connect, read=patience, write=usual.write, pool=usual.pool)
-        answer = transport.http.put(f"/blobs/{root.hex()}", content=content, headers=headers, timeout=longer)
+        answer = node.http.put(f"/blobs/{root.hex()}", content=content, headers=headers, timeout=longer)
+        require_node(answer)
         if answer.status_code in (200, 201):
             return True
         if answer.status_code in (202, 409) and broken < MAX_RESUMES:
             return False
         raise BlobFailed(answer.status_code, _reason(answer))
 
-    while not transport.retry(attempt):
+    while not _transfer(transport, attempt):
         pass
     return root
+
+
+def _transfer(transport: Transport, attempt: Callable[[Endpoint], T]) -> T:
+    """Run ``attempt`` on the node in use, with failover. Wait while the server is busy, within `limit_downloads`."""
+
+    def once() -> T:
+        try:
+            return attempt(transport.failover.current)
+        except RateLimited as error:
+            raise _Busy(error.message, error.retry_after) from None
+
+    pause, waited = BUSY_SECONDS, 0.0
+    while True:
+        try:
+            return transport.retry(once)
+        except BlobFailed as error:
+            seconds = max(pause, error.retry_after if isinstance(error, _Busy) else 0.0)
+            if error.status not in (429, 503) or seconds > min(BUSY_PATIENCE - waited, seconds_left()):
+                raise
+        time.sleep(seconds)
+        pause, waited = min(2 * pause, 16 * BUSY_SECONDS), waited + seconds
+
+
+class _Busy(BlobFailed):
+    """A reverse proxy's rate limit refused a transfer."""
+
+    def __init__(self, message: str, retry_after: float) -> None:
+        super().__init__(429, message)
+        self.retry_after = retry_after
 
 
 def _pieces(data: bytes | Path, offset: int) -> Iterator[bytes]:
@@ -155,9 +191,10 @@ def save_blob(transport: Transport, root: bytes, path: Path, max_bytes: int) -> 
 def _receive(transport: Transport, root: bytes, sink: BinaryIO, max_bytes: int) -> None:
     """Download a blob into ``sink``, resuming after interruptions."""
 
-    def attempt() -> None:
+    def attempt(node: Endpoint) -> None:
         headers = {"Range": f"bytes={sink.tell()}-"} if sink.tell() else {}
-        with transport.http.stream("GET", f"/blobs/{root.hex()}", headers=headers) as answer:
+        with node.http.stream("GET", f"/blobs/{root.hex()}", headers=headers) as answer:
+            require_node(answer)
             if answer.status_code not in (200, 206):
                 answer.read()
                 raise BlobFailed(answer.status_code, f"blob {root.hex()}: {_reason(answer)}")
@@ -174,7 +211,7 @@ def _receive(transport: Transport, root: bytes, sink: BinaryIO, max_bytes: int) 
                 if sink.tell() > max_bytes:
                     raise BlobFailed(413, f"blob {root.hex()} is larger than the limit of {max_bytes} bytes")
 
-    transport.retry(attempt)
+    _transfer(transport, attempt)
 
 
 def _reason(answer: httpx.Response) -> str:

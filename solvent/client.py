@@ -12,10 +12,10 @@ are integer units, 10⁹ per SOLV.
 
 from __future__ import annotations
 
-import threading
 import time
-from collections.abc import Collection, Iterator
-from dataclasses import dataclass
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
@@ -32,12 +32,25 @@ from solvent.errors import (
     ClientError,
     ExtrinsicExpired,
     NodeUnreachable,
+    RateLimited,
     RpcFailed,
     SubmissionRefused,
     WaitTimedOut,
 )
-from solvent.outcomes import Outcome, bytes_of_hex, decode_event, foresee_failure, read_outcome
-from solvent.runtime.block import Header, extrinsic_hash, header_hash, mortal_era, sign_extrinsic
+from solvent.heads import Heads
+from solvent.inclusion import Blocks, is_unknown_block
+from solvent.outcomes import Outcome, bytes_of_hex, decode_event, foresee_failure
+from solvent.pacing import NOW, DeadlineLock, due_at
+from solvent.republishing import Uploads
+from solvent.runtime.block import (
+    Extrinsic,
+    Header,
+    decode_extrinsic,
+    extrinsic_hash,
+    header_hash,
+    mortal_era,
+    sign_extrinsic,
+)
 from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.errors import SolventError
@@ -45,7 +58,7 @@ from solvent.runtime.executive import Failure
 from solvent.runtime.merkle import Proof, verify_proof
 from solvent.runtime.pallets import system
 from solvent.runtime.state import Map, Value
-from solvent.transport import Transport
+from solvent.transport import RATE_PATIENCE, Transport
 from solvent.websocket import Subscription
 
 __all__ = [
@@ -58,6 +71,7 @@ __all__ = [
     "ExtrinsicExpired",
     "NodeUnreachable",
     "Outcome",
+    "RateLimited",
     "RpcFailed",
     "SubmissionRefused",
     "Submitted",
@@ -69,17 +83,18 @@ __all__ = [
 ERA_BLOCKS = 1024
 """Blocks for which an extrinsic stays valid. A development chain makes a block for nearly every extrinsic."""
 
-FIRST_POLL_SECONDS, POLL_SECONDS = 0.006, 0.05
-"""The first and the longest polling interval of `Client.wait`; the interval doubles in between."""
+FIRST_POLL_SECONDS, POLL_SECONDS = 0.006, 0.5
+"""The first and the longest polling interval of `Client.wait` without a subscription; it doubles in between."""
 
 RESUBMIT_SECONDS = 2.0
-"""How often `Client.wait` resubmits its extrinsic, in case the node restarted and lost its pool."""
+"""How soon `Client.wait` resubmits its extrinsic if the node may have lost it; five times that without any sign."""
+MOST_SENT = 256
+"""How many of its latest extrinsics a client keeps, to give them to a node that lacks them."""
 
 PAGE = 500
 MOST_ROOTS = 1000
 MAX_BLOB_BYTES = 16 * 1024**3
 _SUPERSEDED = {1012, 1014}
-_KNOWN_ALREADY = {1013, 1014}
 
 
 @dataclass(frozen=True, slots=True)
@@ -92,6 +107,7 @@ class Submitted:
     :ivar block_number: The height of ``anchor``.
     :ivar death: The first height at which it can no longer be included.
     :ivar anchor: The hash of the block that it was signed for. Only descendants of that block can include it.
+    :ivar after: The hash of the best block when it was signed, which cannot include it; empty if unknown.
     """
 
     hash: bytes
@@ -100,6 +116,24 @@ class Submitted:
     block_number: int
     death: int
     anchor: bytes
+    after: bytes = b""
+
+
+@dataclass(slots=True)
+class _Sent:
+    """An extrinsic that a node may have. Mutable."""
+
+    submitted: Submitted
+    searched: set[bytes] = field(default_factory=set)
+    """Blocks that do not include it."""
+    is_doubtful: bool = False
+    """Whether the connection broke while it was submitted, so that its caller got `NodeUnreachable`."""
+
+    @property
+    def extrinsic(self) -> Extrinsic:
+        item = decode_extrinsic(self.submitted.raw)
+        assert isinstance(item, Extrinsic)
+        return item
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,30 +143,52 @@ class _ChainFacts:
 
 
 class Client:
-    """A synchronous connection to one node. Close it, or use it as a context manager.
+    """A synchronous connection to a chain, through one node or several. Close it, or use it as a context manager.
 
     Threads can share a client; it gives their extrinsics distinct nonces. Every method that sends a request can raise
     `NodeUnreachable`, `RpcFailed` (the node returned an error) or `BadAnswer` (the response is malformed). All of them
     derive from `ClientError`.
 
-    :param url: The node's RPC URL, ``http://`` or ``https://``.
+    The client waits out a node's rate limit; `solvent.pacing.due_at` orders the calls that wait. Given several nodes,
+    it fails over from one that is down, has no peers or falls behind, but never to another chain. The new node gets the
+    client's pending extrinsics, unchanged, and its recent blobs.
+
+    :param url: The node's RPC URL, ``http://`` or ``https://``. Several are a list, or separated by commas.
     :param timeout: The timeout of one request, in seconds.
     :param patience: How long to retry an unreachable node, in seconds.
+    :param rate_patience: How long a node may refuse every call for its rate limit, in seconds, before `RateLimited`.
     :raises BadAddress: ``url`` is not an HTTP URL.
     """
 
-    def __init__(self, url: str = "http://127.0.0.1:9944", timeout: float = 30.0, patience: float = 5.0) -> None:
-        self._transport, self._timeout = Transport(url, timeout, patience), timeout
+    def __init__(
+        self, url: str | Sequence[str] = "http://127.0.0.1:9944", timeout: float = 30.0, patience: float = 5.0,
+        rate_patience: float = RATE_PATIENCE,
+    ) -> None:  # fmt: skip
+        self._transport, self._timeout = Transport(url, timeout, patience, rate_patience), timeout
         self._known_facts: _ChainFacts | None = None
-        self._signing = threading.Lock()
+        self._signing = DeadlineLock()
+        self._sent: dict[bytes, _Sent] = {}
+        self._restored: dict[bytes, int] = {}
+        """Signer -> the transport's disruptions when the node last had all of that signer's extrinsics."""
+        self._blocks = Blocks(lambda *call: self.call(*call))
+        self._heads = Heads(lambda: self.subscribe("chain_subscribeNewHeads"), self._blocks.on_header)
+        self._uploads = Uploads(self._put_blob)
+        self._transport.failover.listeners.append(lambda *_: self._uploads.republish())
 
     @property
     def url(self) -> str:
-        """The node's RPC URL."""
+        """The node's RPC URL; several are separated by commas."""
         return self._transport.url
 
+    @property
+    def active_url(self) -> str:
+        """The RPC URL of the node in use."""
+        return self._transport.failover.current.url
+
     def close(self) -> None:
-        """Close the HTTP connections. Subscriptions have their own, and stay open."""
+        """Close the client's connections. Subscriptions have their own, and stay open."""
+        self._heads.close()
+        self._uploads.close()
         self._transport.close()
 
     def __enter__(self) -> Client:
@@ -168,14 +224,15 @@ class Client:
 
         :param method: The subscription method, such as ``"chain_subscribeNewHeads"``.
         :param params: Its positional parameters, as JSON values.
-        :param reconnect: Resubscribe if the connection is lost, retrying for ``patience`` seconds each time.
-            `Subscription.missed` then reports the gap.
+        :param reconnect: Resubscribe if the connection is lost or the client fails over, retrying for ``patience``
+            seconds each time. `Subscription.missed` then reports the gap.
         :returns: An iterable of notifications. Close it, or use it as a context manager.
         :raises RpcFailed: The node rejected the subscription.
         :raises NodeUnreachable: The WebSocket could not be opened.
         :raises WaitTimedOut: The node did not confirm the subscription within ``timeout``.
         """
-        return Subscription(self.url, method, params, self._timeout, self._transport.patience if reconnect else None)
+        patience = self._transport.patience if reconnect else None
+        return Subscription(self.active_url, method, params, self._timeout, patience, self._transport)
 
     def head(self) -> Header:
         """Return the header of the best block, which may not be finalized yet."""
@@ -244,6 +301,8 @@ class Client:
             for key, value in changes["changes"]:
                 if value is not None:
                     yield descriptor.decode_key(bytes_of_hex(key)), descriptor.decode_value(bytes_of_hex(value))
+            if len(keys) < PAGE:
+                return
             start = keys[-1]
 
     def verify_storage(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY, *, at: bytes) -> Any:
@@ -284,34 +343,75 @@ class Client:
         :returns: The submitted extrinsic, to pass to `wait`.
         :raises BadArgument: The seed, pallet or arguments are invalid. Nothing was sent.
         :raises SubmissionRefused: The pool rejected the extrinsic, for example because the account cannot pay the fee.
+        :raises NodeUnreachable: No node answered, but one may have the extrinsic. If this client is asked for the same
+            call again within its era, it submits that same extrinsic, so the call cannot take effect twice.
         """
         for attempt in range(5):
             try:
-                with self._signing:
-                    submitted = self._sign(seed, pallet, args, tip, anchor)
-                    self._hand_in(submitted)
-                return submitted
+                with self._signing, due_at(NOW):
+                    return self._submit_once(seed, pallet, args, tip, anchor)
             except SubmissionRefused as error:
                 # Somebody else used the nonce in between: sign with the next one.
                 if (error.code not in _SUPERSEDED and error.reason != "stale_nonce") or attempt == 4:
                     raise
         raise AssertionError("unreachable")
 
+    def _submit_once(self, seed: bytes, pallet: str, args: Record, tip: int, anchor: Header | None) -> Submitted:
+        signer = public_key(require_seed(seed))
+        sent = _Sent(self._sign(seed, pallet, args, tip, anchor))
+        while self._restored.setdefault(signer, self._transport.disruptions) != self._transport.disruptions:
+            self._restore(signer)  # or else the nonce could be that of an extrinsic which only another node has
+            sent = _Sent(self._sign(seed, pallet, args, tip, anchor))
+        for earlier in [one for one in list(self._sent.values()) if one.is_doubtful]:
+            is_same = (earlier.extrinsic.signer, earlier.extrinsic.call) == (signer, sent.extrinsic.call)
+            is_recent = sent.submitted.block_number < earlier.submitted.death
+            if is_same and is_recent and (anchor is None or earlier.submitted.anchor == sent.submitted.anchor):
+                sent = earlier
+        try:
+            self._hand_in(sent)
+        except ClientError:
+            if sent.is_doubtful:
+                self._keep(sent)
+            raise
+        sent.is_doubtful = False
+        self._keep(sent)
+        return sent.submitted
+
+    def _keep(self, sent: _Sent) -> None:
+        self._sent[sent.submitted.hash] = sent
+        for oldest in list(self._sent)[:-MOST_SENT]:
+            self._sent.pop(oldest, None)
+
+    def _restore(self, signer: bytes) -> None:
+        """Give the node those of a signer's extrinsics that it lacks, in order. They keep their bytes and nonces, so
+        each takes effect at most once."""
+        disruptions = self._transport.disruptions
+        mine = {one.submitted.nonce: one for one in list(self._sent.values()) if one.extrinsic.signer == signer}
+        nonce = self.call("system_accountNextIndex", to_ss58(signer)) if mine else 0
+        with suppress(SubmissionRefused):  # the later ones would only wait behind a gap
+            while nonce in mine:
+                self._hand_in(_Sent(mine[nonce].submitted))
+                nonce += 1
+        self._restored[signer] = disruptions
+
     def _sign(self, seed: bytes, pallet: str, args: Record, tip: int, anchor: Header | None = None) -> Submitted:
-        address = to_ss58(public_key(require_seed(seed)))
-        facts = self._facts()
-        nonce, final, answer = self.batch(
-            [("system_accountNextIndex", [address]), ("chain_getFinalizedHead", []), ("chain_getHeader", [])]
-        )
-        head: Header = decode(bytes_of_hex(answer["encoded"]), Header)
-        header = anchor or self._lasting_block(head, bytes_of_hex(final))
+        signer, facts = public_key(require_seed(seed)), self._facts()
+        nonce, head, header = self._prepare(signer, anchor)
         era = mortal_era(ERA_BLOCKS, header.number)
         extrinsic = sign_extrinsic(
             seed, build_call(pallet, args), nonce, tip, era, facts.genesis_hash, header_hash(header), facts.spec_version
         )
         raw = encode(extrinsic)
         death = header.number + ERA_BLOCKS
-        return Submitted(extrinsic_hash(raw), raw, nonce, header.number, death, header_hash(header))
+        return Submitted(extrinsic_hash(raw), raw, nonce, header.number, death, header_hash(header), header_hash(head))
+
+    def _prepare(self, signer: bytes, anchor: Header | None) -> tuple[int, Header, Header]:
+        """Return what a signature needs: the signer's next nonce, the best block, and the era's first block."""
+        final, answer, nonce = self.batch(
+            [("chain_getFinalizedHead", []), ("chain_getHeader", []), ("system_accountNextIndex", [to_ss58(signer)])]
+        )
+        head: Header = decode(bytes_of_hex(answer["encoded"]), Header)
+        return nonce, head, anchor or self._lasting_block(head, bytes_of_hex(final))
 
     def _lasting_block(self, head: Header, final: bytes) -> Header:
         """Return the block at which an era starts: the finalized one, unless finality stalled long ago."""
@@ -320,28 +420,23 @@ class Client:
         header = self.header(final)
         return header if head.number - header.number < ERA_BLOCKS // 2 else head
 
-    def _hand_in(self, submitted: Submitted) -> None:
-        """Submit an extrinsic, retrying across a restart of the node.
+    def _hand_in(self, sent: _Sent) -> None:
+        """Submit an extrinsic, retrying across a restart or a failover.
 
-        After a lost response the pool may already have it, so "already known" and "stale nonce" then count as success.
+        After a lost response some node may have it. No refusal then proves that it is void, so `wait` has to decide.
         """
-        uncertain = False
 
         def attempt() -> None:
-            nonlocal uncertain
             try:
-                self._transport.call_once("author_submitExtrinsic", _hex(submitted.raw))
-            except httpx.ConnectError:
+                self._transport.call_once("author_submitExtrinsic", _hex(sent.submitted.raw))
+            except (httpx.ConnectError, httpx.ConnectTimeout):
                 raise
             except httpx.TransportError:
-                uncertain = True
+                sent.is_doubtful = True
                 raise
             except SubmissionRefused as error:
-                if error.code == 1013 or (
-                    uncertain and (error.code in _KNOWN_ALREADY or error.reason == "stale_nonce")
-                ):
-                    return
-                raise
+                if error.code != 1013 and not sent.is_doubtful:
+                    raise
 
         self._transport.retry(attempt)
 
@@ -378,73 +473,81 @@ class Client:
         :param submitted: The result of `submit`.
         :param timeout: How long to wait, in seconds.
         :returns: The outcome. A call that fails on chain raises nothing, so check ``ok``.
-        :raises ExtrinsicExpired: The extrinsic's era ended, or its anchor left the best chain.
+        :raises ExtrinsicExpired: The extrinsic's era ended, its anchor left the best chain, or another extrinsic was
+            finalized with its nonce.
         :raises WaitTimedOut: The timeout passed. The extrinsic may still be included.
         :raises SubmissionRefused: The pool dropped the extrinsic and rejected its resubmission.
         """
-        deadline = time.monotonic() + timeout
-        resubmit_at = time.monotonic() + RESUBMIT_SECONDS
-        seen: list[bytes] = []
-        """The best chain's blocks above ``block_number`` that do not include it."""
-        pause = FIRST_POLL_SECONDS
-        while True:
-            best = self.head()
-            head = best.number
-            if not seen or header_hash(best) != seen[-1]:
-                outcome = self._scan(submitted, seen)
-                if outcome is not None:
-                    return outcome
-            if head + 1 >= submitted.death:
-                raise ExtrinsicExpired(
-                    f"the extrinsic's era ended at block {head} before it was included; submit it again"
-                )
-            now = time.monotonic()
-            if now >= deadline:
-                raise WaitTimedOut(
-                    f"the extrinsic was not included within {timeout:g} seconds, up to block {head}; it may still be"
-                )
-            if now >= resubmit_at:
-                resubmit_at = now + RESUBMIT_SECONDS
-                if self.block_hash(submitted.block_number) not in (None, submitted.anchor):
-                    raise ExtrinsicExpired(
-                        f"the extrinsic was signed for block {submitted.block_number} of a fork that is no longer the "
-                        "best chain"
-                    )
-                self._resubmit(submitted)
-            time.sleep(pause)
-            pause = min(2 * pause, POLL_SECONDS)
-
-    def _scan(self, submitted: Submitted, seen: list[bytes]) -> Outcome | None:
-        """Search the best chain's blocks after ``seen`` for the extrinsic, and append them to ``seen``.
-
-        After a reorganization, the replaced heights are searched again.
-        """
-        first = submitted.block_number + 1
-        while seen and self.block_hash(first + len(seen) - 1) != seen[-1]:
-            seen.pop()
-        while (block_hash := self.block_hash(first + len(seen))) is not None:
-            outcome = self._find(submitted.hash, first + len(seen), block_hash)
-            if outcome is not None:
-                return outcome
-            seen.append(block_hash)
-        return None
-
-    def _resubmit(self, submitted: Submitted) -> None:
-        """Resubmit the extrinsic in case the node lost it. It is no error if it is already included."""
+        sent = self._sent.get(submitted.hash) or _Sent(submitted)
         try:
-            self._hand_in(submitted)
-        except SubmissionRefused as error:
-            waiting_or_included = error.code in _KNOWN_ALREADY or error.reason == "stale_nonce"
-            if not waiting_or_included and error.code != 1012:
-                raise
+            return self._await_inclusion(submitted, sent.searched, timeout)
+        except (ExtrinsicExpired, SubmissionRefused):
+            self._sent.pop(submitted.hash, None)  # the caller may sign the call again
+            raise
 
-    def _find(self, hash_: bytes, number: int, block_hash: bytes) -> Outcome | None:
-        answer = self.call("chain_getBlockEvents", _hex(block_hash))
-        wanted = _hex(hash_)
-        for receipt in answer["receipts"]:
-            if receipt["hash"] == wanted:
-                return read_outcome(number, block_hash, receipt, answer["events"])
+    def _await_inclusion(self, submitted: Submitted, searched: set[bytes], timeout: float) -> Outcome:
+        checked_at, best, pause = time.monotonic(), self.head(), FIRST_POLL_SECONDS
+        deadline, height, disruptions = checked_at + timeout, best.number, self._transport.disruptions
+        while (outcome := self._scan(submitted, best, searched)) is None:
+            if best.number + 1 >= submitted.death:
+                raise ExtrinsicExpired(
+                    f"the extrinsic's era ended at block {best.number} before it was included; submit it again"
+                )
+            if (now := time.monotonic()) >= deadline:
+                raise WaitTimedOut(
+                    f"the extrinsic was not included within {timeout:g} seconds, up to block {best.number}; it may "
+                    "still be"
+                )
+            may_be_lost = self._transport.disruptions != disruptions or best.number > height + 2
+            if now >= checked_at + RESUBMIT_SECONDS * (1 if may_be_lost else 5):
+                height, disruptions = best.number, self._transport.disruptions
+                self._resubmit(submitted, searched)
+                checked_at = time.monotonic()
+            best = self._heads.after(best, min(RESUBMIT_SECONDS, deadline - now), pause) or self.head()
+            pause = min(2 * pause, POLL_SECONDS)
+        return outcome
+
+    def _scan(self, submitted: Submitted, best: Header, searched: set[bytes]) -> Outcome | None:
+        """Search the blocks up to ``best`` for the extrinsic, and add those without it to ``searched``."""
+        first = submitted.block_number
+        try:
+            chain = self._blocks.chain(first, best)
+            start = chain.index(submitted.after) + 1 if submitted.after in chain else 1
+            for number, block in enumerate(chain[start:], first + start):
+                if block not in searched and (outcome := self._blocks.find(submitted.hash, number, block)):
+                    return outcome
+                searched.add(block)
+        except RpcFailed as error:
+            if not is_unknown_block(error) or self.block_hash(best.number) == header_hash(best):
+                raise
         return None
+
+    def _resubmit(self, submitted: Submitted, searched: set[bytes]) -> None:
+        """Resubmit an extrinsic, and the earlier ones that it needs, in case the node lost them."""
+        if self.block_hash(submitted.block_number) not in (None, submitted.anchor):
+            raise ExtrinsicExpired(
+                f"the extrinsic was signed for block {submitted.block_number} of a fork that is no longer the "
+                "best chain"
+            )
+        if (sent := self._sent.get(submitted.hash)) is not None:
+            with self._signing, due_at(NOW):
+                self._restore(sent.extrinsic.signer)
+        try:
+            self._hand_in(_Sent(submitted))
+        except SubmissionRefused as error:
+            if error.code not in _SUPERSEDED and error.reason != "stale_nonce":
+                raise
+            if sent is not None and self._is_usurped(sent, searched):
+                raise ExtrinsicExpired(
+                    f"another extrinsic was finalized with nonce {submitted.nonce}; submit the call again"
+                ) from None
+
+    def _is_usurped(self, sent: _Sent, searched: set[bytes]) -> bool:
+        """Return whether the finalized chain has used an extrinsic's nonce, and does not include it."""
+        final = self.header(self.finalized_hash())
+        if (self.read(system.NONCES, sent.extrinsic.signer, header_hash(final)) or 0) <= sent.submitted.nonce:
+            return False
+        return self._scan(sent.submitted, final, searched) is None and header_hash(final) in searched
 
     def estimate_fee(self, seed: bytes, pallet: str, args: Record, tip: int = 0) -> int:
         """Estimate a call's transaction fee, without submitting it.
@@ -487,6 +590,16 @@ class Client:
         :raises BlobFailed: The node rejected the upload, for example because the account's quota is used up.
         :raises OSError: The file cannot be read.
         """
+        node = self.active_url
+        root = self._put_blob(data, seed, root)
+        if len(self._transport.failover.nodes) > 1:
+            with suppress(OSError):  # the upload has succeeded, even if no copy can be kept
+                self._uploads.add(root, data, seed)
+            if self.active_url != node:  # the old node may have finished it after the failover
+                self._put_blob(data, seed, root)
+        return root
+
+    def _put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None) -> bytes:
         return put_blob(self._transport, self.genesis_hash(), data, seed, root)
 
     def get_blob(self, root: bytes, max_bytes: int = MAX_BLOB_BYTES) -> bytes:

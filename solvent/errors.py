@@ -7,6 +7,7 @@
     ├── BadArgument          a call, storage key or seed has the wrong type; nothing was sent
     ├── NodeUnreachable      the node did not respond, even after retries
     ├── RpcFailed            the node returned a JSON-RPC error: code, message, data
+    │   ├── RateLimited          the node refused every call for minutes
     │   └── SubmissionRefused    the transaction pool rejected the extrinsic
     ├── TooPoor              the balance is insufficient; nothing was sent
     ├── WouldFail            a dry run of the call failed; nothing was sent
@@ -31,6 +32,7 @@ if TYPE_CHECKING:
     from solvent.runtime.executive import Failure
 
 SUBMISSION_CODES = range(1010, 1020)
+RATE_LIMITED = -32999
 
 
 class ClientError(SolventError):
@@ -63,6 +65,20 @@ class RpcFailed(ClientError):
     def __init__(self, code: int, message: str, data: Any = None) -> None:
         super().__init__(message)
         self.code, self.message, self.data = code, message, data
+
+
+class RateLimited(RpcFailed):
+    """The node's rate limit refused a call. A client waits that out, and raises this only after ``rate_patience``."""
+
+    retry_after = 0.0
+    """The seconds that the server asked to wait."""
+
+    @classmethod
+    def of_http(cls, url: str, retry_after: float = 0.0) -> RateLimited:
+        """Return the error for HTTP status 429, which a reverse proxy sends."""
+        error = cls(RATE_LIMITED, f"Rate limit exceeded: {url} answered HTTP 429")
+        error.retry_after = retry_after
+        return error
 
 
 class SubmissionRefused(RpcFailed):
@@ -141,5 +157,7 @@ def rpc_error(error: Any) -> ClientError:
     """Return the exception for a JSON-RPC error object."""
     if not isinstance(error, dict) or not isinstance(error.get("code"), int):
         return BadAnswer(f"the node answered with a malformed error: {str(error)[:200]}")
-    kind = SubmissionRefused if error["code"] in SUBMISSION_CODES else RpcFailed
-    return kind(error["code"], str(error.get("message", "")), error.get("data"))
+    code, message = error["code"], str(error.get("message", ""))
+    is_limited = code == RATE_LIMITED and "dry runs" not in message  # these have their own limit, and are skipped
+    kind = SubmissionRefused if code in SUBMISSION_CODES else RateLimited if is_limited else RpcFailed
+    return kind(code, message, error.get("data"))

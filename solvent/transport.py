@@ -1,107 +1,106 @@
-"""HTTP to one node: JSON-RPC calls and raw requests, with bounded retries while the node restarts."""
+"""`Transport`: calls and raw requests to the node in use, with failover, and bounded retries while none answers."""
 
 from __future__ import annotations
 
-import itertools
-import json
-import ssl
 import time
 from collections.abc import Callable, Sequence
 from typing import Any, TypeVar
 
 import httpx
 
-from solvent.errors import BadAddress, BadAnswer, NodeUnreachable, rpc_error
+from solvent.endpoint import Call as Call
+from solvent.endpoint import Endpoint
+from solvent.errors import NodeUnreachable, RateLimited
+from solvent.failover import Failover
 
 T = TypeVar("T")
 
 RETRY_SECONDS = 0.1
-Call = tuple[str, Sequence[Any]]
-"""A JSON-RPC method and its parameters."""
+RATE_PATIENCE = 120.0
+"""How long a node may refuse every call for its rate limit before a client gives up on it."""
 
 
-def _authorities(url: str) -> ssl.SSLContext | bool:
-    """Return httpx's ``verify`` setting. Plain HTTP skips loading the CA certificates, which is slower than a call."""
-    return ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT) if url.lower().startswith("http://") else True
+def split_urls(url: str | Sequence[str]) -> list[str]:
+    """Return the distinct URLs of a list, or of a string in which commas separate them."""
+    text = url if isinstance(url, str) else ",".join(url)
+    return list(dict.fromkeys(one.strip().rstrip("/") for one in text.split(",") if one.strip())) or [text]
 
 
 class Transport:
-    """A connection to one node. Mutable: it keeps connections open. ``patience`` is how many seconds it retries."""
+    """Connections to the nodes of one chain. Mutable. ``patience`` is how many seconds it retries if none answers."""
 
-    def __init__(self, url: str, timeout: float, patience: float) -> None:
-        self.url = url.rstrip("/")
+    def __init__(
+        self, url: str | Sequence[str], timeout: float, patience: float, rate_patience: float = RATE_PATIENCE
+    ) -> None:
+        urls = split_urls(url)
+        self.url = ",".join(urls)
         self.patience = patience
-        try:
-            limits = httpx.Timeout(timeout, connect=min(timeout, 5.0))
-            self.http = httpx.Client(base_url=self.url, timeout=limits, verify=_authorities(self.url))
-        except httpx.InvalidURL as error:
-            raise BadAddress(f"{url!r} is not a valid node URL ({error}); example: http://127.0.0.1:9944") from None
-        if self.http.base_url.scheme not in ("http", "https") or not self.http.base_url.host:
-            raise BadAddress(f"{url!r} is not a valid node URL; example: http://127.0.0.1:9944")
-        self._identities = itertools.count(1)
+        self.failover = Failover([Endpoint(one, timeout, rate_patience) for one in urls])
+        self.outage = ""
+        """Why the latest request found no node; empty if it found one."""
+
+    @property
+    def http(self) -> httpx.Client:
+        """The connection to the node in use."""
+        return self.failover.current.http
+
+    @property
+    def disruptions(self) -> int:
+        """A number that grows whenever the node in use may have lost what it was sent."""
+        return self.failover.disruptions
 
     def close(self) -> None:
         """Close the open connections."""
-        self.http.close()
+        for node in self.failover.nodes:
+            node.http.close()
+
+    def pick(self) -> Endpoint:
+        """Return the node to use, without retries. Raises `NodeUnreachable` if none of several is usable."""
+        try:
+            return self.failover.pick()
+        except httpx.ConnectError as error:
+            raise NodeUnreachable(f"no node answers at {self.url} ({error})") from None
 
     def retry(self, attempt: Callable[[], T]) -> T:
-        """Run ``attempt``, retrying for up to ``patience`` seconds while the node is unreachable.
+        """Run ``attempt``. If its node is unreachable, try the others, and retry for up to ``patience`` seconds.
 
         Raises `NodeUnreachable` with the last reason.
         """
-        deadline = time.monotonic() + self.patience
+        began, lost_at, spares = time.monotonic(), None, len(self.failover.nodes) - 1
         while True:
+            node = None
             try:
-                return attempt()
-            except httpx.TransportError as error:
-                reason = str(error) or type(error).__name__
-                if time.monotonic() >= deadline:
-                    raise NodeUnreachable(
-                        f"no node answers at {self.url} ({reason}); check the URL, or start a node with `solvent dev`"
-                    ) from None
-                time.sleep(RETRY_SECONDS)
+                node = self.failover.pick()
+                result = attempt()
+            except (httpx.TransportError, RateLimited) as error:
+                reason, now = str(error) or type(error).__name__, time.monotonic()
+                lost_at = lost_at or (began if isinstance(error, httpx.TimeoutException) else now)
+                if node is not None:
+                    self.failover.on_failure(node, reason)
+                if node is not None and spares:
+                    spares -= 1
+                elif isinstance(error, RateLimited):
+                    raise
+                elif now >= lost_at + self.patience:
+                    self.outage = f"no node answers at {self.url} ({reason})"
+                    raise NodeUnreachable(f"{self.outage}; check the URL, or start a node with `solvent dev`") from None
+                else:
+                    time.sleep(RETRY_SECONDS * len(self.failover.nodes))
             except httpx.InvalidURL as error:
                 raise NodeUnreachable(f"{self.url!r} is not a valid node URL: {error}") from None
+            else:
+                self.outage = ""
+                return result
 
     def call(self, method: str, *params: Any) -> Any:
         """Call a JSON-RPC method and return its result. Raises `RpcFailed` if the node returns an error."""
         return self.retry(lambda: self.call_once(method, *params))
 
     def call_once(self, method: str, *params: Any) -> Any:
-        """Call a JSON-RPC method without retries. Raises ``httpx.TransportError`` if the node is unreachable."""
-        [result] = self._post([(method, params)])
+        """Call a JSON-RPC method on the node in use. Raises ``httpx.TransportError`` if it is unreachable."""
+        [result] = self.failover.current.post([(method, params)])
         return result
 
     def batch(self, calls: Sequence[Call]) -> list[Any]:
         """Call several methods in one request and return their results in order. Raises the first error."""
-        return self.retry(lambda: self._post(calls)) if calls else []
-
-    def _post(self, calls: Sequence[Call]) -> list[Any]:
-        requests = [
-            {"jsonrpc": "2.0", "id": next(self._identities), "method": method, "params": list(params)}
-            for method, params in calls
-        ]
-        body = requests[0] if len(requests) == 1 else requests
-        response = self.http.post("/", content=json.dumps(body), headers={"Content-Type": "application/json"})
-        answers = _parse(response)
-        by_identity = {answer.get("id"): answer for answer in answers}
-        return [_result(by_identity.get(request["id"]) or answers[0]) for request in requests]
-
-
-def _parse(response: httpx.Response) -> list[dict[str, Any]]:
-    try:
-        parsed = response.json()
-    except ValueError:
-        raise BadAnswer(f"{response.url} answered HTTP {response.status_code} without JSON; is it a node?") from None
-    answers = parsed if isinstance(parsed, list) else [parsed]
-    if not answers or not all(isinstance(answer, dict) for answer in answers):
-        raise BadAnswer(f"{response.url} did not answer with JSON-RPC; is it a node?")
-    return answers
-
-
-def _result(answer: dict[str, Any]) -> Any:
-    if "error" in answer:
-        raise rpc_error(answer["error"])
-    if "result" not in answer:
-        raise BadAnswer("the node's answer has neither result nor error")
-    return answer["result"]
+        return self.retry(lambda: self.failover.current.post(calls)) if calls else []

@@ -26,10 +26,21 @@ from wsproto import ConnectionType, WSConnection
 from wsproto.events import AcceptConnection, CloseConnection, Event, Message, Ping, RejectConnection, Request
 from wsproto.utilities import RemoteProtocolError
 
-from solvent.errors import BadAddress, BadAnswer, NodeUnreachable, SubscriptionEnded, WaitTimedOut, rpc_error
+from solvent.errors import (
+    BadAddress,
+    BadAnswer,
+    NodeUnreachable,
+    RateLimited,
+    SubscriptionEnded,
+    WaitTimedOut,
+    rpc_error,
+)
+from solvent.transport import Transport
 
 RECEIVE_BYTES = 64 * 1024
 RECONNECT_SECONDS = 0.2
+FOLLOW_SECONDS = 0.5
+"""How often a waiting subscription checks whether its client has moved to another node."""
 SILENCE = {"TCP_KEEPIDLE": 30, "TCP_KEEPINTVL": 10, "TCP_KEEPCNT": 3}
 """TCP keepalive: the idle seconds before the first probe, the seconds between probes, and their number."""
 
@@ -72,6 +83,8 @@ class WebSocket:
             for event in self._read(self._timeout):
                 if isinstance(event, AcceptConnection):
                     return
+                if isinstance(event, RejectConnection) and event.status_code == 429:
+                    raise RateLimited.of_http(self._url)
                 if isinstance(event, RejectConnection):
                     raise NodeUnreachable(f"{self._url} refused the WebSocket with HTTP status {event.status_code}")
 
@@ -156,23 +169,55 @@ class Subscription:
     :param params: Its positional parameters.
     :param timeout: The timeout for connecting and subscribing, in seconds.
     :param patience: How long to try to reconnect after each lost connection, in seconds. None disables reconnecting.
+    :param transport: The client's connection, whose rate limit and choice of node the subscription follows.
     :raises RpcFailed: The node rejected the subscription.
     :raises NodeUnreachable: The WebSocket could not be opened.
     """
 
     def __init__(
-        self, url: str, method: str, params: Sequence[Any], timeout: float, patience: float | None = None
-    ) -> None:
+        self, url: str, method: str, params: Sequence[Any], timeout: float, patience: float | None = None,
+        transport: Transport | None = None,
+    ) -> None:  # fmt: skip
         self.missed: Missed | None = None
         """The gap before the latest notification, or None: ``seconds`` offline, and the skipped ``blocks``."""
         self._url, self._method, self._params, self._timeout = url, method, params, timeout
-        self._patience = patience
+        self._patience, self._transport = patience, transport
         self._lost_at: float | None = None
         self._height: int | None = None
         self._is_closed = False
         self._subscribe()
 
     def _subscribe(self) -> None:
+        if self._transport is None:
+            self._open()
+            return
+        failover = self._transport.failover
+        for spares in reversed(range(len(failover.nodes))):
+            node = self._transport.pick()
+            self._url = node.url
+            try:
+                node.paced(self._open)
+                return
+            except (NodeUnreachable, SubscriptionEnded, WaitTimedOut):
+                failover.doubt(node)
+                if not spares or self._transport.pick() is node:
+                    raise
+
+    def _receive(self, deadline: float | None) -> str:
+        """Return the next message. Raises `SubscriptionEnded` once the client has moved to another node."""
+        if self._transport is None or len(self._transport.failover.nodes) == 1:
+            return self._socket.receive(_left(deadline))
+        failover = self._transport.failover
+        while failover.current.url == self._url:
+            failover.watch()
+            left = _left(deadline)
+            if left is not None and left <= FOLLOW_SECONDS:
+                return self._socket.receive(left)
+            with suppress(WaitTimedOut):
+                return self._socket.receive(FOLLOW_SECONDS)
+        raise SubscriptionEnded(f"the client has moved from {self._url} to {failover.current.url}")
+
+    def _open(self) -> None:
         self._socket = WebSocket(self._url, self._timeout)
         try:
             self._require_open()  # another thread may have closed the socket that this one replaces
@@ -202,7 +247,7 @@ class Subscription:
         deadline = None if seconds is None else time.monotonic() + seconds
         while True:
             try:
-                params = _parse(self._socket.receive(_left(deadline))).get("params")
+                params = _parse(self._receive(deadline)).get("params")
             except (SubscriptionEnded, NodeUnreachable):
                 self._require_open()
                 if self._patience is None:

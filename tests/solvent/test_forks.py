@@ -30,6 +30,8 @@ NEW.append(extend(NEW[-1], 4))
 class ForkingNode:
     """Answers from a best chain that a test may replace; `including` is the hash of the block with `EXTRINSIC`."""
 
+    disruptions = 0
+
     def __init__(self) -> None:
         self.chain = OLD
         self.including = b""
@@ -41,6 +43,8 @@ class ForkingNode:
             self.chain = NEW
         if method == "chain_getBlockHash":
             (number,) = params
+            if isinstance(number, list):
+                return ["0x" + header_hash(self.chain[one]).hex() for one in number]
             return "0x" + header_hash(self.chain[number]).hex() if number < len(self.chain) else None
         if method == "chain_getFinalizedHead":
             return "0x" + header_hash(FIRST).hex()
@@ -77,6 +81,7 @@ def node(monkeypatch: pytest.MonkeyPatch) -> ForkingNode:
 def client(node: ForkingNode, monkeypatch: pytest.MonkeyPatch) -> Client:
     client = Client()
     monkeypatch.setattr(client, "_transport", node)
+    client._heads.close()  # this node has no subscriptions
     return client
 
 

@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterable
 from math import inf
 from typing import Any
 
-from solvent.client import Client, ClientError, RpcFailed
+from solvent.client import Client, ClientError, RateLimited, RpcFailed
 from solvent.outcomes import bytes_of_hex
 from solvent.runtime.pallets import (
     blobs,
@@ -36,6 +36,8 @@ UNREMARKABLE = ("_cursor", "_counts", "progress", "curves", "_nodes", "_next_nod
 the sortition. A node lets a subscription watch 100 items at most."""
 RECONNECT_SECONDS, LONGEST_PAUSE = 1.0, 30.0
 """Between two tries to hear of news: longer and longer where nobody answers."""
+UNKNOWN_SECONDS = 60.0
+"""The pause if the node lacks the subscription. It may be upgraded, or the worker may fail over to another."""
 
 
 def watched_prefixes() -> list[str]:
@@ -93,9 +95,9 @@ class News:
                 with self._client.subscribe(method, *params) as told:
                     pause = RECONNECT_SECONDS
                     follow(told)
-            except RpcFailed:
-                return  # a node that does not know of such a subscription, or serves none
-            except ClientError:
+            except ClientError as error:
+                if isinstance(error, RpcFailed) and not isinstance(error, RateLimited):
+                    pause = UNKNOWN_SECONDS
                 time.sleep(pause)
                 pause = min(2 * pause, LONGEST_PAUSE)
 

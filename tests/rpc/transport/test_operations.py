@@ -156,7 +156,10 @@ def test_nobody_votes_where_one_author_makes_every_block(running: Running) -> No
 
 
 def test_a_rate_limit_refuses_what_is_too_much_and_recovers_nothing_else(tmp_path: Path) -> None:
-    with running_node(tmp_path, rpc=RpcSettings(RpcLimits(rate=5))) as (_, client):
+    with (
+        running_node(tmp_path, rpc=RpcSettings(RpcLimits(rate=5))) as (_, patient),
+        Client(patient.url, rate_patience=0) as client,
+    ):
         for _ in range(5):
             client.call("system_name")
         with pytest.raises(RpcFailed, match="Rate limit") as caught:
