@@ -52,7 +52,7 @@ RUN apt-get update \
     && apt-get install -y --no-install-recommends libgmp10 \
     && rm -rf /var/lib/apt/lists/* \
     && useradd --create-home --uid 1000 solvent \
-    && install --directory --owner solvent --group solvent /data
+    && install --directory --owner solvent --group solvent /data /keys /worker
 # The base image has its standard library without bytecode, and a container may not write any: each start took a second more.
 RUN python -m compileall -q -x '/(test|tests|idlelib|lib2to3|site-packages)/' "$(python -c 'import sysconfig; print(sysconfig.get_path("stdlib"))')"
 ENV PATH=/opt/solvent/bin:$PATH PYTHONDONTWRITEBYTECODE=1 PYTHONUNBUFFERED=1 XDG_DATA_HOME=/data

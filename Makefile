@@ -10,7 +10,7 @@ KERNEL_SOURCES := $(wildcard ml/exact/csrc/* runtime/blake2b.*)
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-stories test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
+.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-stories test-join test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
 
 help:  ## List the targets
 	@./run
@@ -73,6 +73,10 @@ test-clients: $(STAMP)  ## The JavaScript package in TypeScript, and other peopl
 test-deploy: $(STAMP)  ## deploy/nginx.conf in a real nginx, and the systemd units
 	@PATH=$$PATH:/usr/sbin command -v nginx >/dev/null && command -v systemd-analyze >/dev/null || { echo "No nginx or systemd, so nothing was tested: apt-get install nginx openssl systemd"; exit 1; }
 	$(BIN)/python -m pytest tests/deploy
+
+test-join: $(STAMP)  ## With Docker: found a network, join it, earn a fee and author a block (15 minutes)
+	@docker compose version >/dev/null && docker info >/dev/null || { echo "No Docker engine with Compose, so nothing was tested."; exit 1; }
+	$(BIN)/python -m pytest tests/deploy/test_joining.py
 
 test-slow: $(STAMP)  ## The long property tests and stories
 	$(BIN)/python -m pytest -m slow

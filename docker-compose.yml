@@ -1,5 +1,6 @@
 # A market of its own on one machine: four validators, two full nodes, one with RPC at http://127.0.0.1:9944, and
-# three workers. Everybody knows the keys: it is for trying things out. For keys of your own see `solvent testnet --help`.
+# three workers. Everybody knows the keys: it is for trying things out. For keys of your own add
+# docker-compose.fresh.yml, and to let other machines join, docker-compose.public.yml.
 #
 #   docker compose up --build --wait
 #   docker compose run --rm cli task submit examples/mnist.py --suri //Submitter --yes
@@ -53,7 +54,7 @@ services:
 
   rpc:
     <<: *node
-    command: [node, --chain, local-2, --base-path, /data, --name, rpc, --rpc-external, --bootnodes, *first, --bootnodes, *second]
+    command: [node, --chain, local-2, --base-path, /data, --name, rpc, --rpc-external, --faucet, //Ferdie, --bootnodes, *first, --bootnodes, *second]
     ports: ["127.0.0.1:9944:9944"]
     volumes: ["rpc:/data"]
     networks: {solvent: {ipv4_address: 10.30.33.15}}
@@ -67,7 +68,7 @@ services:
   solver:
     <<: *worker
     build: {context: ., target: worker}
-    command: [worker, solver, --suri, //Solver]
+    command: [worker, solver, --suri, //Solver, --price, "50"] # so that a solver that joins can ask less
     volumes: ["solver:/data"]
     networks: [solvent]
 

@@ -19,11 +19,10 @@ from solvent.chain.store import Store
 from solvent.cli.output import fail
 from solvent.cli.paths import default_base_path
 from solvent.node.config import DEVELOPMENT_WINDOW
-from solvent.node.networks import CHAINS
-from solvent.runtime import merkle
-from solvent.runtime.block import Block, genesis_header, header_hash
+from solvent.node.networks import CHAINS, compute_genesis_hash, read_bootnodes
+from solvent.runtime.block import Block
 from solvent.runtime.errors import SolventError
-from solvent.runtime.genesis import NoAuthorities, build_genesis, canonical_json, parse_genesis
+from solvent.runtime.genesis import NoAuthorities, canonical_json, parse_genesis
 from solvent.runtime.pallet import Defect
 
 F = TypeVar("F", bound=Callable[..., object])
@@ -38,7 +37,9 @@ def load_chain(chain: str, template: bool = False) -> dict[str, Any]:
         )
     try:
         text = canonical_json(CHAINS[chain]()) if chain in CHAINS else Path(chain).read_bytes()
-        return parse_genesis(text, template)
+        genesis = parse_genesis(text, template)
+        read_bootnodes(genesis)
+        return genesis
     except NoAuthorities as error:
         advice = f"solvent build-spec --chain {chain} > genesis.json, fill it in, then use --chain genesis.json"
         fail(f"{error} ({advice})" if chain in CHAINS else f"{chain}: {error}")
@@ -99,8 +100,7 @@ def tell_of_defect(block: Block, defect: Defect) -> None:
 
 def require_genesis(ledger: Ledger, genesis: dict[str, Any]) -> None:
     """Raise `WrongGenesis` unless the database holds the chain of that genesis file."""
-    root = merkle.update(lambda path: None, build_genesis(genesis).changes()).root
-    if header_hash(genesis_header(root)) != ledger.genesis_hash:
+    if compute_genesis_hash(genesis) != ledger.genesis_hash:
         raise WrongGenesis(
             f"{ledger.store.database.path} holds another chain, with genesis 0x{ledger.genesis_hash.hex()[:16]}..."
         )

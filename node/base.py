@@ -26,6 +26,7 @@ from solvent.node.blobs.holder import BlobHolder
 from solvent.node.blobs.pins import find_pinned, owes_states
 from solvent.node.blobs.store import BlobStore
 from solvent.node.config import VERSION, NodeConfig
+from solvent.node.faucet import Faucet, require_test_network
 from solvent.node.session_keys import RotationRefused
 from solvent.node.upgrades import warn_of_late_dates, warn_of_upgrades
 from solvent.rpc.bell import Bell
@@ -54,9 +55,13 @@ class BaseNode:
     def __init__(self, config: NodeConfig, is_primary: IsPrimary = lambda header, state: False) -> None:
         """Bind the RPC port and open the database, so that conflicts show before anything starts.
 
-        Raises `PortUnavailable`, `DatabaseError`, `WrongGenesis`, or `UnknownRules` if the next block needs a newer
-        release.
+        Raises `PortUnavailable`, `DatabaseError`, `WrongGenesis`, `FaucetError`, or `UnknownRules` if the next block
+        needs a newer release.
         """
+        self.faucet, self.faucet_url = None, config.faucet_url
+        if config.faucet is not None:
+            require_test_network(config.genesis, config.faucet)
+            self.faucet = Faucet(self, config.faucet, config.base_path / "faucet.json")
         self.config = config
         self.name, self.version = "solvent", VERSION
         self.genesis = config.genesis
@@ -130,6 +135,10 @@ class BaseNode:
 
     def addresses(self) -> Sequence[str]:
         """Return this node's listen addresses: none without a network."""
+        return ()
+
+    def bootnodes(self) -> Sequence[str]:
+        """Return the addresses that a new node should dial: none without a network."""
         return ()
 
     def session_keys(self) -> Collection[bytes]:

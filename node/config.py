@@ -26,6 +26,10 @@ DEVELOPMENT_BALANCE = 1_000_000 * TOKEN
 DEVELOPMENT_WINDOW = 16 * DEFAULT_WINDOW
 """Blocks whose state can still be read: a busy development chain makes many blocks a second."""
 BLOB_CAPACITY = 20 * 1024**3
+FAUCET_AMOUNT = 2_000 * TOKEN
+"""Twice a worker's default bond, or a test network's minimum stake."""
+FAUCET_GRANTS = 5
+"""One for each role on a machine."""
 LEAST_WINDOW = 16
 """Fewer past blocks would be gone before a peer that is a little behind can ask for them."""
 
@@ -68,6 +72,15 @@ def require_development_genesis(genesis: dict[str, Any]) -> None:
 
 
 @dataclass(frozen=True, slots=True)
+class FaucetConfig:
+    """A faucet's account, the units of one grant, and how many grants an IP address gets in a day."""
+
+    signer: SeedSigner
+    amount: int = FAUCET_AMOUNT
+    per_address: int = FAUCET_GRANTS
+
+
+@dataclass(frozen=True, slots=True)
 class NodeConfig:
     """A node's configuration. Sizes are in bytes, and times in seconds."""
 
@@ -93,6 +106,9 @@ class NodeConfig:
     """Where Prometheus asks; None serves no metrics."""
     pace_seconds: float = 0.2
     """Between two blocks at least, however many extrinsics arrive."""
+    faucet: FaucetConfig | None = None
+    faucet_url: str = ""
+    """The RPC URL of the node to which requests for tokens are referred."""
 
     @property
     def database_path(self) -> Path:

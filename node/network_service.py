@@ -30,9 +30,18 @@ from solvent.chain.warp import CheckpointNeeded, WarpOptions, WarpRefused, plan_
 from solvent.node.base import SLICE_SECONDS, SWAMPED_SLICE_SECONDS, BaseNode, log_defect, slice_is_over
 from solvent.node.blobs.exchange import BlobExchange
 from solvent.node.blobs.validator import ValidatorHolder
-from solvent.node.networks import QUIET_SLOTS, NetworkConfig, load_node_key, load_peers, save_peers
+from solvent.node.networks import (
+    MAX_BOOTNODES,
+    QUIET_SLOTS,
+    NetworkConfig,
+    load_node_key,
+    load_peers,
+    read_bootnodes,
+    save_peers,
+)
 from solvent.node.round_state import round_state
 from solvent.node.upgrades import UpgradeReminder, warn_of_upgrades
+from solvent.p2p.addresses import parse_address
 from solvent.p2p.host import Contacts, SocketHost
 from solvent.p2p.interface import (
     Incoming,
@@ -83,8 +92,9 @@ class NetworkNode(BaseNode):
 
     def __init__(self, config: NetworkConfig, on_finalized: Callable[[int, bytes], None] = lambda *_: None) -> None:
         """Open the node as `BaseNode` does, with a new node key if needed. ``on_finalized`` gets each final head."""
+        bootnodes = config.all_bootnodes
         super().__init__(config.node, is_primary)
-        self._keys = config.keys
+        self._keys, self._is_public = config.keys, bool(config.public)
         self.chain = ChainNode(
             self.ledger,
             self.pool,
@@ -101,7 +111,7 @@ class NetworkNode(BaseNode):
             TOPICS,
             config.listen,
             contacts=Contacts(
-                config.bootnodes, known=load_peers(folder), save=partial(save_peers, folder), public=config.public
+                bootnodes, known=load_peers(folder), save=partial(save_peers, folder), public=config.public
             ),
             limits=replace(Limits(), connections_per_address=config.connections_per_address),
         )
@@ -170,6 +180,18 @@ class NetworkNode(BaseNode):
 
     def addresses(self) -> Sequence[str]:
         return self.host.addresses()
+
+    def bootnodes(self) -> Sequence[str]:
+        """Return this node, the peers that share its public host, and the genesis file's boot nodes: one address each.
+
+        Nodes behind one public address meet at private ones, so peer discovery may never pass the public ones on.
+        """
+        own = [parse_address(text) for text in self.host.addresses()[:1]]
+        beside = [one for one in self.host.announced.values() if one.host in {mine.host for mine in own}]
+        chosen: dict[str, str] = {}
+        for address in (*own, *(beside if self._is_public else ()), *read_bootnodes(self.genesis)):
+            chosen.setdefault(address.peer, str(address))
+        return list(chosen.values())[:MAX_BOOTNODES]
 
     def session_keys(self) -> Collection[bytes]:
         return self.chain.keys.public_keys

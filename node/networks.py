@@ -7,7 +7,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -16,8 +16,14 @@ from typing import Any
 from solvent.node.config import DEVELOPMENT_ACCOUNTS, DEVELOPMENT_BALANCE, NodeConfig, development_genesis
 from solvent.node.keystore import KeystoreError, SeedSigner, development_signer, write_private
 from solvent.node.session_keys import SessionKeys
-from solvent.p2p.interface import Limits
+from solvent.p2p.addresses import Address, parse_address
+from solvent.p2p.interface import AddressInvalid, Limits
+from solvent.runtime import merkle
+from solvent.runtime.block import genesis_header, header_hash
 from solvent.runtime.crypto import to_ss58
+from solvent.runtime.genesis import GenesisError, build_genesis
+from solvent.runtime.pallets.balances import ACCOUNTS
+from solvent.runtime.pallets.session import MEMBERS
 from solvent.runtime.pallets.system import FIRST_RULES
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases import DIGESTS
@@ -27,6 +33,7 @@ KNOWN_VALIDATORS = ("Alice", "Bob", "Charlie", "Dave", "Eve", "Ferdie")
 LOCAL_VALIDATORS = KNOWN_VALIDATORS[:4]
 QUIET_SLOTS = 3
 """Slots in which a validator that lives is heard: it repeats its votes every other slot."""
+MAX_BOOTNODES = 64
 VALIDATOR_BALANCE = 200_000 * TOKEN
 VALIDATOR_STAKE = 100_000 * TOKEN
 """What each validator of a new network begins with, and how much of it is bonded."""
@@ -41,13 +48,20 @@ class Validator:
 
 
 def build_network_genesis(
-    chain_id: str, name: str, validators: Sequence[Validator], launched: int | None = None
+    chain_id: str,
+    name: str,
+    validators: Sequence[Validator],
+    launched: int | None = None,
+    funded: Mapping[bytes, int] | None = None,
 ) -> dict[str, Any]:
-    """Build the genesis configuration of a network with these validators. Development accounts have balances too.
+    """Build the genesis configuration of a network with these validators.
 
-    ``launched`` is the start time in Unix seconds: a young network allows warp sync without a checkpoint.
+    ``launched`` is the start time in Unix seconds: a young network allows warp sync without a checkpoint. ``funded``
+    has the other accounts' balances; by default those of the development accounts.
     """
-    balances = {to_ss58(development_signer(who).public): str(DEVELOPMENT_BALANCE) for who in DEVELOPMENT_ACCOUNTS}
+    if funded is None:
+        funded = {development_signer(who).public: DEVELOPMENT_BALANCE for who in DEVELOPMENT_ACCOUNTS}
+    balances = {to_ss58(account): str(amount) for account, amount in funded.items()}
     for validator in validators:
         balances.setdefault(to_ss58(validator.account), str(VALIDATOR_BALANCE))
     authorities = [
@@ -67,6 +81,41 @@ def build_network_genesis(
         "balances": balances,
         **({} if launched is None else {"launched": launched}),
     }
+
+
+def compute_genesis_hash(genesis: dict[str, Any]) -> bytes:
+    """Return the hash of a genesis configuration's block 0. Raises `GenesisError`."""
+    return header_hash(genesis_header(merkle.update(lambda path: None, build_genesis(genesis).changes()).root))
+
+
+def read_bootnodes(genesis: dict[str, Any]) -> list[Address]:
+    """Return the boot nodes that a genesis configuration lists. Raises `GenesisError`."""
+    texts, found = genesis.get("bootnodes", []), []
+    if len(texts) > MAX_BOOTNODES:
+        raise GenesisError(f"bootnodes: {len(texts)} are listed; at most {MAX_BOOTNODES} are allowed")
+    for index, text in enumerate(texts):
+        try:
+            found.append(parse_address(str(text)))
+        except AddressInvalid as error:
+            raise GenesisError(f"bootnodes[{index}]: {error}") from None
+        if not found[-1].peer or not found[-1].port:
+            raise GenesisError(f"bootnodes[{index}]: {text} needs a port, and must end with /p2p/ and a peer id")
+    return found
+
+
+def describe_known_keys(genesis: dict[str, Any]) -> str:
+    """Return a warning if a network began with validators or balances whose keys are publicly known, else ""."""
+    state = build_genesis(genesis)
+    names = [who for who in DEVELOPMENT_ACCOUNTS if ACCOUNTS.contains(state, development_signer(who).public)]
+    keys = {development_session(who).public for who in KNOWN_VALIDATORS}
+    dangers = [f"spend the tokens of //{names[0]}"] if names else []
+    dangers += ["sign as its validators"] if any(member.key in keys for member in MEMBERS.get(state)) else []
+    if not dangers:
+        return ""
+    return (
+        f"this network has publicly known keys, so anybody who reaches it can {' and '.join(dangers)}. To found one "
+        "with new keys, use docker-compose.fresh.yml or solvent testnet --fresh-keys"
+    )
 
 
 def development_session(name: str) -> SeedSigner:
@@ -137,6 +186,11 @@ class NetworkConfig:
     quiet_slots: int | None = None
     connections_per_address: int = Limits().connections_per_address
     public: tuple[str, ...] = ()
+
+    @property
+    def all_bootnodes(self) -> tuple[str, ...]:
+        """The genesis file's boot nodes, and then the given ones, which override them. Raises `GenesisError`."""
+        return (*map(str, read_bootnodes(self.node.genesis)), *self.bootnodes)
 
     @property
     def folder(self) -> Path:

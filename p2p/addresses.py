@@ -112,9 +112,17 @@ def parse_address(text: str) -> Address:
     return Address(kind, host, int(parts[4]), peer)
 
 
+def address_at(host: str, port: int | str, peer: PeerId = "") -> Address:
+    """Return the address of a port on a host, which is an IP address or a DNS name. Raises `AddressInvalid`."""
+    kind = "ip6" if ":" in host else "ip4" if host.replace(".", "").isdecimal() else "dns"
+    return parse_address(f"/{kind}/{host}/tcp/{port}" + (f"/p2p/{peer}" if peer else ""))
+
+
 def parse_public_address(text: str) -> Address:
-    """Return an address that a node announces as its own, without a peer id. Raises `AddressInvalid`."""
-    address = parse_address(text)
+    """Return an address that a node announces as its own, without a peer id. It may be given as ``HOST:PORT``. Raises
+    `AddressInvalid`."""
+    host, _, port = text.rpartition(":")
+    address = address_at(host.strip("[]"), port) if host and "/" not in text else parse_address(text)
     if address.host in ("", *ALL_INTERFACES) or not address.port:
         raise AddressInvalid(f"{text} cannot be dialled; give the host and port at which peers reach this node")
     return Address(address.kind, address.host, address.port, "")

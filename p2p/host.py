@@ -101,6 +101,8 @@ class SocketHost(BaseHost):
         self._next_reach = 0.0
         self._hosts: dict[PeerId, str] = {}
         self._since: dict[PeerId, int] = {}
+        self.announced: dict[PeerId, Address] = {}
+        """The first address that each connected peer claims, unverified."""
         self._engine: Engine | None = None
         self.restarts = 0
         self.foreign_bootnodes: set[PeerId] = set()
@@ -255,6 +257,7 @@ class SocketHost(BaseHost):
         if peer in engine.peers and not engine.host.get_network().get_connections(ID.from_base58(peer)):
             del engine.peers[peer]
             del self._hosts[peer]
+            self.announced.pop(peer, None)
             now = now_milliseconds()
             self.book.on_left(peer, now - self._since.pop(peer, now), now)
             engine.cared_for.pop(peer, trio.CancelScope()).cancel()
@@ -286,6 +289,8 @@ class SocketHost(BaseHost):
                 if networks and self._prefix not in networks:
                     engine.nursery.start_soon(self._part_with, peer.id, min(networks))
                     return
+                if (public or named) and peer.id in engine.peers:
+                    self.announced[peer.id] = public or named[0]
                 if peer.inbound:
                     confirmed = await confirm(public, seen_at) if public else None
                     self.book.on_seen(peer.id, confirmed or next(iter(named), None))

@@ -58,6 +58,18 @@ class FoundBlob(Protocol):
         """Yield bytes ``start`` to ``end`` (exclusive), in pieces. Raises `SolventError` if the transfer stops."""
 
 
+class FaucetView(Protocol):
+    """A test network's faucet. Per period it pays ``amount`` once to an account, and ``per_address`` times a caller."""
+
+    account: bytes
+    amount: int
+    per_address: int
+    period_seconds: int
+
+    def give(self, account: bytes, address: str) -> bytes:
+        """Submit a transfer for the caller at an IP address, and return its hash. Raises `SolventError`."""
+
+
 @dataclass(frozen=True, slots=True)
 class PeerView:
     """A connected peer; the heights are what it last said, 0 before it said anything."""
@@ -82,6 +94,13 @@ class NodeView(Protocol):
     """Unix seconds."""
     bell: Bell
     """Rings when the best or the finalized block changed, or an extrinsic came."""
+
+    faucet_url: str
+    """The RPC URL of another node that may have a faucet; empty if none is known."""
+
+    @property
+    def faucet(self) -> FaucetView | None:
+        """The node's faucet, if it has one."""
 
     @property
     def ledger(self) -> Ledger:
@@ -119,6 +138,9 @@ class NodeView(Protocol):
 
     def addresses(self) -> Sequence[str]:
         """Return this node's listen addresses."""
+
+    def bootnodes(self) -> Sequence[str]:
+        """Return the addresses that a new node of the network should dial."""
 
     def session_keys(self) -> Collection[bytes]:
         """Return the public keys that this node signs with while they are in the active validator set."""

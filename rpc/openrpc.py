@@ -26,6 +26,7 @@ GROUPS = {
     "jackpot": "Witnesses and jackpots",
     "blobs": "Data availability",
     "governance": "Governance and treasury",
+    "faucet": "Test tokens",
 }
 """Prefix of a method -> the heading it is listed under, in this order."""
 
@@ -36,7 +37,8 @@ ERRORS = (
     (-32602, "a parameter is invalid; `data.parameter` names it, and the message gives the reason"),
     (-32603, "an unexpected failure; the node's log has the details"),
     (-32001, "the block, state or record is unknown to this node, or was pruned"),
-    (-32002, "the method is unavailable: the node has no index, or the method needs a WebSocket"),
+    (-32002, "the method is unavailable: the node has no index or faucet, or the method needs a WebSocket"),
+    (-32003, "the faucet refuses: a daily limit is reached, or it is empty"),
     (-32006, "too many subscriptions on this connection"),
     (-32007, "the request is too big"),
     (-32008, "the responses to earlier calls of the batch already exceed the size limit"),

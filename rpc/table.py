@@ -5,7 +5,7 @@ from __future__ import annotations
 import difflib
 import inspect
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Protocol, TypeVar, get_args, get_type_hints
 
 from solvent.rpc.errors import METHOD_NOT_FOUND, UNAVAILABLE, InvalidParameter, InvalidRequest, MethodNotFound, RpcError
@@ -36,6 +36,8 @@ class Method:
     rationed: bool = False
     """Whether untrusted callers are rate-limited in the time that they spend in it
     (`solvent.rpc.transport.rations`)."""
+    sees_caller: bool = False
+    """Whether the handler takes the caller's IP address, as the keyword ``caller``."""
 
 
 class Sessions(Protocol):
@@ -55,14 +57,22 @@ class MethodTable:
         self.methods: dict[str, Method] = {}
 
     def method(
-        self, name: str, /, *, unsafe: bool = False, rationed: bool = False, **parameters: Kind
+        self,
+        name: str,
+        /,
+        *,
+        unsafe: bool = False,
+        rationed: bool = False,
+        sees_caller: bool = False,
+        **parameters: Kind,
     ) -> Callable[[F], F]:
         """Declare ``f(node, *parameters)`` as a method; its docstring is its documentation."""
 
         def register(handler: F) -> F:
             documentation = _document(name, handler, parameters)
             returns = _answer_of(name, handler)
-            self._add(Method(name, parameters, documentation, handler, returns, unsafe, rationed=rationed))
+            method = Method(name, parameters, documentation, handler, returns, unsafe)
+            self._add(replace(method, rationed=rationed, sees_caller=sees_caller))
             return handler
 
         return register
@@ -92,8 +102,9 @@ class MethodTable:
             self._add(method)
 
     def call(
-        self, node: NodeView, name: str, params: Any, session: Sessions | None = None, allows_unsafe: bool = True
-    ) -> Any:
+        self, node: NodeView, name: str, params: Any, session: Sessions | None = None, allows_unsafe: bool = True,
+        caller: str = "",
+    ) -> Any:  # fmt: skip
         """Parse ``params`` (a list, an object, or None), call the method and return its JSON. Raises `RpcError`."""
         method = self.methods.get(name)
         if method is None:
@@ -102,6 +113,8 @@ class MethodTable:
         if method.unsafe and not allows_unsafe:
             raise RpcError(METHOD_NOT_FOUND, f"{name} is unsafe and disabled on this node; see --rpc-methods")
         arguments = _bind(method, params)
+        if method.sees_caller:
+            return method.handler(node, *arguments, caller=caller)
         if not (method.notification or method.ends):
             return method.handler(node, *arguments)
         if session is None:
@@ -112,7 +125,7 @@ class MethodTable:
 
 
 def _document(name: str, handler: Callable[..., Any], parameters: dict[str, Kind]) -> str:
-    declared = list(inspect.signature(handler).parameters)[1:]
+    declared = [one.name for one in inspect.signature(handler).parameters.values() if one.kind != one.KEYWORD_ONLY][1:]
     if declared != list(parameters):
         raise TypeError(f"{name} takes {declared} but declares {list(parameters)}")
     documentation = inspect.cleandoc(handler.__doc__ or "")

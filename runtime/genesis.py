@@ -30,10 +30,10 @@ FIELDS: dict[str, type] = {
     "balances": dict,
 }
 RAW_FIELDS: dict[str, type] = {"id": str, "name": str, "raw": dict}
-OPTIONAL_FIELDS: dict[str, type] = {"launched": int, "checkpoint": str, "upgrades": dict}
+OPTIONAL_FIELDS: dict[str, type] = {"launched": int, "checkpoint": str, "upgrades": dict, "bootnodes": list}
 """Fields outside the state, which may therefore change. Warp sync trusts ``launched`` (the network's start, in Unix
 seconds) and ``checkpoint`` (a recent block hash). ``upgrades`` maps a runtime version to the block from which it
-applies, with all earlier versions: ``{"2": 120000}``."""
+applies, with all earlier versions: ``{"2": 120000}``. ``bootnodes`` are multiaddresses, which nodes check."""
 COUNCIL: dict[str, type] = {"council": list}
 """The initial council, if the genesis file names one. Later councils are elected."""
 AUTHORITY_FIELDS = ("account", "session_key", "stake")

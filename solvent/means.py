@@ -7,7 +7,7 @@ from typing import Any, Protocol
 from solvent.amounts import format_amount, show_amount
 from solvent.errors import TooPoor
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
-from solvent.runtime.pallets import balances
+from solvent.runtime.pallets import balances, system
 from solvent.runtime.parameters import TOKEN
 
 LEFT_FOR_FEES = TOKEN // 20
@@ -36,11 +36,13 @@ def require_means(chain: Reader, account: bytes, amount: int = 0, what: str = ""
 
 
 def _advise_where_tokens_are_free(chain: Reader, account: bytes, missing: int) -> str:
-    """Return the command that funds the account from //Alice, if she has enough, as on test networks."""
+    """Return the command that funds the account on a test network: from //Alice if she has enough, or a faucet."""
     giver = public_key(derive_seed(GIVER))
     rich = chain.read(balances.ACCOUNTS, giver)
-    if account == giver or rich is None or rich.free < 2 * missing:
-        return ""
     url = getattr(chain, "url", USUAL_URL)
     where = "" if url == USUAL_URL else f" --url {url}"
+    if rich is None and chain.read(system.PARAMETERS).preset == "testnet":
+        return f" (solvent faucet {to_ss58(account)}{where})"
+    if account == giver or rich is None or rich.free < 2 * missing:
+        return ""
     return f" (solvent tx transfer --from {GIVER} --to {to_ss58(account)} {-(-missing // TOKEN)}{where})"

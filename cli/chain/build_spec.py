@@ -6,10 +6,9 @@ import click
 
 from solvent.cli.chains import CHAIN_HELP, load_chain
 from solvent.cli.output import fail
-from solvent.runtime import merkle
-from solvent.runtime.block import genesis_header, header_hash
+from solvent.node.networks import compute_genesis_hash
 from solvent.runtime.errors import SolventError
-from solvent.runtime.genesis import build_genesis, build_parameters, canonical_json, expand_parameters, raw_genesis
+from solvent.runtime.genesis import build_parameters, canonical_json, expand_parameters, raw_genesis
 
 
 @click.command(name="build-spec")
@@ -35,9 +34,9 @@ def command(chain: str, raw: bool) -> None:
             click.echo("This is a template: add authorities and balances before you start a node with it.", err=True)
             return
     try:
-        root = merkle.update(lambda path: None, build_genesis(genesis).changes()).root
+        hash_ = compute_genesis_hash(genesis)
         document = raw_genesis(genesis) if raw else genesis
     except SolventError as error:
         fail(f"{chain}: {error}")
     click.echo(canonical_json(document), nl=False)
-    click.echo(f"Genesis 0x{header_hash(genesis_header(root)).hex()}", err=True)
+    click.echo(f"Genesis 0x{hash_.hex()}", err=True)

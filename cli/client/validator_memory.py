@@ -12,10 +12,8 @@ from solvent.chain.signing_memory import MemoryRefused, export_memory, import_me
 from solvent.cli.chains import CHAIN_HELP, chain_options, existing_chain, load_chain
 from solvent.cli.output import fail, say
 from solvent.node.keystore import write_private
-from solvent.runtime import merkle
-from solvent.runtime.block import genesis_header, header_hash
+from solvent.node.networks import compute_genesis_hash
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.genesis import build_genesis
 
 
 @click.command(name="export-memory")
@@ -47,12 +45,12 @@ def export_command(chain: str | None, base_path: Path | None, file: Path) -> Non
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, path_type=Path))
 def import_command(chain: str, base_path: Path, file: Path) -> None:
     """Import a signing history from FILE, before the node's first start."""
-    root = merkle.update(lambda path: None, build_genesis(load_chain(chain)).changes()).root
+    genesis_hash = compute_genesis_hash(load_chain(chain))
     try:
         document = json.loads(file.read_bytes())
         (base_path / "db").mkdir(parents=True, exist_ok=True, mode=0o700)
         with Database(base_path / "db") as database:
-            batch, keys = import_memory(database, document, header_hash(genesis_header(root)))
+            batch, keys = import_memory(database, document, genesis_hash)
             database.write(batch, sync=True)
     except ValueError as error:
         fail(f"{file} is not JSON from solvent validator export-memory: {error}")

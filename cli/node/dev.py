@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from solvent.cli.chains import load_chain
+from solvent.cli.node.accounts import DEVELOPMENT_SECRETS
 from solvent.cli.node.logs import configure_logging
 from solvent.cli.node.serving import Serving, serving_options
 from solvent.cli.node.workers import WORKERS, require_workers, watch_workers, worker_arguments
@@ -130,6 +131,8 @@ def run_development(
     """Run the one node of a development chain until it is told to stop, and its ``workers`` if it has some."""
     if workers:
         require_workers()
+    if serving.faucet is None and genesis.get("preset") == "dev":
+        serving = replace(serving, faucet=DEVELOPMENT_SECRETS["faucet"])
     configure_logging(serving.log_format)
     with base_path_of(base_path, temporary, str(genesis["id"])) as folder, Family(None) as family:
         try:

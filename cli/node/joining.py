@@ -8,6 +8,7 @@ from typing import Any
 
 import click
 
+from solvent.cli.node.invitation import Invitation, InvitationType
 from solvent.cli.node.serving import Serving, serving_options
 from solvent.cli.node.syncing import Syncing, syncing_options
 from solvent.cli.node.validating import Validating, validating_options
@@ -29,6 +30,7 @@ class Joining:
     listen_addr: str | None
     connections_per_address: int
     public_addr: tuple[str, ...]
+    invitation: Invitation | None = None
 
     @property
     def listen(self) -> str:
@@ -42,6 +44,7 @@ class Joining:
         """Build the configuration of a node with its data in ``folder``. Only full nodes index by default."""
         keys = self.validating.open_keys(folder)
         config = self.serving.configure(folder, genesis, index=keys is None)
+        config = replace(config, faucet_url=self.invitation.url if self.invitation else "")
         return NetworkConfig(
             replace(config, state_window=self.syncing.state_window, block_window=self.syncing.block_window),
             keys,
@@ -66,12 +69,19 @@ def _read_public(_: click.Context, __: click.Parameter, texts: tuple[str, ...]) 
 joining_options = gather(
     "joining",
     Joining,
+    click.option(
+        "--join",
+        "invitation",
+        type=InvitationType(),
+        help="Join the network of this URL, which solvent invite prints. Its genesis file is fetched, checked against "
+        "the URL's hash, and pinned in the data directory.",
+    ),
     validating_options,
     click.option(
         "--bootnodes",
         multiple=True,
         metavar="ADDRESS",
-        help="Connect to the boot node at this multiaddress. Repeatable.",
+        help="Connect to the boot node at this multiaddress, besides those in the genesis file. Repeatable.",
     ),
     click.option(
         "--port",
@@ -90,8 +100,9 @@ joining_options = gather(
         multiple=True,
         metavar="ADDRESS",
         callback=_read_public,
-        help="Announce this multiaddress to peers, such as /dns/node.example.org/tcp/30333. Use it behind port "
-        "forwarding or in a container. Repeatable.",
+        envvar="SOLVENT_PUBLIC_ADDR",
+        help="Announce this address to peers, such as node.example.org:30333 or /ip4/192.0.2.1/tcp/30333. Use it "
+        "behind port forwarding or in a container. Repeatable.",
     ),
     click.option(
         "--connections-per-address",

@@ -13,13 +13,14 @@ from rich.markup import escape
 from solvent.cli.chains import CHAIN_HELP, load_chain
 from solvent.cli.checks import tell
 from solvent.cli.node.dev import base_path_of, run_development
+from solvent.cli.node.invitation import Invitation, load_invited, pin_genesis
 from solvent.cli.node.joining import Joining, joining_options
 from solvent.cli.node.logs import configure_logging
 from solvent.cli.options import combine
-from solvent.cli.output import console, fail, say
+from solvent.cli.output import console, fail, say, warn
 from solvent.cli.paths import default_base_path
 from solvent.node.config import has_one_author, http_url
-from solvent.node.networks import NetworkConfig
+from solvent.node.networks import NetworkConfig, describe_known_keys
 from solvent.node.upgrades import describe_rules
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
@@ -80,7 +81,8 @@ def command(
     with the same session key: they would equivocate, and the stake would be slashed.
 
     \b
-    solvent node --chain genesis.json --bootnodes ADDRESS                run a full node
+    solvent node --join URL                                              join a network with a full node
+    solvent node --chain genesis.json --bootnodes ADDRESS                run a full node from a genesis file
     solvent node --chain genesis.json --bootnodes ADDRESS --validator    author and finalize blocks
     solvent node --chain genesis.json --bootnodes ADDRESS --sync warp    warp sync to the finalized head
     solvent node --chain genesis.json --bootnodes ADDRESS --holder @KEY  store tasks' blobs for pay
@@ -88,30 +90,50 @@ def command(
     solvent node --dev                                                   run a development chain
     solvent node check --chain genesis.json --bootnodes ADDRESS ...      check the setup first
 
-    Without --base-path the chain is kept in $XDG_DATA_HOME/solvent/<chain id> (~/.local/share/solvent/<chain id>).
+    Without --base-path the chain is kept in $XDG_DATA_HOME/solvent/<chain id> (~/.local/share/solvent/<chain id>), or
+    with --join in joined-<genesis hash> there.
     """
     if click.get_current_context().invoked_subcommand is not None:
         return
-    if chain is None and not dev:
-        raise click.UsageError("specify the network with --chain, or --dev for a development chain")
-    if dev and chain not in (None, "dev"):
-        raise click.UsageError("--dev cannot be combined with another --chain")
-    chosen, known, serving = chain or "dev", joining.validating.known, joining.serving
-    genesis = load_chain(chosen)
+    known, join = joining.validating.known, joining.invitation
+    if chain is None and join is None and not dev:
+        raise click.UsageError("specify the network with --chain or --join, or --dev for a development chain")
+    if dev and (join or chain not in (None, "dev")):
+        raise click.UsageError("--dev cannot be combined with another --chain, or with --join")
+    genesis, default_folder = _load_genesis(chain, join, base_path, temporary)
     if has_one_author(genesis):
         if joining.validating.validator or joining.bootnodes or known not in (None, "Alice"):
             raise click.UsageError("a development chain has one author, Alice, and no network to join")
-        run_development(genesis, base_path, temporary or (dev and base_path is None), quiet=False, serving=serving)
+        is_temporary = temporary or (dev and base_path is None)
+        run_development(genesis, base_path, is_temporary, quiet=False, serving=joining.serving)
         return
     if known is not None and genesis["id"] not in ("local", "testnet"):
         raise click.UsageError(f"--{known.lower()} is a validator of --chain local or testnet only")
-    configure_logging(serving.log_format, log_level)
-    with base_path_of(base_path, temporary, str(genesis["id"])) as folder:
+    configure_logging(joining.serving.log_format, log_level)
+    if (join or joining.public_addr) and (danger := describe_known_keys(genesis)):
+        warn(danger)
+    with base_path_of(base_path, temporary, default_folder) as folder:
         try:
-            _run(joining.configure(folder, genesis), name or known or folder.name)
+            _run(joining.configure(folder, genesis), name or known or folder.name, is_joined=join is not None)
         except (SolventError, OSError) as error:
             fail(str(error))
     say("Stopped; all finalized blocks are on disk." if not temporary else "Stopped.")
+
+
+def _load_genesis(
+    chain: str | None, join: Invitation | None, base_path: Path | None, temporary: bool
+) -> tuple[dict[str, Any], str]:
+    """Return the genesis that the options name, and the name of its default data directory."""
+    if join is None:
+        genesis = load_chain(chain or "dev")
+        return genesis, str(genesis["id"])
+    if chain is not None:
+        raise click.UsageError("--join and --chain cannot be combined")
+    try:
+        folder = None if temporary else base_path or default_base_path(join.folder_name)
+        return load_invited(join, folder), join.folder_name
+    except (SolventError, OSError) as error:
+        fail(str(error))
 
 
 @command.command()
@@ -125,21 +147,23 @@ def check(chain: str | None, base_path: Path | None, joining: Joining, as_json: 
     """
     from solvent.cli.node.readiness import check_node
 
-    if chain is None:
-        raise click.UsageError("specify the network with --chain")
-    genesis = load_chain(chain)
+    if chain is None and joining.invitation is None:
+        raise click.UsageError("specify the network with --chain or --join")
+    genesis, default_folder = _load_genesis(chain, joining.invitation, base_path, temporary=False)
     if has_one_author(genesis):
         raise click.UsageError("a development chain has no network, so there is nothing to check")
-    folder = base_path or default_base_path(str(genesis["id"]))
+    folder = base_path or default_base_path(default_folder)
     tell(check_node(joining, genesis, folder), "solvent node", as_json)
 
 
-def _run(config: NetworkConfig, name: str) -> None:
+def _run(config: NetworkConfig, name: str, is_joined: bool) -> None:
     from solvent.node.base import run_node
     from solvent.node.network_service import NetworkNode  # the network library takes a second to load
 
     lines = StatusLines()
     node = NetworkNode(config, lambda number, _: lines.show(number, node.ledger.head_number, node.peer_count()))
+    if is_joined:  # only now is the data directory known to be this chain's
+        pin_genesis(config.node.genesis, config.node.base_path)
 
     def welcome() -> None:
         say(f"{node.chain_name}  solvent {node.version}, genesis 0x{node.ledger.genesis_hash.hex()}")

@@ -14,13 +14,11 @@ from solvent.cli.checks import Check, find_disk, refused, size_of
 from solvent.cli.node.joining import Joining
 from solvent.client import Client, ClientError
 from solvent.node.config import BLOB_CAPACITY, local_url
-from solvent.node.networks import load_peers
+from solvent.node.networks import compute_genesis_hash, load_peers, read_bootnodes
 from solvent.node.visit import Heard, visit
 from solvent.p2p.addresses import parse_address
 from solvent.p2p.host import Contacts
 from solvent.rpc.transport.server import PortUnavailable, bind_socket
-from solvent.runtime import merkle
-from solvent.runtime.block import genesis_header, header_hash
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import build_genesis
@@ -33,7 +31,7 @@ LEAST_DISK = 5 * 2**30
 def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Iterator[Check]:
     """Check everything that a node with these options needs. Writes nothing, and does not disturb a running node."""
     state = build_genesis(genesis)
-    hash_ = header_hash(genesis_header(merkle.update(lambda path: None, state.changes()).root))
+    hash_ = compute_genesis_hash(genesis)
     slots = SlotClock(system.parameters(state).block.slot_milliseconds)
     running = _find_running(local_url(joining.serving.rpc_interface, joining.serving.rpc_port), hash_)
     yield _check_keys(joining, folder, running)
@@ -41,7 +39,8 @@ def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Itera
     yield _check_rpc(joining, running)
     listen = joining.listen
     public_port = parse_address(joining.public_addr[0]).port if joining.public_addr else 0
-    contacts = Contacts(joining.bootnodes, known=load_peers(folder / "network"))
+    bootnodes = (*map(str, read_bootnodes(genesis)), *joining.bootnodes)
+    contacts = Contacts(bootnodes, known=load_peers(folder / "network"))
     try:
         heard = visit(hash_.hex(), listen, contacts, slots, public_port)
     except SolventError as error:
@@ -50,7 +49,7 @@ def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Itera
     if heard.is_taken and running is None:
         port = parse_address(listen).port
         yield Check("port", f"port {port} is in use by another program", "stop it, or choose another with --port")
-    yield from judge(heard, public_port or parse_address(listen).port, bool(joining.bootnodes), bool(public_port))
+    yield from judge(heard, public_port or parse_address(listen).port, bool(bootnodes), bool(public_port))
 
 
 def _find_running(url: str, genesis: bytes) -> Client | None:

@@ -14,9 +14,10 @@ import click
 from solvent.cli.options import IP_ADDRESS, SizeType, combine
 from solvent.cli.output import AMOUNT
 from solvent.cli.suri import SURI_HELP, read_secret
-from solvent.node.config import NodeConfig
+from solvent.node.config import FAUCET_AMOUNT, FAUCET_GRANTS, FaucetConfig, NodeConfig
 from solvent.node.keystore import SeedSigner
 from solvent.rpc.transport.settings import Network, RpcLimits, RpcSettings
+from solvent.runtime.parameters import TOKEN
 
 DEFAULTS = RpcLimits()
 MIB = 1024 * 1024
@@ -26,8 +27,8 @@ MIB = 1024 * 1024
 class Serving:
     """The parsed serving options.
 
-    ``index`` is None for the node type's default. ``prometheus_port`` is None if metrics are off. ``holder`` is a
-    secret URI.
+    ``index`` is None for the node type's default. ``prometheus_port`` is None if metrics are off. ``holder`` and
+    ``faucet`` are secret URIs.
     """
 
     rpc_port: int
@@ -46,6 +47,9 @@ class Serving:
     rpc_host: str | None = None
     prometheus_host: str | None = None
     ipv6: bool = False
+    faucet: str | None = None
+    faucet_amount: int = FAUCET_AMOUNT
+    faucet_per_address: int = FAUCET_GRANTS
 
     @property
     def rpc_interface(self) -> str:
@@ -71,7 +75,13 @@ class Serving:
             metrics_port=self.prometheus_port,
             holder=SeedSigner(read_secret(self.holder)) if self.holder else None,
             holder_bond=self.holder_bond,
+            faucet=self._faucet(),
         )
+
+    def _faucet(self) -> FaucetConfig | None:
+        if self.faucet is None:
+            return None
+        return FaucetConfig(SeedSigner(read_secret(self.faucet)), self.faucet_amount, self.faucet_per_address)
 
     def _settings(self) -> RpcSettings:
         """Return the RPC server's settings. ``auto`` serves unsafe methods only to direct, local requests."""
@@ -117,6 +127,26 @@ _OPTIONS = combine(
     ),
     click.option(
         "--holder-bond", default="1000", show_default=True, type=AMOUNT, help="Bond this many SOLV as a holder."
+    ),
+    click.option(
+        "--faucet",
+        metavar="SECRET",
+        help=f"Give test tokens to whoever asks, from this account: {SURI_HELP}. Refused on canary and mainnet. "
+        "Default: //Ferdie on development chains, otherwise off.",
+    ),
+    click.option(
+        "--faucet-amount",
+        default=str(FAUCET_AMOUNT // TOKEN),
+        show_default=True,
+        type=AMOUNT,
+        help="Give an account this many SOLV, at most once a day.",
+    ),
+    click.option(
+        "--faucet-per-address",
+        default=FAUCET_GRANTS,
+        show_default=True,
+        type=click.IntRange(1),
+        help="Give to at most this many accounts a day for one IP address.",
     ),
     click.option(
         "--index/--no-index", default=None, help="Keep an index for the explorer. Default: on, except for validators."

@@ -9,18 +9,22 @@ import tempfile
 import time
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
+from ipaddress import IPv4Address
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
 import click
 
+from solvent.cli.chains import load_chain
+from solvent.cli.node.accounts import secret_of, write_accounts
+from solvent.cli.node.invitation import Invitation
 from solvent.cli.node.workers import WORKERS, require_workers, worker_arguments
-from solvent.cli.output import console, fail, say
+from solvent.cli.output import console, fail, say, warn
 from solvent.cli.processes import Family, interrupt
 from solvent.client import Client, ClientError
 from solvent.node.keystore import Keystore, read_password, write_private
-from solvent.node.networks import Validator, build_network_genesis, load_node_key
+from solvent.node.networks import Validator, build_network_genesis, describe_known_keys, load_node_key
 from solvent.p2p.interface import Limits
 from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
@@ -42,7 +46,8 @@ class NoNetwork(SolventError):
 class Member:
     """One node of the network: its name, which is also its folder, its ports, and its identity as a peer.
 
-    A validator also has the file with the password of its keys. ``host`` is the address it is found at.
+    A validator also has the file with the password of its keys. ``host`` is the address it is found at. A member that
+    ``has_faucet`` runs the network's faucet.
     """
 
     name: str
@@ -52,6 +57,7 @@ class Member:
     password_file: Path | None = None
     host: str = LOOPBACK
     metrics_port: int | None = None
+    has_faucet: bool = False
 
     @property
     def address(self) -> str:
@@ -74,12 +80,16 @@ def write_network(
     password_file: Path | None = None,
     parameters: dict[str, Any] | None = None,
     metrics_ports: Sequence[int] = (),
+    hosts: Sequence[str] = (),
+    fresh_keys: bool = False,
 ) -> list[Member]:
     """Write all that a network needs with one node at each pair of (network, RPC) ports: validators, then a full node.
 
     The password in ``password_file`` opens every key; without it each validator has a password of its own, in its
     folder. ``parameters`` overrides those of the preset, group by group; without ``metrics_ports`` no metrics are
-    served. Returns the members in that order.
+    served. ``hosts`` are the nodes' IPv4 addresses, by default this machine's; with them the genesis file lists the
+    validators as boot nodes. With ``fresh_keys``, new accounts are funded in place of the development accounts. Returns
+    the members in that order.
     """
     password = None if password_file is None else read_password(password_file)
     validators: list[Validator] = []
@@ -89,10 +99,16 @@ def write_network(
         validators.append(_write_keys(folder / name, password))
         opens = (password_file or folder / name / "password").resolve()
         members.append(Member(name, port, rpc_port, _peer_id(folder / name), opens))
-    members.append(Member(FULL, *ports[-1], _peer_id(folder / FULL)))
+    members.append(Member(FULL, *ports[-1], _peer_id(folder / FULL), has_faucet=True))
+    if hosts:
+        members = [replace(member, host=own) for member, own in zip(members, hosts, strict=True)]
     if metrics_ports:
         members = [replace(member, metrics_port=own) for member, own in zip(members, metrics_ports, strict=True)]
-    genesis = build_network_genesis(f"testnet-{os.urandom(4).hex()}", "Solvent Testnet", validators, int(time.time()))
+    funded = write_accounts(folder, len(validators)) if fresh_keys else None
+    chain_id = f"testnet-{os.urandom(4).hex()}"
+    genesis = build_network_genesis(chain_id, "Solvent Testnet", validators, int(time.time()), funded)
+    if hosts:
+        genesis["bootnodes"] = [member.address for member in members if member.is_validator]
     genesis["parameters"] = parameters or {}
     genesis["upgrades"] = {str(newest_version()): 1}
     (folder / "genesis.json").write_text(canonical_json(genesis), encoding="utf-8")
@@ -124,7 +140,7 @@ def _read_member(folder: Path, said: dict[str, str]) -> Member:
     metrics = said.get("--prometheus-port")
     return Member(
         name, int(port), int(said["--rpc-port"]), _peer_id(folder / name), None if opens is None else Path(opens), host,
-        None if metrics is None else int(metrics),
+        None if metrics is None else int(metrics), "--faucet" in said,
     )  # fmt: skip
 
 
@@ -160,6 +176,8 @@ def arguments_of(folder: Path, member: Member, members: list[Member]) -> list[st
         arguments += ["--connections-per-address", str(2 * len(members))]  # of two that dial each other, one stays
     if member.password_file is not None:
         arguments += ["--validator", "--password-file", str(member.password_file)]
+    if member.has_faucet:
+        arguments += ["--faucet", secret_of(folder, "faucet")]
     for other in members:
         if other != member and other.is_validator:
             arguments += ["--bootnodes", other.address]
@@ -180,6 +198,20 @@ def arguments_of(folder: Path, member: Member, members: list[Member]) -> list[st
     help="Encrypt all keys with the password in this file. Default: a random one per validator, saved in its folder.",
 )
 @click.option("--workers", is_flag=True, help="With --run: also run a solver, a verifier and a whistleblower.")
+@click.option(
+    "--fresh-keys",
+    is_flag=True,
+    help="Fund new accounts, saved in the folder `accounts`, in place of //Alice and the other publicly known ones.",
+)
+@click.option(
+    "--host",
+    "hosts",
+    multiple=True,
+    type=IPv4Address,
+    metavar="IP",
+    help="Run the nodes at this IPv4 address, so that other machines can join. Or give one for each validator and then "
+    "one for the full node. Default: localhost only.",
+)
 @click.option(
     "--port",
     default=30333,
@@ -204,16 +236,19 @@ def command(
     start: bool,
     keystore_password_file: Path | None,
     workers: bool,
+    fresh_keys: bool,
+    hosts: tuple[IPv4Address, ...],
     **first: int,
 ) -> None:
     """Create a test network of VALIDATORS validators and one full node.
 
     Writes keys, a genesis file and each node's command. Development accounts such as //Alice are funded with test
-    tokens. --run also starts the network; without --out it is deleted on exit.
+    tokens, and the full node runs a faucet. --run also starts the network; without --out it is deleted on exit.
 
     \b
     solvent testnet 4 --run              run a temporary network
     solvent testnet 4 --out net --run    keep it; the same command resumes it
+    solvent testnet 4 --out net --run --fresh-keys --host 192.0.2.1    let others join
     """
     if out is None and not start:
         raise click.UsageError("specify a folder with --out DIR, or add --run for a temporary network")
@@ -224,6 +259,8 @@ def command(
     is_there = out is not None and out.exists() and any(out.iterdir())
     if validators is None and not is_there:
         raise click.UsageError("specify how many validators, as in: solvent testnet 4 --run")
+    if not is_there and len(hosts) not in (0, 1, (validators or 0) + 1):
+        raise click.UsageError(f"give --host once, or once for each of the {(validators or 0) + 1} nodes")
     if is_there and not start:
         made = f", or add --run to start {out} again" if out and (out / "commands.sh").exists() else ""
         fail(f"{out} is not empty; choose a new folder{made}")
@@ -234,16 +271,30 @@ def command(
                 members = _take_up(folder, validators)
             else:
                 say(f"Generating keys for {validators} validators ...")
-                order = [*range(1, (validators or 0) + 1), 0]
+                count = (validators or 0) + 1
+                places = [str(host) for host in hosts] * (count if len(hosts) == 1 else 1)
+                order = _number_ports(places or [LOOPBACK] * count)
                 ports = [(first["port"] + number, first["rpc_port"] + number) for number in order]
                 metrics_ports = [first["prometheus_port"] + number for number in order]
-                members = write_network(folder, ports, keystore_password_file, metrics_ports=metrics_ports)
+                members = write_network(folder, ports, keystore_password_file, None, metrics_ports, places, fresh_keys)
+            _warn_of_known_keys(folder, members)
             if start:
                 run_network(folder, members, workers)
             else:
                 say(f"Wrote {folder}: genesis.json, a folder for each node, and {folder / 'commands.sh'}")
         except (SolventError, OSError) as error:
             fail(str(error))
+
+
+def _number_ports(hosts: list[str]) -> list[int]:
+    """Return each node's offset from the first port, so that nodes of one host differ. The last node's is 0."""
+    return [[hosts[-1], *hosts[:index]].count(host) for index, host in enumerate(hosts[:-1])] + [0]
+
+
+def _warn_of_known_keys(folder: Path, members: list[Member]) -> None:
+    is_published = not all(IPv4Address(member.host).is_loopback for member in members)
+    if is_published and (danger := describe_known_keys(load_chain(str(folder / "genesis.json")))):
+        warn(danger)
 
 
 def _take_up(folder: Path, validators: int | None) -> list[Member]:
@@ -270,7 +321,7 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
             if workers:
                 for number, role in enumerate(WORKERS):
                     family.start(role, *worker_arguments(folder, role, members[number % len(members)].url))
-            _welcome(members[-1], workers)
+            _welcome(folder, members[-1], Invitation(members[-1].url, clients[FULL].genesis_hash()), workers)
             while True:
                 _fail_if_any_died(family)
                 console.print(f"{time.strftime('%H:%M:%S')}  {describe(clients)}")
@@ -283,16 +334,19 @@ def run_network(folder: Path, members: list[Member], workers: bool) -> None:
             client.close()
 
 
-def _welcome(full: Member, workers: bool) -> None:
+def _welcome(folder: Path, full: Member, invitation: Invitation, workers: bool) -> None:
     """Print example commands for the network that has just started."""
+    secrets = {name: shlex.quote(secret_of(folder, name)) for name in (*WORKERS, "submitter")}
     say(f"RPC      {full.url} (full node; validators have the ports after it)")
-    say(f"Try      solvent tx transfer --from //Alice --to //Bob 5 --url {full.url}")
+    say(f"Join     solvent node --join {invitation}")
+    say(f"Try      solvent tx transfer --from {secrets['submitter']} --to //Bob 5 --url {full.url}")
     if workers:
-        say(f"Workers  {', '.join(f'{role} as {suri}' for role, suri in WORKERS.items())}, each on a different node")
+        say(f"Workers  {', '.join(f'{role} as {secrets[role]}' for role in WORKERS)}, each on a different node")
     else:
         say(f"Earn     solvent worker check solver --url {full.url}")
-        say(f"Audit    solvent worker verifier --suri //Verifier --url {full.url}")
-    say(f"Submit   solvent task submit {shlex.quote(str(EXAMPLE.resolve()))} --suri //Submitter --url {full.url}")
+        say(f"Audit    solvent worker verifier --suri {secrets['verifier']} --url {full.url}")
+    example = shlex.quote(str(EXAMPLE.resolve()))
+    say(f"Submit   solvent task submit {example} --suri {secrets['submitter']} --url {full.url}")
     say("Ctrl-C stops everything.\n")
 
 

@@ -6,11 +6,13 @@ from collections.abc import Callable
 from importlib.util import find_spec
 from pathlib import Path
 
+from solvent.cli.node.accounts import DEVELOPMENT_SECRETS, secret_of
 from solvent.cli.output import fail
-from solvent.runtime.crypto import derive_seed, public_key, to_ss58
+from solvent.cli.suri import read_secret
+from solvent.runtime.crypto import public_key, to_ss58
 from solvent.runtime.pallets.tasks import Task
 
-WORKERS = {"solver": "//Solver", "verifier": "//Verifier", "whistleblower": "//Whistleblower"}
+WORKERS = {role: DEVELOPMENT_SECRETS[role] for role in ("solver", "verifier", "whistleblower")}
 """The roles, and the development account of each."""
 
 
@@ -27,20 +29,20 @@ def worker_arguments(folder: Path, role: str, url: str) -> list[str]:
     """
     workers, states = (folder / "workers").resolve(), _folder_of(folder, "solver").as_uri()
     sharing = ["--states-url", states] if role == "solver" else ["--allow-url", f"{states}/"]
-    return ["worker", role, "--suri", WORKERS[role], "--url", url, "--work-dir", str(workers), *sharing]
+    return ["worker", role, "--suri", secret_of(folder, role), "--url", url, "--work-dir", str(workers), *sharing]
 
 
 def watch_workers(folder: Path) -> Callable[[bytes, Task], bool]:
     """Return a test of whether these workers have finished with a task: they trained it, and have rechecked it."""
     from solvent.ml.workers.common.notebook import Notebook, finished_note
 
-    solver, notes = _account_of("solver"), Notebook(_folder_of(folder, "whistleblower"))
+    solver, notes = _account_of(folder, "solver"), Notebook(_folder_of(folder, "whistleblower"))
     return lambda name, task: task.solver == solver and notes.read(name, finished_note(task)) is not None
 
 
-def _account_of(role: str) -> bytes:
-    return public_key(derive_seed(WORKERS[role]))
+def _account_of(folder: Path, role: str) -> bytes:
+    return public_key(read_secret(secret_of(folder, role)))
 
 
 def _folder_of(folder: Path, role: str) -> Path:
-    return (folder / "workers").resolve() / role / to_ss58(_account_of(role))
+    return (folder / "workers").resolve() / role / to_ss58(_account_of(folder, role))

@@ -18,19 +18,19 @@ from solvent.node.blobs.errors import BlobError, BlobMissing, BlobTooLarge, Blob
 from solvent.node.blobs.samples import WrongSamples, check_samples
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES, UNIT_CHUNKS, unit_length, unit_tree
+from solvent.node.signing import submit_call
 from solvent.rpc.node_view import FoundBlob, NodeView
-from solvent.runtime.block import Call, Extrinsic, mortal_era, signing_message
-from solvent.runtime.codec import Record, encode, replace
+from solvent.runtime.block import Call
+from solvent.runtime.codec import Record, encode
 from solvent.runtime.commitments import CHUNK_BYTES, tensor_tree
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import balances, blobs, groups, system, tasks
+from solvent.runtime.pallets import balances, blobs, groups, tasks
 from solvent.runtime.pallets.blobs import ChallengeKey, Item, Seat
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
 from solvent.runtime.trees import FAN_LEVELS, PADDING
 
-ERA_BLOCKS = 64
 AGAIN_BLOCKS = 8
 """A call that did not show its effect after so many blocks is sent again."""
 FETCHES = 2
@@ -219,19 +219,10 @@ class BlobHolder:
 
     def _send(self, call: str, args: Record) -> None:
         """Submit a call, unless it was sent a moment ago."""
-        ledger, account = self._node.ledger, self._signer.public
-        height = ledger.head_number
+        height = self._node.ledger.head_number
         self._sent = {sent: at for sent, at in self._sent.items() if height - at < AGAIN_BLOCKS}
         if args in self._sent:
             return
         self._sent[args] = height
-        birth = ledger.finalized_number
-        nonce = self._node.pool.next_nonce(account, system.nonce(ledger.state(), account))
-        spec = system.SPEC_VERSION
-        era = mortal_era(ERA_BLOCKS, birth)
-        born = ledger.hash_at(era.birth(birth)) or ledger.genesis_hash
-        called = Call(blobs.PALLET.name, call, encode(args))
-        unsigned = Extrinsic(called, account, nonce, era, 0, bytes(64))
-        signature = self._signer.sign(signing_message(unsigned, ledger.genesis_hash, born, spec))
-        self._node.submit(encode(replace(unsigned, signature=signature)))
+        submit_call(self._node, self._signer, Call(blobs.PALLET.name, call, encode(args)))
         logger.info("sent blobs.%s", call)

@@ -73,6 +73,7 @@ class StatisticsJson(CountedJson):
     blockMilliseconds: int | None
     issuance: AmountJson
     treasury: AmountJson
+    hasFaucet: bool
     peers: int
     isSyncing: bool
     clockOffset: float

@@ -47,6 +47,23 @@ class PeerJson(TypedDict):
     finalizedNumber: int
 
 
+class FaucetJson(TypedDict):
+    """A faucet. In any ``periodSeconds`` it pays ``amount`` once per account, and ``perAddress`` times per caller."""
+
+    account: AccountJson
+    balance: AmountJson
+    amount: AmountJson
+    perAddress: int
+    periodSeconds: int
+
+
+class FaucetStatusJson(TypedDict):
+    """A node's faucet. If it has none, ``url`` is that of the node through which it joined the network, if any."""
+
+    faucet: FaucetJson | None
+    url: str | None
+
+
 class RotatedJson(TypedDict):
     """A new session key, and its proof that it signs for the owner."""
 

@@ -192,7 +192,11 @@ function showHelp() {
 
 export function mountChrome(rpc, live) {
   const link = ([path, name]) => h("a", { href: `#/${path}`, "data-section": path }, name);
-  document.getElementById("nav").append(h("div", { class: "nav-row" }, SECTIONS.map(link)));
+  const [row, faucet] = [h("div", { class: "nav-row" }, SECTIONS.map(link)), link(["faucet", "Faucet"])];
+  faucet.hidden = true;
+  row.append(faucet);
+  document.getElementById("nav").append(row);
+  live.addEventListener("change", () => (faucet.hidden = !live.statistics?.hasFaucet));
   showConnection(rpc, live);
   addEventListener("keydown", onKey);
   live.addEventListener("change", () => drawFoot(live));

@@ -23,6 +23,7 @@ import { disputes } from "./page_disputes.js";
 import { dispute } from "./page_dispute.js";
 import { governance, referendum } from "./page_governance.js";
 import { search } from "./page_search.js";
+import { faucet, join } from "./page_faucet.js";
 import { sending } from "./page_send.js";
 
 /** First part of the address -> page with and page without an argument. */
@@ -49,6 +50,8 @@ const PAGES = {
   referendum: { one: referendum },
   search: { one: search },
   send: { bare: sending, one: sending },
+  faucet: { bare: faucet, one: faucet },
+  join: { one: join },
 };
 
 const SKELETON_AFTER_MS = 150;

@@ -58,8 +58,15 @@ def _justifications(node: NodeView, number: int, hash_: bytes) -> list[list[str]
 @TABLE.method("chain_getGenesis")
 def get_genesis(node: NodeView) -> ObjectJson:
     """Return the genesis configuration. The genesis hash follows from it (`solvent.runtime.genesis`), so clients can
-    verify it. It omits ``upgrades``, which light clients of 0.1.0 reject."""
-    return {name: value for name, value in node.genesis.items() if name != "upgrades"}
+    verify it. It omits ``upgrades`` and ``bootnodes``, which light clients of earlier releases reject."""
+    return {name: value for name, value in node.genesis.items() if name not in ("upgrades", "bootnodes")}
+
+
+@TABLE.method("chain_getSpec")
+def get_spec(node: NodeView) -> ObjectJson:
+    """Return the genesis file for a node that joins the network. Its ``bootnodes`` start with this node; an address of
+    all interfaces, such as 0.0.0.0, stands for the host that was asked."""
+    return {**node.genesis, "bootnodes": list(node.bootnodes())}
 
 
 @TABLE.method("chain_getBlockHash", number=optional(one_or_many(NUMBER, MAX_PAGE)))

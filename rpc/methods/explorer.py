@@ -80,6 +80,7 @@ def statistics(node: NodeView) -> StatisticsJson:
         "blockMilliseconds": _block_milliseconds(node),
         "issuance": str(balances.ISSUANCE.get(state)),
         "treasury": str(balances.free(state, treasury.ACCOUNT)),
+        "hasFaucet": node.faucet is not None,
         "peers": node.peer_count(),
         "isSyncing": node.is_syncing(),
         "clockOffset": round(node.clock_offset(), 1),

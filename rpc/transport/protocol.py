@@ -139,7 +139,7 @@ def _call(table: MethodTable, node: NodeView, request: Any, caller: Caller) -> A
         raise RpcError(RATE_LIMITED, "Rate limit exceeded: wait a minute, or send fewer calls")
     is_rationed = not caller.allows_unsafe and name in table.methods and table.methods[name].rationed
     with caller.ration(caller.address) if is_rationed else nullcontext():
-        return table.call(node, name, params, caller.session, caller.allows_unsafe)
+        return table.call(node, name, params, caller.session, caller.allows_unsafe, caller.address)
 
 
 def _failure(identity: Any, error: RpcError) -> dict[str, Any]:

@@ -24,6 +24,8 @@ class View:
     """A `NodeView` over a chain without sockets."""
 
     name, version, chain_name, is_development = "solvent", "test", "Test", True
+    faucet: Any = None
+    faucet_url = ""
 
     def __init__(self, chain: Any, folder: Path) -> None:
         self.ledger, self.pool = chain.ledger, chain.pool
@@ -50,6 +52,9 @@ class View:
         return ""
 
     def addresses(self) -> tuple[()]:
+        return ()
+
+    def bootnodes(self) -> tuple[()]:
         return ()
 
     def session_keys(self) -> tuple[()]:

@@ -194,7 +194,7 @@ def test_the_tutorials_commands_catch_a_cheat(terminals: Terminals) -> None:
 
 @pytest.mark.story
 def test_the_tutorials_node_joins_a_network(terminals: Terminals) -> None:
-    commands = "".join(blocks(ROOT / "docs" / "join-a-network.md", "sh"))
+    commands = "".join(blocks(ROOT / "docs" / "join-a-network.md", "sh")[-3:])  # those without Docker
     ports = {"9950": str(free_port()), "30400": str(free_port())}
     assert "1,000,005 SOLV" in terminals.run(re.sub("|".join(ports), lambda port: ports[port[0]], commands))
     assert os.environ["SOLVENT_URL"].endswith(ports["9950"])

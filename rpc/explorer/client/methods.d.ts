@@ -78,11 +78,16 @@ export interface MethodTypes {
   "chain_getFinalizedHead": { params: []; result: string };
   /**
    * Return the genesis configuration. The genesis hash follows from it (`solvent.runtime.genesis`), so clients can
-   * verify it. It omits `upgrades`, which light clients of 0.1.0 reject.
+   * verify it. It omits `upgrades` and `bootnodes`, which light clients of earlier releases reject.
    */
   "chain_getGenesis": { params: []; result: { [name: string]: unknown } };
   /** Return a header by block hash (default: the best block), or null if it is unknown. */
   "chain_getHeader": { params: [hash?: string | null] | { hash?: string | null }; result: Header | null };
+  /**
+   * Return the genesis file for a node that joins the network. Its `bootnodes` start with this node; an address of all
+   * interfaces, such as 0.0.0.0, stands for the host that was asked.
+   */
+  "chain_getSpec": { params: []; result: { [name: string]: unknown } };
   /** End a subscription created by `chain_subscribeFinalizedHeads`, and return whether it existed. */
   "chain_unsubscribeFinalizedHeads": { params: [subscription: string] | { subscription: string }; result: boolean };
   /** End a subscription created by `chain_subscribeNewHeads`, and return whether it existed. */
@@ -140,6 +145,13 @@ export interface MethodTypes {
   "explorer_unsubscribeBlocks": { params: [subscription: string] | { subscription: string }; result: boolean };
   /** Return the active validator set with its weights, and the state of the current finality round. */
   "explorer_validators": { params: []; result: Validators };
+  /**
+   * Send test tokens to an account, and return the hash of the transfer. This does not wait for inclusion. Grants are
+   * limited by account and by the caller's IP address.
+   */
+  "faucet_request": { params: [account: string] | { account: string }; result: string };
+  /** Return this node's faucet and its limits, or where else to ask. */
+  "faucet_status": { params: []; result: FaucetStatus };
   /** Return the council's members, candidates and open motions. */
   "governance_council": { params: []; result: Council };
   /**
@@ -690,6 +702,12 @@ export interface Evidence { step: number; value: number; operator: string; eleme
 /** A body item with its position, result and events. */
 export interface Extrinsic { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; length: number; block: string; blockHash: string; index: number; time: number | null; ok: boolean; error: Error | null; fee: string; weight: string; finalized: boolean; events: Array<Event> }
 
+/** A faucet. In any `periodSeconds` it pays `amount` once per account, and `perAddress` times per caller. */
+export interface Faucet { account: string; balance: string; amount: string; perAddress: number; periodSeconds: number }
+
+/** A node's faucet. If it has none, `url` is that of the node through which it joined the network, if any. */
+export interface FaucetStatus { faucet: Faucet | null; url: string | null }
+
 /** The weight of an extrinsic in nanoseconds, its class, and its fee without a tip. */
 export interface Fee { weight: string; class: "normal" | "operational"; partialFee: string }
 
@@ -1073,7 +1091,7 @@ export interface Stake { stake: string; sessionKey: string | null; active: boole
 export interface Standing { role: string; obstacle: string | null; paused: boolean; maxStake: string | null; privateTasks: boolean; passedBy: Array<PassedBy> }
 
 /** Network statistics. Fields that need the index are null without one. `paid` is the total paid to workers. */
-export interface Statistics { indexed: Indexed | null; extrinsics: number | null; events: number | null; accounts: number | null; tasks: TaskCounts | null; disputes: DisputeCounts | null; paid: string | null; slashed: string | null; chain: string; version: string; genesisHash: string; time: number | null; best: Place; finalized: Place; blockMilliseconds: number | null; issuance: string; treasury: string; peers: number; isSyncing: boolean; clockOffset: number; pool: number; workers: { [name: string]: number }; validators: number }
+export interface Statistics { indexed: Indexed | null; extrinsics: number | null; events: number | null; accounts: number | null; tasks: TaskCounts | null; disputes: DisputeCounts | null; paid: string | null; slashed: string | null; chain: string; version: string; genesisHash: string; time: number | null; best: Place; finalized: Place; blockMilliseconds: number | null; issuance: string; treasury: string; hasFaucet: boolean; peers: number; isSyncing: boolean; clockOffset: number; pool: number; workers: { [name: string]: number }; validators: number }
 
 /** An encoded header and the encoded justification that makes its block final. */
 export interface Step { header: string; justification: string }

@@ -23,7 +23,7 @@ from tests.rpc.view import ask
 from tests.scenarios.market import SUBMITTER
 from tests.support.chain import account, build_call, seed
 
-UNANSWERED = {"grandpa_roundState": "no finality votes"}
+UNANSWERED = {"grandpa_roundState": "no finality votes", "faucet_request": "no faucet"}
 """Methods that this chain has no answer to, and what they say; another test gives them one."""
 
 
@@ -72,6 +72,7 @@ def parameters(story: Story) -> dict[str, list[list[Any]]]:
         "explorer_events": [[None, 100], ["disputes"]],
         "explorer_extrinsic": [[listed], [nothing]],
         "explorer_search": [["0"], [story.task[:12]], [people[0]], ["nothing"]],
+        "faucet_request": [[people[0]]],
         "governance_preview": [["0x" + encode(LOWER_FEE).hex()]],
         "governance_referendum": [[0]],
         "governance_voter": [[people[0]]],

@@ -1,0 +1,37 @@
+"""``solvent invite``: print the line with which others join a node's network."""
+
+from __future__ import annotations
+
+import click
+
+from solvent.cli.node.invitation import Invitation, InvitationType, fetch_genesis, parse_invitation
+from solvent.cli.options import NODE_URL
+from solvent.cli.output import print_json, warn
+from solvent.client import Client
+from solvent.node.networks import compute_genesis_hash, describe_known_keys
+
+
+@click.command(name="invite")
+@click.argument("public_url", type=InvitationType(), required=False)
+@NODE_URL
+@click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+def command(public_url: Invitation | None, url: str, as_json: bool) -> None:
+    """Print the join URL of a node's network, to hand out.
+
+    PUBLIC_URL is the node's RPC URL as other machines reach it; by default --url. They also need its peer port. The
+    join URL carries the genesis hash, against which `solvent node --join` checks the genesis file that it fetches.
+
+    \b
+    solvent invite http://192.0.2.1:9944
+    """
+    with Client(url) as client:
+        own = parse_invitation(client.active_url)
+    genesis = fetch_genesis(own)
+    hash_, danger = compute_genesis_hash(genesis), describe_known_keys(genesis)
+    invitation = Invitation((public_url or own).url, hash_)
+    if danger:
+        warn(danger)
+    if as_json:
+        print_json({"url": str(invitation), "genesisHash": "0x" + hash_.hex(), "hasKnownKeys": bool(danger)})
+    else:
+        click.echo(invitation)

@@ -1,0 +1,48 @@
+"""The funded accounts of a network that ``solvent testnet`` writes: development accounts, or fresh ones."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from solvent.node.config import DEVELOPMENT_BALANCE
+from solvent.node.keystore import write_private
+from solvent.node.networks import VALIDATOR_STAKE
+from solvent.runtime.crypto import public_key
+
+DEVELOPMENT_SECRETS = {
+    "faucet": "//Ferdie",
+    "submitter": "//Submitter",
+    "solver": "//Solver",
+    "verifier": "//Verifier",
+    "whistleblower": "//Whistleblower",
+}
+
+
+def _path_of(folder: Path, name: str) -> Path:
+    return folder.resolve() / "accounts" / f"{name}.key"
+
+
+def secret_of(folder: Path, name: str) -> str:
+    """Return the secret URI of a role's account in a network's folder: its key file, or the development account."""
+    path = _path_of(folder, name)
+    return f"@{path}" if path.exists() else DEVELOPMENT_SECRETS[name]
+
+
+def write_key(path: Path) -> bytes:
+    """Generate a seed, write it to a file that only its owner can read, and return it."""
+    seed = os.urandom(32)
+    path.parent.mkdir(parents=True, exist_ok=True, mode=0o700)
+    write_private(path, f"0x{seed.hex()}\n".encode())
+    return seed
+
+
+def write_accounts(folder: Path, validators: int) -> dict[bytes, int]:
+    """Write a new key for each role, and return the accounts' genesis balances.
+
+    If all of the faucet's balance were staked, it would be under a third of the stake, too little to stop finality.
+    """
+    amounts = dict.fromkeys(DEVELOPMENT_SECRETS, DEVELOPMENT_BALANCE) | {
+        "faucet": validators * VALIDATOR_STAKE * 2 // 5
+    }
+    return {public_key(write_key(_path_of(folder, name))): amount for name, amount in amounts.items()}

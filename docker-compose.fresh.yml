@@ -1,0 +1,112 @@
+# Founds the network of docker-compose.yml with newly generated keys, in volumes of its own. See docs/join-a-network.md.
+#
+#   export COMPOSE_FILE=docker-compose.yml:docker-compose.fresh.yml
+#   docker compose up --build --detach
+#   docker compose run --rm cli task submit examples/mnist.py --suri @/keys/network/accounts/submitter.key --yes
+#
+# The volume `founder` keeps all keys. Each node and worker gets only its own.
+name: solvent-fresh
+
+x-node: &node
+  depends_on: {found: {condition: service_completed_successfully}}
+
+x-validator: &validator
+  <<: *node
+  command: [node, --chain, genesis.json, --base-path, /data, --validator, --password-file, password]
+
+x-once: &once
+  image: solvent-node
+  pull_policy: never
+  read_only: true
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  healthcheck: {disable: true}
+
+x-setup: &setup
+  <<: *once
+  environment: {SOLVENT_URL: "http://rpc:9944"}
+  depends_on: [rpc]
+  networks: [solvent]
+
+services:
+  found: # generates the keys and the genesis file once, and hands each node its share
+    <<: *once
+    user: root
+    cap_add: [CHOWN, DAC_OVERRIDE, FOWNER]
+    network_mode: none
+    entrypoint: [sh, -euc]
+    command:
+      - |
+        cd /keys
+        test -e founded && exit
+        rm -rf network
+        solvent testnet 4 --out network --fresh-keys \
+          --host 10.30.33.11 --host 10.30.33.12 --host 10.30.33.13 --host 10.30.33.14 --host 10.30.33.15
+        for node in validator-1 validator-2 validator-3 validator-4; do
+          cp -a network/$$node/keystore network/$$node/password network/$$node/network /nodes/$$node
+        done
+        cp -a network/accounts/faucet.key /nodes/rpc
+        for folder in /nodes/*; do cp network/genesis.json $$folder; done
+        chown -R solvent:solvent /keys /nodes/*
+        touch founded
+    volumes:
+      - founder:/keys
+      - validator-1:/nodes/validator-1
+      - validator-2:/nodes/validator-2
+      - validator-3:/nodes/validator-3
+      - validator-4:/nodes/validator-4
+      - rpc:/nodes/rpc
+      - rpc-2:/nodes/rpc-2
+
+  validator-1: *validator
+  validator-2: *validator
+  validator-3: *validator
+  validator-4: *validator
+
+  rpc:
+    <<: *node
+    command: [node, --chain, genesis.json, --base-path, /data, --name, rpc, --rpc-external, --faucet, "@faucet.key"]
+
+  rpc-2:
+    <<: *node
+    command: [node, --chain, genesis.json, --base-path, /data, --name, rpc-2, --rpc-external]
+
+  solver-setup:
+    <<: *setup
+    command: [setup, worker, solver, /keys/network/accounts/solver.key, --out, /worker/key]
+    volumes: ["founder:/keys:ro", "solver-key:/worker"]
+
+  solver:
+    command: [worker, solver, --suri, "@/worker/key", --price, "50"]
+    depends_on: {solver-setup: {condition: service_completed_successfully}}
+    volumes: ["solver-key:/worker:ro"]
+
+  verifier-setup:
+    <<: *setup
+    command: [setup, worker, verifier, /keys/network/accounts/verifier.key, --out, /worker/key]
+    volumes: ["founder:/keys:ro", "verifier-key:/worker"]
+
+  verifier:
+    command: [worker, verifier, --suri, "@/worker/key", --url, "http://rpc-2:9944"]
+    depends_on: {verifier-setup: {condition: service_completed_successfully}}
+    volumes: ["verifier-key:/worker:ro"]
+
+  whistleblower-setup:
+    <<: *setup
+    command: [setup, worker, whistleblower, /keys/network/accounts/whistleblower.key, --out, /worker/key]
+    volumes: ["founder:/keys:ro", "whistleblower-key:/worker"]
+
+  whistleblower:
+    command: [worker, whistleblower, --suri, "@/worker/key", --url, "http://rpc-2:9944"]
+    depends_on: {whistleblower-setup: {condition: service_completed_successfully}}
+    volumes: ["whistleblower-key:/worker:ro"]
+
+  cli:
+    volumes: ["founder:/keys:ro"]
+
+volumes:
+  founder:
+  solver-key:
+  verifier-key:
+  whistleblower-key:

@@ -1,0 +1,104 @@
+# Joins somebody else's network with a full node. Profiles add a solver, a verifier or a validator, each with a new
+# account that the network's faucet funds. See docs/join-a-network.md.
+#
+#   export COMPOSE_FILE=docker-compose.join.yml SOLVENT_JOIN=URL
+#   docker compose up --build --detach
+#   docker compose --profile solver --profile verifier --profile validator up --build --detach
+#
+# The volume `accounts` has the only copy of the accounts' keys, and `down --volumes` deletes it.
+name: solvent-join
+
+x-service: &service
+  pull_policy: never
+  read_only: true
+  tmpfs: [/tmp]
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+
+x-running: &running
+  <<: *service
+  restart: unless-stopped
+  stop_grace_period: 30s
+
+x-setup: &setup
+  <<: *service
+  image: solvent-node
+  environment: {SOLVENT_URL: "http://node:9944"}
+  depends_on: [node]
+  healthcheck: {disable: true}
+
+x-worker: &worker
+  <<: *running
+  image: solvent-worker
+  build: {context: ., target: worker}
+  environment: {SOLVENT_URL: "http://node:9944"}
+
+services:
+  node:
+    <<: *running
+    image: solvent-node
+    build: {context: ., target: node}
+    command: [node, --join, &join "${SOLVENT_JOIN:?set it to the join URL that the founder handed out}", --base-path, /data, --name, node, --rpc-external, --port, "${SOLVENT_PEER_PORT:-30333}"]
+    ports: ["127.0.0.1:${SOLVENT_RPC_PORT:-9944}:9944", "${SOLVENT_PEER_PORT:-30333}:${SOLVENT_PEER_PORT:-30333}"]
+    volumes: ["node:/data"]
+
+  solver-setup:
+    <<: *setup
+    profiles: [solver]
+    command: [setup, worker, solver, /keys/solver.key, --out, /worker/key]
+    volumes: ["accounts:/keys", "solver-key:/worker"]
+
+  solver:
+    <<: *worker
+    profiles: [solver]
+    command: [worker, solver, --suri, "@/worker/key"]
+    depends_on: {solver-setup: {condition: service_completed_successfully}}
+    volumes: ["solver:/data", "solver-key:/worker:ro"]
+
+  verifier-setup:
+    <<: *setup
+    profiles: [verifier]
+    command: [setup, worker, verifier, /keys/verifier.key, --out, /worker/key]
+    volumes: ["accounts:/keys", "verifier-key:/worker"]
+
+  verifier:
+    <<: *worker
+    profiles: [verifier]
+    command: [worker, verifier, --suri, "@/worker/key"]
+    depends_on: {verifier-setup: {condition: service_completed_successfully}}
+    volumes: ["verifier:/data", "verifier-key:/worker:ro"]
+
+  validator: # a node of its own, which has the session key but not the account's
+    <<: *running
+    image: solvent-node
+    profiles: [validator]
+    entrypoint: [sh, -ec, 'test -s password || (umask 077 && head -c 24 /dev/urandom | base64 >password); exec solvent "$$@"', sh]
+    command: [node, --join, *join, --base-path, /data, --name, validator, --validator, --password-file, password]
+    depends_on: [node]
+    volumes: ["validator:/data"]
+
+  validator-setup:
+    <<: *setup
+    profiles: [validator]
+    command: [setup, validator, /keys/validator.key]
+    environment: {SOLVENT_URL: "http://127.0.0.1:9944"}
+    network_mode: service:validator # a node generates session keys only for its own machine
+    depends_on: [validator]
+    volumes: ["accounts:/keys"]
+
+  cli: # not started by `up`: what `docker compose run --rm cli ...` runs
+    <<: *worker
+    profiles: [cli]
+    restart: "no"
+    depends_on: [node]
+    volumes: ["cli:/data", "accounts:/keys", "./examples:/data/examples:ro"]
+
+volumes:
+  node:
+  accounts:
+  solver:
+  solver-key:
+  verifier:
+  verifier-key:
+  validator:
+  cli:
