@@ -64,6 +64,7 @@ nav:
       - Operate:
           - docs/running-a-validator.md
           - docs/running-a-network.md
+          - docs/proxies.md
           - docs/reverse-proxy.md
           - docs/syncing.md
           - docs/moving.md

@@ -32,6 +32,7 @@ FAMILIES = {
     "verify": ("verify", "Verify a trained model's certificate, offline."),
     "worker": ("worker.main", "Run a solver, verifier or whistleblower."),
     "group": ("client.group", "Manage worker allowlists for private tasks."),
+    "proxy": ("client.proxy", "Manage keys that sign for an account within a cap."),
     "tx": ("client.tx", "Sign and send transactions."),
     "gov": ("client.gov", "Take part in governance: referenda, council and treasury."),
     "query": ("client.query", "Read balances, blocks, events and storage."),

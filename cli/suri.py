@@ -16,7 +16,7 @@ from solvent.runtime.errors import SolventError
 
 SURI_HELP = (
     "//Alice, a quoted mnemonic or 0x<seed>, each with an optional //path; @FILE to read it from a file; or the "
-    "address of a key in the keystore"
+    "address of a key in the keystore. For a proxy, proxy:ACCOUNT:SECRET"
 )
 
 
@@ -35,6 +35,10 @@ def read_secret(suri: str, password_file: Path | None = None) -> bytes:
     An address selects a key in the keystore. Its password is prompted for unless ``password_file`` or the environment
     gives a file with it. Raises `KeyFormatError`, `UnreadableSecret`, `KeystoreError` or `WrongPassword`.
     """
+    if suri.startswith("proxy:"):
+        from solvent.keys import parse_proxy
+
+        return parse_proxy(suri, lambda secret: read_secret(secret, password_file))
     if is_address(suri):
         given = password_file or os.environ.get(PASSWORD_VARIABLE)
         return open_key(default_keystore(), suri, Path(given) if given else None, _ask_password).seed

@@ -37,7 +37,7 @@ from solvent.runtime.block import Block, extrinsic_hash
 from solvent.runtime.errors import SolventError
 from solvent.runtime.genesis import planned_upgrades
 from solvent.runtime.pallet import Defect
-from solvent.runtime.pallets import balances
+from solvent.runtime.pallets import balances, caps
 
 logger = logging.getLogger("solvent.node")
 
@@ -110,8 +110,9 @@ class BaseNode:
         raise NotImplementedError
 
     def may_upload(self, account: bytes) -> bool:
-        """Return whether an account may upload blobs. Any account of the chain may, within its quota."""
-        return balances.ACCOUNTS.contains(self.ledger.state(), account)
+        """Return whether an account may upload blobs. Any account or proxy key of the chain may, within its quota."""
+        state = self.ledger.state()
+        return balances.ACCOUNTS.contains(state, account) or caps.KEYS.contains(state, account)
 
     async def find_blob(self, root: bytes) -> FoundBlob:
         """Return a blob that this node stores."""

@@ -23,6 +23,7 @@ GROUPS = {
     "proofs": "Proofs and audits",
     "disputes": "Disputes",
     "workers": "Workers",
+    "proxy": "Proxies",
     "jackpot": "Witnesses and jackpots",
     "blobs": "Data availability",
     "governance": "Governance and treasury",

@@ -142,7 +142,8 @@ def apply_extrinsic(ctx: Context, raw: bytes, verified: bool = False) -> Receipt
         )
     _take_room(ctx, checked)
     ctx.extrinsic, first_event = len(ctx.body), len(ctx.events)
-    transaction_payment.charge(ctx, item.signer, checked.fee, item.tip)
+    ctx.proxy = checked.proxy
+    transaction_payment.charge(ctx, checked.proxy[0] if checked.proxy else item.signer, checked.fee, item.tip)
     system.NONCES.put(ctx.state, item.signer, item.nonce + 1)
     failure = _dispatch(ctx, checked)
     if failure is SUCCESS:
@@ -265,7 +266,7 @@ def _dispatch(ctx: Context, checked: CheckedExtrinsic) -> Failure:
         ctx.defects.append(Defect(checked.definition.pallet, checked.definition.name, ctx.extrinsic, error))
         return _fail("system", "Defect", error)
     finally:
-        ctx.is_weighed = False
+        ctx.is_weighed, ctx.proxy = False, None
     return SUCCESS
 
 

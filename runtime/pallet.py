@@ -69,7 +69,8 @@ class Context:
     ``slot`` and ``output`` (the author's VRF output) come from the header's digest, and ``logs`` are the items that
     hooks add to it. ``defects`` are for the node that runs the executive, which should log them. ``lowest_asks`` are
     those of workers, by role, as far as a hook has looked for them in this block. ``unbacked`` are the accounts that
-    lost pledged tokens in this block; governance reduces their votes when it ends.
+    lost pledged tokens in this block; governance reduces their votes when it ends. ``proxy`` is the account and the
+    budget (`caps`) that pay for the running extrinsic, if a proxy signed it.
     """
 
     state: State
@@ -96,6 +97,7 @@ class Context:
     defects: list[Defect] = field(default_factory=list)
     unbacked: list[bytes] = field(default_factory=list)
     lowest_asks: dict[str, int] = field(default_factory=dict)
+    proxy: tuple[bytes, bytes] | None = None
 
     def deposit(self, event: Record) -> None:
         """Add an event, declared with ``@PALLET.event``, to the block."""

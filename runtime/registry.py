@@ -18,6 +18,7 @@ from solvent.runtime.pallets import (
     payments,
     profiles,
     proofs,
+    proxy,
     randomness,
     reports,
     session,
@@ -27,6 +28,7 @@ from solvent.runtime.pallets import (
     timestamp,
     transaction_payment,
     treasury,
+    utility,
     workers,
 )
 
@@ -54,6 +56,8 @@ PALLETS: tuple[Pallet, ...] = (
     payments.PALLET,
     democracy.PALLET,
     council.PALLET,
+    utility.PALLET,
+    proxy.PALLET,
 )
 
 BY_NAME = {pallet.name: pallet for pallet in PALLETS}
@@ -62,6 +66,9 @@ BY_NAME = {pallet.name: pallet for pallet in PALLETS}
 def find_call(pallet: str, name: str) -> CallDefinition | None:
     """Return the call of that name, or None."""
     return BY_NAME[pallet].calls.get(name) if pallet in BY_NAME else None
+
+
+utility.FINDERS.append(find_call)
 
 
 def find_inherent(pallet: str, name: str) -> CallDefinition | None:

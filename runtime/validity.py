@@ -12,10 +12,10 @@ from solvent.runtime.block import Era, Extrinsic, Header, Inherent, decode_extri
 from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.errors import DEFECTS, CodecError, InvalidExtrinsic
 from solvent.runtime.pallet import CallDefinition
-from solvent.runtime.pallets import system, transaction_payment
+from solvent.runtime.pallets import caps, proxy, system, transaction_payment
 from solvent.runtime.parameters import PARTS
 from solvent.runtime.state import State
-from solvent.runtime.weights import compute_extrinsic_weight
+from solvent.runtime.weights import CALLS, PER_BYTE, compute_extrinsic_weight
 
 FOREVER = 2**63 - 1
 """Longevity of an immortal extrinsic."""
@@ -23,7 +23,8 @@ FOREVER = 2**63 - 1
 
 @dataclass(frozen=True, slots=True)
 class CheckedExtrinsic:
-    """A decoded extrinsic that passed every check except the block's remaining capacity."""
+    """A decoded extrinsic that passed every check except the block's remaining capacity. ``proxy`` is the account and
+    the budget that pay, if a proxy signed it."""
 
     extrinsic: Extrinsic
     definition: CallDefinition
@@ -33,6 +34,7 @@ class CheckedExtrinsic:
     fee: int
     operational: bool
     longevity: int
+    proxy: tuple[bytes, bytes] | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -68,7 +70,8 @@ def validate_extrinsic(state: State, parent: Header, raw: bytes, verified: bool 
     if isinstance(item, Inherent):
         raise InvalidExtrinsic("inherent", "an inherent cannot be submitted: only a block's author creates it")
     checked = check_extrinsic(state, parent.number + 1, header_hash(parent), raw, item, verified)
-    room = min(limits.weight_limit // checked.weight, limits.length_limit // checked.length)
+    weight, length = _ranked_size(checked)
+    room = min(limits.weight_limit // weight, limits.length_limit // length)
     before = system.nonce(state, item.signer)
     return Validity(
         priority=room if checked.operational else room * (item.tip + 1),
@@ -80,6 +83,14 @@ def validate_extrinsic(state: State, parent: Header, raw: bytes, verified: bool 
         weight=checked.weight,
         fee=checked.fee,
     )
+
+
+def _ranked_size(checked: CheckedExtrinsic) -> tuple[int, int]:
+    """Return the weight and length that decide a priority. A proxy's call ranks as if its account had signed it."""
+    if not isinstance(checked.arguments, proxy.Proxied):
+        return checked.weight, checked.length
+    added = len(encode(checked.extrinsic.call)) - len(encode(checked.arguments.call))
+    return checked.weight - CALLS["proxy.proxy"] - PER_BYTE * added, checked.length - added
 
 
 def nonce_tag(signer: bytes, nonce: int) -> bytes:
@@ -133,8 +144,9 @@ def check_extrinsic(
     public, signature, message = signature_of(state, number, parent_hash, item)
     weight, operational, is_free = _classify(state, item.signer, definition, arguments, len(raw))
     fee = item.tip if is_free else transaction_payment.compute_fee(state, len(raw), weight, item.tip)
+    payer = _check_proxy(state, item.signer, arguments, fee) if isinstance(arguments, proxy.Proxied) else None
     try:
-        transaction_payment.require_means(state, item.signer, fee)
+        transaction_payment.require_means(state, payer[0] if payer else item.signer, fee)
     except transaction_payment.Unaffordable as error:
         raise InvalidExtrinsic("unaffordable", str(error)) from None
     if not verified and not crypto.verify(public, signature, message):
@@ -143,7 +155,17 @@ def check_extrinsic(
         )
     death = item.era.death(number)
     longevity = FOREVER if death is None else death - number
-    return CheckedExtrinsic(item, definition, arguments, len(raw), weight, fee, operational, longevity)
+    return CheckedExtrinsic(item, definition, arguments, len(raw), weight, fee, operational, longevity, payer)
+
+
+def _check_proxy(state: State, key: bytes, arguments: proxy.Proxied, fee: int) -> tuple[bytes, bytes]:
+    """Return the account and the budget that pay for a proxy's call."""
+    try:
+        return arguments.real, caps.budget_of(proxy.validate_proxied(state, key, arguments, fee))
+    except caps.CapExceeded as error:
+        raise InvalidExtrinsic("cap_exceeded", str(error)) from None
+    except (proxy.NotProxy, proxy.NotPermitted) as error:
+        raise InvalidExtrinsic("not_proxy", str(error)) from None
 
 
 def _resolve(item: Extrinsic) -> tuple[CallDefinition, Record]:

@@ -41,6 +41,7 @@ from solvent.heads import Heads
 from solvent.inclusion import Blocks, is_unknown_block
 from solvent.outcomes import Outcome, bytes_of_hex, decode_event, foresee_failure
 from solvent.pacing import NOW, DeadlineLock, due_at
+from solvent.proxies import require_proxies, wrap_call
 from solvent.republishing import Uploads
 from solvent.runtime.block import (
     Extrinsic,
@@ -167,6 +168,7 @@ class Client:
         self._transport, self._timeout = Transport(url, timeout, patience, rate_patience), timeout
         self._known_facts: _ChainFacts | None = None
         self._signing = DeadlineLock()
+        self._has_proxies = False
         self._sent: dict[bytes, _Sent] = {}
         self._restored: dict[bytes, int] = {}
         """Signer -> the transport's disruptions when the node last had all of that signer's extrinsics."""
@@ -398,8 +400,12 @@ class Client:
         signer, facts = public_key(require_seed(seed)), self._facts()
         nonce, head, header = self._prepare(signer, anchor)
         era = mortal_era(ERA_BLOCKS, header.number)
+        call = wrap_call(seed, build_call(pallet, args))
+        if call.pallet in ("proxy", "utility") and not self._has_proxies:
+            require_proxies(self)
+            self._has_proxies = True
         extrinsic = sign_extrinsic(
-            seed, build_call(pallet, args), nonce, tip, era, facts.genesis_hash, header_hash(header), facts.spec_version
+            seed, call, nonce, tip, era, facts.genesis_hash, header_hash(header), facts.spec_version
         )
         raw = encode(extrinsic)
         death = header.number + ERA_BLOCKS

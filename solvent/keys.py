@@ -3,17 +3,18 @@
 A *secret URI* is a mnemonic, a hex seed or nothing (the public development phrase), followed by optional hard junctions
 and a password: ``<words>//path//0///password``. As in Substrate, the seed is derived from the mnemonic's entropy, not
 its text, so keys match those of Substrate tools and differ from those of Bitcoin wallets. Error messages never contain
-any part of a secret.
+any part of a secret. ``proxy:<address>:<secret URI>`` is a key that signs as a proxy of that address.
 """
 
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Callable
 from functools import cache
 
 from mnemonic import Mnemonic
 
-from solvent.runtime.crypto import KeyFormatError, derive_seed
+from solvent.runtime.crypto import KeyFormatError, derive_seed, from_ss58, public_key
 
 WORD_COUNTS = (12, 15, 18, 21, 24)
 DEFAULT_WORDS = 12
@@ -24,6 +25,42 @@ DEVELOPMENT_PHRASE = "bottom drive obey lake curtain smoke basket hold race lone
 
 PBKDF2_ROUNDS = 2048
 MAX_CHARACTERS = 1024
+PROXY_PREFIX = "proxy:"
+
+
+class ProxySeed(bytes):
+    """The seed of a proxy key. Whatever takes a seed takes this, and then acts for the proxied account.
+
+    :param seed: The proxy key's 32-byte seed.
+    :param account: The account that has added the key as its proxy.
+    """
+
+    account: bytes
+
+    def __new__(cls, seed: bytes, account: bytes) -> ProxySeed:
+        made = super().__new__(cls, seed)
+        made.account = account
+        return made
+
+    def __reduce__(self) -> tuple[type[ProxySeed], tuple[bytes, bytes]]:
+        return ProxySeed, (bytes(self), self.account)
+
+
+def account_of(seed: bytes) -> bytes:
+    """Return the account that a seed acts for: its own, or for a `ProxySeed` the proxied one."""
+    return seed.account if isinstance(seed, ProxySeed) else public_key(seed)
+
+
+def parse_proxy(suri: str, read: Callable[[str], bytes]) -> ProxySeed:
+    """Return the seed for ``proxy:<address>:<secret>``, whose secret ``read`` resolves. Raises `KeyFormatError`."""
+    address, _, secret = suri.strip().removeprefix(PROXY_PREFIX).partition(":")
+    try:
+        account = from_ss58(address)
+    except KeyFormatError:
+        account = b""  # its message would quote what may be a secret
+    if not account or not secret or secret.startswith(PROXY_PREFIX):
+        raise KeyFormatError("a proxy's secret is proxy:ACCOUNT:SECRET, with the address of the account that it serves")
+    return ProxySeed(read(secret), account)
 
 
 @cache
@@ -76,12 +113,15 @@ def seed_of(suri: str) -> bytes:
     """Derive the signing seed from a secret URI.
 
     :param suri: A mnemonic, ``0x`` and 64 hex digits, or a development account such as ``//Alice``. Hard junctions
-        (``//name``) may follow, and, except after a hex seed, a password (``///password``).
+        (``//name``) may follow, and, except after a hex seed, a password (``///password``). With ``proxy:<address>:``
+        in front, the result is a `ProxySeed`.
     :returns: The 32-byte Ed25519 seed, as `Client.submit` takes it.
     :raises KeyFormatError: The URI is malformed, has a soft junction, or has an invalid mnemonic.
     """
     if len(suri) > MAX_CHARACTERS:
         raise KeyFormatError(f"the secret has {len(suri)} characters; at most {MAX_CHARACTERS} are allowed")
+    if suri.lstrip().startswith(PROXY_PREFIX):
+        return parse_proxy(suri, seed_of)
     secret, has_password, password = suri.strip().partition("///")
     phrase, slashes, path = secret.partition("//")
     if phrase.startswith(("0x", "0X")):

@@ -13,6 +13,7 @@ from solvent.bench.weights.groups import grouping
 from solvent.bench.weights.large_programs import submissions
 from solvent.bench.weights.lineage import lineages
 from solvent.bench.weights.profiles import profiling
+from solvent.bench.weights.proxies import proxying
 from solvent.bench.weights.reports import reporting
 from solvent.bench.weights.sortition import drawing
 from solvent.bench.weights.weighing import (
@@ -281,6 +282,7 @@ GROUPS = (
     lineages,
     grouping,
     drawing,
+    proxying,
 )
 """Each finds the world as those before it left it."""
 

@@ -9,7 +9,8 @@ from solvent.cli.options import NODE_URL
 from solvent.cli.output import ACCOUNT, fail, print_json, print_table, say
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.client import Client
-from solvent.runtime.crypto import public_key, to_ss58
+from solvent.keys import account_of
+from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import groups
 
 JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
@@ -86,7 +87,7 @@ def _rekey(group: str, seed: bytes, url: str, is_quiet: bool = False, spares_aud
     from solvent.ml.submitter.private import change_keys, find_exposed, is_audited_by
 
     with Client(url, patience=2.0) as client:
-        found = list(find_exposed(client, group, public_key(seed)))
+        found = list(find_exposed(client, group, account_of(seed)))
         for task, leavers in found:
             if spares_audits and is_audited_by(client, task, leavers):
                 told = f"keeps its keys while a former member audits it: run `solvent group rekey {group}` afterwards"

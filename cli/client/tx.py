@@ -13,9 +13,10 @@ from solvent.cli.output import ACCOUNT, AMOUNT, describe_failure, fail, format_a
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.client import Client, Outcome, Submitted
 from solvent.errors import SubmissionRefused, TooPoor, WouldFail
+from solvent.keys import account_of
 from solvent.means import require_means
 from solvent.runtime.codec import Record
-from solvent.runtime.crypto import public_key, to_ss58
+from solvent.runtime.crypto import to_ss58
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import balances, system
 from solvent.sending import send
@@ -46,7 +47,7 @@ class Sending:
     @property
     def account(self) -> bytes:
         """The sender."""
-        return public_key(self.seed)
+        return account_of(self.seed)
 
     def send(self, pallet: str, args: Record, what: str, spent: int = 0) -> Outcome | None:
         """Dry-run a call, submit it, wait if asked, and print the result. Exits with 1 if the call fails.

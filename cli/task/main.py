@@ -18,6 +18,7 @@ from solvent.cli.task.options import paying_options, take_request, task_command,
 from solvent.cli.task.report import estimate_document, print_payments, relative, show_estimate, task_document
 from solvent.cli.task.train import confirm_payment, explaining_resume, resume, sweep, train
 from solvent.client import Client
+from solvent.keys import account_of
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.names import read_note, require_public_name
@@ -26,7 +27,6 @@ from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.snapshots import follow, take_snapshot
 from solvent.ml.submitter.submitter import limit_of
 from solvent.ml.submitter.terms import make_offer
-from solvent.runtime.crypto import public_key
 from solvent.runtime.market_parameters import PARTS
 
 LOCAL = (compile_file, run_program, measure_tolerance)
@@ -69,7 +69,7 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
     with Client(url) as client:
         if called is not None:
             require_public_name(client, called)
-        chosen = find_chosen(client, request.readers, public_key(seed))
+        chosen = find_chosen(client, request.readers, account_of(seed))
         run = Run.create(seed, client, file, SINGLE, request, called or "", options["steps"], options["batch_size"])
         offer, (limit, covers_fees) = run.quote.rounds[0][0].offer, limit_of(run, options["max_fee"])
         if not as_json:

@@ -18,9 +18,9 @@ from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.url_options import take_reach, url_options
 from solvent.cli.worker.check import build_check
 from solvent.cli.worker.config import read_config
+from solvent.keys import account_of
 from solvent.ml.adversaries.strategies import HONEST, SENTENCES, SILENT, STAGES
 from solvent.places import data_path
-from solvent.runtime.crypto import public_key
 
 if TYPE_CHECKING:
     from solvent.ml.workers.registration import Offer
@@ -352,7 +352,7 @@ def leave(suri: str, password_file: Path | None, url: str) -> None:
     seed = read_secret(suri, password_file)
     with Client(url) as client:
         steps = 0
-        for step in take_out(client, seed, public_key(seed)):
+        for step in take_out(client, seed, account_of(seed)):
             say(f"{step[0].upper()}{step[1:]}.")
             steps += 1
         if not steps:
@@ -372,7 +372,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.ml.workers.common.limits import Limits, hold_memory, usable_disk
     from solvent.ml.workers.common.session import Session, claim_folder, run
     from solvent.ml.workers.common.waking import News, Waking
-    from solvent.runtime.crypto import public_key, to_ss58
+    from solvent.runtime.crypto import to_ss58
     from solvent.runtime.errors import SolventError
 
     stopped = _heed_signals()
@@ -380,7 +380,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     try:
         seed = read_secret(options["suri"], options["password_file"])
         open_backend(options["device"])
-        account = to_ss58(public_key(seed))
+        account = to_ss58(account_of(seed))
         folder = (options["work_dir"] or default_work_dir()) / role / account
         folder.mkdir(parents=True, exist_ok=True)
         threads, waking = options["threads"], Waking()

@@ -16,12 +16,14 @@ from solvent.cli.output import format_amount, show_amount
 from solvent.cli.paths import default_keystore
 from solvent.cli.suri import is_address, read_secret
 from solvent.client import Client, ClientError, NodeUnreachable
-from solvent.errors import TooPoor
+from solvent.errors import BadArgument, TooPoor
+from solvent.keys import account_of
 from solvent.means import require_means
 from solvent.node.keystore import PASSWORD_VARIABLE, Keystore
-from solvent.runtime.crypto import from_ss58, public_key, to_ss58
+from solvent.proxies import find_proxy
+from solvent.runtime.crypto import from_ss58, to_ss58
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import system, timestamp, workers
+from solvent.runtime.pallets import caps, system, timestamp, workers
 from solvent.runtime.releases.versions import advise, describe_version, draft_version, is_released
 
 GIB = 2**30
@@ -38,8 +40,9 @@ OLDEST_SECONDS = 60.0
 def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[Check]:
     """Check everything that a worker with these options needs: its machine, its balance and the market."""
     account: bytes | None = None
+    seed = b""
     try:
-        account = _account_of(options["suri"], options["password_file"])
+        account, seed = _open_key(options["suri"], options["password_file"])
         yield Check("key", f"{to_ss58(account)} can be opened")
     except SolventError as error:
         yield refused("key", error, "specify another with --suri")
@@ -50,6 +53,7 @@ def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[C
             network = client.read(system.PARAMETERS)
             gas_per_second = network.market.gas_per_block * 1000 * 1000 / network.block.slot_milliseconds
             if account is not None:
+                yield from _check_proxy(client, seed)
                 yield _check_money(client, role, account, options.get("bond", 0))
             if role in workers.ROLES:
                 yield from _check_place(client, role, account, options)
@@ -63,14 +67,27 @@ def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[C
     yield from _check_computing(options["device"], options["threads"], gas_per_second)
 
 
-def _account_of(suri: str | None, password_file: Path | None) -> bytes:
-    """Return the key's account. An address is resolved without its password, so that nothing prompts."""
+def _open_key(suri: str | None, password_file: Path | None) -> tuple[bytes, bytes]:
+    """Return the key's account and seed. An address is resolved without its password, so that nothing prompts."""
     if suri is None:
         raise TooPoor("no account was given: create one with `solvent key generate`, and pass it with --suri")
     if is_address(suri) and password_file is None and PASSWORD_VARIABLE not in os.environ:
         Keystore(default_keystore()).require(suri)
-        return from_ss58(suri)
-    return public_key(read_secret(suri, password_file))
+        return from_ss58(suri), b""
+    seed = read_secret(suri, password_file)
+    return account_of(seed), seed
+
+
+def _check_proxy(client: Client, seed: bytes) -> Iterator[Check]:
+    """Check that the chain knows a proxy key as a worker's."""
+    try:
+        proxy = find_proxy(client, seed)
+    except BadArgument as error:
+        yield refused("proxy", error)
+        return
+    if proxy is not None:
+        found = f"a {proxy.kind} proxy that has spent {show_amount(proxy.lost)} of its cap of {show_amount(proxy.cap)}"
+        yield Check("proxy", found) if proxy.kind == caps.WORKER else Check("proxy", found, "use a worker proxy")
 
 
 def _check_chain(client: Client) -> Iterator[Check]:

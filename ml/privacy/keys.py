@@ -7,11 +7,13 @@ Earlier blobs are not re-encrypted. Plain keys exist only on the submitter's mac
 from __future__ import annotations
 
 import secrets
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
+from contextlib import suppress
 from hashlib import blake2b
 
+from solvent.keys import ProxySeed, account_of
 from solvent.ml.training.tensors import ArtifactError
-from solvent.runtime.crypto import open_sealed, public_key, seal_for, to_ss58
+from solvent.runtime.crypto import NotForThisKey, open_sealed, public_key, seal_for, to_ss58
 from solvent.runtime.pallets.groups import Readers, SealedKeys
 from solvent.runtime.pallets.groups.storage import KEY_BYTES
 
@@ -42,10 +44,18 @@ def seed_behind(keys: Sequence[bytes], public: bytes) -> bytes:
     raise ArtifactError("the holders' copy of this state is encrypted with a newer key than this account has")
 
 
-def seal_keys(keys: Sequence[bytes], accounts: Iterable[bytes]) -> tuple[SealedKeys, ...]:
-    """Encrypt the keys for each account. Raises `NotForThisKey` for an account without a public key."""
-    row = b"".join(keys)
-    return tuple(SealedKeys(account, seal_for(account, row)) for account in accounts)
+def seal_keys(
+    keys: Sequence[bytes], accounts: Iterable[bytes], proxies: Mapping[bytes, bytes | None] | None = None
+) -> tuple[SealedKeys, ...]:
+    """Encrypt the keys for each account, and for its key in ``proxies``. Raises `NotForThisKey` for an account without
+    a public key; such a proxy is left out, or one member could block all tasks of its group."""
+    row, boxes = b"".join(keys), []
+    for account in accounts:
+        boxes.append(SealedKeys(account, seal_for(account, row)))
+        if proxies and (proxy := proxies.get(account)):
+            with suppress(NotForThisKey):
+                boxes.append(SealedKeys(account, seal_for(proxy, row)))
+    return tuple(boxes)
 
 
 def open_keys(readers: Readers, seed: bytes) -> Keys:
@@ -53,15 +63,25 @@ def open_keys(readers: Readers, seed: bytes) -> Keys:
 
     Raises `ArtifactError` if there are none, or if they are not the task's and so could not encrypt its states.
     """
-    account = public_key(seed)
-    box = next((one.box for one in readers.keys if one.account == account), None)
-    if box is None:
+    account = account_of(seed)
+    boxes = [one.box for one in readers.keys if one.account == account]
+    if not boxes:
         raise ArtifactError(
             f"the task is private, and {to_ss58(account)} is not among the {len(readers.keys)} accounts on its "
             "allowlist"
         )
-    row = open_sealed(seed, box)
+    row = _open_as_proxy(seed, boxes[-1]) if isinstance(seed, ProxySeed) else open_sealed(seed, boxes[0])
     keys = tuple(row[at : at + KEY_BYTES] for at in range(0, len(row), KEY_BYTES))
     if public_keys(keys) != readers.publics:
         raise ArtifactError(f"the keys shared with {to_ss58(account)} do not match the task's public keys")
     return keys
+
+
+def _open_as_proxy(seed: ProxySeed, box: bytes) -> bytes:
+    try:
+        return open_sealed(seed, box)
+    except NotForThisKey:
+        raise ArtifactError(
+            f"the task is private, and its keys were shared with {to_ss58(seed.account)} but not with this proxy: the "
+            "task is older than the proxy, or its submitter runs an older release; the account's own key can read it"
+        ) from None

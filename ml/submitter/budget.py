@@ -45,7 +45,9 @@ def parse_solv(amount: float | str, argument: str) -> int:
 class Budget:
     """The `Line` by which a run sends every call. Mutable: it counts in the journal, which ``save`` writes."""
 
-    def __init__(self, client: Client, journal: Journal, save: Callable[[], None]) -> None:
+    def __init__(self, client: Client, journal: Journal, save: Callable[[], None], signer: bytes = b"") -> None:
+        """``signer`` is the key whose nonces the calls use, if that is a proxy."""
+        self._signer = signer or journal.account
         self._client, self._journal, self._save = client, journal, save
 
     def require(self, escrow: int, fees: int, what: str) -> None:
@@ -64,7 +66,7 @@ class Budget:
         cost nothing, and the others stay counted at their maximum."""
         journal = self._journal
         if journal.pending:
-            queued, nonce = self._client.call("system_accountNextIndex", to_ss58(journal.account)), self._nonce()
+            queued, nonce = self._client.call("system_accountNextIndex", to_ss58(self._signer)), self._nonce()
             if queued > nonce:
                 return False
             journal.fees -= sum(most for number, most in journal.pending if number >= nonce)
@@ -96,7 +98,7 @@ class Budget:
         return outcome
 
     def _nonce(self) -> int:
-        return self._client.read(system.NONCES, self._journal.account) or 0
+        return self._client.read(system.NONCES, self._signer) or 0
 
     def _pay_of_holders(self, call: tasks.PlaceData) -> int:
         read = self._client.read

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 
 from solvent.amounts import show_amount
 from solvent.client import Client
+from solvent.keys import account_of
 from solvent.ml.submitter.budget import parse_solv
 from solvent.ml.submitter.continuing import FRESH, Start
 from solvent.ml.submitter.errors import NoResult, PartFailed, WrongRequest
@@ -27,7 +28,6 @@ from solvent.ml.submitter.submitter import Submitter
 from solvent.ml.submitter.terms import USUAL, Request
 from solvent.ml.submitter.waiting import Waiting
 from solvent.ml.torch_version import warn_if_torch_is_untested
-from solvent.runtime.crypto import public_key
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
 
@@ -101,8 +101,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param limit: the most to pay for the task, in SOLV. Without it, you are asked.
     :param name: the task's name, which is public on chain. The id of an earlier task (``0x...``) confirms that it is
         this training, where Solvent cannot tell.
-    :param account: a `Submitter`, or the paying account's secret; optional on a development chain. The node is at
-        ``SOLVENT_URL``, or on this machine.
+    :param account: a `Submitter`, or the secret of the paying account or of its proxy; optional on a development
+        chain. The node is at ``SOLVENT_URL``, or on this machine.
     :param request: audits, verifiers and mode: see `solvent.ml.submitter.Request`.
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/models.md), and ``features`` and ``mapped`` (docs/private-data.md).
@@ -121,7 +121,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         raise WrongRequest(f"solvent.train has no argument `{unknown[0]}`; help(solvent.train) lists them")
     settings: dict[str, Any] = {**variables, "steps": steps, "epochs": epochs, "batch_size": batch_size}
     with _connected(account) as (seed, client), tempfile.TemporaryDirectory(prefix="solvent-") as folder:
-        payer, before = public_key(seed), _find_trainer(client, digest_of(model))
+        payer, before = account_of(seed), _find_trainer(client, digest_of(model))
         start = Start(fine_tunes=before) if request.start == FRESH else request.start
         if before is not None:
             settings["initial"] = stand_ins(model) | dict(variables.get("initial", {}))

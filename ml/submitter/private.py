@@ -14,14 +14,16 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import Client
+from solvent.keys import account_of
 from solvent.ml import training
 from solvent.ml.submitter.errors import ChainRefused, NoResult, WrongRequest
 from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.waiting import is_transient
 from solvent.ml.training.atomic_files import PRIVATE, write_atomically
-from solvent.runtime.crypto import KeyFormatError, from_ss58, public_key, to_ss58
+from solvent.proxies import find_worker_key
+from solvent.runtime.crypto import KeyFormatError, from_ss58, to_ss58
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import groups, system, tasks, workers
+from solvent.runtime.pallets import caps, groups, system, tasks, workers
 from solvent.runtime.pallets.tasks.closed import CLOSED_SINCE
 from solvent.runtime.pallets.workers.consent import takes_private
 from solvent.sending import Line, describe_refusal, send_and_wait
@@ -75,6 +77,11 @@ def who_stayed(client: Client, chosen: Chosen) -> tuple[bytes, ...]:
     if not stayed:
         raise WrongRequest(f"all allowlisted workers have left group {chosen.group!r}; nothing was submitted")
     return stayed
+
+
+def find_proxies(client: Client, accounts: Sequence[bytes]) -> dict[bytes, bytes | None]:
+    """Return each reader's worker proxy, which gets the task's keys too, or None."""
+    return {account: find_worker_key(client, account) for account in accounts}
 
 
 def find_lacking(client: Client, chosen: Chosen | None, wanted: int) -> str:
@@ -160,7 +167,7 @@ def change_keys(client: Client, seed: bytes, task: bytes, without: Collection[by
     """Rotate a task's key without some workers and those that left its group; return how many readers remain."""
     known = [one.account for one in _require_readers(client, task).keys]
     for who in without:
-        if who not in known or who == public_key(seed):
+        if who not in known or who == account_of(seed):
             raise WrongRequest(f"{to_ss58(who)} is not on the allowlist of task 0x{task.hex()}")
     for _ in range(TRIES):
         if (left := _add_key(client, line or client, seed, task, without)) is not None:
@@ -175,12 +182,15 @@ def _add_key(client: Client, line: Line, seed: bytes, task: bytes, without: Coll
 
     readers = _require_readers(client, task)
     gone = {*without, *find_leavers(client, readers)}
-    left = [one.account for one in readers.keys if one.account not in gone]
+    everybody = dict.fromkeys(one.account for one in readers.keys)
+    left = [account for account in everybody if account not in gone]
     keys = open_keys(readers, seed)
-    if len(left) < len(readers.keys):
+    if len(left) < len(everybody):
         keys = (*keys, make_key())
         _keep_more(task, keys)
-        changed = groups.ChangeKeys(task, seal_keys(keys, left), public_keys(keys)[-1])
+        signer = client.read(caps.BUDGETS, (readers.submitter, tasks.escrow_reason(task)))
+        boxes = seal_keys(keys, left, find_proxies(client, left) | {readers.submitter: signer})
+        changed = groups.ChangeKeys(task, boxes, public_keys(keys)[-1])
         outcome = send_and_wait(line, seed, "groups", changed)
         if outcome.error is not None and outcome.error.code == groups.KeysOutdated.__name__:
             return None
@@ -247,7 +257,7 @@ class KeyWatch:
     def of_readers(cls, client: Client, seed: bytes, named: Sequence[str], line: Line | None = None) -> KeyWatch:
         """Return the watch for tasks whose request has these ``readers``."""
         group = named[0] if len(named) == 1 and groups.is_name(named[0]) else ""
-        return cls(client, group, public_key(seed), seed, line)
+        return cls(client, group, account_of(seed), seed, line)
 
     @classmethod
     def of_task(cls, client: Client, task: bytes, seed: bytes = b"") -> KeyWatch:
@@ -255,7 +265,7 @@ class KeyWatch:
         readers: groups.Readers | None = client.read(groups.READERS, task)
         if readers is None:
             return cls(client, "", b"")
-        is_submitter = bool(seed) and public_key(seed) == readers.submitter
+        is_submitter = bool(seed) and account_of(seed) == readers.submitter
         return cls(client, readers.group, readers.submitter, seed if is_submitter else b"")
 
     def look(self) -> None:

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
+from solvent.keys import account_of
 from solvent.ml.submitter.continuing import FRESH
 from solvent.ml.submitter.equivalence import Verdict, compare_programs, starts_alike
 from solvent.ml.submitter.errors import TooDear, WrongRequest
@@ -30,7 +31,6 @@ from solvent.ml.submitter.submitter import start_with_max_fee
 from solvent.ml.submitter.terms import Offer, Request
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.codec import decode
-from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec
 from solvent.runtime.parameters import TOKEN
@@ -270,7 +270,7 @@ class Wanted:
             run.start(0, covers_fees=False)
             return run
         offer = run.quote.rounds[0][0].offer
-        _agree(offer, most, find_chosen(client, self.request.readers, public_key(seed)))
+        _agree(offer, most, find_chosen(client, self.request.readers, account_of(seed)))
         if known and client.read(tasks.TASKS, known.task) is None and WORK(spec_in(known.note)) == WORK(offer.spec):
             run.adopt(known.task, spec_in(known.note))
         public = self.name if self.is_named and is_public(client, self.name) else ""

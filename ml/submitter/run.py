@@ -28,7 +28,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.arguments import require_seed
 from solvent.client import Client
 from solvent.errors import NodeUnreachable, WaitTimedOut
-from solvent.keys import seed_of
+from solvent.keys import account_of, seed_of
 from solvent.ml.progress import stage
 from solvent.ml.submitter.budget import Budget, parse_solv
 from solvent.ml.submitter.builder import Compile, Quote, make_builder
@@ -149,7 +149,7 @@ class Run:
         request = patiently(client, partial(with_limit, client, request))
         name = patiently(client, partial(free_name, name or suggest_name(source), client))
         journal = Journal(
-            name, client.genesis_hash(), public_key(seed), client.url, describe_plan(plan),
+            name, client.genesis_hash(), account_of(seed), client.url, describe_plan(plan),
             describe_request(request), secrets.randbits(62) if request.seed is None else request.seed,
         )  # fmt: skip
         reach = request.hosting.reach
@@ -177,7 +177,7 @@ class Run:
             raise WrongRequest(f"no run on this machine is called {name!r}; `solvent task list` shows them")
         journal = Journal.read(folder)
         seed, client = connect(account, node or os.environ.get(URL_VARIABLE, journal.url))
-        if public_key(seed) != journal.account:
+        if account_of(seed) != journal.account:
             raise WrongRequest(f"run {journal.name!r} is paid by {to_ss58(journal.account)}: give its secret")
         if client.genesis_hash() != journal.chain:
             raise WrongRequest(f"run {journal.name!r} is on another chain than {client.url}; it began at {journal.url}")
@@ -285,7 +285,7 @@ class Run:
     def _repeat(self, step: Callable[[], Steps], timeout: float | None) -> Generator[Event, None, None]:
         with locked(self.folder, self.name):
             self.journal = Journal.read(self.folder)  # another process may have advanced it
-            self._budget = Budget(self.client, self.journal, self._save)
+            self._budget = Budget(self.client, self.journal, self._save, public_key(self._seed))
             self._keys = KeyWatch.of_readers(self.client, self._seed, self.request.readers, self._budget)
             yield from repeat(self.client, step, timeout)
 

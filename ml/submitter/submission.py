@@ -7,13 +7,14 @@ from collections.abc import Callable, Collection, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.client import Client, Outcome
+from solvent.keys import ProxySeed, account_of
 from solvent.means import require_means
 from solvent.ml import training
 from solvent.ml.progress import stage, transferring
 from solvent.ml.submitter.continuing import fetch_start
 from solvent.ml.submitter.errors import ChainRefused, MarketBusy, WrongRequest
 from solvent.ml.submitter.files import locate
-from solvent.ml.submitter.private import Chosen, KeyWatch, keep_keys, who_stayed
+from solvent.ml.submitter.private import Chosen, KeyWatch, find_proxies, keep_keys, who_stayed
 from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, market_of, price
 from solvent.runtime.codec import Record, encode, replace
@@ -65,14 +66,14 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
     line, is_placed = line or client, client.read(system.PARAMETERS).blobs.receipts > 0
     if chosen is not None and not chosen.keys:
         spec, chosen = seal_samples(client, seed, bundle, spec, chosen)
-    while (found := client.read(tasks.TASKS, name := task_id(spec))) is None or found.submitter != public_key(seed):
+    while (found := client.read(tasks.TASKS, name := task_id(spec))) is None or found.submitter != account_of(seed):
         if found is not None:  # a copy out of the mempool came first
             spec = replace(spec, salt=spec.salt[:8] + secrets.token_bytes(24))
             if chosen is not None:
                 keep_keys(task_id(spec), chosen.keys)
             record(spec)
             continue
-        require_means(client, public_key(seed), price(client, bundle, spec, options).escrow, "the task's escrow")
+        require_means(client, account_of(seed), price(client, bundle, spec, options).escrow, "the task's escrow")
         hosted = set() if is_placed else {location.root for location in locations}
         sent: Any = _upload(client, seed, bundle, spec, state or {}, chosen, hosted)
         if options != tasks.NO_OPTIONS:
@@ -89,7 +90,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
         call = tasks.PlaceData(name, size if chosen is None else sealed_size(size))
         require_accepted(send_and_wait(line, seed, "tasks", call), "to place its data", undo)
     if chosen is not None:
-        KeyWatch(client, chosen.group, public_key(seed), seed, line).look()
+        KeyWatch(client, chosen.group, account_of(seed), seed, line).look()
     return name
 
 
@@ -139,7 +140,9 @@ def _upload(
             return counted
         packs = choose_packs(check_bytes(record.train), check_bytes(record.init) if record.init else None)
         sealed = store_start(client, seed, chosen.keys[-1], state, packs) if state else ()
-    boxes = seal_keys(chosen.keys, (public_key(seed), *who_stayed(client, chosen)))
+    stayed, signer = who_stayed(client, chosen), public_key(seed) if isinstance(seed, ProxySeed) else None
+    proxies = find_proxies(client, stayed) | {account_of(seed): signer}
+    boxes = seal_keys(chosen.keys, (account_of(seed), *stayed), proxies)
     return tasks.SubmitFor(counted, chosen.group, boxes, sealed, public_key(holders_seed(chosen.keys)))
 
 
@@ -150,7 +153,7 @@ def seal_samples(
     from solvent.ml.privacy.blobs import SealedBlobs
     from solvent.ml.privacy.keys import make_key
 
-    require_means(client, public_key(seed), price(client, bundle, spec).escrow, "the task's escrow")
+    require_means(client, account_of(seed), price(client, bundle, spec).escrow, "the task's escrow")
     keys = (make_key(),)
     with transferring("encrypting and uploading the samples", bundle.data_file.stat().st_size):
         spec = replace(spec, data_blob=SealedBlobs(client, lambda: keys).put_blob(bundle.data_file, seed))

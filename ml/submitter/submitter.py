@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.arguments import require_seed
 from solvent.client import Client
 from solvent.errors import WaitTimedOut
-from solvent.keys import seed_of
+from solvent.keys import account_of, seed_of
 from solvent.ml.submitter.continuing import is_same_course, resumes
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.files import kept_bundle, open_task
@@ -24,7 +24,6 @@ from solvent.ml.submitter.snapshots import Snapshot, find_tasks, follow, take_sn
 from solvent.ml.submitter.submission import cancel_task
 from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, paid_for, require_affordable
 from solvent.reach import PUBLIC_ONLY, Reach
-from solvent.runtime.crypto import public_key
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.files import Source
@@ -166,7 +165,7 @@ class Submitter:
 
     def tasks(self, status: str | None = None) -> list[SubmittedTask]:
         """List this account's tasks on chain, newest first, optionally only those with a ``status``."""
-        found = find_tasks(self.client, public_key(self.seed), status)
+        found = find_tasks(self.client, account_of(self.seed), status)
         return [SubmittedTask(name, self) for name, _ in found]
 
 

@@ -10,6 +10,7 @@ from solvent.errors import TooPoor
 from solvent.means import require_means
 from solvent.ml.workers.common.limits import UNLIKELY_REACHED
 from solvent.ml.workers.common.session import CallFailed, Chain, HasLeft, Session
+from solvent.proxies import find_proxy
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import Task
@@ -141,6 +142,12 @@ def _require_bond(session: Session, bond: int, more: int) -> None:
     least = session.chain.read(system.PARAMETERS).market.minimum_bond
     if bond < least:
         raise BondNotPossible(f"--bond {format_amount(bond)} is below this network's minimum of {format_amount(least)}")
+    proxy = find_proxy(session.chain, session.seed)
+    if proxy is not None and bond > proxy.cap:
+        raise BondNotPossible(
+            f"--bond {format_amount(bond)} is above the proxy's cap of {format_amount(proxy.cap)}: lower it, or let "
+            "the account's owner bond with `solvent proxy add --bond`"
+        )
     require_means(session.chain, session.account, more, "the bond")
 
 
@@ -179,12 +186,23 @@ def require_place(chain: Chain, role: str, offer: Offer) -> None:
 def attend(session: Session, role: str, offer: Offer) -> tuple[bytes, ...]:
     """Ensure the registration, and return the current tasks. Their reservations stay, and ended tasks are logged with
     their earnings."""
+    _watch_cap(session)
     record = ensure_registered(session, role, offer)
     session.figures.record = record
     session.room.hold(record.jobs)
     for name in session.figures.note_jobs(record.jobs):
         report_end(session, name)
     return record.jobs
+
+
+def _watch_cap(session: Session) -> None:
+    """Warn once when a proxy has spent most of its cap. Raises `BadArgument` if it was revoked."""
+    proxy = find_proxy(session.chain, session.seed)
+    is_near = proxy is not None and 4 * proxy.lost > 3 * proxy.cap
+    if proxy is not None and is_near and not session.figures.cap_is_near:
+        advice = "the chain draws this worker only for jobs that fit the rest; raise it with `solvent proxy add`"
+        session.journal.warn("cap_near", spent=format_amount(proxy.lost), cap=format_amount(proxy.cap), advice=advice)
+    session.figures.cap_is_near = is_near
 
 
 def report_end(session: Session, name: bytes) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from solvent.client import Client
+from solvent.keys import account_of
 from solvent.ml.submitter import plan
 from solvent.ml.submitter.continuing import FRESH
 from solvent.ml.submitter.errors import JournalUnreadable, WrongRequest
@@ -22,7 +23,6 @@ from solvent.ml.submitter.terms import USUAL, Request
 from solvent.ml.workloads.course import MEAN, MOMENTUM, UNDIVIDED, Merging
 from solvent.ml.workloads.shards import MERGED, Shards
 from solvent.places import data_path
-from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import tasks
 
 
@@ -110,7 +110,7 @@ def _migrate(seed: bytes, client: Client, task: bytes, request: Request) -> Path
     for path in data_path("workloads").glob("*/workload.json"):
         if task.hex() in path.read_text(encoding="utf-8"):
             try:
-                _read_workload(path, client, public_key(seed), request, task).write(path.parent)
+                _read_workload(path, client, account_of(seed), request, task).write(path.parent)
             except (OSError, ValueError, KeyError) as error:
                 raise JournalUnreadable(f"{path.parent} cannot be read ({error!r}): restore it") from None
             data_path("runs").mkdir(exist_ok=True)

@@ -34,7 +34,8 @@ class EraJson(TypedDict):
 
 class CallJson(TypedDict):
     """A body item, decoded. ``arguments`` are an object as the metadata describes it, or bytes that do not decode. An
-    inherent has no signer, nonce, tip or era."""
+    inherent has no signer, nonce, tip or era. If the signer is a proxy, the call is the one that it carries, and
+    ``proxyFor`` is the account that makes it."""
 
     hash: HashJson
     pallet: str
@@ -44,6 +45,7 @@ class CallJson(TypedDict):
     nonce: int | None
     tip: AmountJson | None
     era: EraJson | None
+    proxyFor: AccountJson | None
 
 
 class BlockBodyJson(TypedDict):

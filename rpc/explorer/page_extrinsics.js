@@ -72,6 +72,7 @@ function facts(one, best) {
         ? p.account(one.signer, { copy: true, full: true })
         : h("span", { class: "dim" }, "none (inherent)"),
     ],
+    one.proxyFor ? ["proxy for", p.account(one.proxyFor, { copy: true, full: true })] : null,
     one.pending || one.signer === null ? null : ["fee", p.amount(one.fee)],
     one.tip === null ? null : ["tip", p.amount(one.tip)],
     one.nonce === null ? null : ["nonce", p.number(one.nonce)],

@@ -97,7 +97,7 @@ export const extrinsicColumns = [
       h("span", { class: "call-gist" }, typeof one.arguments === "object" ? about(one.arguments, one.pallet) : null),
     ],
   },
-  { head: "Signer", cell: (one) => (one.signer ? p.account(one.signer) : h("span", { class: "dim" }, "inherent")) },
+  { head: "Signer", cell: (one) => (one.signer ? p.account(one.proxyFor ?? one.signer) : h("span", { class: "dim" }, "inherent")) },
   { head: "Result", cell: outcome },
   { head: "Fee", num: true, hide: true, cell: (one) => p.amount(feesOf(one)) },
   { head: "Block", num: true, hide: true, cell: (one) => p.block(one.block) },

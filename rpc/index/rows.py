@@ -19,11 +19,12 @@ from functools import lru_cache
 from typing import Any, NamedTuple
 
 from solvent.chain.store import Outcome
+from solvent.rpc.causes import find_cause, unwrap
 from solvent.rpc.index.earnings import STORAGE, Earning, earnings_of
 from solvent.rpc.index.income import EMPTY, Purse, count
 from solvent.rpc.index.takings import FIRST, NOTHING, Takings, takings_key
 from solvent.runtime import registry
-from solvent.runtime.block import Block, Extrinsic, decode_extrinsic, extrinsic_hash
+from solvent.runtime.block import Block, Call, Extrinsic, decode_extrinsic, extrinsic_hash
 from solvent.runtime.codec import U32, U63, Hash, Record, decode, encode, replace
 from solvent.runtime.pallet import EventRecord
 from solvent.runtime.pallets import balances, timestamp, transaction_payment
@@ -198,6 +199,8 @@ class _Builder:
                 self._rows[b"x" + extrinsic_hash(raw)] = place_key(self._height, index)
                 self._rows[b"e" + place_key(self._height, index)] = b""
                 self._mention(item.signer, index, None)
+                if (real := unwrap(item.call)[0]) is not None:
+                    self._mention(real, index, None)
                 self._count("extrinsics", 1)
         data = self._get(b"I")
         purse = before = EMPTY if data is None else decode(data, Purse)
@@ -205,7 +208,7 @@ class _Builder:
         for position, event in enumerate(outcome.events):
             record = registry.decode_event(event)
             if event.pallet == "blobs" and event.name == "PlacementOpened":
-                self._put_placement(position, record, block.body[event.extrinsic])
+                self._put_placement(position, record, find_cause(block.body, outcome.events, position))
             self._take(position, event, record)
             for earning in earnings_of(record, last):
                 self._sum(earning, place_key(self._height, position))
@@ -295,9 +298,8 @@ class _Builder:
         self._rows[b"T" + task] = encode(row)
         self._count("task:" + row.status, 1)
 
-    def _put_placement(self, position: int, record: Any, raw: bytes) -> None:
+    def _put_placement(self, position: int, record: Any, call: Call) -> None:
         """Note what a placement is: the call that opened it names the task and, for a state, the segment."""
-        call = decode_extrinsic(raw).call
         definition = registry.find_call(call.pallet, call.name)
         about: Any = decode(call.arguments, definition.arguments) if definition else None
         row = PlacementRow(

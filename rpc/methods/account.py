@@ -29,7 +29,7 @@ from solvent.rpc.views.rewards import render_earnings
 from solvent.rpc.views.workers import workers_of
 from solvent.runtime.block import Slot
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import balances, blobs, governance, session, staking, system, workers
+from solvent.runtime.pallets import balances, blobs, governance, proxy, session, staking, system, workers
 from solvent.runtime.parameters import PARTS
 from solvent.runtime.state import State
 
@@ -61,7 +61,7 @@ def account(node: NodeView, account: bytes) -> AccountDetailJson:
 def _holds(node: NodeView, state: State, account: bytes, held: int) -> Iterator[tuple[bytes, int]]:
     """Return (reason, amount) of all holds. Those that only an index can find are one sum without a reason."""
     bonds = (workers.bond_reason(role) for role in workers.ROLES)
-    reasons = [staking.REASON, *bonds, blobs.HOLDER_REASON, governance.REASON, staking.REWARD_REASON]
+    reasons = [staking.REASON, *bonds, blobs.HOLDER_REASON, governance.REASON, staking.REWARD_REASON, proxy.REASON]
     if node.indexes is not None:
         node.indexes.refresh()
         prefix = b"f" + account

@@ -9,13 +9,15 @@ from typing import Any
 
 from solvent.chain.store import Outcome
 from solvent.rpc.answers.chain import CallJson, EmittedJson, ErrorJson, HeaderJson, OutcomeJson, ReceiptJson
+from solvent.rpc.causes import unwrap
 from solvent.runtime import registry
-from solvent.runtime.block import Extrinsic, Header, decode_extrinsic, extrinsic_hash, header_hash
+from solvent.runtime.block import Call, Extrinsic, Header, decode_extrinsic, extrinsic_hash, header_hash
 from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.executive import Receipt
 from solvent.runtime.pallet import EventRecord
+from solvent.runtime.pallets import utility
 
 
 def hex_of(data: bytes) -> str:
@@ -75,15 +77,17 @@ def render_call(raw: bytes) -> CallJson:
     """Render a decoded body item: its hash, call, arguments and signature data."""
     item = decode_extrinsic(raw)
     signed = item if isinstance(item, Extrinsic) else None
+    real, call = unwrap(item.call)
     return {
         "hash": hex_of(extrinsic_hash(raw)),
-        "pallet": item.call.pallet,
-        "call": item.call.name,
-        "arguments": _render_arguments(item.call.pallet, item.call.name, item.call.arguments),
+        "pallet": call.pallet,
+        "call": call.name,
+        "arguments": _render_arguments(call.pallet, call.name, call.arguments),
         "signer": to_ss58(signed.signer) if signed else None,
         "nonce": signed.nonce if signed else None,
         "tip": str(signed.tip) if signed else None,
         "era": {"period": str(signed.era.period), "phase": str(signed.era.phase)} if signed else None,
+        "proxyFor": to_ss58(real) if real else None,
     }
 
 
@@ -92,9 +96,19 @@ def _render_arguments(pallet: str, name: str, data: bytes) -> Any:
     if definition is None:
         return hex_of(data)
     try:
-        return render_record(decode(data, definition.arguments))
+        arguments = decode(data, definition.arguments)
     except SolventError:
         return hex_of(data)
+    if not isinstance(arguments, utility.BatchAll):
+        return render_record(arguments)
+    return {"calls": [_render_item(call) for call in arguments.calls]}
+
+
+def _render_item(call: Call) -> dict[str, Any]:
+    """Render a call of a batch. No valid batch holds another, so nesting is not followed."""
+    is_nested = (call.pallet, call.name) == utility.BATCH
+    shown = hex_of(call.arguments) if is_nested else _render_arguments(call.pallet, call.name, call.arguments)
+    return {"pallet": call.pallet, "name": call.name, "arguments": shown}
 
 
 def render_event(index: int, event: EventRecord) -> EmittedJson:

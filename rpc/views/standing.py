@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from solvent.runtime.amounts import show_amount
-from solvent.runtime.pallets import balances, groups, proofs, tasks, workers
+from solvent.runtime.pallets import balances, caps, groups, proofs, tasks, workers
 from solvent.runtime.pallets.proofs.storage import REPLACED
 from solvent.runtime.pallets.tasks.storage import OVER, POOLED
 from solvent.runtime.pallets.workers.consent import ANY_STAKE, accepts, takes_private
@@ -109,6 +109,10 @@ class Standing:
         if lock > (spare := balances.unpledged(state, worker.account, self.spare)):
             free = show_amount(spare, "down")
             return f"the task needs {show_amount(lock, 'up')} of free bond, but this worker has {free}"
+        is_capped = caps.find(state, worker.account, caps.WORK) is not None
+        if is_capped and lock > workers.spare_bond(state, worker.account, worker.role):
+            needs = f"the task needs {show_amount(lock, 'up')} and a reserve for fees"
+            return f"{needs}, more than is left of the proxy's cap; see `solvent proxy list`"
         return self._lack_of_room(state, name)
 
     def _lack_of_room(self, state: State, name: bytes) -> str:

@@ -7,6 +7,7 @@ from collections.abc import Iterator
 
 from solvent.rpc.answers.tasks import TimelineEntryJson
 from solvent.rpc.answers.words import PageJson
+from solvent.rpc.causes import unwrap
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import place_key, place_of
 from solvent.rpc.node_view import NodeView
@@ -80,7 +81,7 @@ def entry_of(node: NodeView, key: bytes, value: bytes) -> TimelineEntryJson:
         raw = found.block.body[shown["extrinsic"]]
         item = decode_extrinsic(raw)
         if isinstance(item, Extrinsic):
-            signer, hash_ = to_ss58(item.signer), hex_of(extrinsic_hash(raw))
+            signer, hash_ = to_ss58(unwrap(item.call)[0] or item.signer), hex_of(extrinsic_hash(raw))
     entry: TimelineEntryJson = {
         "block": shown["block"],
         "blockHash": shown["blockHash"],

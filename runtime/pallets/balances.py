@@ -19,7 +19,7 @@ from solvent.runtime.codec import U63, AccountId, Record
 from solvent.runtime.crypto import from_ss58
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import Context, InvariantBroken, Pallet
-from solvent.runtime.pallets import nonces, system
+from solvent.runtime.pallets import caps, nonces, system
 from solvent.runtime.state import Map, State
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.weights import CALLS
@@ -213,7 +213,7 @@ def build(state: State, config: dict[str, Any]) -> None:
 @PALLET.on_initialize
 def forget_nonces(ctx: Context) -> None:
     """Prune the nonces of accounts that were reaped long ago."""
-    nonces.forget(ctx, ACCOUNTS.contains)
+    nonces.forget(ctx, lambda state, who: ACCOUNTS.contains(state, who) or caps.KEYS.contains(state, who))
 
 
 # --- functions for other pallets
@@ -299,6 +299,7 @@ def withdraw(ctx: Context, who: bytes, amount: int, keep_alive: bool = True) -> 
     before = _require_free(ctx.state, who, amount)
     if amount == 0:
         return
+    caps.on_withdrawal(ctx, who, amount)
     left = before.free - amount
     if left >= existential_deposit(ctx.state):
         ACCOUNTS.put(ctx.state, who, Account(left, before.held))
@@ -331,8 +332,11 @@ def hold(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
         return
     if before.free - amount < existential_deposit(ctx.state):
         raise KeepAlive(f"holding {amount} units of {before.free} units would leave less than the existential deposit")
+    already = held(ctx.state, who, reason)
+    if reason != GOVERNANCE:  # votes lose nothing
+        caps.on_hold(ctx, who, reason, already, amount)
     ACCOUNTS.put(ctx.state, who, Account(before.free - amount, before.held + amount))
-    HOLDS.put(ctx.state, (who, reason), held(ctx.state, who, reason) + amount)
+    HOLDS.put(ctx.state, (who, reason), already + amount)
     ctx.deposit(Held(who, reason, amount))
 
 
@@ -347,7 +351,7 @@ def release(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
 def _unhold(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
     if amount == 0:
         return
-    _take_held(ctx.state, who, reason, amount)
+    _take_held(ctx.state, who, reason, amount, is_lost=False)
     before = account(ctx.state, who)
     ACCOUNTS.put(ctx.state, who, Account(before.free + amount, before.held))
     ctx.deposit(Released(who, reason, amount))
@@ -357,7 +361,7 @@ def move_held(ctx: Context, who: bytes, reason: bytes, to: bytes, amount: int) -
     """Pay held units of ``who`` to the free balance of ``to``."""
     if amount == 0:
         return
-    _take_held(ctx.state, who, reason, amount)
+    _take_held(ctx.state, who, reason, amount, is_lost=to != who)
     _note_loss(ctx, who)
     credit(ctx, to, amount)
     ctx.deposit(HeldMoved(who, reason, to, amount))
@@ -380,7 +384,7 @@ def burn_held(ctx: Context, who: bytes, reason: bytes, amount: int) -> None:
     """Destroy held units."""
     if amount == 0:
         return
-    _take_held(ctx.state, who, reason, amount)
+    _take_held(ctx.state, who, reason, amount, is_lost=True)
     _note_loss(ctx, who)
     ISSUANCE.put(ctx.state, ISSUANCE.get(ctx.state) - amount)
     ctx.deposit(Burned(who, amount))
@@ -402,10 +406,11 @@ def _require_free(state: State, who: bytes, amount: int) -> Account:
     return owned
 
 
-def _take_held(state: State, who: bytes, reason: bytes, amount: int) -> None:
+def _take_held(state: State, who: bytes, reason: bytes, amount: int, is_lost: bool) -> None:
     under_reason = held(state, who, reason)
     if not 0 <= amount <= under_reason:
         raise InsufficientHold(f"{amount} units are needed, but only {under_reason} units are held under {reason!r}")
+    caps.on_unhold(state, who, reason, amount, under_reason - amount, is_lost)
     if under_reason == amount:
         HOLDS.delete(state, (who, reason))
     else:

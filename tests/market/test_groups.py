@@ -171,7 +171,7 @@ def test_a_list_of_readers_that_makes_no_sense_is_refused_with_the_task() -> Non
     market = Closed()
     wrong = (
         {"keys": keys_for(SUBMITTER)},
-        {"keys": keys_for(SUBMITTER, "//Solver1", "//Solver1")},
+        {"keys": keys_for(SUBMITTER, "//Solver1", "//Solver1", "//Solver1")},
         {"keys": keys_for(SUBMITTER, "//Solver1", box=BOX[1:])},
         {"keys": keys_for(SUBMITTER, "//Solver1", box=bytes(groups.MAXIMUM_BOX + KEY_BYTES))},
         {"keys": tuple(groups.SealedKeys(bytes([number]) * 32, BOX) for number in range(66))},

@@ -106,9 +106,8 @@ def test_the_worker_tutorial_earns_a_fee(terminals: Terminals) -> None:
     start, generate, *commands, earnings = tutorial("running-a-worker.md")
     terminals.run(start)
     key = json.loads(terminals.run([*generate, "--json"]))
-    for name, text in (("solver.key", key["mnemonic"]), ("password", "a password")):
-        Path(name).touch(mode=0o600)
-        Path(name).write_text(f"{text}\n", "utf-8")
+    Path("owner.key").touch(mode=0o600)
+    Path("owner.key").write_text(f"{key['mnemonic']}\n", "utf-8")
     for arguments in commands:
         terminals.run([word.replace("ADDRESS", key["address"]) for word in arguments])
     terminals.wait_for("solver", "task over")

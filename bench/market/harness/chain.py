@@ -137,15 +137,15 @@ class MemoryChain(Books):
         self.defects += tuple(getattr(self._ctx, "defects", ()))  # version 1 keeps none
         self.number, self._ctx = slot, None
 
-    def send(self, who: str, args: Record, unless_failing: bool = False) -> Sent:
+    def send(self, who: str, args: Record, unless_failing: bool = False, tip: int = 0) -> Sent:
         """Add a call to the open block. With ``unless_failing``, one that fails is left out and costs nothing, as with
         a client that tries it first."""
         ctx = self._ctx
         if not unless_failing:
-            self.sent.append(self._apply(ctx, who, args))
+            self.sent.append(self._apply(ctx, who, args, tip))
             return self.sent[-1]
         with self.undone(lambda: not sent.ok):
-            sent = self._apply(ctx, who, args)
+            sent = self._apply(ctx, who, args, tip)
             self.sent.append(sent)
         return sent if sent.ok else sent._replace(fee=0)
 
@@ -163,9 +163,9 @@ class MemoryChain(Books):
         for name, value in before.items():
             setattr(ctx, name, value)
 
-    def _apply(self, ctx: Any, who: str, args: Record) -> Sent:
+    def _apply(self, ctx: Any, who: str, args: Record, tip: int) -> Sent:
         signer = account(who)
-        raw = encode(Extrinsic(build_call(args), signer, system.nonce(ctx.state, signer), IMMORTAL, 0, NO_SIGNATURE))
+        raw = encode(Extrinsic(build_call(args), signer, system.nonce(ctx.state, signer), IMMORTAL, tip, NO_SIGNATURE))
         try:
             receipt = self.rules.executive.apply_extrinsic(ctx, raw, verified=True)
         except InvalidExtrinsic as error:

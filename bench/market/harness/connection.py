@@ -8,6 +8,7 @@ from typing import Any
 
 from solvent.bench.market.harness.rules import build_call
 from solvent.client import NO_KEY, BlobFailed, Outcome
+from solvent.proxies import wrap_call
 from solvent.runtime.block import IMMORTAL, Header, header_hash, sign_extrinsic
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.commitments import tensor_root
@@ -92,7 +93,7 @@ class Connection(BlobsInMemory):
     def sign(self, seed32: bytes, args: Record, anchor: Header | None = None) -> bytes:
         """Return the extrinsic with the account's next nonce."""
         nonce, genesis = system.nonce(self.state, public_key(seed32)), self.genesis_hash()
-        call = build_call(args)
+        call = wrap_call(seed32, build_call(args))
         return encode(sign_extrinsic(seed32, call, nonce, 0, IMMORTAL, genesis, genesis, system.SPEC_VERSION))
 
     def estimate_fee(self, seed32: bytes, pallet: str, args: Record) -> int:

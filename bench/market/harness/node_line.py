@@ -10,6 +10,7 @@ from solvent.bench.market.harness.rules import build_call
 from solvent.chain.pool import PoolError
 from solvent.client import ExtrinsicExpired, Outcome, SubmissionRefused, WaitTimedOut
 from solvent.node.simulation.machine import Machine
+from solvent.proxies import wrap_call
 from solvent.runtime.block import Header, header_hash, mortal_era, sign_extrinsic
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import public_key
@@ -77,7 +78,7 @@ class NodeLine(Connection):
         signer, birth = public_key(seed32), anchor or self._final()
         nonce = chain.pool.next_nonce(signer, system.nonce(ledger.state(), signer))
         era, born = mortal_era(ERA_BLOCKS, birth.number), header_hash(birth)
-        call, genesis = build_call(args), ledger.genesis_hash
+        call, genesis = wrap_call(seed32, build_call(args)), ledger.genesis_hash
         return encode(sign_extrinsic(seed32, call, nonce, 0, era, genesis, born, system.SPEC_VERSION))
 
     def _final(self) -> Header:

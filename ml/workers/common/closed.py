@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
+from solvent.keys import ProxySeed
 from solvent.ml.privacy.blobs import PlainBlobs, SealedBlobs
 from solvent.ml.privacy.keys import Keys, open_keys
 from solvent.ml.training.atomic_files import PRIVATE, write_atomically
@@ -22,7 +23,12 @@ def find_readers(session: Session, task: bytes) -> groups.Readers | None:
 def can_read(session: Session, task: bytes) -> bool:
     """Return whether this worker can read a task."""
     readers = find_readers(session, task)
-    return readers is None or any(one.account == session.account for one in readers.keys)
+    if readers is None or not isinstance(session.seed, ProxySeed):
+        return readers is None or any(one.account == session.account for one in readers.keys)
+    try:
+        return bool(open_keys(readers, session.seed))
+    except ArtifactError:
+        return False
 
 
 def blobs_of(session: Session, task: bytes, blobs: PlainBlobs | None = None) -> PlainBlobs:

@@ -57,6 +57,7 @@ class Figures:
     terms: SetTerms | None = None
     """What the worker's offer agrees to, whether the chain knows that or not."""
     node_is_away: bool = False
+    cap_is_near: bool = False
     _jobs: frozenset[bytes] = frozenset()
     _lock: threading.Lock = field(default_factory=threading.Lock)
 

@@ -19,6 +19,7 @@ from typing import Any, Protocol
 
 from solvent.client import ExtrinsicExpired, NodeUnreachable, Outcome, SubmissionRefused, WaitTimedOut
 from solvent.errors import WouldFail
+from solvent.keys import account_of
 from solvent.ml.workers.common.figures import Figures, Unseen
 from solvent.ml.workers.common.jobs import Jobs
 from solvent.ml.workers.common.journal import Journal
@@ -29,7 +30,7 @@ from solvent.outcomes import describe_failure
 from solvent.reach import PUBLIC_ONLY, Reach
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
-from solvent.runtime.crypto import public_key, to_ss58
+from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import disputes, system
@@ -107,7 +108,7 @@ class Session:
 
     @cached_property
     def account(self) -> bytes:
-        return public_key(self.seed)
+        return account_of(self.seed)
 
     @property
     def address(self) -> str:

@@ -200,6 +200,8 @@ export interface MethodTypes {
   "proofs_get": { params: [task: string] | { task: string }; result: Proof | null };
   /** List the verifiers' per-segment reports on a tolerant task's latest proof. The list is empty for an exact task. */
   "proofs_reports": { params: [task: string] | { task: string }; result: Array<Report> };
+  /** List an account's proxies with the use of their caps. There are none before runtime version 4. */
+  "proxy_list": { params: [account: string] | { account: string }; result: Array<Proxy> };
   /** Return the OpenRPC document of all methods. */
   "rpc.discover": { params: []; result: { [name: string]: unknown } };
   /** List all methods with their parameters. */
@@ -547,6 +549,14 @@ export interface CallTypes {
   "council.move": { action: { tag: "PutToVote"; decision: { tag: "SetParameters"; group: string; changes: Array<{ name: string; value: Integer }> } | { tag: "ScheduleRules"; version: Integer; height: Integer } | { tag: "Pay"; to: AccountId; parts: Array<{ amount: Integer; after: Integer }>; purpose: string } | { tag: "CancelReferendum"; referendum: Integer }; urgent: boolean } | { tag: "ApprovePayment"; request: Integer } | { tag: "RejectPayment"; request: Integer } };
   /** Vote aye or nay on a council motion, replacing any earlier vote. */
   "council.speak": { motion: Integer; aye: boolean };
+  /** Make up to 64 `calls` in order. If one fails, all are reverted. */
+  "utility.batch_all": { calls: Array<{ pallet: string; name: string; arguments: Bytes }> };
+  /** Let `key` sign the calls of a `kind`, "worker" or "submitter". At most `cap` units can be lost by it. */
+  "proxy.add_proxy": { key: AccountId; kind: string; cap: Integer };
+  /** Revoke the proxy `key`. */
+  "proxy.remove_proxy": { key: AccountId };
+  /** Make `call` as the account `real`, whose proxy the signer is. */
+  "proxy.proxy": { real: AccountId; call: { pallet: string; name: string; arguments: Bytes } };
 }
 
 /** An account. One that was never funded does not exist, and its nonce is 0. */
@@ -597,9 +607,10 @@ export interface Brought { task: string; root: string; tensors: number | null; b
 
 /**
  * A body item, decoded. `arguments` are an object as the metadata describes it, or bytes that do not decode. An
- * inherent has no signer, nonce, tip or era.
+ * inherent has no signer, nonce, tip or era. If the signer is a proxy, the call is the one that it carries, and
+ * `proxyFor` is the account that makes it.
  */
-export interface Call { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null }
+export interface Call { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; proxyFor: string | null }
 
 /** An account's vote. Its tokens unlock at clock height `free` if the current result stands. */
 export interface Cast { referendum: number; aye: boolean; conviction: number; amount: string; free: string }
@@ -700,7 +711,7 @@ export interface Event { block: string; blockHash: string; time: number | null; 
 export interface Evidence { step: number; value: number; operator: string; element: number; operation: number; opcode: string; operand: string; operands: Array<string>; claimed: string; computed: string; log: Array<Operation> }
 
 /** A body item with its position, result and events. */
-export interface Extrinsic { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; length: number; block: string; blockHash: string; index: number; time: number | null; ok: boolean; error: Error | null; fee: string; weight: string; finalized: boolean; events: Array<Event> }
+export interface Extrinsic { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; proxyFor: string | null; length: number; block: string; blockHash: string; index: number; time: number | null; ok: boolean; error: Error | null; fee: string; weight: string; finalized: boolean; events: Array<Event> }
 
 /** A faucet. In any `periodSeconds` it pays `amount` once per account, and `perAddress` times per caller. */
 export interface Faucet { account: string; balance: string; amount: string; perAddress: number; periodSeconds: number }
@@ -783,7 +794,7 @@ export interface Leaving { role: string; amount: string; free: number | null }
 export interface Level { level: string; root: string | null; width: number; leaf: number | null; leafHash: string | null; moves: Array<number>; label: string; leafLabel: string | null }
 
 /** A body item with its position and result. */
-export interface ListedExtrinsic { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; length: number; block: string; blockHash: string; index: number; time: number | null; ok: boolean; error: Error | null; fee: string; weight: string; finalized: boolean }
+export interface ListedExtrinsic { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; proxyFor: string | null; length: number; block: string; blockHash: string; index: number; time: number | null; ok: boolean; error: Error | null; fee: string; weight: string; finalized: boolean }
 
 /** Tokens locked for one purpose, until clock height `until` or, if that is null, for as long as the purpose lasts. */
 export interface Lock { purpose: string; amount: string; until: string | null }
@@ -949,7 +960,7 @@ export interface Payment { account: string; role: string; amount: string }
 export interface Peer { peerId: string; address: string; roles: string; bestHash: string | null; bestNumber: number; finalizedNumber: number }
 
 /** An extrinsic in the transaction pool; `pending` is true. */
-export interface Pending { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; length: number; pending: boolean }
+export interface Pending { hash: string; pallet: string; call: string; arguments: { [name: string]: unknown } | string; signer: string | null; nonce: number | null; tip: string | null; era: Era | null; proxyFor: string | null; length: number; pending: boolean }
 
 export interface Place { number: string; hash: string }
 
@@ -998,6 +1009,13 @@ export interface Properties { ss58Format: number; tokenDecimals: number; tokenSy
  * `deposit`; `total` is the sum.
  */
 export interface Proposal { number: number; decision: Decision; deposit: string; total: string; backers: Array<string> }
+
+/**
+ * A key that signs an account's calls of one `kind`, `worker` or `submitter`. Of its `cap`, `spent` has left the
+ * account (less a worker's earnings since), `atRisk` is in stakes, bonds and escrows, `feeReserve` is kept for the
+ * fees of running jobs, and `left` is the rest.
+ */
+export interface Proxy { key: string; kind: string; cap: string; spent: string; atRisk: string; feeReserve: string; left: string }
 
 /** One encoded `solvent.runtime.merkle.Proof` against the state root of block `at`. */
 export interface ReadProof { at: string; proof: Array<string> }

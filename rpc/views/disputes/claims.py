@@ -7,12 +7,12 @@ from dataclasses import dataclass
 from typing import Any
 
 from solvent.chain.ledger import Ledger
+from solvent.rpc.causes import find_cause
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import dispute_key, place_of, proof_key
 from solvent.rpc.views import blocks
 from solvent.rpc.views.blocks import Found
 from solvent.rpc.views.disputes.recall import find_program, find_spec
-from solvent.runtime.block import decode_extrinsic
 from solvent.runtime.codec import decode
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import jackpot, magnitudes, profiles, proofs, reports, tasks
@@ -84,7 +84,7 @@ def _read_report(case: _Case) -> Claim:
 def _read_witness(case: _Case) -> Claim:
     """Read a verifier's claim of a state inside a segment, or of the end of a segment that it passed."""
     registered, (found, position) = _registered(case), _opening(case)
-    if decode_extrinsic(found.block.body[found.outcome.events[position].extrinsic]).call.name == "contest_pass":
+    if find_cause(found.block.body, found.outcome.events, position).name == "contest_pass":
         return _read_segment(case)
     reveal, _ = read_call(found, position, jackpot.Reveal)
     before = (found.number, position)
@@ -129,7 +129,7 @@ def _registered(case: _Case) -> proofs.RegisterProof:
 def read_call(found: Found, position: int, kind: Any) -> tuple[Any, bytes]:
     """Return the arguments of the call that caused an event, and the extrinsic's bytes."""
     raw = found.block.body[found.outcome.events[position].extrinsic]
-    return decode(decode_extrinsic(raw).call.arguments, kind), raw
+    return decode(find_cause(found.block.body, found.outcome.events, position).arguments, kind), raw
 
 
 def _opening(case: _Case) -> tuple[Found, int]:

@@ -9,13 +9,13 @@ from __future__ import annotations
 from typing import Any
 
 from solvent.chain.ledger import Ledger
+from solvent.rpc.causes import find_cause
 from solvent.rpc.index.follower import Indexes
 from solvent.rpc.index.rows import dispute_key, kind_prefix, place_of
 from solvent.rpc.node_view import NodeView
 from solvent.rpc.views import blocks
 from solvent.rpc.views.tasks import checked_program
 from solvent.runtime import registry
-from solvent.runtime.block import decode_extrinsic
 from solvent.runtime.codec import decode
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Reason, Verdict
@@ -56,7 +56,7 @@ def _recall_dispute(ledger: Ledger, indexes: Indexes, number: int) -> Dispute | 
     events = [registry.decode_event(event) for event in found.outcome.events]
     about = [event for event in events if getattr(event, "dispute", None) == number]
     opened = next(event for event in about if isinstance(event, disputes.DisputeOpened))
-    call = decode_extrinsic(found.block.body[found.outcome.events[first[1]].extrinsic]).call
+    call = find_cause(found.block.body, found.outcome.events, first[1])
     verdict = find_verdict(ledger, indexes, number)
     winner = verdict.winner if verdict else ""
     return Dispute(
@@ -97,7 +97,7 @@ def _submission(ledger: Ledger, indexes: Indexes, task: bytes) -> tasks.Submit |
     if row is None:
         return None
     found = blocks.at_height(ledger, row.height)
-    call = decode_extrinsic(found.block.body[found.outcome.events[row.position].extrinsic]).call
+    call = find_cause(found.block.body, found.outcome.events, row.position)
     definition = registry.find_call(call.pallet, call.name)
     assert definition is not None
     args: Any = decode(call.arguments, definition.arguments)

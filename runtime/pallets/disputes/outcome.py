@@ -10,7 +10,7 @@ from solvent.runtime.dispute.game import turn
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Evidence, Game, Reason, Verdict
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import balances, proofs, tasks, treasury
+from solvent.runtime.pallets import balances, caps, proofs, tasks, treasury
 from solvent.runtime.pallets.disputes.clocks import forget_replays, stop_clock
 from solvent.runtime.pallets.disputes.lines import leave, walk
 from solvent.runtime.pallets.disputes.storage import (
@@ -104,6 +104,7 @@ def resolve(ctx: Context, number: int, dispute: Dispute, verdict: Verdict) -> No
     else:
         balances.move_held(ctx, dispute.challenger, reason, treasury.ACCOUNT, to_treasury)
         balances.move_held(ctx, dispute.challenger, reason, dispute.defender, bond - to_treasury)
+        caps.on_earned(ctx.state, dispute.defender, bond - to_treasury)
     status = CHALLENGER_WON if won else DEFENDER_WON
     DISPUTES.put(ctx.state, number, replace(dispute, status=status, waits_for="", ended=ctx.number))
     ctx.deposit(

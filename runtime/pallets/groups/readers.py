@@ -6,6 +6,7 @@ jackpot pool nor draws from it; otherwise colluding workers could collect jackpo
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 
 from solvent.runtime.codec import AccountId, Hash, Record, replace
@@ -17,6 +18,7 @@ from solvent.runtime.pallets.groups.storage import (
     GROUPS,
     KEY_BYTES,
     MAXIMUM_BOX,
+    MAXIMUM_BOXES,
     MAXIMUM_KEYS,
     MAXIMUM_MEMBERS,
     PALLET,
@@ -94,9 +96,13 @@ def enter_readers(ctx: Context, task: bytes, readers: Readers) -> None:
 
 def _check_keys(submitter: bytes, keys: Sequence[SealedKeys]) -> list[bytes]:
     """Check the keys, and return the readers other than the submitter."""
-    others = [one.account for one in keys if one.account != submitter]
-    if not 0 < len(others) <= MAXIMUM_MEMBERS or len({one.account for one in keys}) != len(keys):
-        raise BadReaders(f"{len(others)} readers besides the submitter; list 1 to {MAXIMUM_MEMBERS} distinct accounts")
+    boxes = Counter(one.account for one in keys)
+    others = [account for account in boxes if account != submitter]
+    if not 0 < len(others) <= MAXIMUM_MEMBERS or max(boxes.values()) > MAXIMUM_BOXES:
+        raise BadReaders(
+            f"{len(others)} readers besides the submitter; list 1 to {MAXIMUM_MEMBERS} accounts, each with one box "
+            "and at most one more for its proxy"
+        )
     for one in keys:
         if not BOX_BYTES < len(one.box) <= MAXIMUM_BOX or (len(one.box) - BOX_BYTES) % KEY_BYTES:
             raise BadReaders(f"a box has {len(one.box)} bytes; expected {BOX_BYTES} plus {KEY_BYTES} per key")
@@ -121,7 +127,7 @@ def allowlist(ctx: Context, task: bytes) -> list[bytes] | None:
     readers = _find(ctx, task)
     if readers is None:
         return None
-    accounts = [one.account for one in readers.keys]
+    accounts = list(dict.fromkeys(one.account for one in readers.keys))
     if not readers.group:
         return accounts
     group = GROUPS.get(ctx.state, readers.group)

@@ -27,6 +27,8 @@ BOX_BYTES = 48
 MAXIMUM_KEYS = 8
 """Keys of one task."""
 MAXIMUM_BOX = BOX_BYTES + MAXIMUM_KEYS * KEY_BYTES
+MAXIMUM_BOXES = 2
+"""Boxes of one reader: the first for its own key, and one for its proxy, which is no reader itself."""
 START_BLOBS = 3
 """Encrypted blobs of the state that a task starts from: its own, and those that it has in common with other tasks."""
 MAXIMUM_NAME = 32

@@ -6,7 +6,7 @@ from solvent.runtime.codec import replace
 from solvent.runtime.dispute.moves import Party
 from solvent.runtime.dispute.records import Reason, Verdict
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import balances, disputes, proofs, system, tasks, treasury, workers
+from solvent.runtime.pallets import balances, caps, disputes, proofs, system, tasks, treasury, workers
 from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.pallets.jackpot.calls import bond_reason, forfeit_bet, unproven
 from solvent.runtime.pallets.jackpot.passes import END, on_pass_decided
@@ -98,6 +98,7 @@ def _pay_winners(ctx: Context, key: RoundKey, found: Round, board: Board) -> Non
     share = min(share, spare // max(len(winners), 1))
     for winner in winners:
         balances.pay(ctx, treasury.POT, winner, share)
+        caps.on_earned(ctx.state, winner, share)
     ROUNDS.delete(ctx.state, key)
     ctx.deposit(WitnessStood(key.task, audit.verifier, winners, share))
 

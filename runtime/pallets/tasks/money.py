@@ -19,7 +19,7 @@ from typing import NamedTuple
 from solvent.runtime.codec import U63, replace
 from solvent.runtime.market_parameters import PARTS, parts_of
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets import balances, groups, staking, system, treasury, workers
+from solvent.runtime.pallets import balances, caps, groups, staking, system, treasury, workers
 from solvent.runtime.pallets.tasks.spec import task_id
 from solvent.runtime.pallets.tasks.stakes import UNRECOVERABLE
 from solvent.runtime.pallets.tasks.storage import (
@@ -35,7 +35,7 @@ from solvent.runtime.pallets.tasks.storage import (
 )
 from solvent.runtime.pallets.tasks.terms import terms_of
 from solvent.runtime.pallets.workers import consent
-from solvent.runtime.pallets.workers.bonds import change_weight, put_worker
+from solvent.runtime.pallets.workers.bonds import change_weight, payable_bond, put_worker, spendable_at_work
 from solvent.runtime.state import State
 
 UPGRADED = PALLET.value("upgraded", U63, 0)
@@ -71,6 +71,8 @@ def note_payment(ctx: Context, task: Task, account: bytes, role: str, amount: in
     """Record a payment that was made; sums of 0 leave no trace."""
     if amount == 0:
         return task
+    if account != task.submitter:
+        caps.on_earned(ctx.state, account, amount)
     paid = replace(task, payments=(*task.payments, Payment(account, role, amount)))
     TASKS.put(ctx.state, task_id(task.spec), paid)
     ctx.deposit(Paid(task_id(task.spec), account, role, amount))
@@ -107,7 +109,7 @@ def fee_of(task: Task, who: bytes) -> int:
 
 def is_short(state: State, who: bytes, amount: int) -> bool:
     """Return whether a worker's free balance is below twice ``amount``: once to pay it, and once for later fees."""
-    return balances.spendable(state, who) < 2 * amount
+    return spendable_at_work(state, who) < 2 * amount
 
 
 def hold_of_bond(ctx: Context, task: Task, who: bytes, reason: bytes, amount: int) -> int:
@@ -115,7 +117,7 @@ def hold_of_bond(ctx: Context, task: Task, who: bytes, reason: bytes, amount: in
     spare bond."""
     workers.unlock_reserve(ctx, who, task_id(task.spec), amount)
     role = _role_of(task, who)
-    found = workers.free_spare(ctx, who, role, min(amount, workers.spare_bond(ctx.state, who, role)))
+    found = workers.free_spare(ctx, who, role, min(amount, payable_bond(ctx.state, who, role)))
     balances.hold(ctx, who, reason, found)
     return found
 

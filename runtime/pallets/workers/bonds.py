@@ -6,7 +6,7 @@ from collections.abc import Collection, Sequence
 
 from solvent.runtime.codec import replace
 from solvent.runtime.pallet import Context, InvariantBroken
-from solvent.runtime.pallets import balances, system, treasury
+from solvent.runtime.pallets import balances, caps, system, transaction_payment, treasury
 from solvent.runtime.pallets.workers.draws import Ask
 from solvent.runtime.pallets.workers.storage import (
     GAS,
@@ -39,6 +39,8 @@ MAXIMUM_PRICE = 2**63 - 1
 """Where nobody asks."""
 ROSTER_ENTRY_BYTES = 34
 """The encoded size of an account."""
+RESERVED_CALLS, CALL_BYTES, CALL_WEIGHT = 256, 2_048, 4_000_000
+"""A proxy's cap keeps the fees of so many calls of this size for each job: its duties, and several disputes."""
 
 
 def roster(state: State, role: str) -> tuple[bytes, ...]:
@@ -75,7 +77,7 @@ def is_available(state: State, worker: Worker, lock_amount: int, before: int, ru
     ``before``, and has not changed its offer since."""
     if worker.since > before or len(worker.jobs) >= worker.capacity:
         return False
-    spare = balances.unpledged(state, worker.account, worker.bond - worker.locked)
+    spare = _lockable(state, worker)
     if worker.bond < parameters(state).minimum_bond or spare < lock_amount:
         return False
     if rules <= system.FIRST_RULES:
@@ -93,9 +95,33 @@ def lowest_ask(ctx: Context, role: str) -> int:
 
 
 def spare_bond(state: State, who: bytes, role: str) -> int:
-    """Return the part of a worker's bond that backs neither a job nor a vote."""
+    """Return the part of a worker's bond that a new job can lock. It backs neither a job nor a vote, and it leaves
+    enough of a proxy's cap for the fees of all jobs, the new one included."""
+    return _lockable(state, require_worker(state, who, role))
+
+
+def _lockable(state: State, worker: Worker) -> int:
+    who = worker.account
+    spare, proxy = balances.unpledged(state, who, worker.bond - worker.locked), caps.find(state, who, caps.WORK)
+    return spare if proxy is None else min(spare, caps.headroom(state, who, proxy) - fee_reserve(state, who, more=1))
+
+
+def payable_bond(state: State, who: bytes, role: str) -> int:
+    """Return the part of a worker's bond that can pay for a duty of a job at hand."""
     worker = require_worker(state, who, role)
-    return balances.unpledged(state, who, worker.bond - worker.locked)
+    return caps.limit(state, who, balances.unpledged(state, who, worker.bond - worker.locked))
+
+
+def fee_reserve(state: State, who: bytes, more: int = 0) -> int:
+    """Return the units of a worker key's cap that are kept for the fees of the account's jobs, and of ``more``."""
+    jobs = sum(len(worker.jobs) for role in ROLES if (worker := WORKERS.get(state, (who, role))) is not None)
+    return (jobs + more) * RESERVED_CALLS * transaction_payment.compute_fee(state, CALL_BYTES, CALL_WEIGHT, 0)
+
+
+def spendable_at_work(state: State, who: bytes) -> int:
+    """Return the free units that a worker can put at risk, within a proxy's cap and leaving its `fee_reserve`."""
+    spendable, proxy = balances.spendable(state, who), caps.find(state, who, caps.WORK)
+    return spendable if proxy is None else min(spendable, caps.headroom(state, who, proxy) - fee_reserve(state, who))
 
 
 def _count_locked(state: State, who: bytes) -> int:
@@ -103,6 +129,7 @@ def _count_locked(state: State, who: bytes) -> int:
 
 
 balances.AT_WORK.append(_count_locked)
+caps.LOCKED.append(_count_locked)
 
 
 def free_spare(ctx: Context, who: bytes, role: str, most: int) -> int:

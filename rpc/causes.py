@@ -1,0 +1,32 @@
+"""The call behind an event, and the account that made it, seen through proxies and batches."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import suppress
+
+from solvent.runtime.block import Call, decode_extrinsic
+from solvent.runtime.codec import decode
+from solvent.runtime.errors import CodecError
+from solvent.runtime.pallet import EventRecord
+from solvent.runtime.pallets import proxy, utility
+
+
+def unwrap(call: Call) -> tuple[bytes | None, Call]:
+    """Return the account that a proxy acts for, and the call that it carries; for any other call, None and itself."""
+    if (call.pallet, call.name) == utility.PROXY:
+        with suppress(CodecError):
+            carried = decode(call.arguments, proxy.Proxied)
+            return carried.real, carried.call
+    return None, call
+
+
+def find_cause(body: Sequence[bytes], events: Sequence[EventRecord], position: int) -> Call:
+    """Return the call that emitted a block's event. In a batch, an ``ItemCompleted`` follows each call's events."""
+    index = events[position].extrinsic
+    _, call = unwrap(decode_extrinsic(body[index]).call)
+    if (call.pallet, call.name) != utility.BATCH:
+        return call
+    done = sum(one.extrinsic == index and one.pallet == utility.PALLET.name for one in events[:position])
+    batch: utility.BatchAll = decode(call.arguments, utility.BatchAll)
+    return batch.calls[done] if done < len(batch.calls) else call

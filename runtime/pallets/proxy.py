@@ -1,0 +1,270 @@
+"""Proxy pallet: an account names a key that signs a worker's calls or a submitter's for it, within a cap (`caps`).
+
+The key needs no tokens. It has its own nonce, and the account pays its fees. A proxied call has the class, events and
+error of the call that it carries. An account has one worker key, since all of its jobs share their bonds.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from functools import partial
+
+from solvent.runtime.block import Call
+from solvent.runtime.codec import U63, AccountId, Record, replace
+from solvent.runtime.errors import DispatchError
+from solvent.runtime.pallet import CallDefinition, Context, InvariantBroken
+from solvent.runtime.pallets import balances, caps, nonces, tasks, utility, workers
+from solvent.runtime.pallets.caps import KEYS, KINDS, PALLET, PROXIES, SUBMITTER, WORKER, CapExceeded, Proxy
+from solvent.runtime.pallets.workers.bonds import fee_reserve, put_worker
+from solvent.runtime.parameters import TOKEN
+from solvent.runtime.state import State
+from solvent.runtime.weights import CALLS
+
+SINCE = 4
+"""The first runtime version that has proxies."""
+MAXIMUM_PROXIES = 16
+DEPOSIT, REASON = TOKEN // 10, b"proxy"
+"""What is held for each proxy, and under which reason."""
+ALL = ("*",)
+PERMITTED = {
+    WORKER: {
+        "workers": ("register", "set_ask", "declare", "set_limits", "set_terms", "bond_more"),
+        "tasks": ("accept", "decline", "heartbeat", "attach_losses"),
+        "proofs": ("register", "accept_audit", "decline", "submit_verdict", "open_witness"),
+        "blobs": ("challenge_chunk",),
+        **dict.fromkeys(("disputes", "reports", "magnitudes", "profiles", "jackpot"), ALL),
+    },
+    SUBMITTER: {
+        "tasks": (
+            "submit", "submit_counted", "submit_for", "submit_with_options", "place_data", "locate", "name", "cancel",
+        ),
+        "proofs": ("trace_start",),
+        "groups": ("change_keys",),
+    },
+}  # fmt: skip
+"""Kind of proxy -> pallet -> the calls that it may sign."""
+
+# --- events
+
+
+@PALLET.event
+class ProxyAdded(Record):
+    """An account named a proxy, or changed its cap."""
+
+    account: AccountId
+    key: AccountId
+    kind: str
+    cap: U63
+
+
+@PALLET.event
+class ProxyRemoved(Record):
+    """An account revoked a proxy, through which it had ``lost`` so many units."""
+
+    account: AccountId
+    key: AccountId
+    kind: str
+    lost: U63
+
+
+# --- errors
+
+
+@PALLET.error
+class NotProxy(DispatchError):
+    """The key is not a proxy of the account."""
+
+
+@PALLET.error
+class NotPermitted(DispatchError):
+    """A proxy of this kind may not make the call. Sign it with the account's own key."""
+
+
+@PALLET.error
+class BadProxy(DispatchError):
+    """The proxy cannot be added: its kind is unknown, its key has another use, or the account has enough proxies."""
+
+
+# --- calls
+
+
+class AddProxy(Record):
+    """Let ``key`` sign the calls of a ``kind``, "worker" or "submitter". At most ``cap`` units can be lost by it."""
+
+    key: AccountId
+    kind: str
+    cap: U63
+
+
+class RemoveProxy(Record):
+    """Revoke the proxy ``key``."""
+
+    key: AccountId
+
+
+class Proxied(Record):
+    """Make ``call`` as the account ``real``, whose proxy the signer is."""
+
+    real: AccountId
+    call: Call
+
+
+@PALLET.call(weight=CALLS["proxy.add_proxy"] + CALLS["proxy.remove_proxy"])
+def add_proxy(ctx: Context, origin: AccountId, args: AddProxy) -> None:
+    """Add a proxy and hold its deposit, or change the cap of an existing one. The cap must cover what is at risk.
+
+    Its weight pays for the removal in advance.
+    """
+    proxies, known = PROXIES.get(ctx.state, origin) or (), find_key(ctx.state, origin, args.key)
+    others = tuple(one for one in proxies if one != known)
+    if args.kind not in KINDS or args.key == origin:
+        raise BadProxy(f"a proxy is another key than the account's, of kind {' or '.join(KINDS)}")
+    if known is not None and known.kind != args.kind:
+        raise BadProxy(f"the key is a {known.kind} proxy of this account already")
+    if args.kind == WORKER and any(one.kind == WORKER for one in others):
+        raise BadProxy("the account has a worker proxy already; remove that one first")
+    if len(others) >= MAXIMUM_PROXIES:
+        raise BadProxy(f"the account has {MAXIMUM_PROXIES} proxies already")
+    added = Proxy(args.key, args.kind, args.cap, known.lost if known else 0)
+    if (missing := -caps.headroom(ctx.state, origin, added)) > 0:
+        raise CapExceeded(f"{args.cap + missing} units are spent or at risk already, more than {args.cap} units")
+    if known is None:
+        balances.hold(ctx, origin, REASON, DEPOSIT)
+        KEYS.put(ctx.state, args.key, (KEYS.get(ctx.state, args.key) or 0) + 1)
+        nonces.on_opened(ctx.state, args.key)
+    PROXIES.put(ctx.state, origin, (*others, added))
+    ctx.deposit(ProxyAdded(origin, args.key, args.kind, args.cap))
+
+
+def _is_known(state: State, origin: bytes, args: RemoveProxy) -> bool:
+    return find_key(state, origin, args.key) is not None
+
+
+@PALLET.call(weight=CALLS["proxy.remove_proxy"], operational=_is_known, free=_is_known)
+def remove_proxy(ctx: Context, origin: AccountId, args: RemoveProxy) -> None:
+    """Revoke a proxy, and release its deposit. It is free and operational, so that a thief cannot prevent it.
+
+    Running jobs and tasks continue. Revoking a worker key pauses the account's asks, which the key may have set and
+    which no cap would limit any more.
+    """
+    removed = require_key(ctx.state, origin, args.key)
+    if others := tuple(one for one in PROXIES.get(ctx.state, origin) or () if one != removed):
+        PROXIES.put(ctx.state, origin, others)
+    else:
+        PROXIES.delete(ctx.state, origin)
+    if uses := (KEYS.get(ctx.state, args.key) or 0) - 1:
+        KEYS.put(ctx.state, args.key, uses)
+    else:
+        KEYS.delete(ctx.state, args.key)
+        if not balances.ACCOUNTS.contains(ctx.state, args.key):
+            nonces.on_closed(ctx, args.key)
+    balances.release(ctx, origin, REASON, DEPOSIT)
+    for role in workers.ROLES if removed.kind == WORKER else ():
+        worker = workers.WORKERS.get(ctx.state, (origin, role))
+        if worker is not None and worker.capacity:
+            put_worker(ctx.state, replace(worker, capacity=0, since=ctx.number))
+            ctx.deposit(workers.AskChanged(origin, role, worker.price, 0))
+    ctx.deposit(ProxyRemoved(origin, args.key, removed.kind, removed.lost))
+
+
+def _weigh_carried(state: State, args: Proxied) -> int:
+    definition, carried = utility.resolve(args.call)
+    return definition.compute_weight(state, carried)
+
+
+def _is_operational(state: State, origin: bytes, args: Proxied) -> bool:
+    definition, carried = utility.resolve(args.call)
+    return definition.is_operational(state, args.real, carried)
+
+
+@PALLET.call(weight=CALLS["proxy.proxy"], operational=_is_operational, load=_weigh_carried)
+def proxy(ctx: Context, origin: AccountId, args: Proxied) -> None:
+    """Make a call as another account, which pays the fee. The extrinsic fails if that call fails. One that the signer
+    may not make is invalid, and costs nothing.
+
+    Only the fees of operational calls and of changes to the offer may use what a cap keeps for running jobs.
+    """
+    signing = require_key(ctx.state, args.real, origin)
+    before = caps.headroom(ctx.state, args.real, signing)
+    definition, carried = utility.resolve(args.call)
+    is_optional = definition.pallet != workers.PALLET.name and not definition.is_operational(
+        ctx.state, args.real, carried
+    )
+    run = partial(_dispatch, ctx, args.real, signing)
+    if isinstance(carried, utility.BatchAll):
+        utility.execute_batch(ctx, carried, run)
+    else:
+        run(definition, carried)
+    after = caps.headroom(ctx.state, args.real, require_key(ctx.state, args.real, origin))
+    reserve = fee_reserve(ctx.state, args.real) if signing.kind == WORKER and (is_optional or after < before) else 0
+    if after < reserve:
+        raise CapExceeded(f"{after} units of the cap would be left, and running jobs need {reserve} units for fees")
+
+
+def _dispatch(ctx: Context, real: bytes, signing: Proxy, definition: CallDefinition, args: Record) -> None:
+    """Run a call. A submitter key could spoil any task that it may touch, so these must count against its cap."""
+    task = getattr(args, "task", None) if signing.kind == SUBMITTER else None
+    if task is not None and caps.BUDGETS.get(ctx.state, (real, tasks.escrow_reason(task))) != signing.key:
+        raise NotPermitted(f"task {task.hex()} is over, or was not submitted with this proxy")
+    utility.dispatch(ctx, real, definition, args)
+
+
+# --- functions for the executive
+
+
+def find_key(state: State, account: bytes, key: bytes) -> Proxy | None:
+    """Return the account's proxy with this key, or None."""
+    return next((one for one in PROXIES.get(state, account) or () if one.key == key), None)
+
+
+def require_key(state: State, account: bytes, key: bytes) -> Proxy:
+    """Return the account's proxy with this key. Raises `NotProxy`."""
+    found = find_key(state, account, key)
+    if found is None:
+        raise NotProxy("the key is not a proxy of this account: it was revoked, or never added")
+    return found
+
+
+def is_permitted(kind: str, pallet: str, name: str) -> bool:
+    """Return whether a kind of proxy may sign a call."""
+    names = PERMITTED[kind].get(pallet, ())
+    return names == ALL or name in names
+
+
+def validate_proxied(state: State, key: bytes, args: Proxied, fee: int) -> Proxy:
+    """Return the proxy that may sign this call and pay its fee. Raises `NotProxy`, `NotPermitted` or `CapExceeded`."""
+    signing, carried = require_key(state, args.real, key), utility.resolve(args.call)[1]
+    for call in carried.calls if isinstance(carried, utility.BatchAll) else (args.call,):
+        if not is_permitted(signing.kind, call.pallet, call.name):
+            raise NotPermitted(f"a {signing.kind} proxy may not sign {call.pallet}.{call.name}; use the account's key")
+    caps.require_headroom(state, args.real, signing, fee)
+    return signing
+
+
+@PALLET.on_upgrade(4)
+def count_contested(state: State) -> None:
+    """Count the dispute bonds and bets that are held already, for the worker keys that their accounts may add."""
+    for (who, reason), amount in balances.HOLDS.items(state):
+        if reason.startswith(caps.CONTESTED) and not caps.BUDGETS.contains(state, (who, reason)):
+            caps.count_hold(state, who, reason, caps.WORK, amount)
+
+
+@PALLET.check
+def check(state: State) -> None:
+    """Check that no cap is exceeded, that budgets add up to their holds, and that each proxy has its deposit."""
+    sums, uses = Counter[tuple[bytes, bytes]](), Counter[bytes]()
+    for (who, reason), budget in caps.BUDGETS.items(state):
+        if not (amount := balances.held(state, who, reason)):
+            raise InvariantBroken(f"{who.hex()} has a budget for {reason!r}, under which nothing is held")
+        sums[who, budget] += amount
+    if sums != dict(caps.HELD.items(state)):
+        raise InvariantBroken("the budgets of proxies do not add up to their holds")
+    for who, proxies in PROXIES.items(state):
+        uses.update(one.key for one in proxies)
+        if balances.held(state, who, REASON) != DEPOSIT * len(proxies):
+            raise InvariantBroken(f"the deposits of {who.hex()} are not those of {len(proxies)} proxies")
+        for one in proxies:
+            if caps.headroom(state, who, one) < 0:
+                raise InvariantBroken(f"{one} of {who.hex()} has {caps.at_risk(state, who, one)} units at risk")
+    if uses != dict(KEYS.items(state)):
+        raise InvariantBroken("the uses of proxy keys are miscounted")

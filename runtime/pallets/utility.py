@@ -1,0 +1,99 @@
+"""Utility pallet: `batch_all`, and the dispatch of a call that another call carries.
+
+Nesting is bounded by kind, not by a counter: a proxy's call may be a batch, and a batch holds only plain calls.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from solvent.runtime.block import Call
+from solvent.runtime.codec import U32, AccountId, Record, decode
+from solvent.runtime.errors import DispatchError
+from solvent.runtime.pallet import CallDefinition, Context, Pallet
+from solvent.runtime.state import State
+from solvent.runtime.weights import CALLS
+
+PALLET = Pallet("utility")
+MAXIMUM_CALLS = 64
+GROWTH = 1_000_000
+"""Nanoseconds that a batch pays in advance, because its earlier calls can make the later ones heavier."""
+BATCH, PROXY = ("utility", "batch_all"), ("proxy", "proxy")
+FINDERS: list[Callable[[str, str], CallDefinition | None]] = []
+"""Functions that look a call up by pallet and name. The registry, which imports this module, adds its own."""
+
+Resolved = tuple[CallDefinition, Record]
+
+
+@PALLET.event
+class ItemCompleted(Record):
+    """Call number ``index`` of a batch is done. The events since the previous such event are that call's."""
+
+    index: U32
+
+
+@PALLET.error
+class BadCall(DispatchError):
+    """A batch or a proxy carries an unknown call, a nested batch or proxy call, no call, or too many."""
+
+
+@PALLET.error
+class Overweight(DispatchError):
+    """Earlier calls of the batch made a later one heavier than was paid for. Send that one separately."""
+
+
+class BatchAll(Record):
+    """Make up to 64 ``calls`` in order. If one fails, all are reverted."""
+
+    calls: tuple[Call, ...]
+
+
+def resolve(call: Call) -> Resolved:
+    """Return a carried call's declaration and arguments. Raises `BadCall` or `CodecError`."""
+    if (call.pallet, call.name) == PROXY:
+        raise BadCall("proxy.proxy must be an extrinsic's outermost call; put the batch inside it")
+    for find in FINDERS:
+        if (definition := find(call.pallet, call.name)) is not None:
+            return definition, decode(call.arguments, definition.arguments)
+    raise BadCall(f"there is no call {call.pallet}.{call.name}"[:200])
+
+
+def resolve_batch(args: BatchAll) -> list[Resolved]:
+    """Return the calls of a batch. Raises `BadCall` or `CodecError`."""
+    if not 0 < len(args.calls) <= MAXIMUM_CALLS:
+        raise BadCall(f"the batch has {len(args.calls)} calls; 1 to {MAXIMUM_CALLS} are allowed")
+    if any((call.pallet, call.name) == BATCH for call in args.calls):
+        raise BadCall("a batch cannot hold another batch")
+    return [resolve(call) for call in args.calls]
+
+
+def dispatch(ctx: Context, origin: bytes, definition: CallDefinition, args: Record) -> None:
+    """Run a call as if it were the extrinsic's own."""
+    ctx.is_weighed = definition.load is not None
+    definition.handler(ctx, origin, args)
+
+
+def _weigh_calls(state: State, args: BatchAll) -> int:
+    return GROWTH + sum(definition.compute_weight(state, one) for definition, one in resolve_batch(args))
+
+
+def _weigh(args: BatchAll) -> int:
+    return CALLS["utility.batch_all"] + CALLS["utility.batch_all.call"] * len(args.calls)
+
+
+@PALLET.call(weight=_weigh, load=_weigh_calls)
+def batch_all(ctx: Context, origin: AccountId, args: BatchAll) -> None:
+    """Make several calls atomically. A batch is never operational or free: whether a call is depends on the state that
+    the calls before it leave."""
+    execute_batch(ctx, args, lambda definition, one: dispatch(ctx, origin, definition, one))
+
+
+def execute_batch(ctx: Context, args: BatchAll, run: Callable[[CallDefinition, Record], None]) -> None:
+    """``run`` each call of a batch, within the weight that was paid for."""
+    left = _weigh_calls(ctx.state, args)
+    for index, (definition, one) in enumerate(resolve_batch(args)):
+        left -= definition.compute_weight(ctx.state, one)
+        if left < 0:
+            raise Overweight(f"{definition.pallet}.{definition.name} has become {-left} ns too heavy for its batch")
+        run(definition, one)
+        ctx.deposit(ItemCompleted(index))

@@ -1,0 +1,99 @@
+"""``solvent proxy``, and commands that sign with a proxy's secret."""
+
+from __future__ import annotations
+
+import json
+import pickle
+import random
+from contextlib import suppress
+from pathlib import Path
+
+import pytest
+
+from solvent.cli.client.proxy import command as proxy
+from solvent.cli.client.tx import command as tx
+from solvent.cli.suri import read_secret
+from solvent.cli.task.main import command as task
+from solvent.errors import BadArgument
+from solvent.keys import ProxySeed, account_of, seed_of
+from solvent.ml.submitter.files import capture
+from solvent.ml.submitter.private import keys_folder
+from solvent.runtime.crypto import KeyFormatError, to_ss58
+from solvent.runtime.pallets import system, workers
+from solvent.runtime.parameters import TOKEN
+from tests.cli.task.test_local import SOURCE
+from tests.cli.task.test_readers import ask
+from tests.support.chain import account, seed
+from tests.support.node import running_node
+
+ALICE, BOB, DAVE = (to_ss58(account(who)) for who in ("//Alice", "//Bob", "//Dave"))
+
+
+def test_a_proxys_secret_names_its_account(tmp_path: Path) -> None:
+    (tmp_path / "key").write_text("//Key")
+    for found in (seed_of(f"proxy:{ALICE}://Key"), read_secret(f"proxy:{ALICE}:@{tmp_path / 'key'}")):
+        copied = pickle.loads(pickle.dumps(found))
+        assert (copied, account_of(copied)) == (seed("//Key"), account("//Alice"))
+
+
+def test_a_malformed_proxy_secret_is_refused_without_being_quoted() -> None:
+    chance, pieces = random.Random(1), ["proxy:", ":", ALICE, "//", "hunter2", " ", "0x"]
+    for _ in range(500):
+        text = "proxy:" + "".join(chance.choices(pieces, k=chance.randrange(5)))
+        with suppress(KeyFormatError):
+            assert isinstance(seed_of(text), ProxySeed)
+    with pytest.raises(KeyFormatError, match="proxy:ACCOUNT:SECRET") as caught:
+        seed_of("proxy:hunter2")
+    assert "hunter2" not in str(caught.value)
+
+
+@pytest.mark.extended
+def test_a_proxy_is_added_submits_a_private_task_and_is_removed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path))
+    (tmp_path / "model.py").write_text(SOURCE)
+    file, mine, bobs = str(capture(tmp_path / "model.py", tmp_path / "out").folder), tmp_path / "a", tmp_path / "b"
+    with running_node(tmp_path / "node") as (_, client):
+        url = ["--url", client.url]
+        adding = ["add", "--kind", "submitter", "--from", "//Alice", "--out", str(mine), *url]
+        for cap in ("1", "500"):
+            assert f"It signs for {ALICE} with --suri @{mine}" in ask(proxy, *adding, "--cap", cap)
+        assert mine.stat().st_mode & 0o777 == 0o600
+        working = ["add", "--kind", "worker", "--cap", "5", "--from", "//Bob", *url]
+        assert "holds no proxy of" in ask(proxy, *working, "--out", str(mine))
+        assert "Sent" in ask(proxy, *working, "--out", str(bobs), "--bond", "solver", "900")
+        assert client.read(workers.WORKERS, (account("//Bob"), "solver")).bond == 900 * TOKEN
+        assert "may not sign balances.transfer" in ask(tx, "transfer", "1", "--to", BOB, "--from", f"@{mine}", *url)
+
+        paying = ["--suri", f"@{mine}", "--yes", "--json", "--name", "proxied", *url]
+        name = json.loads(ask(task, "submit", file, "--for", BOB, "--for", DAVE, *paying))["task"]
+        answer = client.call("tasks_get", name)
+        assert (answer["submitter"], answer["readers"]["accounts"]) == (ALICE, [BOB, DAVE])
+        assert "1 workers can read" in ask(task, "keys", name, "--suri", f"@{mine}", "--without", DAVE, *url)
+        for reader in ("//Alice", f"@{mine}", "//Bob", f"@{bobs}"):
+            (keys_folder() / name[2:]).unlink()
+            assert "Its keys are in" in ask(task, "keys", name, "--suri", reader, *url)
+
+        (listed,) = json.loads(ask(proxy, "list", ALICE, "--json", *url))
+        assert int(listed["spent"]) + int(listed["atRisk"]) + int(listed["left"]) == int(listed["cap"]) == 500 * TOKEN
+        assert min(int(listed["spent"]), int(listed["atRisk"])) > 0
+        assert "submitter 500 SOLV" in ask(proxy, "list", ALICE, *url)
+        assert "Sent the removal" in ask(proxy, "remove", listed["key"], "--from", "//Alice", *url)
+        assert "has no proxies" in ask(proxy, "list", ALICE, *url)
+        assert "revoked" in ask(task, "cancel", name, "--suri", f"@{mine}", *url)
+
+
+@pytest.mark.extended
+@pytest.mark.usefixtures("sealed_only")
+def test_a_chain_of_version_2_says_that_it_has_no_proxies(tmp_path: Path) -> None:
+    with running_node(tmp_path / "node") as (_, client):
+        assert client.submit_and_wait(seed("//Bob"), "system", system.Remark(b"")).ok
+        out = tmp_path / "key"
+        adding = ["add", "--kind", "worker", "--cap", "5", "--from", "//Bob", "--out", str(out), "--url", client.url]
+        assert "need runtime version 4" in ask(proxy, *adding)
+        assert not out.exists()
+        assert "no cap applies" in ask(proxy, *adding, "--or-own-key")
+        assert read_secret(f"@{out}") == seed("//Bob")
+        with pytest.raises(BadArgument, match="need runtime version 4"):
+            client.submit(ProxySeed(seed("//Key"), account("//Bob")), "system", system.Remark(b""))
