@@ -5,9 +5,11 @@ Each command does only what is still missing, so a container can run it at every
 
 from __future__ import annotations
 
+import os
 import time
 from collections.abc import Callable
 from contextlib import suppress
+from decimal import Decimal
 from pathlib import Path
 from typing import Any
 
@@ -16,16 +18,19 @@ import click
 from solvent.cli.client.faucet import describe_grant, request_tokens
 from solvent.cli.node.accounts import write_key
 from solvent.cli.options import NODE_URL, combine
-from solvent.cli.output import AMOUNT, fail, print_json, say, show_amount
+from solvent.cli.output import AMOUNT, fail, print_json, say, show_amount, warn
 from solvent.cli.suri import read_secret
 from solvent.client import Client, NodeUnreachable
 from solvent.errors import TooPoor
+from solvent.keys import PROXY_PREFIX, ProxySeed
 from solvent.means import require_means
 from solvent.node.keystore import write_private
 from solvent.outcomes import bytes_of_hex
+from solvent.proxies import find_worker_key
 from solvent.runtime.codec import Record
 from solvent.runtime.crypto import public_key, to_ss58
-from solvent.runtime.pallets import session, staking, system, timestamp, workers
+from solvent.runtime.pallets import caps, proxy, session, staking, system, timestamp, workers
+from solvent.runtime.parameters import TOKEN
 from solvent.sending import describe_refusal, send_and_wait
 
 FRESH_SECONDS = 60.0
@@ -66,10 +71,31 @@ class Setup:
             fail(describe_refusal(outcome))
         _report(done)
 
-    def finish(self, as_json: bool, advice: str, **more: Any) -> None:
+    def write_worker_key(self, path: Path, cap: int) -> None:
+        """Write a worker proxy's secret to a file; on a chain without proxies, the account's own.
+
+        A proxy that is not on chain may have been revoked after a theft, so it is replaced and never added again.
+        """
+        old = read_secret(f"@{path}") if path.exists() else self.seed
+        if (old.account if isinstance(old, ProxySeed) else public_key(old)) != self.account:
+            fail(f"{path} holds a key of another account; choose another --out")
+        if (version := self.client.read(system.RUNTIME_VERSION)) < proxy.SINCE:
+            warn(f"runtime version {version} has no proxies, so {path} holds the account's own key, without a cap")
+            _write_secret(path, f"0x{self.seed.hex()}")
+        elif (current := find_worker_key(self.client, self.account)) is None:
+            seed = os.urandom(32)
+            _write_secret(path, f"{PROXY_PREFIX}{to_ss58(self.account)}:0x{seed.hex()}")
+            added = f"Added a worker proxy that can lose at most {show_amount(cap)}."
+            self.send("proxy", proxy.AddProxy(public_key(seed), caps.WORKER, cap), added)
+        elif current != public_key(old):
+            fail(
+                f"the account's worker proxy is {to_ss58(current)}, not in {path}; revoke it with solvent proxy remove"
+            )
+
+    def finish(self, as_json: bool, advice: str) -> None:
         """Print the account's address, and what to do next."""
         if as_json:
-            print_json({"account": to_ss58(self.account), **more})
+            print_json({"account": to_ss58(self.account)})
         else:
             say(f"Account  {to_ss58(self.account)}\nNext     {advice}")
 
@@ -86,6 +112,13 @@ def _open_key(path: Path) -> bytes:
         return write_key(path)
     except OSError as error:
         fail(f"cannot write {path}: {error.strerror}; choose another file")
+
+
+def _write_secret(path: Path, secret: str) -> None:
+    try:
+        write_private(path, f"{secret}\n".encode())
+    except OSError as error:
+        fail(f"cannot write {path}: {error.strerror}; choose another --out")
 
 
 def _wait_until_synced(client: Client) -> None:
@@ -127,15 +160,27 @@ def account(key: Path, url: str, as_json: bool) -> None:
     type=click.Path(dir_okay=False, path_type=Path),
     help="Write the key that the worker signs with to this file.",
 )
-@click.option("--bond", default="1000", show_default=True, type=AMOUNT, help="Have this many SOLV ready for bonds.")
+@click.option(
+    "--bond",
+    default="1000",
+    show_default=True,
+    type=AMOUNT,
+    help="Fund a bond of this many SOLV, and cap the proxy there.",
+)
 def worker(role: str, key: Path, url: str, as_json: bool, out: Path, bond: int) -> None:
-    """Set up a worker's account, and write the key that the worker needs."""
+    """Set up a worker's account, and write the key that the worker needs.
+
+    From runtime version 4 that key is a proxy, so KEY can stay on another machine. Before, it is a copy of KEY.
+    """
+    if out.resolve() == key.resolve():
+        raise click.UsageError("--out must be another file than KEY")
     with Client(url) as client:
         setup = Setup(client, key)
         if role == "whistleblower" or client.read(workers.WORKERS, (setup.account, role)) is None:
             setup.fund(bond, "the bond")
-        write_private(out, f"0x{setup.seed.hex()}\n".encode())
-        setup.finish(as_json, f"solvent worker {role} --suri @{out}")
+        setup.write_worker_key(out, bond)
+        option = "" if role == "whistleblower" else f" --bond {Decimal(bond) / TOKEN:f}"
+        setup.finish(as_json, f"solvent worker {role} --suri @{out}{option}")
 
 
 @command.command()

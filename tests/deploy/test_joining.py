@@ -11,6 +11,7 @@ import re
 import subprocess
 import time
 from collections.abc import Callable, Iterator
+from ipaddress import ip_network
 from pathlib import Path
 from typing import Any
 
@@ -34,7 +35,7 @@ class Machine:
     def __init__(self, name: str, folder: Path, **variables: str) -> None:
         inherited = {key: value for key, value in os.environ.items() if not key.startswith(("COMPOSE_", "SOLVENT_"))}
         self.variables = {**inherited, "COMPOSE_PROJECT_NAME": f"solvent-test-{name}", **variables}
-        self.saved = folder / f"{name}.env"
+        self.saved, self.errors = folder / f"{name}.env", ""
 
     def run(self, commands: str) -> str:
         """Run commands, fail if one does, and return their output."""
@@ -43,6 +44,7 @@ class Machine:
             ["bash", "-c", script], cwd=ROOT, env=self.variables, input="", capture_output=True, text=True
         )
         self.variables = dict(one.split("=", 1) for one in self.saved.read_text().split("\0") if one)
+        self.errors = done.stderr
         print(f"$ {commands}\n{done.stdout[-3000:]}")
         assert done.returncode == 0, f"{commands}\n{done.stdout[-3000:]}\n{done.stderr[-3000:]}"
         return done.stdout
@@ -69,6 +71,12 @@ def machines(tmp_path: Path) -> Iterator[tuple[Machine, Machine]]:
         founder.remove()
 
 
+def find_host(machine: Machine) -> str:
+    """Return the host's address on Docker's default bridge."""
+    subnet = machine.run("docker network inspect bridge --format '{{(index .IPAM.Config 0).Subnet}}'")
+    return str(ip_network(subnet.strip())[1])
+
+
 def wait(condition: Callable[[], Any], what: str, seconds: float) -> None:
     deadline = time.monotonic() + seconds
     while not condition():
@@ -78,9 +86,9 @@ def wait(condition: Callable[[], Any], what: str, seconds: float) -> None:
 
 def test_by_the_tutorial_a_newcomer_syncs_earns_a_fee_and_authors_a_block(machines: tuple[Machine, Machine]) -> None:
     founder, newcomer = machines
-    host = founder.run("docker network inspect bridge --format '{{(index .IPAM.Config 0).Subnet}}'").partition("/")[0]
-    host = host.removesuffix("0") + "1"  # the host's address on Docker's default bridge
+    host = find_host(founder)
     url = founder.run(commands_under("Found a network").replace(EXAMPLE_HOST, host)).splitlines()[-1]
+    assert "publicly known" not in founder.errors
     genesis = founder.call("rpc", "chain_getBlockHash", "0")
     assert url == f"http://{host}:9944/#/join/{genesis}"
     assert founder.call("rpc", "explorer_account", "5FA9nQDVg267DEd8m1ZypXLBnvN7SFxYwV7ndqSYGiN9TTpu")["free"] == "0"
@@ -95,6 +103,12 @@ def test_by_the_tutorial_a_newcomer_syncs_earns_a_fee_and_authors_a_block(machin
     solver = newcomer.variables["SOLVER"]
     [task] = founder.call("rpc", "tasks_list")["items"]
     assert (task["status"], task["solver"]) == ("settled", solver)
+    asks = sorted(int(one["price"]) for one in founder.call("rpc", "workers_list", "solver")["items"])
+    assert asks[0] <= int(task["priceLimit"]) < asks[1], "the draw left nothing to luck"
+    has_proxies = founder.call("rpc", "system_rules")["version"] >= 4
+    assert newcomer.run("docker compose exec -T solver head -c 6 /worker/key").startswith(
+        "proxy:" if has_proxies else "0x"
+    )
     earnings = json.loads(newcomer.run(f"docker compose run --rm cli worker earnings {solver} --json"))
     assert int(earnings["earned"]) > 0
     assert int(earnings["penalties"]) == 0
@@ -109,3 +123,18 @@ def test_by_the_tutorial_a_newcomer_syncs_earns_a_fee_and_authors_a_block(machin
 
     wait(has_authored, "a finalized block of the new validator", 1200)
     assert re.search(r"Active +yes", newcomer.run(commands_under("Author blocks")))
+
+
+def test_a_network_with_known_keys_warns_and_can_be_joined(machines: tuple[Machine, Machine]) -> None:
+    founder, newcomer = machines
+    commands = commands_under("Found a network").replace(EXAMPLE_HOST, find_host(founder))
+    url = founder.run(commands.replace(":docker-compose.fresh.yml", "")).splitlines()[-1]
+    assert "publicly known keys" in founder.errors
+    newcomer.run(commands_under("Run a full node").replace("JOIN_URL", url))
+    newcomer.run("docker compose --profile solver up --detach")
+    wait(lambda: len(founder.call("rpc", "workers_list", "solver")["items"]) == 2, "a second solver", 180)
+    assert len(founder.call("rpc", "chain_getSpec")["bootnodes"]) == 6
+
+    founder.run("docker compose stop rpc")
+    newcomer.run("docker compose up --force-recreate --wait node")
+    assert "using the pinned genesis" in newcomer.run("docker compose logs node")

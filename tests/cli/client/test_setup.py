@@ -11,11 +11,14 @@ from click.testing import CliRunner
 
 from solvent.cli.families import solvent
 from solvent.cli.suri import read_secret
-from solvent.node.config import FAUCET_AMOUNT, FaucetConfig
+from solvent.node.config import FAUCET_AMOUNT, FaucetConfig, development_genesis
 from solvent.node.keystore import development_signer
+from solvent.proxies import find_worker_key, list_proxies
 from solvent.runtime.crypto import from_ss58, public_key, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import balances, session, staking, system
+from solvent.runtime.parameters import TOKEN
+from solvent.runtime.releases.versions import newest_version
 from tests.support.network import free_ports, running_network
 from tests.support.node import running_node
 
@@ -44,6 +47,35 @@ def test_without_a_faucet_setup_keeps_the_key_and_names_the_account_to_fund(tmp_
         run(client.url, "setup", "account", tmp_path / "me.key")
     assert "no faucet" in str(caught.value)
     assert to_ss58(public_key(read_secret(f"@{tmp_path / 'me.key'}"))) in str(caught.value)
+
+
+@pytest.mark.extended
+def test_a_worker_gets_a_capped_proxy_and_a_new_one_after_it_is_revoked(tmp_path: Path) -> None:
+    owner, out = tmp_path / "owner.key", tmp_path / "worker.key"
+    genesis = development_genesis() | {"upgrades": {str(newest_version()): 1}}
+    with running_node(tmp_path / "node", genesis=genesis, faucet=FAUCET, seal_seconds=0.1) as (_, client):
+
+        def set_up() -> bytes:
+            run(client.url, "setup", "worker", "solver", owner, "--out", out)
+            return public_key(read_secret(f"@{out}"))
+
+        run(client.url, "setup", "account", owner)
+        out.write_text(owner.read_text())  # as it was left before the runtime had proxies
+        first, account = set_up(), public_key(read_secret(f"@{owner}"))
+        assert [(one.key, one.cap) for one in list_proxies(client, account)] == [(first, 1000 * TOKEN)]
+        assert set_up() == first != account
+        run(client.url, "proxy", "remove", to_ss58(first), "--from", f"@{owner}")
+        assert set_up() == find_worker_key(client, account) != first
+
+
+@pytest.mark.extended
+def test_without_proxies_a_worker_gets_its_accounts_key(tmp_path: Path, sealed_only: None) -> None:
+    owner, out = tmp_path / "owner.key", tmp_path / "worker.key"
+    genesis = development_genesis() | {"upgrades": {"2": 1}}
+    with running_node(tmp_path / "node", genesis=genesis, faucet=FAUCET, seal_seconds=0.1) as (_, client):
+        account = run(client.url, "setup", "worker", "solver", owner, "--out", out)["account"]
+        assert client.read(balances.ACCOUNTS, from_ss58(account)).free == FAUCET_AMOUNT
+    assert out.read_text() == owner.read_text()
 
 
 @pytest.mark.story
