@@ -60,6 +60,7 @@ nav:
           - docs/workloads.md
           - docs/tolerance.md
           - docs/private-data.md
+          - docs/verifying.md
           - docs/certificates.md
       - Operate:
           - docs/running-a-validator.md

@@ -32,6 +32,8 @@ CONDUCTS: dict[str, dict[str, Any]] = {
     "one false segment": {"false_segments": frozenset({2})},
     "no states": {"trains": False, "shares": False, "delivers": False},
     "states only on demand": {"shares": False},
+    "no model": {"shares_model": False, "delivers": False},
+    "needless demands": {},  # `profit_models`
     "no replay": {"verifier": VerifierStrategy(replays=False, invents_profiles=True)},
     "false verdicts": {"verifier": VerifierStrategy(errs=True, errs_profiling=True)},
     "blind receipts": {"signs_blindly": True},

@@ -11,6 +11,7 @@ from solvent.bench.market.harness.chain import Act, Sent
 from solvent.bench.market.harness.rules import Rules
 from solvent.bench.market.profit_coalition import NOISE, Coalition, name_of
 from solvent.bench.market.profit_judge import CRASH, DEFECT, ENDLESS, Fault, Judge, Outcome
+from solvent.bench.market.profit_models import NEEDLESS, demand_models
 from solvent.bench.market.profit_strategies import Strategy, Trigger
 from solvent.bench.market.profit_world import LEADER, SUBMITTER, World
 from solvent.bench.report import Progress, silent
@@ -140,8 +141,9 @@ class Game:
     def _block(self, calls: Sequence[Act] = (), wait: bool = True, limit: int = 0) -> None:
         """Author the next block; if it may ``wait``, the next one in which anything happens, up to height ``limit``."""
         market = self.market
+        is_needless = self._is_open and self.coalition.does(NEEDLESS)
         first = [*calls, *self.coalition.act(self._events, self._is_open)]
-        last = list(self.world.objections(self._events))
+        last = [*self.world.objections(self._events), *demand_models(self.world, self._events, is_needless)]
         if first or last or not wait:
             self._observe(market.step(first, last))
             return

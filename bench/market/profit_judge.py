@@ -12,6 +12,7 @@ from solvent.bench.market.profit_coalition import Coalition
 from solvent.bench.market.profit_draws import DRAWS, Draw, drawn_by, warranted_chance
 from solvent.bench.market.profit_world import CAPACITY, SUBMITTER, WHISTLEBLOWER, World
 from solvent.runtime.market_parameters import parts_of
+from solvent.runtime.pallets.disputes import compute_delivery_price
 from solvent.runtime.parameters import TOKEN
 
 SLACK = TOKEN // 10
@@ -171,7 +172,7 @@ class Judge:
         does = self.coalition.does
         if payment.role != "solver":
             return 0 if does("no replay") else int(payment.amount)
-        if does("no training") or does("no states"):
+        if does("no training") or does("no states") or does("no model"):
             return 0
         if not does("one false segment"):
             return int(payment.amount)
@@ -185,7 +186,14 @@ class Judge:
 
     def _note_demand(self, event: Any) -> None:
         """Tell version 2's price of the honest whistleblower's demands from its other losses. In later versions, any
-        loss of it is an ordinary one."""
+        loss of it is an ordinary one. The stated price of a model that came only on demand is no loss either."""
+        if type(event).__name__ == "StateDelivered" and self._demanders.get((event.task, event.segment)) == SUBMITTER:
+            state = self.market.state
+            network, pot = (
+                self.rules.system.parameters(state),
+                self.rules.blobs.PLACEMENTS.get(state, event.placement).pot,
+            )
+            self._demand_fees[SUBMITTER] += pot + compute_delivery_price(network, self.market.task(event.task), pot)
         if type(event).__name__ == "StateDemanded":
             self._demanders[event.task, event.segment] = self._name(event.demander)
         elif self._demanders.pop((event.task, event.segment), "") == WHISTLEBLOWER and self.rules.version == 2:
@@ -242,7 +250,7 @@ class Judge:
             if name in workers and worth > SLACK and name not in self._causes:
                 yield Fault(UNPAID, world.roles[name], worth, f"the task is {self.market.task(task).status}")
         price = sum(self._price(name) for name in self.honest_tasks)
-        if (excess := -change[SUBMITTER] - self._fees[SUBMITTER] - price) > SLACK:
+        if (excess := -change[SUBMITTER] - self._fees[SUBMITTER] - self._demand_fees[SUBMITTER] - price) > SLACK:
             yield Fault(OVERPAYS, "submitter", excess)
 
     def _price(self, name: bytes) -> int:

@@ -19,10 +19,10 @@ ROLES = ("solver", "verifier", "holder", "whistleblower")
 KINDS = ("exact", "tolerant", "private", "private tolerant", "continued", "shard")
 """Tasks. Another one starts from the end of a ``continued`` one when that has settled, and from a ``shard`` before."""
 CHEATS: dict[str, tuple[str, ...]] = {
-    "solver": ("no training", "one false segment", "no states", "states only on demand"),
+    "solver": ("no training", "one false segment", "no states", "states only on demand", "no model"),
     "verifier": ("no replay", "false verdicts"),
     "holder": ("blind receipts",),
-    "whistleblower": ("false challenges",),
+    "whistleblower": ("false challenges", "needless demands"),
 }
 """What members can do off the chain, by role."""
 VALUES = (0, 0, 500, 10_000)

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sys
+from collections import deque
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -17,6 +19,7 @@ from solvent.cli.task.market import cancel, disputes, keys_command, lineage, lis
 from solvent.cli.task.options import paying_options, take_request, task_command, task_options
 from solvent.cli.task.report import estimate_document, print_payments, relative, show_estimate, task_document
 from solvent.cli.task.train import confirm_payment, explaining_resume, resume, sweep, train
+from solvent.cli.task.verify import verify
 from solvent.client import Client
 from solvent.keys import account_of
 from solvent.ml.submitter.events import Display
@@ -25,17 +28,18 @@ from solvent.ml.submitter.names import read_note, require_public_name
 from solvent.ml.submitter.private import KeyWatch, find_chosen, find_lacking
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.snapshots import follow, take_snapshot
-from solvent.ml.submitter.submitter import limit_of
+from solvent.ml.submitter.submitter import limit_of, secure_model
 from solvent.ml.submitter.terms import make_offer
 from solvent.runtime.market_parameters import PARTS
 
 LOCAL = (compile_file, run_program, measure_tolerance)
-ON_CHAIN = (train, sweep, resume, list_tasks, cancel, disputes, lineage, losses, result, keys_command)
+ON_CHAIN = (train, sweep, resume, list_tasks, cancel, disputes, lineage, losses, verify, result, keys_command)
+WATCHING = "Demands the model if it is withheld, and rotates keys if a worker leaves the task's group."
 
 
 @click.group(name="task", commands=[*LOCAL, *ON_CHAIN])
 def command() -> None:
-    """Train a model: compile, run locally, estimate, submit, watch, and fetch the result."""
+    """Train a model: compile, run locally, estimate, submit, watch, verify, and fetch the result."""
 
 
 @command.command()
@@ -59,11 +63,15 @@ def estimate(file: Path | str, url: str, as_json: bool, **options: Any) -> None:
     help="URL of the state for --continue or --fine-tune, as `task result --state` writes it; repeatable.",
 )  # fmt: skip
 @click.option("--name", "called", help="Public name on chain. Default: FILE's name, kept on this machine only.")
+@click.option("--wait", is_flag=True, help="Follow the task until it ends, and demand its model if that is withheld.")
 def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | None, **options: Any) -> None:
     """Submit FILE as one task. The fee is shown first, and held in escrow.
 
     FILE is a Python file, a folder that `compile --out` wrote, or the URL of such a folder (https, http, s3, ipfs or
     file), from which workers then fetch the data.
+
+    A solver that withholds the model goes unpaid only if you demand it in time. --wait does that, and so do `task
+    watch` and `task result` with --suri.
     """
     seed, request = read_secret(suri), take_request(options, file)
     with Client(url) as client:
@@ -78,24 +86,32 @@ def submit(file: Path | str, url: str, as_json: bool, suri: str, called: str | N
         run.start(limit, covers_fees, public=called or "")
         with explaining_resume(run, suri):
             (task,) = run.submit_round()
+            if not as_json:
+                say(f"Submitted task 0x{task.hex()}")
+            if options["wait"]:
+                deque(map(Display(sys.stderr if as_json else None), run), maxlen=0)
     if as_json:
         document = {"task": "0x" + task.hex(), "name": run.name, "bundle": str(tasks_folder() / task.hex())}
         print_json(document | estimate_document(offer, chosen))
+    elif options["wait"]:
+        say(f"Write its model to a file: solvent task result {escape(quote(run.name))}")
     else:
-        say(f"Submitted task 0x{task.hex()}\nFollow it: solvent task watch {escape(quote(run.name))}")
+        say(f"Follow it: solvent task watch {escape(quote(run.name))}")
+        say("Add --suri, and keep it running: it then demands the model if the solver withholds it.")
 
 
 @command.command()
 @task_command
 @click.option("--timeout", type=float, help="Stop following after this many seconds.")
-@click.option("--suri", help=f"The submitter's secret: {SURI_HELP}. Rotates keys if a worker leaves the task's group.")
+@click.option("--suri", help=f"The submitter's secret: {SURI_HELP}. {WATCHING}")
 def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_json: bool) -> None:
     """Follow TASK until it ends. The exit code is 0 only if it settled."""
     with Client(url) as client:
         label = note.name if (note := read_note(name)) else f"task {name.hex()[:8]}"
         snapshot, display = take_snapshot(client, name), Display()
-        keys = KeyWatch.of_task(client, name, read_secret(suri) if suri else b"")
-        for snapshot in follow(client, name, timeout, keys):
+        seed = read_secret(suri) if suri else b""
+        keys, secure = KeyWatch.of_task(client, name, seed), secure_model(client, name, seed)
+        for snapshot in follow(client, name, timeout, keys, secure):
             if not as_json:
                 display.show(label, snapshot)
     task, found = snapshot.task, snapshot.finding

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -12,20 +13,22 @@ from rich.markup import escape
 
 from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_leaf, print_moves, read_disputes
 from solvent.cli.options import NODE_URL
-from solvent.cli.output import ACCOUNT, console, print_json, print_table, say, show_amount
+from solvent.cli.output import ACCOUNT, console, fail, print_json, print_table, say, show_amount
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import JSON, OUTPUT_FILE, TASK_ARGUMENT, in_options, task_command
 from solvent.cli.task.report import task_document
 from solvent.client import Client
 from solvent.ml.submitter.continuing import trace_lineage
+from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.files import kept_bundle, open_compiled
 from solvent.ml.submitter.journal import Journal, list_runs
-from solvent.ml.submitter.names import list_names
+from solvent.ml.submitter.names import list_names, read_note
 from solvent.ml.submitter.private import change_keys, keys_folder, restore_keys
 from solvent.ml.submitter.results import fetch_result, is_audited
 from solvent.ml.submitter.snapshots import find_tasks, take_snapshot
 from solvent.ml.submitter.submission import cancel_task
+from solvent.ml.submitter.submitter import Submitter
 from solvent.ml.submitter.terms import paid_for
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.crypto import to_ss58
@@ -153,12 +156,18 @@ def lineage(name: bytes, url: str, as_json: bool) -> None:
 @option("--state", type=OUTPUT_FILE, help="Also write the training state with the optimizer, for --continue.")
 @option("--bundle", type=click.Path(path_type=Path), help="Score on this compiled folder. Default: the submitted one.")
 @shared.threads_option(help="Threads for scoring the model.")
+@option("--suri", help=f"The submitter's secret: {SURI_HELP}. Waits for settlement, and demands a withheld model.")
 def result(
     name: bytes, out: Path, folder: Path | None, bundle: Path | None, url: str, as_json: bool, **options: Any
 ) -> None:
     """Download TASK's model as safetensors, verify it against the chain, and score it."""
     compiled = open_compiled(bundle) if bundle else kept_bundle(name)
     with Client(url) as client:
+        if options["suri"]:
+            _await_model(client, name, read_secret(options["suri"]), Display(sys.stderr if as_json else None))
+        elif (status := take_snapshot(client, name).task.status) not in OVER:
+            advice = "With --suri, this command waits for that, and demands the model if it is withheld"
+            fail(f"task {name.hex()} is {status}; there is a model once it is settled. {advice}")
         found = fetch_result(client, name, compiled, out, options["threads"], options["state"], folder)
         audited, genesis = is_audited(client, name), client.genesis_hash()
     out = folder / "model.safetensors" if folder else out
@@ -176,6 +185,14 @@ def result(
         say(f"Loss {found.loss:.4f} on the test set, in training mode (with dropout)")
     else:
         say("Test accuracy unknown: this machine has no test set.")
+
+
+def _await_model(client: Client, name: bytes, seed: bytes, display: Display) -> None:
+    """Follow a task until it ends, securing its model."""
+    label = note.name if (note := read_note(name)) else f"task {name.hex()[:8]}"
+    with Submitter(seed, client) as submitter:
+        for snapshot in submitter.task(name).follow():
+            display.show(label, snapshot)
 
 
 @click.command(name="keys")

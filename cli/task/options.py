@@ -113,6 +113,21 @@ class ReaderType(click.ParamType[str]):
         return str(value) if is_name(str(value)) else to_ss58(ACCOUNT.convert(value, param, ctx))
 
 
+class CountOr(click.ParamType[int | str]):
+    """A positive integer, or one word."""
+
+    def __init__(self, word: str) -> None:
+        self.word, self.name = word, f"N|{word}"
+
+    def get_metavar(self, param: click.Parameter, ctx: click.Context) -> str:
+        return self.name
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int | str:
+        if value != self.word and not (str(value).isdecimal() and int(value) > 0):
+            self.fail(f"{value!r} is neither a positive integer nor {self.word!r}", param, ctx)
+        return self.word if value == self.word else int(value)
+
+
 def _hide_progress(context: click.Context, _: click.Parameter, as_json: bool) -> bool:
     """Keep progress lines out of what a program reads; a terminal still shows them."""
     if as_json and not sys.stderr.isatty():
@@ -223,6 +238,11 @@ task_options = combine(
         callback=if_given, help="Maximum gas price in nano-SOLV. A tiny task also covers its workers' transactions.",
     ),
     option("--training-blocks", type=COUNT, help="Blocks until the proof is due. Default: 5000, or 3 x the minimum."),
+    option(
+        "--challenge-blocks", type=CountOr("replay"),
+        help="Ask for a longer challenge window, and pay the workers for the wait. replay: long enough for `task "
+        "verify` to replay every segment on one slow core.",
+    ),
     option("--seed", type=click.IntRange(0, 2**64 - 1), help="Seed for weights and sample order. Default: random."),
     NODE_URL,
     JSON,

@@ -19,6 +19,7 @@ from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks import TOLERANT, Task, TaskSpec
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.window import wait_pay
 from solvent.runtime.vm.tolerance import MAX_DISTANCE
 
 if TYPE_CHECKING:
@@ -109,6 +110,12 @@ def _uploaded(offer: Offer) -> Weights | None:
     return None if offer.spec.base else training.start_weights.describe_weights(check_bytes(offer.bundle.record.init))
 
 
+def _wait_fee(offer: Offer) -> int:
+    """Return what the workers are paid for a longer challenge window."""
+    stakes = (offer.estimate.solver_lock, *[offer.estimate.verifier_lock] * offer.spec.verifiers)
+    return sum(wait_pay(offer.options, stake, offer.estimate.listing_fee) for stake in stakes)
+
+
 def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
     """Print a task's fees and who can read it. ``lacking`` says why no worker on its allowlist can take it."""
     bundle, spec, estimate, needs = offer
@@ -128,6 +135,11 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
         ("training and initialization" if spec.init_program else "training", estimate.gas, estimate.solver_fee),
         (audits, spec.verifiers * estimate.audit_gas, spec.verifiers * estimate.verifier_fee),
         *([("noise profile", estimate.profile_gas, estimate.profile_fee)] if estimate.profile_gas else []),
+        *(
+            [(f"challenge window of {estimate.challenge_blocks:,} blocks", 0, waiting)]
+            if (waiting := _wait_fee(offer))
+            else []
+        ),
         ("protocol fee", 0, estimate.treasury_fee),
         ("jackpot pool, which pays whistleblowers" + (" (refunded)" if chosen else ""), 0, estimate.jackpot_fee),
         ("listing fee, refunded if the task is trained", 0, estimate.listing_fee),
@@ -153,6 +165,8 @@ def estimate_document(offer: Offer, chosen: Chosen | None) -> dict[str, Any]:
         "price_limit": str(spec.price_limit),
         "going_price": None if needs.going is None else str(needs.going),
         "least_training_blocks": estimate.training_blocks,
+        "challenge_blocks": estimate.challenge_blocks,
+        "wait_fee": str(_wait_fee(offer)),
         "rules": needs.rules,
         "able_solvers": needs.solvers,
         "able_verifiers": needs.verifiers,

@@ -166,13 +166,19 @@ _offer_options = combine(
         show_default=True,
         help="Accept private tasks whose allowlist includes this worker.",
     ),
+    click.option(
+        "--max-window",
+        type=click.IntRange(0),
+        metavar="BLOCKS",
+        help="Take no task that asks for a longer challenge window than this. The wait is paid. Default: no limit.",
+    ),
 )
 
 
 def _read_offer(options: dict[str, Any]) -> Offer:
     from solvent.ml.workers.registration import Offer
 
-    return Offer(*(options[name] for name in ("price", "bond", "capacity", "max_stake", "private_tasks")))
+    return Offer(*(options[name] for name in ("price", "bond", "capacity", "max_stake", "private_tasks", "max_window")))
 
 
 class WorkerCommand(click.Command):

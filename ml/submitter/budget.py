@@ -18,8 +18,9 @@ from solvent.runtime.block import Header
 from solvent.runtime.codec import Record, encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.executive import Failure
-from solvent.runtime.pallets import blobs, groups, system, tasks
-from solvent.runtime.pallets.tasks.pricing import scalar_bytes
+from solvent.runtime.pallets import blobs, disputes, groups, system, tasks
+from solvent.runtime.pallets.tasks.keeping import sealed_sizes
+from solvent.runtime.pallets.tasks.pricing import scalar_bytes, state_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
 from solvent.runtime.parameters import TOKEN
@@ -80,8 +81,8 @@ class Budget:
     def submit(self, seed: bytes, pallet: str, args: Record, *, anchor: Header | None = None) -> Any:
         """Count a call and submit it. Raises `TooDear`."""
         fee = self._client.estimate_fee(seed, pallet, args)
-        most, holders = fee + fee // RISE, self._pay_of_holders(args) if isinstance(args, tasks.PlaceData) else 0
-        self.require(0, most + holders, "the next call to the chain")
+        most, holders = fee + fee // RISE, self._cost_of(args)
+        self.require(-self._refunded(args), most + holders, "the next call to the chain")
         pending = max([self._nonce(), *(nonce + 1 for nonce, _ in self._journal.pending)]), most + holders
         self._journal.pending.append(pending)
         self._journal.fees += most + holders
@@ -97,8 +98,22 @@ class Budget:
         self._save()
         return outcome
 
+    def _refunded(self, call: Record) -> int:
+        """Return the listing fee of a task whose model a call secures. It comes back, since the task was trained."""
+        if not isinstance(call, disputes.DemandState | disputes.RejectState):
+            return 0
+        return int(self._client.read(tasks.TASKS, call.task).estimate.listing_fee)
+
     def _nonce(self) -> int:
         return self._client.read(system.NONCES, self._signer) or 0
+
+    def _cost_of(self, call: Record) -> int:
+        """Return the most that a call costs besides its fee and an escrow."""
+        if isinstance(call, disputes.DemandState):
+            return price_demand(self._client, call.task)
+        if isinstance(call, blobs.ChallengeChunk):
+            return int(self._client.read(system.PARAMETERS).blobs.challenge_bond)
+        return self._pay_of_holders(call) if isinstance(call, tasks.PlaceData) else 0
 
     def _pay_of_holders(self, call: tasks.PlaceData) -> int:
         read = self._client.read
@@ -106,6 +121,15 @@ class Budget:
         start = readers.start if readers is not None else read(tasks.STARTS, call.task) or ()
         size = call.data_size + scalar_bytes(spec) + sum(item.size for item in start)
         return blobs.pot_for(read(system.PARAMETERS).blobs, size)
+
+
+def price_demand(client: Client, name: bytes) -> int:
+    """Return the most that its submitter pays for a task's final state, if that is delivered on its demand."""
+    task, network = client.read(tasks.TASKS, name), client.read(system.PARAMETERS)
+    program = check_bytes(client.read(tasks.PROGRAMS, task.spec.program))
+    size = sum(sealed_sizes(program)) if client.read(groups.READERS, name) else state_bytes(program)
+    pot = blobs.pot_for(network.blobs, size)
+    return pot + disputes.compute_delivery_price(network, task, pot)
 
 
 def estimate_fees(

@@ -213,14 +213,14 @@ def _require_readers(client: Client, task: bytes) -> groups.Readers:
     return found
 
 
-def readable_blobs(client: Client, task: bytes) -> PlainBlobs:
-    """Return a task's blob store as its readers see it, decrypted."""
+def readable_blobs(client: Client, task: bytes, blobs: PlainBlobs | None = None) -> PlainBlobs:
+    """Return a task's blob store, by default the node's, as its readers see it, decrypted."""
     from solvent.ml.privacy.blobs import SealedBlobs
 
     if client.read(groups.READERS, task) is None:
-        return client
+        return blobs or client
     keys = kept_keys(task)
-    return SealedBlobs(client, lambda: keys)
+    return SealedBlobs(blobs or client, lambda: keys)
 
 
 logger = logging.getLogger("solvent.keys")

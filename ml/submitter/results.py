@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
@@ -15,8 +17,10 @@ from solvent.ml.submitter.errors import DoesNotFit, NoResult
 from solvent.ml.submitter.files import kept_bundle
 from solvent.ml.submitter.private import readable_blobs
 from solvent.ml.submitter.snapshots import take_snapshot
+from solvent.places import data_path
 from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED, SETTLED
 
 if TYPE_CHECKING:
@@ -160,14 +164,71 @@ def fetch_end(
     client: Client, name: bytes, end: End, have: Tensors | None = None, layout: Layout | None = None
 ) -> tuple[Tensors, dict[str, bytes]]:
     """Download a proof's final state and its tensors' roots, except frozen tensors in ``have`` (default: the task's
-    upload). An unsettled state must be checked against a ``layout``. Raises `SolventError`."""
+    upload). An unsettled state is checked against ``layout`` (default: the program's), and is kept on this machine,
+    since nobody has to serve it later. Raises `SolventError`."""
     from solvent.ml.privacy.packs import fetch_elsewhere
+    from solvent.ml.training.partial_checkpoints import read_hashed
 
     readers: groups.Readers | None = client.read(groups.READERS, name)
-    sealed = readers.start if readers is not None else ()
-    find = partial(fetch_elsewhere, client, sealed, lambda: _read_brought(name) if have is None else have)
+    sealed, blobs = readers.start if readers is not None else (), _KeptBlobs(client, name, not end.is_settled)
+    find = partial(fetch_elsewhere, blobs, sealed, lambda: _read_brought(name) if have is None else have)
+    with suppress(OSError, training.tensors.ArtifactError):
+        return read_hashed(_state_file(name, end.root).read_bytes(), end.root, find, layout)
+    if layout is None and not end.is_settled:
+        layout = read_layout(client, client.read(tasks.TASKS, name).spec)
     with transferring("downloading the trained state"):
-        return training.proof.fetch_hashed(readable_blobs(client, name), end.manifest, name, end.root, find, layout)
+        readable = readable_blobs(client, name, blobs)
+        return training.proof.fetch_hashed(readable, end.manifest, name, end.root, find, layout)
+
+
+def read_layout(client: Client, spec: tasks.TaskSpec) -> Layout:
+    """Return the names, dtypes and shapes of the state of a task that is not over."""
+    return training.proof.state_layout(check_bytes(client.read(tasks.PROGRAMS, spec.program)))
+
+
+def kept_folder() -> Path:
+    """Return the directory of the final states that were downloaded before settlement, with one folder per task."""
+    return data_path("results")
+
+
+def keep_end(name: bytes, root: bytes, state: Tensors) -> None:
+    """Keep a task's final state where `fetch_end` finds it, readable only by this user: the task may be private."""
+    kept_folder().mkdir(parents=True, exist_ok=True)
+    kept_folder().chmod(0o700)
+    training.tensor_files.write_tensors(_state_file(name, root), state)
+
+
+def forget_end(name: bytes) -> None:
+    """Delete what is kept of a task's final state."""
+    shutil.rmtree(kept_folder() / name.hex(), ignore_errors=True)
+
+
+def _state_file(name: bytes, root: bytes) -> Path:
+    return kept_folder() / name.hex() / f"{root.hex()}.safetensors"
+
+
+@dataclass(frozen=True)
+class _KeptBlobs:
+    """A node's blobs, behind the copies that are kept of a task's. If it ``keeps``, it adds to those."""
+
+    client: Client
+    task: bytes
+    keeps: bool
+
+    def get_blob(self, root: bytes, max_bytes: int = 2**40) -> bytes:
+        from solvent.ml.workers.common.starts import fetch_cached
+
+        folder = kept_folder() / self.task.hex()
+        if self.keeps or (folder / root.hex()).exists():
+            with suppress(OSError):  # a full disk must not keep the model from a program that holds it in memory
+                return fetch_cached(self.client, root, max_bytes, folder)
+        return self.client.get_blob(root, max_bytes)
+
+    def put_blob(self, data: bytes | Path, seed: bytes, root: bytes | None = None) -> bytes:
+        return self.client.put_blob(data, seed, root)
+
+    def save_blob(self, root: bytes, path: Path, max_bytes: int = 2**40) -> None:
+        self.client.save_blob(root, path, max_bytes)
 
 
 def _read_brought(name: bytes) -> Tensors:

@@ -41,7 +41,7 @@ from solvent.ml.submitter.market import find_value
 from solvent.ml.submitter.names import Note, free_name, suggest_name, write_note
 from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Rule, Single
 from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
-from solvent.ml.submitter.results import PROVEN, End, Trained, find_end
+from solvent.ml.submitter.results import PROVEN, End, Trained, find_end, forget_end
 from solvent.ml.submitter.snapshots import Snapshot, look, take_snapshot
 from solvent.ml.submitter.submission import require_accepted, require_kept_private, seal_samples, submit_bundle
 from solvent.ml.submitter.terms import USUAL, Request, paid_for, with_limit
@@ -283,10 +283,13 @@ class Run:
         self.journal.write(self.folder)
 
     def _repeat(self, step: Callable[[], Steps], timeout: float | None) -> Generator[Event, None, None]:
+        from solvent.ml.submitter.delivery import Delivery
+
         with locked(self.folder, self.name):
             self.journal = Journal.read(self.folder)  # another process may have advanced it
             self._budget = Budget(self.client, self.journal, self._save, public_key(self._seed))
             self._keys = KeyWatch.of_readers(self.client, self._seed, self.request.readers, self._budget)
+            self._delivery = Delivery(self.client, self._seed, self._budget, self.builder.fetch)
             yield from repeat(self.client, step, timeout)
 
     def _jobs(self) -> Sequence[Job]:
@@ -351,6 +354,7 @@ class Run:
         record(spec)
         later = self.quote.rounds[len(done) + 1 :] if job.is_interim else []  # these may start before it settles
         at_risk = sum(one.offer.estimate.escrow + one.fees for each in later for one in each)
+        at_risk *= not offer.options.challenge_blocks  # the wait is priced by the stake, which a value would raise
         options = codec.replace(offer.options, value=find_value(client, spec, offer.estimate, at_risk))
         submit_bundle(client, self._seed, offer.bundle, spec, locations, state, chosen, self._budget, record, options)
         calls = self.builder.complete(entry.task, job, done, bundle)
@@ -380,7 +384,9 @@ class Run:
                 continue
             yield from self._report(entry, snapshot)
             spec, status = snapshot.task.spec, snapshot.task.status
-            end = find_end(self.client, entry.task) if status in PROVEN and (job.is_interim or snapshot.over) else None
+            is_here = yield from self._delivery.look(entry.task)
+            is_due = status in PROVEN and (snapshot.over or (job.is_interim and is_here))
+            end = find_end(self.client, entry.task) if is_due else None
             if end is not None and (yield from self._download(entry, end)):
                 arrived[job.key] = Finished(job, entry.task, spec.first_step + spec.steps, end.root, snapshot.loss)
             elif snapshot.over and (end is None or self._misses[entry.task, end.root] >= DOWNLOAD_LOOKS):
@@ -408,6 +414,8 @@ class Run:
         self.journal.rounds.append(finished)
         self._save()
         self.builder.release(self.journal.rounds)
+        for one in (one for done in self.journal.rounds[-2:-1] for one in done.tasks.values()):
+            forget_end(one.task)
         self._began, self._deadline = time.monotonic(), math.inf
         yield RoundFinished(number, self.builder.title(number, finished), finished, len(jobs) - len(arrived))
         return True

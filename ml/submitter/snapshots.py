@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from dataclasses import dataclass
 
 from solvent.client import Client
@@ -118,15 +118,18 @@ def look(client: Client, name: bytes) -> Snapshot | None:
 
 
 def follow(
-    client: Client, name: bytes, timeout: float | None = None, keys: KeyWatch | None = None
-) -> Iterator[Snapshot]:
-    """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed."""
+    client: Client, name: bytes, timeout: float | None = None, keys: KeyWatch | None = None,
+    secure: Callable[[bytes], Iterable[Waiting]] = lambda _: (),
+) -> Iterator[Snapshot]:  # fmt: skip
+    """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed. ``secure`` is
+    `Delivery.look`; its notices are logged."""
     last = None
 
-    def step() -> Generator[Snapshot, None, bool]:
+    def step() -> Generator[Snapshot | Waiting, None, bool]:
         nonlocal last
         if keys is not None:
             keys.look()
+        yield from secure(name)
         if (snapshot := look(client, name)) is not None and snapshot != last:
             last = snapshot
             yield snapshot

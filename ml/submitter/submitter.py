@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass, field
+from functools import partial
+from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -15,15 +17,17 @@ from solvent.keys import account_of, seed_of
 from solvent.ml.submitter.continuing import is_same_course, resumes
 from solvent.ml.submitter.errors import NoResult
 from solvent.ml.submitter.files import kept_bundle, open_task
-from solvent.ml.submitter.names import find_task, require_public_name
+from solvent.ml.submitter.names import find_task, read_note, require_public_name
 from solvent.ml.submitter.plan import Parts, Rule, Score, Single
 from solvent.ml.submitter.private import KeyWatch
-from solvent.ml.submitter.results import Trained, fetch_trained
+from solvent.ml.submitter.results import Trained, fetch_end, fetch_trained
 from solvent.ml.submitter.run import SINGLE, Run
 from solvent.ml.submitter.snapshots import Snapshot, find_tasks, follow, take_snapshot
 from solvent.ml.submitter.submission import cancel_task
 from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, paid_for, require_affordable
+from solvent.ml.submitter.waiting import Waiting
 from solvent.reach import PUBLIC_ONLY, Reach
+from solvent.runtime.pallets import tasks
 
 if TYPE_CHECKING:
     from solvent.ml.submitter.files import Source
@@ -44,13 +48,23 @@ class SubmittedTask:
         return take_snapshot(self.submitter.client, self.name)
 
     def follow(self, timeout: float | None = None) -> Iterator[Snapshot]:
-        """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed."""
-        return follow(self.submitter.client, self.name, timeout, self._watch_keys())
+        """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed.
+
+        For the account's own task, it also downloads the model before settlement, and demands it if it does not come.
+        """
+        return self._follow(timeout)
+
+    def _follow(self, timeout: float | None, have: Tensors | None = None) -> Iterator[Snapshot]:
+        client, seed = self.submitter.client, self.submitter.seed
+        return follow(client, self.name, timeout, self._watch_keys(), secure_model(client, self.name, seed, have))
 
     def wait(self, timeout: float | None = None) -> Snapshot:
-        """Wait until the task ends, with any status. Raises `WaitTimedOut` after ``timeout`` seconds."""
+        """`follow` the task until it ends, with any status. Raises `WaitTimedOut` after ``timeout`` seconds."""
+        return self._wait(timeout)
+
+    def _wait(self, timeout: float | None, have: Tensors | None = None) -> Snapshot:
         snapshot = take_snapshot(self.submitter.client, self.name)
-        for later in self.follow(timeout):
+        for later in self._follow(timeout, have):
             snapshot = later
         if not snapshot.over:
             raise WaitTimedOut(f"task 0x{self.name.hex()} has not ended after {timeout:g} seconds: {snapshot}")
@@ -59,7 +73,7 @@ class SubmittedTask:
     def result(self, timeout: float | None = None, have: Tensors | None = None) -> Trained:
         """Wait until the task settles, and download its result, except frozen weights that are in ``have``. Raises
         `NoResult` if it ends otherwise, or `WaitTimedOut` after ``timeout`` seconds."""
-        snapshot = self.wait(timeout)
+        snapshot = self._wait(timeout, have)
         if snapshot.task.status != "settled":
             reason = snapshot.failure and f": {snapshot.failure}"
             raise NoResult(f"task 0x{self.name.hex()} ended as {snapshot.task.status}{reason}")
@@ -167,6 +181,20 @@ class Submitter:
         """List this account's tasks on chain, newest first, optionally only those with a ``status``."""
         found = find_tasks(self.client, account_of(self.seed), status)
         return [SubmittedTask(name, self) for name, _ in found]
+
+
+def secure_model(
+    client: Client, name: bytes, seed: bytes = b"", have: Tensors | None = None
+) -> Callable[[bytes], Iterable[Waiting]]:
+    """Return what `follow` calls so that a task's model is downloaded before settlement, or demanded with ``seed``. It
+    does nothing for a task of another account and another machine, or without NumPy."""
+    task: tasks.Task | None = client.read(tasks.TASKS, name)
+    is_own = task is not None and bool(seed) and task.submitter == account_of(seed)
+    if not (is_own or read_note(name)) or find_spec("numpy") is None:
+        return lambda _: ()
+    from solvent.ml.submitter.delivery import Delivery
+
+    return Delivery(client, seed if is_own else b"", fetch=partial(fetch_end, client, have=have)).look
 
 
 def create_in_parts(

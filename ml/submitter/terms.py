@@ -22,6 +22,7 @@ from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Estimate, Options, Task, TaskSpec
 from solvent.runtime.pallets.tasks.needs import BROUGHT
+from solvent.runtime.pallets.tasks.pricing import data_blocks
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.wages import least_limit
 from solvent.runtime.releases.quotes import NoOptions, price_as_of
@@ -40,6 +41,8 @@ USUAL_STEPS = 10
 """The default steps per segment in tolerant mode, where rounding errors grow from step to step."""
 TRAINING_BLOCKS = 5000
 """How long training may take where neither the submitter nor the work asks for more."""
+REPLAY = "replay"
+"""The `Request.challenge_blocks` in which a slow machine can fetch a task's data and train it again."""
 
 
 @dataclass(frozen=True)
@@ -67,6 +70,8 @@ class Request:
     """The seed of the initial weights, dropout and the order of the samples."""
     readers: tuple[str, ...] = ()
     """Addresses of the workers that may read the task, or the name of one group; nobody else can. Empty: everybody."""
+    challenge_blocks: int | str | None = None
+    """A longer challenge window, for which the workers are paid. ``"replay"`` is long enough for a full replay."""
 
     def __post_init__(self) -> None:
         if self.mode not in (tasks.EXACT, tasks.TOLERANT):
@@ -79,6 +84,8 @@ class Request:
             raise WrongRequest("`readers` cannot be combined with URLs: hosted files are not encrypted")
         if self.seed is not None and not 0 <= self.seed < 2**64:
             raise WrongRequest(f"`seed` is {self.seed}; it must be 0 to 2**64 - 1")
+        if (window := self.challenge_blocks) not in (None, REPLAY) and not (isinstance(window, int) and window > 0):
+            raise WrongRequest(f"`challenge_blocks` is {window!r}; it must be 1 or more, or {REPLAY!r}")
         for name in ("checkpoint_interval", "audits", "verifiers", "price_limit", "training_blocks"):
             value = getattr(self, name)
             if value is not None and value < 1:
@@ -165,7 +172,19 @@ def allow_time(client: Client, bundle: Bundle, spec: TaskSpec) -> TaskSpec:
 
 def options_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) -> Options:
     """Return the options that a request asks for. This is the one place where they are set."""
-    return Options()
+    return Options(challenge_blocks=_window_for(client, bundle, spec, request.challenge_blocks))
+
+
+def _window_for(client: Client, bundle: Bundle, spec: TaskSpec, wanted: int | str | None) -> int:
+    """Return the challenge window to ask for, in blocks; 0 if the default is long enough."""
+    if wanted is None:
+        return 0
+    usual, network = price(client, bundle, spec), client.read(system.PARAMETERS)
+    if isinstance(wanted, str):
+        start = sum(kind.bytes for _, _, kind in check_bytes(bundle.record.init or bundle.record.train).start_state)
+        fetching = data_blocks(spec, start, tasks.carried_bytes(network.block))
+        wanted = min(usual.challenge_blocks + fetching + usual.training_blocks, network.market.maximum_training_blocks)
+    return wanted if wanted > usual.challenge_blocks else 0
 
 
 def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_OPTIONS) -> Estimate:

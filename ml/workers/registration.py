@@ -31,13 +31,15 @@ class OfferNotPossible(SolventError):
 @dataclass(frozen=True)
 class Offer:
     """What a worker asks for and stakes: price for a unit of gas, bond in units of balance, jobs held at once, or 0 to
-    finish those at hand. It stakes at most ``max_stake`` units on one job, and takes ``private`` tasks that name it."""
+    finish those at hand. It stakes at most ``max_stake`` units on one job, and takes ``private`` tasks that name it.
+    It takes no task that asks for a challenge window of more than ``max_window`` blocks."""
 
     price: int
     bond: int
     capacity: int = 4
     max_stake: int | None = None
     private: bool = True
+    max_window: int | None = None
 
 
 def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
@@ -45,7 +47,8 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     `HasLeft` where the worker is to take no more tasks, and is on none."""
     known: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
     most = consent.ANY_STAKE if offer.max_stake is None else min(offer.max_stake, consent.ANY_STAKE)
-    terms = session.figures.terms = workers.SetTerms(role, most, offer.private)
+    window = consent.ANY_WINDOW if offer.max_window is None else min(offer.max_window, consent.ANY_WINDOW)
+    terms = session.figures.terms = workers.SetTerms(role, most, offer.private, window)
     is_paused = _is_paused(session, known)
     if _is_leaving(session, None if is_paused else known, offer):
         if known is None or not known.jobs:
@@ -110,7 +113,9 @@ def _state_terms(session: Session, terms: workers.SetTerms) -> None:
     if min(in_force, worker_version(in_force)) < consent.CONSENT_SINCE:
         return
     stated: workers.Terms | None = session.chain.read(workers.TERMS, (session.account, terms.role))
-    if stated is None or (stated.maximum_stake, stated.private) != (terms.maximum_stake, terms.private):
+    if stated is None or terms != workers.SetTerms(
+        terms.role, stated.maximum_stake, stated.private, stated.longest_window
+    ):
         session.call("workers", terms)
         most = None if terms.maximum_stake == consent.ANY_STAKE else terms.maximum_stake
         session.journal.event("terms_stated", max_stake=most, private=terms.private)

@@ -161,8 +161,7 @@ class ShardBuilder(Builder):
 
     def _download(self, task: bytes, end: End) -> Base:
         if (base := self._kept.read(task, end.root.hex())) is None:
-            have, layout = self._kept.common or self.course.brought, None if end.is_settled else self.course.layout
-            state, roots = fetch_end(self.client, task, end, have, layout)
+            state, roots = fetch_end(self.client, task, end, self._kept.common or self.course.brought)
             base = Base(task, {name: note_root(array, roots[name]) for name, array in state.items()}, roots)
             self._kept.keep(base, end.root.hex())
         return base

@@ -40,6 +40,8 @@ PERMITTED = {
         ),
         "proofs": ("trace_start",),
         "groups": ("change_keys",),
+        "disputes": ("demand_state", "reject_state"),
+        "blobs": ("challenge_chunk",),
     },
 }  # fmt: skip
 """Kind of proxy -> pallet -> the calls that it may sign."""

@@ -54,6 +54,12 @@ FAULTS_OF_VERSION_2 = {
             (Tactic("cheat", how="no states"),),
         ),
     ),
+    "no model": (
+        (RICHER, "the submitter"),
+        Strategy(
+            1, ONE_TASK._replace(roles=("solver",), accounts=4, undercuts=True), (Tactic("cheat", how="no model"),)
+        ),
+    ),
     "a drained pot": (
         (RICHER, "the pot"),
         Strategy(
@@ -97,6 +103,19 @@ def test_a_coalition_does_not_gain_from_the_value_of_its_own_refuted_proof() -> 
     ((_, task),) = game.rules.tasks.TASKS.items(game.market.state)
     assert task.slashes[0].amount > 25_000 * TOKEN
     assert not list(suspect(outcome))
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("kind", ["exact", "private"])
+def test_a_submitter_with_its_own_verifiers_and_holders_pays_for_the_model_that_it_demands(kind: str) -> None:
+    setting = Setting(own_tasks=(kind,), roles=("verifier", "holder"), accounts=8, percent=90)
+    cheats = (Tactic("cheat", how="needless demands"), Tactic("cheat", how="blind receipts"))
+    game = Game(Rules.of(RULES_VERSION), Strategy(1, setting, cheats))
+    outcome = game.play()
+    ((_, task),) = game.rules.tasks.TASKS.items(game.market.state)
+    ((_, demand),) = game.rules.disputes.DEMANDS.items(game.market.state)
+    assert (task.status, task.attempt, task.slashes, demand.number) == ("settled", 1, (), 1)
+    assert (outcome.faults, outcome.gain < -task.estimate.gas * task.price - 10 * TOKEN) == ((), True)
 
 
 @pytest.mark.extended

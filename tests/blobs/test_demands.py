@@ -279,7 +279,7 @@ def test_demands_that_make_no_sense_are_refused(market: Withholding) -> None:
     verifier = market.to_drawn()
     ask = disputes.DemandState
     market.reject(OUTSIDER, ask(market.task, 0, b""), "UnknownSegment")
-    market.reject(OUTSIDER, ask(market.task, 5, b""), "UnknownSegment")
+    market.reject(OUTSIDER, ask(market.task, 6, b""), "UnknownSegment")
     market.reject(market.solver, ask(market.task, 1, b""), "RoleConflict")
     market.reject(verifier, ask(market.task, 1, bytes(32)), "WrongSecret")
     undrawn = next(segment for segment in range(1, 5) if segment not in market.segments(verifier))

@@ -265,7 +265,7 @@ def test_an_opening_is_refused_to_those_who_may_not() -> None:
     court.reject(ALICE, disputes.Open(court.task, 2), "CommitFirst")
     court.reject(court.auditors()[0], disputes.Open(court.task, 2), "RoleConflict")
     court.reject(ALICE, disputes.Open(bytes(32), 2), "UnknownTask")
-    for suri in (court.solver, SUBMITTER, court.auditors()[0]):
+    for suri in (court.solver, court.auditors()[0]):
         court.reject(suri, court.commitment(suri), "RoleConflict")
     court.reject(ALICE, disputes.Commit(bytes(32), bytes(32)), "UnknownTask")
     for segment in (3, 2, 2):

@@ -67,7 +67,7 @@ def test_disputes_need_a_proof_that_stands() -> None:
 
 def test_nobody_challenges_in_a_second_role() -> None:
     market = Market(challenge_blocks=20).to_window()
-    for suri in (SUBMITTER, market.solver, *market.auditors()):
+    for suri in (market.solver, *market.auditors()):
         market.reject(suri, disputes.Commit(market.task, bytes(32)), "RoleConflict")
 
 

@@ -225,6 +225,7 @@ def test_a_shard_whose_end_cannot_be_fetched_has_not_arrived(
         shards.fetch_end,
     )
     workload.client.turn, workload.patience = stage.turn, math.inf
+    stage.market.validator("//Alice")  # it holds the state that the run demands
     withheld = workload.submit_round()[2]
 
     def withhold(client: Client, task: bytes, *others: Any) -> Any:

@@ -28,10 +28,13 @@ from solvent.ml.adversaries.solvers import Nowhere, SolverStrategy
 from solvent.ml.adversaries.strategies import SOLVER, VERIFIER, WHISTLEBLOWER
 from solvent.ml.adversaries.verifiers import VerifierStrategy
 from solvent.ml.adversaries.whistleblowers import WhistleblowerStrategy
+from solvent.ml.training.checkpoints import checkpoint_name
+from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.common.jobs import Work
 from solvent.ml.workers.common.journal import Field, Journal
+from solvent.ml.workers.common.limits import BLOBS
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import HasLeft, Session, Worker
 from solvent.ml.workers.common.training import initial_state
@@ -60,6 +63,8 @@ class Conduct:
     """Otherwise it skips them all."""
     shares: bool = True
     """Whether a solver serves its checkpoints before they are demanded."""
+    shares_model: bool = True
+    """Whether it serves the last one."""
     delivers: bool = True
     """Whether it answers demands for them."""
     verifier: VerifierStrategy | None = None
@@ -158,12 +163,18 @@ class Line(Connection):
         return Outcome(self.chain.number + 1, b"", len(self.chain.sent), True, None, sent.fee, [])
 
     def put_blob(self, data: bytes | Path, seed32: bytes, root: bytes | None = None) -> bytes:
-        if isinstance(data, Path) and not self.conduct.shares:
+        if isinstance(data, Path) and self._withholds(data):
             return Nowhere().put_blob(data, seed32, root)
         root = super().put_blob(data, seed32, root)
         self.hosts.of[root] = self.hosts.of.get(root, frozenset()) | {self.name}
         self.chain.changed.add(root)
         return root
+
+    def _withholds(self, file: Path) -> bool:
+        if not self.conduct.shares or self.conduct.shares_model or file.parent.name == BLOBS:
+            return not self.conduct.shares
+        last = checkpoint_steps(tasks.require_task(self.chain.state, bytes.fromhex(file.parent.name)).spec)[-1]
+        return checkpoint_name(last, b"").partition(".")[0] in file.name  # an encrypted copy's name is longer
 
     def is_served(self, root: bytes) -> bool:
         self.recorder.read.add(root)
@@ -233,7 +244,10 @@ class Player(AtOnce):
         """Change its conduct; return whether the worker must be restarted for that."""
         before, self.conduct = self.conduct, replace(self.conduct, **fields)
         self.line.conduct, self.is_busy = self.conduct, True
-        return any(getattr(before, name) != fields[name] for name in fields.keys() - {"away", "filter", "shares"})
+        return any(
+            getattr(before, name) != fields[name]
+            for name in fields.keys() - {"away", "filter", "shares", "shares_model"}
+        )
 
 
 class CountingJournal(Journal):

@@ -6,6 +6,7 @@ killed in between loses nothing.
 
 from __future__ import annotations
 
+from functools import partial
 from itertools import product
 
 from solvent.errors import TooPoor
@@ -157,6 +158,14 @@ def reveal_profile_challenge(session: Session, key: ProfileKey, profile: Profile
             session.journal.event("dispute_opened", task=key.task.hex(), verifier=key.verifier.hex(), claim=part)
             return True
     return False
+
+
+def has_challenges(session: Session, name: bytes) -> bool:
+    """Return whether this account has a commitment to reveal, or an open dispute, as a challenger of a task."""
+    read = session.chain.read
+    numbers = disputes.walk(read(disputes.LINES, name), partial(read, disputes.LINKS))
+    found = (read(disputes.DISPUTES, number) for number in numbers)
+    return bool(_own_commitments(session, name)) or any(one and one.challenger == session.account for one in found)
 
 
 def _own_commitments(session: Session, name: bytes) -> list[tuple[int, Commitment]]:

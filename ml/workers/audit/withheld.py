@@ -63,7 +63,7 @@ class StateMissing(SolventError):
 
     def __init__(self, segment: int, reason: str, placement: bytes = b"", item: int = 0, size: int = 0) -> None:
         super().__init__(f"cannot fetch the state before segment {segment}: {reason}")
-        self.segment, self.placement, self.item, self.size = segment, placement, item, size
+        self.segment, self.reason, self.placement, self.item, self.size = segment, reason, placement, item, size
         self.waited = 0.0
         """Seconds that the failed download took."""
 
@@ -84,13 +84,13 @@ def fetch_start(session: Session, materials: Materials, proof: Proof, segment: i
     Raises `StateMissing`.
     """
     name, spec, layout, size = materials.task, materials.spec, materials.layout, 0
-    demand = _find_demand(session, name, proof.attempt, segment)
-    # Deadlines give each state this long. One that comes later may leave no time for its replay, unless it is demanded.
-    seconds, began = GRACE_SECONDS + sum(tensor_bytes(*kind) for kind in layout.values()) / LINE_SPEED, time.monotonic()
-    if demand is not None and _status(session, demand) == blobs.PLACED:
-        key, root = disputes.DemandKey(name, segment), proof.checkpoints[segment - 1]
-        with limit_downloads(seconds if _can_appeal(session, demand.placement) else math.inf):
-            return _fetch_placed(session, demand, layout, key, root)
+    demand, seconds, began = (
+        _find_demand(session, name, proof.attempt, segment),
+        _allow_seconds(layout),
+        time.monotonic(),
+    )
+    if demand is not None and (placed := fetch_placed(session, name, proof, segment, layout)) is not None:
+        return placed
     try:
         with limit_downloads(min(seconds, DEMANDED_SECONDS) if demand is not None and demand.open else seconds):
             shared = blobs_of(session, name)
@@ -106,6 +106,26 @@ def fetch_start(session: Session, materials: Materials, proof: Proof, segment: i
         with suppress(*NOT_THERE):
             return materials.start()
     raise missing
+
+
+def fetch_placed(session: Session, name: bytes, proof: Proof, segment: int, layout: Layout) -> Tensors | None:
+    """Fetch the state before a segment from its committee; None if it is not placed. Raises `StateMissing`."""
+    demand = _find_demand(session, name, proof.attempt, segment)
+    if demand is None or _status(session, demand) != blobs.PLACED:
+        return None
+    key, root = disputes.DemandKey(name, segment), proof.checkpoints[segment - 1]
+    with limit_downloads(_allow_seconds(layout) if _can_appeal(session, demand.placement) else math.inf):
+        return _fetch_placed(session, demand, layout, key, root)
+
+
+def size_of(layout: Layout) -> int:
+    """Return the bytes of a state's tensors."""
+    return sum(tensor_bytes(*kind) for kind in layout.values())
+
+
+def _allow_seconds(layout: Layout) -> float:
+    """Return the time that deadlines give a state. One that comes later may leave no time for its replay."""
+    return GRACE_SECONDS + size_of(layout) / LINE_SPEED
 
 
 def ask_for_all(session: Session, name: bytes, spec: TaskSpec, proof: Proof, segments: Sequence[int]) -> None:
@@ -188,7 +208,7 @@ def _unseal(
 
 @dataclass
 class Demander:
-    """Demands states for a verifier. Mutable: it remembers since when each is missing, and whom it has challenged."""
+    """Demands states for an account. Mutable: it remembers since when each is missing, and whom it has challenged."""
 
     session: Session
     grace: float = GRACE_SECONDS
@@ -206,7 +226,7 @@ class Demander:
 
     def may_come(self, name: bytes, attempt: int, missing: StateMissing, deadline: int) -> bool:
         """Return whether it is still worth waiting for a state without a demand, before clock height ``deadline``."""
-        return self._is_early(name, attempt, missing) and not self._is_urgent(deadline)
+        return self._is_early(name, attempt, missing) and not self.is_urgent(deadline)
 
     def _is_early(self, name: bytes, attempt: int, missing: StateMissing) -> bool:
         """Schedule the next try, and return whether a state's grace period still runs."""
@@ -217,7 +237,8 @@ class Demander:
         since = self._since.setdefault(key, time.monotonic() - missing.waited)
         return time.monotonic() - since < self.grace * (1 + missing.size / GRACE_BYTES)
 
-    def _is_urgent(self, deadline: int) -> bool:
+    def is_urgent(self, deadline: int) -> bool:
+        """Return whether clock height ``deadline`` is too near to wait any longer; 0 is none."""
         return 0 < deadline <= self.session.clock() + LAST_BLOCKS
 
     def see_to(self, name: bytes, attempt: int, secret: bytes, missing: StateMissing, deadline: int = 0) -> bool:
@@ -235,7 +256,7 @@ class Demander:
             and self._challenge(missing)
         ):
             return True
-        if not self._allows_demands(name):
+        if not self._allows_demands(name, missing.segment):
             if is_early:
                 return False
             raise missing
@@ -246,16 +267,16 @@ class Demander:
         if demand is not None and not is_lost and not _can_appeal(self.session, missing.placement):
             return False
         is_early = is_early or (bool(secret) and self._awaits_chunks(missing.placement))
-        if (is_early and not self._is_urgent(deadline)) or self._is_doomed(name, attempt):
+        if (is_early and not self.is_urgent(deadline)) or self._is_doomed(name, attempt):
             return False
         self.session.call("disputes", disputes.DemandState(name, missing.segment, secret))
         self.session.journal.warn("state_demanded", task=name.hex(), segment=missing.segment, reason=str(missing))
         return True
 
-    def _allows_demands(self, name: bytes) -> bool:
+    def _allows_demands(self, name: bytes, segment: int) -> bool:
         read = self.session.chain.read
         receipts = read(system.PARAMETERS).blobs.receipts
-        return disputes.allows_demands(receipts, read(disputes.DEMANDS_SINCE), read(tasks.TASKS, name))
+        return disputes.allows_demands(receipts, read(disputes.DEMANDS_SINCE), read(tasks.TASKS, name), segment)
 
     def _awaits_chunks(self, placement: bytes) -> bool:
         """Return whether a chunk challenge of this worker is open. A verifier has time to wait for it, and does:

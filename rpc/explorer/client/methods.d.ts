@@ -377,8 +377,11 @@ export interface CallTypes {
   "blobs.challenge_chunk": { placement: Bytes; holder: AccountId; item: Integer; chunk: Integer };
   /** The chunk that was asked for, and its path to the blob's root. */
   "blobs.post_chunk": { placement: Bytes; item: Integer; chunk: Integer; data: Bytes; path: Array<Bytes> };
-  /** Be drawn in `role` only for jobs that stake at most `maximum_stake`, and for private tasks if `private`. */
-  "workers.set_terms": { role: string; maximum_stake: Integer; private: boolean };
+  /**
+   * Be drawn in `role` only for jobs that stake at most `maximum_stake`, for private tasks if `private`, and for tasks
+   * that ask for a challenge window of at most `longest_window` blocks.
+   */
+  "workers.set_terms": { role: string; maximum_stake: Integer; private: boolean; longest_window: Integer };
   /** Offer to work in `role` with a bond; `price` is for a unit of gas, `capacity` the jobs held at once. */
   "workers.register": { role: string; bond: Integer; price: Integer; capacity: Integer };
   /** Ask for another price or capacity. A capacity of 0 pauses. */
@@ -479,8 +482,8 @@ export interface CallTypes {
   /** Dispute a segment that this account's own verdict failed. */
   "disputes.open": { task: Bytes; segment: Integer };
   /**
-   * Demand the state that `segment` starts from. A verifier that drew the segment reveals its `secret`; anybody else
-   * leaves it empty.
+   * Demand the state that `segment` starts from; one past the last segment is the final state. A verifier that drew
+   * the segment reveals its `secret`; anybody else leaves it empty.
    */
   "disputes.demand_state": { task: Bytes; segment: Integer; secret: Bytes };
   /** The solver's answer: the tensor roots of the state, sorted by the tensors' names. */

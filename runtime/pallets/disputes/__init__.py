@@ -18,7 +18,7 @@ prunes.
 # fmt: off
 from solvent.runtime.pallets.disputes.calls import Play, is_turn_of
 from solvent.runtime.pallets.disputes.demands import (
-    DemandState, PlaceState, allows_demands, demand_reason, process_demands,
+    DemandState, PlaceState, allows_demands, compute_delivery_price, demand_reason, process_demands,
 )
 from solvent.runtime.pallets.disputes.forgetting import forget_disputes
 from solvent.runtime.pallets.disputes.lines import walk

@@ -14,6 +14,11 @@ free: validators hold them unpaid, and it earns no reward if the demand fails. F
 itself, and a part of a dispute's bond (`TROUBLE`) on delivery. So nobody can make a solver pay beyond what its price
 covers, or profit from free demands.
 
+**No model, no pay.** The final state can be demanded too. Its submitter posts no dispute bond for that, so that a small
+task is protected as well. It pays the holders and `compute_delivery_price`, and earns nothing if the demand fails. Once
+the state is placed, the window stays open for as long as a committee had to fetch it: the submitter can still appeal,
+or reject a wrong ciphertext.
+
 In a private task only its readers can demand, and holders get encrypted states
 (`solvent.runtime.pallets.disputes.sealed`).
 """
@@ -25,7 +30,7 @@ from collections.abc import Sequence
 from solvent.runtime.blob_parameters import NO_AVAILABILITY
 from solvent.runtime.codec import U32, AccountId, Hash, Record, encode, replace
 from solvent.runtime.commitments import state_tree, tensor_bytes
-from solvent.runtime.market_parameters import parts_of
+from solvent.runtime.market_parameters import PARTS, parts_of
 from solvent.runtime.pallet import Context, InvariantBroken
 from solvent.runtime.pallets import (
     balances,
@@ -66,6 +71,7 @@ from solvent.runtime.pallets.tasks.money import hold_of_bond, is_short
 from solvent.runtime.pallets.tasks.pricing import carried_bytes
 from solvent.runtime.pallets.tasks.reserves import reserves_of
 from solvent.runtime.pallets.workers.consent import has_declared
+from solvent.runtime.parameters import Parameters
 from solvent.runtime.sealed_tensors import sealed_tensor_bytes
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
@@ -85,8 +91,8 @@ LOOK_BLOCKS = 4
 
 
 class DemandState(Record):
-    """Demand the state that ``segment`` starts from. A verifier that drew the segment reveals its ``secret``; anybody
-    else leaves it empty."""
+    """Demand the state that ``segment`` starts from; one past the last segment is the final state. A verifier that drew
+    the segment reveals its ``secret``; anybody else leaves it empty."""
 
     task: Hash
     segment: U32
@@ -121,13 +127,37 @@ def weigh_state(state: State, args: DemandState | PlaceState) -> int:
     return weigh_segment(state, args.task, 1) + blobs.weigh_validators(state)
 
 
-def allows_demands(receipts: int, since: int, task: Task) -> bool:
-    """Return whether a task's states can be demanded.
+def allows_demands(receipts: int, since: int, task: Task, segment: int = 0) -> bool:
+    """Return whether a task's states can be demanded, or the one before ``segment``.
 
     The network needs ``receipts`` receipts of holders, and its `DEMANDS_SINCE` is ``since``. An attempt that began
     without that duty ends without it.
     """
-    return receipts > 0 or 0 < since <= task.pooled
+    return _is_old_duty(receipts, task, segment) or 0 < since <= task.pooled
+
+
+def _is_old_duty(receipts: int, task: Task, segment: int) -> bool:
+    """Return whether a state could be demanded before `DEMANDING_RULES`, so that every release knows that duty."""
+    return receipts > 0 and (task.spec.mode == tasks.TOLERANT or not _is_final(task, segment))
+
+
+def _is_final(task: Task, segment: int) -> bool:
+    return segment == tasks.segment_count(task.spec)
+
+
+def _is_for_model(task: Task, segment: int, demander: bytes) -> bool:
+    """Return whether a demand is the submitter's, for the final state."""
+    return demander == task.submitter and _is_final(task, segment)
+
+
+def compute_delivery_price(network: Parameters, task: Task, pot: int) -> int:
+    """Return what a submitter pays for a final state that is placed on its demand, besides the holders' ``pot``.
+
+    That is `TROUBLE` of a dispute bond, or of a smaller task's fee, and at least a listing fee, for the delay. Two
+    seats' pay come on top, since half of the price must cover the solver's costs.
+    """
+    delay = parts_of(min(network.disputes.bond, task.estimate.solver_fee), TROUBLE)
+    return max(delay, network.market.listing_fee) + 2 * pot // (blobs.COMMITTEES * network.blobs.committee)
 
 
 @PALLET.on_upgrade(DEMANDING_RULES)
@@ -152,8 +182,8 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     groups.require_reader(ctx, args.task, origin)
     key = DemandKey(args.task, args.segment)
     task = tasks.require_task(ctx.state, args.task)
-    if not allows_demands(blobs.parameters(ctx.state).receipts, DEMANDS_SINCE.get(ctx.state), task):
-        raise blobs.AvailabilityOff("this attempt began before states could be demanded on this network")
+    if not allows_demands(blobs.parameters(ctx.state).receipts, DEMANDS_SINCE.get(ctx.state), task, args.segment):
+        raise blobs.AvailabilityOff("this attempt began before such a state could be demanded on this network")
     before = DEMANDS.get(ctx.state, key)
     earlier = before if before is not None and before.attempt == task.attempt else None
     sizes = state_items(ctx, task.spec, None, groups.is_closed(ctx.state, args.task))
@@ -176,16 +206,25 @@ def demand_state(ctx: Context, origin: AccountId, args: DemandState) -> None:
     name = placement_name(key, task.attempt, number)
     _, _, board = proofs.require_board(ctx.state, args.task)
     if not is_audit and args.segment not in proofs.list_audited_states(task.spec, board):
-        balances.hold(ctx, origin, blobs.pot_reason(name), blobs.compute_pot(ctx.state, sizes))
-        balances.hold(ctx, origin, demand_reason(name), compute_bond(ctx.state, 0))
+        _hold_costs(ctx, task, args.segment, origin, name, blobs.compute_pot(ctx.state, sizes))
     if is_appeal:
         APPEALS.put(ctx.state, name, True)
     allowance = (answering + committees) * (1 if earlier is None else 2)
     blocks = BEACON_BLOCKS + blobs.transfer_time(ctx.state, sizes)
     proofs.queue_delivery(ctx, args.task, blocks, args.segment, allowance)
+    if _is_final(task, args.segment):
+        proofs.keep_window_open(ctx, args.task, until + blobs.compute_time(ctx.state, sizes))
     DEMANDS.put(ctx.state, key, Demand(task.attempt, number, origin, is_audit, name, deadline, False, True))
     DEMAND_DUES.schedule(ctx.state, deadline, DemandDue(key, name))
     ctx.deposit(StateDemanded(args.task, args.segment, origin, is_audit, deadline))
+
+
+def _hold_costs(ctx: Context, task: Task, segment: int, who: bytes, name: bytes, pot: int) -> None:
+    """Hold the holders' pay for a demand, and its bond or, from a submitter that demands its model, its price."""
+    price = compute_delivery_price(system.parameters(ctx.state), task, pot)
+    bond = price if _is_for_model(task, segment, who) else compute_bond(ctx.state, 0)
+    balances.hold(ctx, who, blobs.pot_reason(name), pot)
+    balances.hold(ctx, who, demand_reason(name), bond)
 
 
 def _committee_blocks(state: State, items: Sequence[blobs.Item]) -> int:
@@ -319,9 +358,17 @@ def process_demands(ctx: Context) -> None:
         elif not demand.answered or found == blobs.FAILED:
             _fail(ctx, due.key, demand)
         else:
-            _end(ctx, due.key, demand, TROUBLE)
-            proofs.on_state_delivered(ctx, due.key.task, due.key.segment, demand.demander)
-            ctx.deposit(StateDelivered(due.key.task, due.key.segment, demand.placement))
+            _deliver(ctx, due.key, demand)
+
+
+def _deliver(ctx: Context, key: DemandKey, demand: Demand) -> None:
+    """End a demand whose state was placed. A final state can be fetched and checked before the window ends."""
+    task, items = tasks.require_task(ctx.state, key.task), blobs.ITEMS.get(ctx.state, demand.placement) or ()
+    fetching = blobs.compute_time(ctx.state, items) if _is_final(task, key.segment) else 0
+    _end(ctx, key, demand, PARTS if _is_for_model(task, key.segment, demand.demander) else TROUBLE, fetching)
+    proofs.keep_window_open(ctx, key.task, ctx.clock + fetching if fetching else 0)
+    proofs.on_state_delivered(ctx, key.task, key.segment, demand.demander)
+    ctx.deposit(StateDelivered(key.task, key.segment, demand.placement))
 
 
 def _wait(ctx: Context, due: DemandDue, demand: Demand) -> None:
@@ -340,14 +387,16 @@ def _wait(ctx: Context, due: DemandDue, demand: Demand) -> None:
 
 def _fail(ctx: Context, key: DemandKey, demand: Demand) -> None:
     """Doom the proof of a solver that failed a demand. Its stake is lost only if the fault is shown to be its own, and
-    it had agreed to that risk: by working on a network with holders, or by declaring a version with demands everywhere.
+    it had agreed to that risk: because every release knows that duty, or by declaring a version that has it.
     """
     state, task = ctx.state, tasks.require_task(ctx.state, key.task)
-    has_agreed = blobs.is_on(state) or has_declared(state, task.solver, workers.SOLVER, task.since)
+    is_known = _is_old_duty(blobs.parameters(state).receipts, task, key.segment)
+    has_agreed = is_known or has_declared(state, task.solver, workers.SOLVER, task.since)
     is_failed = blobs.status(state, demand.placement) == blobs.FAILED
     is_reported = is_failed and bool(blobs.asked_validators(state, demand.placement))
     is_fault = has_agreed and (is_reported or not demand.answered)
-    is_rewarded = is_fault and (demand.by_verifier or _is_bonded(state, demand))
+    has_bond = _is_bonded(state, demand) and not _is_for_model(task, key.segment, demand.demander)
+    is_rewarded = is_fault and (demand.by_verifier or has_bond)
     _end(ctx, key, demand, trouble=0)
     ctx.deposit(StateWithheld(key.task, key.segment, task.solver, demand.demander))
     if is_rewarded:
@@ -365,11 +414,12 @@ def _cost_of_answer(state: State, key: DemandKey, demand: Demand) -> int:
     return fee + (placement.pay if placement else 0)
 
 
-def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int) -> None:
-    """Close a demand, and take ``trouble`` parts of its bond. Refund the rest, and a pot that no placement took."""
+def _end(ctx: Context, key: DemandKey, demand: Demand, trouble: int, fetching: int = 0) -> None:
+    """Close a demand, and take ``trouble`` parts of its bond. Refund the rest, and a pot that no placement took.
+    ``fetching`` is as in `proofs.end_delivery`."""
     DEMANDS.put(ctx.state, key, replace(demand, open=False))
     forget_later(ctx, key, demand)
-    proofs.end_delivery(ctx, key.task, key.segment)
+    proofs.end_delivery(ctx, key.task, key.segment, fetching)
     who, reason = demand.demander, demand_reason(demand.placement)
     bond = balances.held(ctx.state, who, reason)
     taken = parts_of(bond, trouble)

@@ -19,8 +19,8 @@ from solvent.runtime.pallets.proofs.challenges import (
     on_state_delivered, on_state_rejected, on_state_withheld, require_hearing, segment_claim,
 )
 from solvent.runtime.pallets.proofs.demands import (
-    end_delivery, list_audited_states, note_placed_state, on_demand_failed, on_state_awaited, on_state_demanded,
-    prolong_wait, queue_delivery,
+    end_delivery, keep_window_open, list_audited_states, note_placed_state, on_demand_failed, on_state_awaited,
+    on_state_demanded, prolong_wait, queue_delivery,
 )
 from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment, draw_randomness, draw_segments
 from solvent.runtime.pallets.proofs.events import (

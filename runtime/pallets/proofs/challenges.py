@@ -18,7 +18,6 @@ from solvent.runtime.pallets.proofs.board import (
     begin_hearing,
     find_audit,
     is_doomed,
-    is_unaudited,
     put_audit,
     reconsider,
     refresh_status,
@@ -55,16 +54,15 @@ from solvent.runtime.vm.job import Claim
 
 
 def on_commitment(ctx: Context, name: bytes, challenger: bytes) -> tuple[Task, Board]:
-    """Count a challenge that somebody commits to. Raises `NoProof`, `WindowClosed`, or `RoleConflict` for submitter,
-    solvers and verifiers of this proof. Those of a tolerant task may: their reports say nothing of magnitudes, and
-    nobody has the states at hand as they do. So may the submitter where nobody has audited the proof."""
+    """Count a challenge that somebody commits to. Raises `NoProof`, `WindowClosed`, or `RoleConflict` for the
+    task's solvers and this proof's verifiers. Verifiers of a tolerant task may: their reports say nothing of
+    magnitudes, and nobody has the states at hand as they do. The submitter challenges as anybody else does."""
     task, _, board = require_board(ctx.state, name)
     if board.phase != WINDOW or ctx.clock >= board.window:
         raise WindowClosed(f"the proof is {board.phase}; its window ends at block {board.window}, now is {ctx.clock}")
     is_verifier = task.spec.mode == tasks.EXACT and find_audit(board, challenger) is not None
-    is_submitter = challenger == task.submitter and not is_unaudited(board)
-    if is_verifier or is_submitter or challenger in (task.solver, *task.excluded):
-        raise RoleConflict("submitter, solvers and verifiers of a task cannot challenge it")
+    if is_verifier or challenger in (task.solver, *task.excluded):
+        raise RoleConflict("solvers and verifiers of a task cannot challenge it")
     board = replace(board, commitments=board.commitments + 1)
     AUDITS.put(ctx.state, name, board)
     return task, board
@@ -150,13 +148,13 @@ def on_state_withheld(ctx: Context, name: bytes, segment: int, demander: bytes) 
 def on_state_rejected(ctx: Context, name: bytes, segment: int, reader: bytes) -> None:
     """Convict the solver, which a reader has shown to have placed the wrong start state of a segment.
 
-    Raises `WindowClosed`, or `RoleConflict` for the submitter and solvers.
+    Raises `WindowClosed`, or `RoleConflict` for the task's solvers.
     """
     task, _, board = require_board(ctx.state, name)
     if board.phase not in (SEARCHING, AUDITS_RUN, WINDOW) or is_doomed(ctx.state, name, task):
         raise WindowClosed(f"the proof is {board.phase} or refuted")
-    if reader in (task.submitter, task.solver, *task.excluded):
-        raise RoleConflict("submitter and solvers of a task cannot reject its states")
+    if reader in (task.solver, *task.excluded):
+        raise RoleConflict("solvers of a task cannot reject its states")
     doom(ctx, name, task, board, segment, reader, by_silence=True)
 
 

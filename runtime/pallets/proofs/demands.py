@@ -1,6 +1,6 @@
 """Demands for a withheld state, as the proofs pallet tracks them.
 
-A state is named by the segment that starts from it. Tolerant audits also need a segment's end, so their final state is
+A state is named by the segment that starts from it. The final state, which the submitter and tolerant audits need, is
 named by one more than the last segment.
 
 An open demand counts as a dispute about the segment: the task cannot settle, and the challenge window is paused. A
@@ -78,18 +78,17 @@ def on_state_demanded(
     Raises `UnknownSegment`, `WindowClosed`, `AlreadyDisputed`, `WrongSecret`, or `RoleConflict`.
     """
     task, proof, board = require_board(ctx.state, name)
-    tolerant = task.spec.mode == tasks.TOLERANT
-    if not 0 < segment < len(proof.checkpoints) + int(tolerant):
+    if not 0 < segment <= len(proof.checkpoints):
         raise UnknownSegment(f"segment {segment} starts from no state that a solver could withhold")
     is_open = board.phase in (SEARCHING, AUDITS_RUN) or (board.phase == WINDOW and ctx.clock < board.window)
     if not is_open or is_doomed(ctx.state, name, task):
         raise WindowClosed(f"the proof is {board.phase} or refuted, and takes no more demands")
-    if demander in (task.submitter, task.solver, *task.excluded):
-        raise RoleConflict("submitter and solvers of a task cannot demand its states")
+    if demander in (task.solver, *task.excluded):
+        raise RoleConflict("solvers of a task cannot demand its states")
     key = DisputeKey(name, segment, demander, is_demand=True)
     if DISPUTES.contains(ctx.state, key):
         raise AlreadyDisputed(f"segment {segment} of task {name.hex()}")
-    place = find_audit(board, demander)
+    place = find_audit(board, demander) if secret or demander != task.submitter else None  # it may audit, too
     if place is not None:
         board = _extend_audit(ctx, name, task, board, place, _Wait(segment, secret, until))
     DISPUTES.put(ctx.state, key, board.attempt)
@@ -158,13 +157,19 @@ def prolong_wait(ctx: Context, name: bytes, until: int) -> None:
     for place, audit in enumerate(board.audits):
         if audit.status == OPENED and audit.deadline < deadline:
             board = put_audit(ctx, name, board, place, replace(audit, deadline=deadline))
+    keep_window_open(ctx, name, end)
+
+
+def keep_window_open(ctx: Context, name: bytes, end: int) -> None:
+    """Let an open challenge window last at least until clock height ``end``."""
+    _, _, board = require_board(ctx.state, name)
     if board.phase == WINDOW and board.window < end:
         move_window(ctx, name, board, end)
 
 
-def end_delivery(ctx: Context, name: bytes, segment: int) -> None:
+def end_delivery(ctx: Context, name: bytes, segment: int, fetching: int = 0) -> None:
     """Take a demand that has ended off its solver's queue. After the last one on a proof, the challenge window keeps
-    only the time that was really spent waiting."""
+    only the time that was really spent waiting, but at least ``fetching`` blocks from now."""
     awaited = AWAITED.get(ctx.state, name)
     if awaited is None or segment not in awaited.segments:  # it was made under an earlier runtime
         return
@@ -175,12 +180,14 @@ def end_delivery(ctx: Context, name: bytes, segment: int) -> None:
     else:
         BACKLOG.delete(ctx.state, task.solver)
     DELIVERIES.put(ctx.state, task.solver, ctx.clock + min(delivery_wait(ctx, task.solver), backlog))
+    waited = ctx.clock - max(awaited.since, board.begun)
+    if fetching and board.phase == WINDOW:
+        awaited = replace(awaited, window=max(awaited.window, ctx.clock + fetching - waited))
     if others := tuple(one for one in awaited.segments if one != segment):
         AWAITED.put(ctx.state, name, replace(awaited, segments=others))
         return
     AWAITED.delete(ctx.state, name)
     if board.phase == WINDOW:
-        waited = ctx.clock - max(awaited.since, board.begun)
         end = max(awaited.window, shortest_window(ctx.state, task, board)) + waited
         if end < board.window:
             move_window(ctx, name, board, end)

@@ -12,7 +12,7 @@ from solvent.runtime.pallets.tasks.money import predates_upgrade
 from solvent.runtime.pallets.tasks.needs import needed_rules
 from solvent.runtime.pallets.tasks.reserves import Reservation
 from solvent.runtime.pallets.tasks.spec import task_id
-from solvent.runtime.pallets.tasks.storage import OPTIONS, Task
+from solvent.runtime.pallets.tasks.storage import OPTIONS, Task, options_of
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.auction import draw_solver
 from solvent.runtime.pallets.workers.storage import GAS
@@ -44,6 +44,7 @@ class Candidates:
         self._rules, self._footprint = needed_rules(state, name), FOOTPRINTS.get(state, name)
         if role == workers.SOLVER and OPTIONS.contains(state, name):  # earlier releases cannot limit their stake
             self._rules = max(self._rules, consent.CONSENT_SINCE)
+        self._window = options_of(state, name).challenge_blocks
         allowed = groups.allowlist(ctx, name)
         ctx.consume(CALLS["sortition.candidate"] * len(allowed or ()))
         self._is_private = allowed is not None
@@ -75,7 +76,7 @@ class Candidates:
         if (spare := self.spare(account)) < self._least:
             return False
         stake = min(self._stake, spare)
-        has_agreed = consent.accepts(state, account, role, stake, self._is_private, since)
+        has_agreed = consent.accepts(state, account, role, stake, self._is_private, since, self._window)
         return has_agreed and has_room(state, self._footprint, account, role)
 
     def spare(self, account: bytes) -> int:

@@ -49,8 +49,10 @@ from solvent.runtime.pallets.tasks.storage import (
     UnknownTask,
     WrongStatus,
     kept_until,
+    options_of,
 )
 from solvent.runtime.pallets.tasks.terms import terms_of
+from solvent.runtime.pallets.tasks.window import wait_pay
 from solvent.runtime.state import State
 
 __all__ = [
@@ -224,15 +226,18 @@ def settle(
     """Pay for a proof that stood: the solver for all gas, each verifier for the gas it replayed, and the treasury.
 
     The pot is paid for the ``witnessed`` gas (by default that of all audits), and at least what it is ``due`` for the
-    jackpots that were offered, also those of verifiers that left.
+    jackpots that were offered, also those of verifiers that left. Workers are also paid for a longer `window`.
     """
     budget = pot_budget(task)
     solver_paid = task.estimate.gas * task.price
-    paid = pay(ctx, task, task.solver, workers.SOLVER, solver_paid)
+    options, priced = options_of(ctx.state, task_id(task.spec)), task.estimate
+    waited = wait_pay(options, priced.solver_lock, priced.listing_fee)
+    paid = pay(ctx, task, task.solver, workers.SOLVER, solver_paid + waited)
+    waited = wait_pay(options, priced.verifier_lock, priced.listing_fee)
     verifiers_paid = 0
     for verifier, gas in audits:
         amount = gas * task.spec.price_limit
-        paid = pay(ctx, paid, verifier, workers.VERIFIER, amount)
+        paid = pay(ctx, paid, verifier, workers.VERIFIER, amount + waited)
         verifiers_paid += amount
     market = terms_of(ctx.state, task_id(task.spec))
     share = parts_of(solver_paid + verifiers_paid, market.treasury_share)

@@ -28,6 +28,7 @@ from solvent.runtime.pallets.tasks.spec import (
     segment_steps,
 )
 from solvent.runtime.pallets.tasks.stakes import covering_stake, solver_stake
+from solvent.runtime.pallets.tasks.window import price_window
 from solvent.runtime.parameters import BlockParameters
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.gas import PADDING, GasNode, GasTree, gas_entries, gas_units, step_time
@@ -219,6 +220,9 @@ def estimate(
     if options.value > (most := largest_value(escrow, solver_lock)):
         raise SpecError(f"the value is {show_amount(options.value, 'up')}; state at most {show_amount(most, 'down')}")
     solver_lock += covering_stake(options.value)
+    escrow += price_window(options, parameters, solver_lock, [verifier_lock] * spec.verifiers)
+    if escrow > MAXIMUM_AMOUNT:
+        raise SpecError(f"a challenge window of {options.challenge_blocks} blocks costs more units than can exist")
     times = _compute_times(spec, program, init, parameters, work, audited, carried)
     return Estimate(
         program_gas=program_gas,
@@ -239,7 +243,7 @@ def estimate(
         verifier_lock=verifier_lock,
         training_blocks=times.training,
         verdict_blocks=times.verdict,
-        challenge_blocks=times.challenge,
+        challenge_blocks=max(times.challenge, options.challenge_blocks),
         profile_blocks=times.profile,
     )
 

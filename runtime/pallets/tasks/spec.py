@@ -107,7 +107,7 @@ OPTIONS_SINCE = 4
 
 def validate_options(spec: TaskSpec, options: Options) -> None:
     """Raise `SpecError` if a task cannot have these options. `pricing.estimate` checks those that depend on a price."""
-    for name in ("full_audit", "challenge_blocks", "minimum_speed"):
+    for name in ("full_audit", "minimum_speed"):
         if getattr(options, name):
             raise SpecError(f"this runtime does not support the option {name}")
 

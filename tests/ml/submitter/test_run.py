@@ -6,7 +6,7 @@ import re
 import shutil
 import sys
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from types import ModuleType
@@ -33,11 +33,13 @@ from solvent.ml.submitter.names import find_task
 from solvent.ml.submitter.plan import Plan
 from solvent.ml.submitter.waiting import Waiting
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.workloads import shards
 from solvent.places import data_path
 from solvent.runtime.codec import encode
 from solvent.runtime.executive import Failure
 from solvent.runtime.pallets import balances, proofs, system, tasks
+from solvent.runtime.parameters import TOKEN
 from tests.scenarios.market import BALANCE, HOLDERS, SUBMITTER, DirectChain, Market
 from tests.scenarios.test_withholding import BLOBS
 from tests.scenarios.test_workloads import DirectStage
@@ -73,11 +75,13 @@ def _own_home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(waiting, "FIRST_PAUSE", 0.0)
 
 
-def open_market(folder: Path, has_holders: bool = False) -> Any:
-    """Return the submitter's client of a market with honest workers."""
+def open_market(folder: Path, has_holders: bool = False, has_validator: bool = False) -> Any:
+    """Return the submitter's client of a market with honest workers. Only a validator can hold a demanded state."""
     market = Market(folder, DirectChain({"blobs": BLOBS | {"placement_blocks": 200}} if has_holders else None))
     for suri in HOLDERS if has_holders else ():
         market.holder(suri)
+    if has_validator:
+        market.validator("//Alice")
     stage = DirectStage(folder, market)
     stage.enter("Solver1", SolverStrategy(), 4)
     return InTurns(market.chain, stage.turn)
@@ -187,10 +191,38 @@ def test_a_run_waits_out_what_is_in_the_way_and_says_so(
     assert (troubles, type(events[-1]), client.read(system.NONCES, account(SUBMITTER))) == ([], RunFinished, 2)
 
 
+@pytest.mark.parametrize("spare", [0, TOKEN], ids=["no budget", "budget"])
+def test_a_run_demands_a_withheld_model_if_its_budget_allows(
+    spare: int, compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    client = open_market(tmp_path, has_validator=True)
+    run, get_blob = start(client, compiled, Single()), client.get_blob
+    (task,) = run.submit_round()
+    with run.editing() as journal:
+        journal.limit = journal.entries[0].escrow + journal.fees + spare
+
+    def hide_manifest(root: bytes, max_bytes: int) -> Any:
+        if root == client.read(proofs.PROOFS, task).manifest:
+            raise BlobFailed(404, "nobody has it")
+        return get_blob(root, max_bytes)
+
+    client.get_blob = hide_manifest
+    monkeypatch.setattr(runs, "DOWNLOAD_LOOKS", 2)
+    said = list[str]()
+    with nullcontext() if spare else pytest.raises(PartFailed, match="cannot be fetched"):
+        said.extend(str(event) for event in run if isinstance(event, Waiting))
+    if spare:
+        assert said[1].startswith("Demanded the model of digits on chain.")
+        assert compute_state_root(run.result().state) == client.read(tasks.TASKS, task).final_root
+    else:
+        assert said[1].startswith("Cannot demand the model of digits: the next call to the chain may cost")
+    assert count_gone(client) <= run.journal.limit
+
+
 def test_a_shard_that_cannot_be_fetched_is_replaced(
     compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    client, fetch = open_market(tmp_path), shards.fetch_end
+    client, fetch = open_market(tmp_path, has_validator=True), shards.fetch_end
     run = start(client, compiled, Shards(2, 1, "mean"))
     run.set_budget(100)
     withheld = run.submit_round()[0]
