@@ -10,7 +10,7 @@ KERNEL_SOURCES := $(wildcard ml/exact/csrc/* runtime/blake2b.*)
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-stories test-join test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
+.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-stories test-join test-s3 test-links test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
 
 help:  ## List the targets
 	@./run
@@ -78,8 +78,18 @@ test-join: $(STAMP)  ## With Docker: found a network, join it, earn a fee and au
 	@docker compose version >/dev/null && docker info >/dev/null || { echo "No Docker engine with Compose, so nothing was tested."; exit 1; }
 	$(BIN)/python -m pytest tests/deploy/test_joining.py
 
+test-s3: $(STAMP)  ## A node's --blob-store in a real MinIO, which is installed from conda-forge into build/minio
+	@command -v minio >/dev/null || test -x build/minio/bin/minio || $$(command -v micromamba || command -v conda || echo false) create --quiet --yes --prefix $(CURDIR)/build/minio --channel conda-forge minio-server || \
+		{ echo "No minio, so nothing was tested: put it on the PATH, or install micromamba or conda."; exit 1; }
+	PATH="$$PATH:$(CURDIR)/build/minio/bin" $(BIN)/python -m pytest tests/s3
+
+test-links: $(STAMP)  ## As root: a 300 MB task on machines with NAT, delay and rate limits, while a node dies (20 minutes, 6 GB)
+	@$(BIN)/python -c 'from tests.support.internet import is_possible; exit(not is_possible())' || \
+		{ echo "Nothing was tested: it needs root, /dev/net/tun, and apt-get install iproute2 nftables"; exit 1; }
+	$(BIN)/python -m pytest --capture=no tests/links
+
 test-slow: $(STAMP)  ## The long property tests and stories
-	$(BIN)/python -m pytest -m slow
+	$(BIN)/python -m pytest -m slow --ignore tests/links
 
 # Larger fixtures, and the surface that each release had, are used where they lie beside the checkout.
 FIXTURES := ../shared/compat

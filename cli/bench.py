@@ -450,6 +450,18 @@ def sync(quick: bool, as_json: bool) -> None:
 
 @command.command()
 @bench_options
+def blobs(quick: bool, as_json: bool) -> None:
+    """Measure blob transfer between nodes against HTTP at 0 to 200 ms, and finality during a transfer."""
+    from solvent.bench.network.cluster import ClusterError
+
+    try:
+        measure("network.blobs", quick, as_json)
+    except ClusterError as error:
+        fail(str(error))
+
+
+@command.command()
+@bench_options
 @click.option("--write", is_flag=True, help="Write the measured weights to runtime/weights.py.")
 @click.option(
     "--only",

@@ -11,7 +11,8 @@ from __future__ import annotations
 import logging
 import signal
 import time
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import trio
@@ -21,6 +22,7 @@ from solvent.chain.ledger import IsPrimary, Ledger, open_ledger
 from solvent.chain.pool import Pool
 from solvent.chain.rules import import_later_runtimes, rules_of_block
 from solvent.chain.sync import SyncState
+from solvent.node.blobs.bucket_store import BucketStore
 from solvent.node.blobs.exchange import StoredBlob
 from solvent.node.blobs.holder import BlobHolder
 from solvent.node.blobs.pins import find_pinned, owes_states
@@ -89,7 +91,10 @@ class BaseNode:
             raise
         self.pool = Pool(self.ledger.validate, config.pool)
         holder = config.holder.public if config.holder else b""
-        self.blobs = BlobStore(
+        open_store: Callable[..., BlobStore] = BlobStore
+        if config.bucket is not None:
+            open_store = partial(BucketStore, config.bucket, config.blob_cache)
+        self.blobs = open_store(
             config.blob_path,
             config.blob_capacity,
             config.blob_account_capacity,
@@ -198,7 +203,11 @@ class BaseNode:
                 self._start_metrics(nursery)
                 await self._start(nursery)
                 if self.config.holder is not None:
-                    nursery.start_soon(self._hold_blobs, BlobHolder(self, self.config.holder, self.config.holder_bond))
+                    nursery.start_soon(
+                        self._run_until_stop, BlobHolder(self, self.config.holder, self.config.holder_bond).run
+                    )
+                if isinstance(self.blobs, BucketStore):
+                    nursery.start_soon(self._run_until_stop, self.blobs.run)
                 if self.indexes is not None:
                     nursery.start_soon(follow, self.indexes, self._stop)
                 task_status.started()
@@ -209,10 +218,10 @@ class BaseNode:
         if self._failure is not None:
             raise self._failure
 
-    async def _hold_blobs(self, holder: BlobHolder) -> None:
-        """Run the holder until `stop`."""
+    async def _run_until_stop(self, run: Callable[[], Awaitable[None]]) -> None:
+        """Run a background task until `stop`."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(holder.run)
+            nursery.start_soon(run)
             await self._stop.wait()
             nursery.cancel_scope.cancel()
 

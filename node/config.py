@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from solvent.chain.author import Signer
 from solvent.chain.pool import PoolLimits
@@ -16,6 +16,9 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.genesis import GenesisError, build_genesis
 from solvent.runtime.pallets import system
 from solvent.runtime.parameters import TOKEN
+
+if TYPE_CHECKING:
+    from solvent.node.blobs.bucket import Bucket
 
 DEVELOPMENT_ACCOUNTS = (
     "Alice", "Bob", "Charlie", "Dave", "Eve", "Ferdie", "Submitter", "Solver", "Verifier", "Whistleblower",
@@ -30,6 +33,7 @@ FAUCET_AMOUNT = 2_000 * TOKEN
 """Twice a worker's default bond, or a test network's minimum stake."""
 FAUCET_GRANTS = 5
 """One for each role on a machine."""
+BLOB_CACHE = 2 * 1024**3
 LEAST_WINDOW = 16
 """Fewer past blocks would be gone before a peer that is a little behind can ask for them."""
 
@@ -109,6 +113,9 @@ class NodeConfig:
     faucet: FaucetConfig | None = None
     faucet_url: str = ""
     """The RPC URL of the node to which requests for tokens are referred."""
+    bucket: Bucket | None = None
+    """Where blobs are kept, with only ``blob_cache`` bytes of them on disk; None keeps all on disk."""
+    blob_cache: int = BLOB_CACHE
 
     @property
     def database_path(self) -> Path:

@@ -82,7 +82,7 @@ class Node(BaseNode):
 
     async def _start(self, nursery: trio.Nursery) -> None:
         nursery.start_soon(self._seal)
-        nursery.start_soon(self._hold_blobs, ValidatorHolder(self, self.config.author))
+        nursery.start_soon(self._run_until_stop, ValidatorHolder(self, self.config.author).run)
 
     async def _seal(self) -> None:
         """Author blocks. A block that could include none of the ready extrinsics does not trigger another at once."""

@@ -63,12 +63,16 @@ class BaseHost(ABC):
 
     @abstractmethod
     def stream(
-        self, peer: PeerId, protocol: str, payload: bytes, *, limit: int, timeout: float
+        self, peer: PeerId, protocol: str, payload: bytes, *, limit: int, timeout: float, ahead: int = 1
     ) -> AbstractAsyncContextManager[AsyncIterator[bytes]]: ...
 
     def address_of(self, peer: PeerId) -> str:
         """Return the IP address of a connected peer, which shares the blame; empty where there is none."""
         return ""
+
+    def is_paced(self, peer: PeerId) -> bool:
+        """Return False: the base class knows nothing about its peers' send queues."""
+        return False
 
     async def reach_out(self, count: int) -> bool:
         """Dial nobody: the base class has no address book."""

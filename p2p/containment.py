@@ -9,7 +9,7 @@ Comments in ``p2p/`` cite the library's bugs by these numbers, in brackets:
 2. Non-text names, bad gossip frames and bad keys crash the node: as 1, and `GuardedPubsub` reads frames itself.
 3. Inbound connection slots leak: `GuardedSwarm._handle_inbound_connection`, `solvent.p2p.places`.
 4. Listening silently fails or shares a port: `solvent.p2p.engine.probe`.
-5. A cancelled write corrupts the encrypted session: `GuardedYamux._write_frame` writes whole frames, within 20 s.
+5. A cancelled write corrupts the encrypted session: `GuardedYamux._write_whole` writes whole frames, within 20 s.
 6. Windows and stream counts are not enforced: `_Inspector` checks each frame before the multiplexer.
 7. The multiplexer class is ignored: `_GuardedMuxer`.
 8. Gossip validators deliver a message twice: messages are validated outside the library.
@@ -19,6 +19,8 @@ Comments in ``p2p/`` cite the library's bugs by these numbers, in brackets:
 12. Slow readers cut off the sender, and dead peers linger: credits (`solvent.p2p.requests`) and our own pings.
 13. Unclosed streams block new ones: `open_pipe` wraps every stream.
 14. IPv6 connections have no remote address: `_note_remote_address`.
+15. The reader waits to write its replies, so two busy senders deadlock: `GuardedYamux._send_replies`.
+16. Small frames queue behind megabytes of others: `solvent.p2p.wire`, `GuardedYamux._write_frame`.
 
 Concurrent gossip writes interleave large frames, so `GuardedPubsub.write_msg` replaces the library's. Three features
 are disabled: background identify reads without limit (`solvent.p2p.identify` replaces it); the auto-dialler ignores a
@@ -30,6 +32,7 @@ from __future__ import annotations
 import logging
 import struct
 from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any
 
 import trio
@@ -49,6 +52,7 @@ from libp2p.network.swarm import Swarm
 from libp2p.peer.id import ID
 from libp2p.peer.peerstore import PeerStore
 from libp2p.security.noise.exceptions import PeerIDMismatchesPubkey
+from libp2p.security.noise.io import MAX_PLAINTEXT_LENGTH
 from libp2p.security.noise.transport import PROTOCOL_ID as NOISE
 from libp2p.security.noise.transport import Transport as NoiseTransport
 from libp2p.stream_muxer.muxer_multistream import MuxerMultistream
@@ -61,6 +65,7 @@ from multiaddr import Multiaddr
 from solvent.p2p.addresses import unmapped
 from solvent.p2p.interface import Limits, PeerId
 from solvent.p2p.places import Places
+from solvent.p2p.wire import QuickLock, Wire
 
 _log = logging.getLogger(__name__)
 # The library logs an error, some with a traceback, for every odd thing that a peer does: a peer could fill the disk.
@@ -73,6 +78,12 @@ _LARGEST_WINDOW = 256 * 1024
 _WRITE_SECONDS = 20.0
 """How long the socket may take nothing of a frame before the connection is given up."""
 _CLEANUP_SECONDS = 2.0
+_BULK_BYTES = 16 * 1024
+"""Frames of this size let smaller ones go first."""
+_FRAME_BYTES = MAX_PLAINTEXT_LENGTH - _HEADER.size
+"""The data of the longest frame that is one Noise packet. The library's frames are 17 bytes longer."""
+_REPLY_BYTES = 64 * 1024
+"""Acknowledgements that may wait for a peer that does not read."""
 
 
 class Guard:
@@ -155,20 +166,57 @@ class _ThriftyStream(YamuxStream):
     """A stream that sends a window update when half of the window has been read. The library sends one after every
     read, which costs a frame for each small message."""
 
+    conn: GuardedYamux
+
     async def _auto_tune_and_send_window_update(self, *, bytes_read: int = 0) -> None:
         unread = len(self.conn.stream_buffers.get(self.stream_id, b""))
         if self.target_recv_window - self.recv_window - unread >= self._grow_threshold():
             await super()._auto_tune_and_send_window_update(bytes_read=bytes_read)
+
+    async def widen(self, size: int) -> None:
+        """Let the peer send ``size`` more bytes unread. The library would take a round trip for each doubling."""
+        self.recv_window += size
+        await self.send_window_update(size)
+
+    async def write(self, data: bytes) -> None:
+        """Send what fits into the peer's window without the library's locks, and leave the rest to the library."""
+        rest = memoryview(data)
+        while (size := min(len(rest), self.send_window, self.conn.wire.burst)) and not (
+            self.closed or self.send_closed
+        ):
+            self.send_window -= size
+            frames: list[bytes | memoryview] = []
+            for start in range(0, size, _FRAME_BYTES):
+                body = rest[start : min(start + _FRAME_BYTES, size)]
+                frames += [_HEADER.pack(0, _DATA, 0, self.stream_id, len(body)), body]
+            await self.conn._write_frame(b"".join(frames))
+            rest = rest[size:]
+        if rest:
+            await super().write(bytes(rest))
+
+    async def reset(self) -> None:
+        """End the stream and drop its unread data, which the library would keep and add to for a minute."""
+        try:
+            await super().reset()
+        finally:
+            self.conn.stream_buffers.get(self.stream_id, bytearray()).clear()
+            self.conn._finalize_stream_locked(self, fully_closed=True)
 
 
 class GuardedYamux(Yamux):
     """Yamux that ends, instead of starving or corrupting, a connection that misbehaves."""
 
     def __init__(self, connection: Any, peer: ID, guard: Guard) -> None:
-        self._inspector = _Inspector(connection, guard.limits)
+        self.wire = Wire(connection)
+        self._inspector = _Inspector(self.wire, guard.limits)
         super().__init__(self._inspector, peer, is_initiator=connection.is_initiator)  # type: ignore[arg-type]
         self._inspector.muxer = self
         self._guard = guard
+        self._bulk_lock = QuickLock()
+        self.streams_lock, self._write_lock = QuickLock(), QuickLock()  # type: ignore[assignment]
+        self._reader: trio.lowlevel.Task | None = None
+        self._replies = bytearray()
+        self._has_replies = trio.Event()
 
     async def start(self) -> None:
         """Run until the connection ends. Nothing that a peer does leaves here as an exception [1]."""
@@ -183,6 +231,25 @@ class GuardedYamux(Yamux):
                 with trio.move_on_after(_CLEANUP_SECONDS, shield=True):
                     await self._cleanup_on_error()
 
+    async def handle_incoming(self) -> None:
+        """Read frames until the connection ends, while another task writes the replies to them [15]."""
+        self._reader = trio.lowlevel.current_task()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(self._send_replies)
+            await super().handle_incoming()
+            nursery.cancel_scope.cancel()
+
+    async def _read_data_body(self, length: int) -> bytes:
+        """Read a frame's data without the library's timer for each: a stalled peer fails its next ping."""
+        return await self._inspector.read(length)
+
+    async def _send_replies(self) -> None:
+        while True:
+            await self._has_replies.wait()
+            self._has_replies = trio.Event()
+            with suppress(ConnectionClosedError):  # the reader finds out too
+                await self._write_whole(b"")
+
     async def open_stream(self) -> YamuxStream:
         """Begin a stream."""
         return _as_thrifty(await super().open_stream())
@@ -192,14 +259,31 @@ class GuardedYamux(Yamux):
         return _as_thrifty(await super().accept_stream())
 
     async def _write_frame(self, data: bytes) -> None:
-        """Write one frame whole or end the connection: half an encrypted packet would corrupt all that follows [5]."""
+        """Write a frame. Large ones queue among themselves, so that a small one waits for at most one [16]."""
+        if trio.lowlevel.current_task() is self._reader:
+            self._replies += data
+            self._has_replies.set()
+            if len(self._replies) > _REPLY_BYTES:
+                await self.abort()
+        elif len(data) < _BULK_BYTES:
+            await self._write_whole(data)
+        else:
+            async with self._bulk_lock:
+                await self._write_whole(data)
+
+    async def _write_whole(self, data: bytes) -> None:
+        """Write frames whole or end the connection: half an encrypted packet would corrupt all that follows [5]."""
         async with self._write_lock:
+            if self._replies:
+                data, self._replies = bytes(self._replies) + data, bytearray()
+            if not data:
+                return
             with trio.move_on_after(_WRITE_SECONDS, shield=True) as scope:
                 await self.secured_conn.write(data)
         if scope.cancelled_caught:
             await self.abort()
             raise ConnectionClosedError("the peer is not reading")
-        await trio.lowlevel.checkpoint()
+        await trio.lowlevel.checkpoint_if_cancelled()
 
     async def abort(self) -> None:
         """Close the socket at once: a graceful close would wait for the peer."""

@@ -26,7 +26,7 @@ from solvent.p2p.containment import Guard, GuardedHost, create_keys, protocol_na
 from solvent.p2p.dial_back import DialBack
 from solvent.p2p.discovery import ASK_SECONDS, PeerExchange
 from solvent.p2p.engine import Engine, Notifee, close_host, first_error, probe, resolve
-from solvent.p2p.identify import PARTING_SECONDS, STRANGER_MILLISECONDS, confirm, is_alive, read_identity
+from solvent.p2p.identify import PACED, PARTING_SECONDS, STRANGER_MILLISECONDS, confirm, is_alive, read_identity
 from solvent.p2p.interface import (
     AddressInUse,
     AddressInvalid,
@@ -67,6 +67,10 @@ class Contacts:
     known: bytes = b"[]"
     save: Callable[[bytes], None] = lambda data: None
     public: tuple[str, ...] = ()
+
+
+async def _answer_nothing(peer: PeerId, question: bytes) -> bytes:
+    return b""
 
 
 class SocketHost(BaseHost):
@@ -110,6 +114,7 @@ class SocketHost(BaseHost):
         """Boot nodes at whose address another peer answered, and that peer."""
         self._exchange = PeerExchange(self, self.book)
         DialBack(self)
+        self.serve(PACED, _answer_nothing)
 
     def addresses(self) -> tuple[str, ...]:
         return () if self._engine is None else tuple(f"{one}/p2p/{self._id}" for one in (*self._public, self._listen))
@@ -258,6 +263,7 @@ class SocketHost(BaseHost):
             del engine.peers[peer]
             del self._hosts[peer]
             self.announced.pop(peer, None)
+            engine.paced.discard(peer)
             now = now_milliseconds()
             self.book.on_left(peer, now - self._since.pop(peer, now), now)
             engine.cared_for.pop(peer, trio.CancelScope()).cancel()
@@ -285,7 +291,9 @@ class SocketHost(BaseHost):
             with trio.move_on_after(self._limits.ping_timeout_seconds):
                 seen_at = self._hosts.get(peer.id, "")
                 async with open_pipe(engine.host, peer.id, str(IDENTIFY)) as pipe:
-                    named, networks, public = await read_identity(pipe, peer.id, seen_at)
+                    named, networks, public, is_paced = await read_identity(pipe, peer.id, seen_at)
+                if is_paced:
+                    engine.paced.add(peer.id)
                 if networks and self._prefix not in networks:
                     engine.nursery.start_soon(self._part_with, peer.id, min(networks))
                     return
@@ -392,18 +400,21 @@ class SocketHost(BaseHost):
 
     @asynccontextmanager
     async def stream(
-        self, peer: PeerId, protocol: str, payload: bytes, *, limit: int, timeout: float
+        self, peer: PeerId, protocol: str, payload: bytes, *, limit: int, timeout: float, ahead: int = 1
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         engine = self._running()
         if peer not in engine.peers:
             raise PeerUnreachable(f"{peer} is not connected")
         self._check_request(payload)
         try:
-            async with ask(engine.host, peer, f"{self._prefix}{protocol}", payload, limit, timeout) as chunks:
+            async with ask(engine.host, peer, f"{self._prefix}{protocol}", payload, limit, timeout, ahead) as chunks:
                 yield chunks
         except AnswerInvalid as error:
             self.report(peer, VIOLATION_POINTS, str(error))
             raise
+
+    def is_paced(self, peer: PeerId) -> bool:
+        return self._engine is not None and peer in self._engine.paced
 
     def disconnect(self, peer: PeerId) -> None:
         engine = self._engine

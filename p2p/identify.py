@@ -21,6 +21,8 @@ from solvent.p2p.requests import Malformed, Pipe, open_pipe
 _log = logging.getLogger(__name__)
 _RECORD_BYTES = 16 * 1024
 _ADDRESSES = 8
+PACED = "/paced/1"
+"""A protocol without requests. Listing it says that a node keeps its send queue short; 0.1.0 and 0.2.0 do not."""
 _NETWORK = re.compile(r"/solvent/\w{1,64}(?=/)", re.ASCII)
 STRANGER_MILLISECONDS = 60_000
 """How long a node of another chain is refused: soon its owner may have given it the right genesis file."""
@@ -37,6 +39,7 @@ class Identity(NamedTuple):
     addresses: list[Address]
     networks: set[str]
     public: Address | None = None
+    is_paced: bool = False
 
 
 async def read_identity(pipe: Pipe, peer: PeerId, seen_at: str) -> Identity:
@@ -62,7 +65,8 @@ async def read_identity(pipe: Pipe, peer: PeerId, seen_at: str) -> Identity:
             addresses.append(Address("ip6" if ":" in seen_at else "ip4", seen_at, address.port, peer))
         elif not addresses and public is None:
             public = Address(address.kind, address.host, address.port, peer)
-    return Identity(addresses, {found[0] for one in record.protocols if (found := _NETWORK.match(str(one)))}, public)
+    networks = {found[0] for one in record.protocols if (found := _NETWORK.match(str(one)))}
+    return Identity(addresses, networks, public, any(str(one).endswith(PACED) for one in record.protocols))
 
 
 async def confirm(public: Address, seen_at: str) -> Address | None:

@@ -228,12 +228,17 @@ class Host(Protocol):
         ...
 
     def stream(
-        self, peer: PeerId, protocol: str, payload: bytes, *, limit: int, timeout: float
+        self, peer: PeerId, protocol: str, payload: bytes, *, limit: int, timeout: float, ahead: int = 1
     ) -> AbstractAsyncContextManager[AsyncIterator[bytes]]:
         """Ask a peer and read its answer chunk by chunk: ``limit`` bytes in total, ``timeout`` seconds for each chunk.
 
-        Reading slowly slows the sender down. Leaving the context before the end tells the peer to stop.
+        Reading slowly slows the sender down, except for the first ``ahead`` chunks. If those are several, all ``limit``
+        bytes may wait unread. Leaving the context before the end tells the peer to stop.
         """
+        ...
+
+    def is_paced(self, peer: PeerId) -> bool:
+        """Return whether a peer is known to send its gossip ahead of long answers, however many are requested."""
         ...
 
     def report(self, peer: PeerId, points: int, reason: str) -> None:

@@ -220,7 +220,7 @@ class MemoryHost(BaseHost):
 
     @asynccontextmanager
     async def stream(
-        self, peer: PeerId, protocol: str, payload: bytes, *, limit: int, timeout: float
+        self, peer: PeerId, protocol: str, payload: bytes, *, limit: int, timeout: float, ahead: int = 1
     ) -> AsyncIterator[AsyncIterator[bytes]]:
         if peer not in self._peers:
             raise PeerUnreachable(f"{peer} is not connected")

@@ -4,10 +4,13 @@ Everything on the stream is a message: its length in four bytes, then its bytes.
 then on one *credit* (an empty message) for each chunk that it is ready to read; a chunk has a status byte in front: a
 chunk, the end, or a refusal with its reason. A sender that is not being read would otherwise be cut off after five
 seconds [12], and a slow reader would hold megabytes. Asking for less than everything is how a long answer is resumed.
+
+The protocol's name, the request and the first credits are sent together, so a request takes one round trip.
 """
 
 from __future__ import annotations
 
+import itertools
 import logging
 from collections.abc import AsyncGenerator, AsyncIterator
 from contextlib import aclosing, asynccontextmanager
@@ -16,8 +19,9 @@ from typing import Any
 import trio
 from libp2p.exceptions import BaseLibp2pError
 from libp2p.peer.id import ID
+from libp2p.utils import encode_varint_prefixed
 
-from solvent.p2p.containment import GuardedHost, protocol_name
+from solvent.p2p.containment import GuardedHost
 from solvent.p2p.interface import (
     AnswerInvalid,
     Limits,
@@ -34,7 +38,11 @@ _CHUNK, _END, _REFUSAL = 0, 1, 2
 _REASON_BYTES = 256
 _OPEN_SECONDS = 10.0
 _RESET_SECONDS = 2.0
-_READ_BYTES = 256 * 1024
+_READ_BYTES = 512 * 1024
+_MULTISTREAM = b"/multistream/1.0.0\n"
+_CREDIT = bytes(4)
+_SMALL_BYTES = 128 * 1024
+"""An answer of this size fits into the window that every stream starts with."""
 STREAM_ERRORS = (BaseLibp2pError, trio.BrokenResourceError, trio.ClosedResourceError, KeyError, OSError)
 """What the library raises when a stream or connection ends; the last two come from races with its own cleaning up."""
 
@@ -44,19 +52,34 @@ class Malformed(NetworkError):
 
 
 class Pipe:
-    """One of the library's streams, read and written by message. Mutable."""
+    """One of the library's streams, read and written by message. Mutable.
 
-    def __init__(self, stream: Any) -> None:
-        self._stream = stream
+    If this side has proposed a protocol, the peer must repeat the lines of that proposal (``echo``) before its data.
+    """
+
+    def __init__(self, stream: Any, echo: tuple[bytes, ...] = ()) -> None:
+        self._stream, self._echo = stream, echo
         self._buffer = bytearray()
 
     async def receive_exactly(self, size: int) -> bytes:
         """Return ``size`` bytes. Raises one of the library's errors when the stream ends before."""
+        if self._echo:
+            await self._receive_echo()
         while len(self._buffer) < size:
             self._buffer += await self._stream.read(_READ_BYTES)
-        data = bytes(self._buffer[:size])
+        data = bytes(memoryview(self._buffer)[:size])
         del self._buffer[:size]
         return data
+
+    async def _receive_echo(self) -> None:
+        lines, self._echo = self._echo, ()
+        for line in lines:
+            if await self.receive_varint_prefixed(_REASON_BYTES) != line:
+                raise RequestRefused(f"the peer does not support {line.decode().strip()}")
+
+    async def widen(self, size: int) -> None:
+        """Let the peer send ``size`` more bytes before any of them is read."""
+        await self._stream.muxed_stream.widen(size)
 
     async def receive(self, most: int) -> bytes:
         """Return the next message. Raises `Malformed` when it is longer than ``most``."""
@@ -91,19 +114,20 @@ async def open_pipe(host: GuardedHost, peer: PeerId, protocol: str) -> AsyncIter
     if not host.get_network().get_connections(ID.from_base58(peer)):
         raise RequestFailed(f"{protocol}: the peer has disconnected")  # the library would dial it
     with trio.move_on_after(_OPEN_SECONDS, shield=True):  # half an opening would leak its place in the multiplexer
-        stream = await host.new_stream(ID.from_base58(peer), [protocol_name(protocol)])
+        stream = await host.get_network().new_stream(ID.from_base58(peer))
     if stream is None:
         raise RequestTimedOut(f"{protocol}: the peer did not open a stream")
     try:
-        yield Pipe(stream)
+        proposal = (_MULTISTREAM, f"{protocol}\n".encode())
+        await stream.write(b"".join(map(encode_varint_prefixed, proposal)))
+        yield Pipe(stream, proposal)
     finally:
         with trio.move_on_after(_RESET_SECONDS, shield=True):
             await stream.reset()
 
 
-async def _ask_for_chunk(pipe: Pipe, limit: int) -> bytes | None:
-    """Spend one credit; return the chunk, or None at the end."""
-    await pipe.send(b"")
+async def _receive_chunk(pipe: Pipe, limit: int) -> bytes | None:
+    """Return the next chunk, or None at the end."""
     message = await pipe.receive(1 + max(limit, _REASON_BYTES))
     status = message[0] if message else None
     if status == _END:
@@ -117,15 +141,17 @@ async def _ask_for_chunk(pipe: Pipe, limit: int) -> bytes | None:
 
 @asynccontextmanager
 async def ask(
-    host: GuardedHost, peer: PeerId, protocol: str, payload: bytes, limit: int, timeout: float
+    host: GuardedHost, peer: PeerId, protocol: str, payload: bytes, limit: int, timeout: float, ahead: int = 1
 ) -> AsyncIterator[AsyncIterator[bytes]]:
-    """Ask, and yield the chunks of the answer. Raises `RequestFailed`."""
+    """Ask, and yield the chunks of the answer; the peer may send the first ``ahead`` unread. Raises `RequestFailed`."""
 
     async def chunks(pipe: Pipe) -> AsyncGenerator[bytes, None]:
         left = limit
-        while True:
+        for number in itertools.count():
             with _told(protocol), trio.fail_after(timeout):
-                chunk = await _ask_for_chunk(pipe, left)
+                if number > ahead:
+                    await pipe.send_raw(_CREDIT)
+                chunk = await _receive_chunk(pipe, left)
             if chunk is None:
                 return
             left -= len(chunk)
@@ -134,7 +160,9 @@ async def ask(
     with _told(protocol):
         async with open_pipe(host, peer, protocol) as pipe:
             with trio.fail_after(timeout):
-                await pipe.send(payload)
+                if ahead > 1 or _SMALL_BYTES < limit <= _READ_BYTES:
+                    await pipe.widen(limit)
+                await pipe.send_raw(len(payload).to_bytes(4, "big") + payload + _CREDIT * (ahead + 1))  # and the end
             async with aclosing(chunks(pipe)) as answer:
                 yield answer
 

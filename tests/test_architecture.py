@@ -51,7 +51,7 @@ HOMES: dict[str, set[str]] = {
     "hypercorn": {"rpc"},
     "prometheus_client": {"rpc", "cli/worker/metrics.py"},
     "httpx": {"solvent"},
-    "fsspec": {"solvent/remote.py"},
+    "fsspec": {"solvent/remote.py", "node/blobs/bucket.py"},
     "aiohttp": {"solvent/remote.py"},
     "yarl": {"solvent/remote.py"},
     "botocore": {"solvent/remote.py"},

@@ -35,7 +35,7 @@ def check_node(joining: Joining, genesis: dict[str, Any], folder: Path) -> Itera
     slots = SlotClock(system.parameters(state).block.slot_milliseconds)
     running = _find_running(local_url(joining.serving.rpc_interface, joining.serving.rpc_port), hash_)
     yield _check_keys(joining, folder, running)
-    yield _check_disk(folder, joining.serving.blob_capacity)
+    yield _check_disk(folder, joining.serving.blob_cache if joining.serving.bucket else joining.serving.blob_capacity)
     yield _check_rpc(joining, running)
     listen = joining.listen
     public_port = parse_address(joining.public_addr[0]).port if joining.public_addr else 0

@@ -14,7 +14,8 @@ import click
 from solvent.cli.options import IP_ADDRESS, SizeType, combine
 from solvent.cli.output import AMOUNT
 from solvent.cli.suri import SURI_HELP, read_secret
-from solvent.node.config import FAUCET_AMOUNT, FAUCET_GRANTS, FaucetConfig, NodeConfig
+from solvent.node.blobs.bucket import Bucket, BucketInvalid, open_bucket
+from solvent.node.config import BLOB_CACHE, FAUCET_AMOUNT, FAUCET_GRANTS, FaucetConfig, NodeConfig
 from solvent.node.keystore import SeedSigner
 from solvent.rpc.transport.settings import Network, RpcLimits, RpcSettings
 from solvent.runtime.parameters import TOKEN
@@ -50,6 +51,8 @@ class Serving:
     faucet: str | None = None
     faucet_amount: int = FAUCET_AMOUNT
     faucet_per_address: int = FAUCET_GRANTS
+    bucket: Bucket | None = None
+    blob_cache: int = BLOB_CACHE
 
     @property
     def rpc_interface(self) -> str:
@@ -76,6 +79,8 @@ class Serving:
             holder=SeedSigner(read_secret(self.holder)) if self.holder else None,
             holder_bond=self.holder_bond,
             faucet=self._faucet(),
+            bucket=self.bucket,
+            blob_cache=self.blob_cache,
         )
 
     def _faucet(self) -> FaucetConfig | None:
@@ -89,6 +94,15 @@ class Serving:
             self.methods == "auto" and ip_address(self.rpc_interface).is_loopback
         )
         return RpcSettings(self.limits, self.cors, allows_unsafe, self.methods == "unsafe", self.trusted_proxies)
+
+
+def _open_bucket(url: str | None, endpoint: str | None) -> Bucket | None:
+    if url is None and endpoint is not None:
+        raise click.UsageError("--s3-endpoint needs --blob-store")
+    try:
+        return None if url is None else open_bucket(url, endpoint or "")
+    except BucketInvalid as error:
+        raise click.BadParameter(str(error), param_hint="--blob-store") from None
 
 
 def _split(_: click.Context, __: click.Parameter, value: str | None) -> tuple[str, ...]:
@@ -118,7 +132,20 @@ _OPTIONS = combine(
         default="20GiB",
         show_default=True,
         type=SizeType(),
-        help="Use at most this much disk space for blobs.",
+        help="Use at most this much space for blobs, on disk or in --blob-store.",
+    ),
+    click.option(
+        "--blob-store",
+        metavar="URL",
+        help="Keep blobs in S3-compatible storage, such as s3://bucket/node-1. Each node needs its own prefix.",
+    ),
+    click.option("--s3-endpoint", metavar="URL", help="Reach --blob-store at this server. Default: Amazon S3."),
+    click.option(
+        "--blob-cache",
+        default="2GiB",
+        show_default=True,
+        type=SizeType(),
+        help="With --blob-store: also keep this much of the recently used blobs on disk.",
     ),
     click.option(
         "--holder",
@@ -251,6 +278,7 @@ def serving_options(function: Callable[..., Any]) -> Callable[..., Any]:
         for name in ("rpc", "prometheus"):
             if given[f"{name}_host"] and given[f"{name}_external"]:
                 raise click.UsageError(f"--{name}-host names one interface, and --{name}-external all; use one of them")
+        given["bucket"] = _open_bucket(given.pop("blob_store"), given.pop("s3_endpoint"))
         if given.pop("no_prometheus"):
             given["prometheus_port"] = None
         said = {one.name: given.pop(one.name) for one in fields(Serving) if one.name in given}

@@ -10,7 +10,7 @@
     |-- BlobOffsetMismatch    a resumed upload that does not continue where the stored part ends
     |-- BlobBusy              another request is uploading the same blob, or too many are being fetched
     |-- BlobMissing           neither this node nor a peer of it holds the blob
-    `-- BlobUnavailable       a peer holds it, but its bytes stopped coming; what came is kept for the next try
+    `-- BlobUnavailable       a peer or the node's bucket holds it, but its bytes stopped coming; try again
 """
 
 from __future__ import annotations
@@ -59,4 +59,4 @@ class BlobMissing(BlobError):
 
 
 class BlobUnavailable(BlobError):
-    """Peers have the blob, but all of them stopped sending it."""
+    """Peers have the blob, but all of them stopped sending it; or the node's bucket has it, and does not answer."""

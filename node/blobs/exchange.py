@@ -13,7 +13,7 @@ from collections.abc import AsyncGenerator
 import trio
 
 from solvent.node.blobs.errors import BlobBusy, BlobMissing
-from solvent.node.blobs.fetch import IDLE_SECONDS, Fetch
+from solvent.node.blobs.fetch import IDLE_SECONDS, Fetch, Streams
 from solvent.node.blobs.server import BlobServer
 from solvent.node.blobs.store import BlobStore
 from solvent.p2p.interface import Host
@@ -31,18 +31,17 @@ class StoredBlob:
     """A blob that this node holds."""
 
     def __init__(self, store: BlobStore, root: bytes) -> None:
-        """Open a stored blob. Raises `BlobMissing`."""
+        """Open a stored blob. Raises `BlobMissing` or `BlobUnavailable`."""
         size = store.size(root)
         if size is None:
             store.wanted.note(root)
             raise BlobMissing(f"this node does not hold blob {root.hex()}")
+        store.require_readable(root)
         self._store, self._root, self.size = store, root, size
 
-    async def read(self, start: int, end: int) -> AsyncGenerator[bytes, None]:
-        """Yield bytes ``start`` to ``end`` (exclusive), in pieces."""
-        for piece in self._store.read(self._root, start, end):
-            yield piece
-            await trio.lowlevel.checkpoint()
+    def read(self, start: int, end: int) -> AsyncGenerator[bytes, None]:
+        """Yield bytes ``start`` to ``end`` (exclusive), in pieces. Raises `BlobUnavailable`."""
+        return self._store.pieces(self._root, start, end)
 
 
 class ArrivingBlob:
@@ -63,6 +62,7 @@ class BlobExchange:
         self._host, self._store, self._idle_seconds = host, store, idle_seconds
         self._server = BlobServer(host, store)
         self._fetches: dict[bytes, Fetch] = {}
+        self._streams = Streams()
         self._missing: OrderedDict[bytes, float] = OrderedDict()
         self._nursery: trio.Nursery | None = None
 
@@ -91,7 +91,7 @@ class BlobExchange:
             raise BlobMissing(f"neither this node nor a peer of it holds blob {root.hex()}")
         if len(self._fetches) >= FETCHES and not is_owed:
             raise BlobBusy(f"{FETCHES} blobs are being fetched from peers already; try again")
-        fetch = self._fetches[root] = Fetch(root, self._host, self._store, self._idle_seconds)
+        fetch = self._fetches[root] = Fetch(root, self._host, self._store, self._streams, self._idle_seconds)
         self._nursery.start_soon(self._run, fetch)
         return fetch
 

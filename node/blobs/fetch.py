@@ -1,18 +1,22 @@
 """One blob fetched from peers, by its root: verified unit by unit, from several peers at once, and readable meanwhile.
 
 Every connected peer is asked whether it has the blob; if none does, more nodes are dialled and asked. The first that
-has it proves the size with the last unit (`solvent.node.blobs.units`). Each source is then asked for runs of units: one
-at first, and twice as many after each success. An invalid unit lowers its sender's score and excludes it from this
-fetch; units from others are kept. A fetch lasts while it has readers and makes progress. It ends after `IDLE_SECONDS`
-without either, and its data stays on disk for the next attempt. Peers that connect meanwhile are asked too.
+has it proves the size with the last unit (`solvent.node.blobs.units`). Each source is then asked for runs of units,
+as many as fill its link (`solvent.node.blobs.window`). An invalid unit lowers its sender's score and excludes it from
+this fetch; units from others are kept. A fetch lasts while it has readers and makes progress. It ends after
+`IDLE_SECONDS` without either, and its data stays on disk for the next attempt. Peers that connect meanwhile are asked
+too.
 """
 
 from __future__ import annotations
 
 import logging
 import math
-from collections.abc import AsyncGenerator
-from contextlib import aclosing
+from collections.abc import AsyncGenerator, Iterator
+from contextlib import aclosing, contextmanager
+from dataclasses import dataclass, field
+from typing import NamedTuple
+from weakref import WeakValueDictionary
 
 import trio
 
@@ -32,9 +36,12 @@ from solvent.chain.messages import (
 )
 from solvent.node.blobs.errors import BlobError, BlobMissing, BlobUnavailable
 from solvent.node.blobs.parts import Part
+from solvent.node.blobs.server import STREAMS_PER_PEER
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES, unit_count, verify_unit
-from solvent.p2p.interface import Host, NetworkError, PeerId
+from solvent.node.blobs.window import LARGEST, RUNS, Window
+from solvent.p2p.interface import Host, NetworkError, PeerId, RequestRefused
+from solvent.runtime.errors import SolventError
 
 IDLE_SECONDS = 30.0
 ASK_SECONDS = 5.0
@@ -43,9 +50,9 @@ UNIT_SECONDS = 15.0
 AGAIN_SECONDS = 5.0
 """After which a peer that did not help is asked again, should the fetch still run."""
 SENDERS = 6
-"""Peers that send at once: each holds one unit in memory."""
-HEDGE_SECONDS = 0.5
-"""After `Fetch.hurry`, how long a peer is idle before it is asked for units that others have yet to send."""
+"""Peers that send at once."""
+PATIENCE_SECONDS, HEDGE_SECONDS = 2.0, 0.5
+"""How long a peer is idle before it is asked for units that others have yet to send, before and after `Fetch.hurry`."""
 STRANGERS = 8
 """Nodes that are dialled when no peer holds the blob."""
 BAD_UNIT_POINTS = -50
@@ -53,11 +60,63 @@ BAD_UNIT_POINTS = -50
 logger = logging.getLogger("solvent.blobs")
 
 
+class Streams:
+    """The streams that all fetches together may have open to each peer; it would refuse more. Mutable."""
+
+    def __init__(self) -> None:
+        self._free: WeakValueDictionary[PeerId, trio.Semaphore] = WeakValueDictionary()
+
+    def of(self, peer: PeerId) -> trio.Semaphore:
+        """Return the semaphore of a peer's free streams."""
+        return self._free.setdefault(peer, trio.Semaphore(STREAMS_PER_PEER))
+
+
+class _Unit(NamedTuple):
+    """A verified unit, and its unit root."""
+
+    number: int
+    data: bytes
+    root: bytes
+
+
+@dataclass
+class _Source:
+    """A peer that says it holds a blob of ``size`` bytes, and the ``runs`` that it is sending. Mutable."""
+
+    peer: PeerId
+    size: int
+    window: Window
+    streams: trio.Semaphore
+    runs: list[range] = field(default_factory=list)
+    is_proven: trio.Event = field(default_factory=trio.Event)
+    in_flight: int = 0
+    delivered: int = 0
+    """Units that have arrived so far."""
+    may_add: bool = True
+    """Whether it accepts several runs at once."""
+    is_short: bool = False
+    """Whether it has ended a run early."""
+    error: Exception | None = None
+
+    @contextmanager
+    def ending_on_error(self, runs: trio.Nursery) -> Iterator[None]:
+        """Cancel all runs if the body fails, and keep the first error, outside any exception group."""
+        try:
+            yield
+        except (SolventError, OSError) as error:
+            self.error = self.error or error
+            runs.cancel_scope.cancel()
+
+
 class Fetch:
     """The download of one blob from peers. Mutable. `run` fetches; any number of readers wait for `size` and `read`."""
 
-    def __init__(self, root: bytes, host: Host, store: BlobStore, idle_seconds: float = IDLE_SECONDS) -> None:
+    def __init__(self, root: bytes, host: Host, store: BlobStore, streams: Streams, idle_seconds: float) -> None:
         self.root, self._host, self._store, self._idle_seconds = root, host, store, idle_seconds
+        self._streams = streams
+        self._has_begun = store.fetching_path(root).exists()
+        """Whether the first units were requested, in this fetch or an earlier one."""
+        self._tried: set[PeerId] = set()
         self._part: Part | None = None
         self._failure: BlobError | None = None
         self._is_stored = False
@@ -67,7 +126,7 @@ class Fetch:
         self._changed = trio.Event()
         self._opening = trio.Lock()
         self._senders = trio.CapacityLimiter(SENDERS)
-        self._patience = math.inf
+        self._patience = PATIENCE_SECONDS
         self._active: set[PeerId] = set()
         self._next_ask: dict[PeerId, float] = {}
         self._scope = trio.CancelScope()
@@ -90,15 +149,16 @@ class Fetch:
                 self._wanted = index
                 await self._wait()
             self.touch()
-            yield self._read_bytes(start, stop)
+            if self._is_stored or self._failure is not None:  # the partial file is closed
+                break
+            yield self._part.read(start, stop)
             start = stop
-
-    def _read_bytes(self, start: int, stop: int) -> bytes:
-        if not self._is_stored and self._failure is None and self._part is not None:
-            return self._part.read(start, stop)
-        if self._store.size(self.root) is None:
-            raise self._failure or BlobUnavailable(f"blob {self.root.hex()} has been dropped to make room")
-        return b"".join(self._store.read(self.root, start, stop))
+        if start < end:
+            if self._failure is not None and self._store.size(self.root) is None:
+                raise self._failure
+            async with aclosing(self._store.pieces(self.root, start, end)) as pieces:
+                async for piece in pieces:
+                    yield piece
 
     async def _wait(self) -> None:
         """Wait for a change. Progress since the last call keeps the fetch alive; waiting alone does not."""
@@ -169,19 +229,25 @@ class Fetch:
 
     async def _get_from(self, peer: PeerId) -> None:
         """Fetch units from one peer for as long as it is useful."""
-        self._next_ask[peer] = trio.current_time() + AGAIN_SECONDS
+        self._next_ask[peer], is_bold = trio.current_time() + AGAIN_SECONDS, False
         try:
+            began = trio.current_time()
             size = await self._ask_size(peer)
+            # A large first window delays the votes of a peer that is not paced, and times out on a very slow link.
+            is_bold = self._host.is_paced(peer) and peer not in self._tried
+            window = Window(LARGEST if is_bold else 1, trio.current_time() - began)
+            self._tried.add(peer)
             self._is_held = True
             async with self._senders:
-                part = await self._settle_size(peer, size)
-                await self._get_units(peer, part)
+                await self._get_units(_Source(peer, size, window, self._streams.of(peer)))
         except MalformedMessage as error:
             logger.info("%s sent invalid data for blob %s: %s", peer, self.root.hex(), error)
             self._next_ask[peer] = math.inf
             self._host.report(peer, BAD_UNIT_POINTS, f"blob {self.root.hex()}: {error}")
         except NetworkError as error:
             logger.debug("blob %s from %s: %s", self.root.hex(), peer, error)
+            if is_bold:
+                self._next_ask[peer] = 0.0
         except BlobError as error:
             self._give_up(error)
         except OSError as error:
@@ -199,20 +265,38 @@ class Fetch:
         answer = await self._host.request(peer, f"/{BLOB_SIZE}", question, limit=MAX_REQUEST_BYTES, timeout=ASK_SECONDS)
         return decode_message(BlobSize, answer).size
 
-    async def _settle_size(self, peer: PeerId, size: int) -> Part:
-        """Verify the size that the first source proves, and require the same of the others."""
-        if self._part is None:
-            last = unit_count(size) - 1
-            async with aclosing(self._units(peer, size, range(last, last + 1))) as units:
-                async for index, data in units:
-                    await self._open_part(size, index, data)
-        if self._part is None:
-            raise MalformedMessage(f"it sent no unit of the {size} bytes it said there are")
-        if self._part.size != size:
-            raise MalformedMessage(f"it said {size} bytes, and there are {self._part.size}")
-        return self._part
+    async def _get_units(self, source: _Source) -> None:
+        """Keep a source's window full until the blob is whole. Raises the first error of one of its runs."""
+        async with trio.open_nursery() as nursery:
+            with source.ending_on_error(nursery):
+                if self._part is None:
+                    await self._prove_size(nursery, source)
+                if self._part is None:
+                    raise MalformedMessage(f"it sent no unit of the {source.size} bytes it said there are")
+                if self._part.size != source.size:
+                    raise MalformedMessage(f"it said {source.size} bytes, and there are {self._part.size}")
+                for units in source.runs:
+                    self._part.claim(units)
+                source.is_proven.set()
+                await self._fill(nursery, source, self._part)
+        if source.error is not None:
+            raise source.error
 
-    async def _open_part(self, size: int, index: int, data: bytes) -> None:
+    async def _prove_size(self, nursery: trio.Nursery, source: _Source) -> None:
+        """Fetch the last unit. The first source is asked for the first units too, which saves a round trip."""
+        last, start = unit_count(source.size) - 1, 0
+        async with source.streams:
+            if source.window.size == LARGEST and not self._has_begun:
+                self._has_begun = True
+                while start < last and source.streams.value >= STREAMS_PER_PEER - RUNS:
+                    source.streams.acquire_nowait()
+                    self._start_run(nursery, source, range(start, min(start + MAX_UNITS, last)))
+                    start += MAX_UNITS
+            async with aclosing(self._units(source, range(last, last + 1))) as arriving:
+                async for unit in arriving:
+                    await self._open_part(source.size, unit)
+
+    async def _open_part(self, size: int, unit: _Unit) -> None:
         """Open the partial file once the size is proven, and recover an earlier fetch's data."""
         async with self._opening:
             if self._part is not None:
@@ -221,7 +305,7 @@ class Fetch:
             try:
                 for _ in part.recover():
                     await trio.lowlevel.checkpoint()
-                part.write(index, data)
+                part.write(*unit)
             finally:
                 self._part = part
             self._on_progress()
@@ -230,40 +314,86 @@ class Fetch:
         self._progress_time = trio.current_time()
         self._tell()
 
-    async def _get_units(self, peer: PeerId, part: Part) -> None:
-        most, hedge = 1, math.inf
-        while not part.is_whole:
-            units = part.take(self._wanted, most)
-            if not units and trio.current_time() >= hedge:
-                units = part.pick_outstanding()
-            if not units:
-                hedge = min(hedge, trio.current_time() + self._patience)
-                with trio.move_on_at(hedge):
-                    await self._changed.wait()
+    async def _fill(self, nursery: trio.Nursery, source: _Source, part: Part) -> None:
+        """Request runs whenever the window has room. An idle source is asked for what others have yet to send."""
+        idle_since = math.inf
+        while not part.is_whole and not source.is_short:
+            if source.runs and not (source.may_add and source.streams.value):
+                await self._changed.wait()
                 continue
-            try:
-                async with aclosing(self._units(peer, part.size, units)) as arriving:
-                    async for index, data in arriving:
-                        part.write(index, data)
-                        self._on_progress()
-            finally:
-                short = not part.has(units[-1])
-                part.give_back(units)
-            if short:
-                return
-            most = min(2 * most, MAX_UNITS)
+            if source.runs:
+                source.streams.acquire_nowait()
+            else:
+                await source.streams.acquire()  # it queues only for its first, so that every fetch gets one
+            most, now = source.window.next_run(source.in_flight), trio.current_time()
+            units = part.take(self._wanted, most)
+            if units:
+                idle_since = math.inf
+            elif not source.runs:
+                idle_since = min(idle_since, now)
+                units = part.pick_outstanding(most) if now >= idle_since + self._patience else units
+            if units:
+                self._start_run(nursery, source, units)
+                continue
+            source.streams.release()
+            with trio.move_on_at(math.inf if source.runs else idle_since + self._patience):
+                await self._changed.wait()
 
-    async def _units(self, peer: PeerId, size: int, units: range) -> AsyncGenerator[tuple[int, bytes], None]:
+    def _start_run(self, nursery: trio.Nursery, source: _Source, units: range) -> None:
+        """Request a run in the background, on a stream that the caller has acquired."""
+        is_one_of_several = source.may_add
+
+        async def run() -> None:
+            with source.ending_on_error(nursery):
+                try:
+                    await self._get_run(source, units)
+                except RequestRefused:
+                    if not is_one_of_several:
+                        raise
+                    source.may_add = False  # a busy peer still serves one run at a time
+                finally:
+                    self._end_run(source, units)
+
+        source.runs.append(units)
+        source.in_flight += len(units)
+        nursery.start_soon(run)
+
+    def _end_run(self, source: _Source, units: range) -> None:
+        source.runs.remove(units)
+        source.streams.release()
+        if self._part is not None and source.is_proven.is_set():
+            self._part.give_back(units)
+        self._tell()
+
+    async def _get_run(self, source: _Source, units: range) -> None:
+        began, before, count = trio.current_time(), source.delivered, 0
+        try:
+            async with aclosing(self._units(source, units)) as arriving:
+                async for unit in arriving:
+                    await source.is_proven.wait()
+                    assert self._part is not None
+                    self._part.write(*unit)
+                    source.delivered, source.in_flight, count = source.delivered + 1, source.in_flight - 1, count + 1
+                    self._on_progress()
+        finally:
+            source.in_flight -= len(units) - count
+        source.is_short = source.is_short or count < len(units)
+        source.window.on_run(source.delivered - before, trio.current_time() - began)
+
+    async def _units(self, source: _Source, units: range) -> AsyncGenerator[_Unit, None]:
         """Ask for consecutive units and yield them, verified. Raises `MalformedMessage` for a false one."""
         question = encode_message(BlobUnitsRequest(self.root, units.start, len(units)))
         limit = len(units) * MAX_UNIT_MESSAGE_BYTES
-        async with self._host.stream(peer, f"/{BLOB_UNITS}", question, limit=limit, timeout=UNIT_SECONDS) as chunks:
+        async with self._host.stream(
+            source.peer, f"/{BLOB_UNITS}", question, limit=limit, timeout=UNIT_SECONDS, ahead=len(units)
+        ) as chunks:
             index = units.start
             async for chunk in chunks:
                 unit = decode_message(BlobUnit, chunk)
                 if index == units.stop:
                     raise MalformedMessage("it sent more units than were asked for")
-                if not verify_unit(self.root, size, index, unit.data, unit.path):
+                unit_root = verify_unit(self.root, source.size, index, unit.data, unit.path)
+                if unit_root is None:
                     raise MalformedMessage(f"unit {index} does not belong to the blob")
-                yield index, unit.data
+                yield _Unit(index, unit.data, unit_root)
                 index += 1

@@ -74,6 +74,7 @@ class BlobHolder:
         """Blobs that this node could not store since it last looked."""
         self._judged: dict[bytes, bool | None] = {}
         """Task -> whether its data are the samples that it names; None while they are read."""
+        self._answering: set[ChallengeKey] = set()
         self._was_registered = self._is_told = False
 
     async def run(self) -> None:
@@ -105,13 +106,15 @@ class BlobHolder:
             self._fetch_all(nursery, name, missing)
             if not missing and self._is_true(nursery, name, tasks.TASKS.get(state, name)):
                 self._send("sign_receipt", blobs.SignReceipt(name))
-        self._answer_all(state, account)
+        self._answer_all(nursery, state, account)
 
-    def _answer_all(self, state: State, account: bytes, name: bytes = b"") -> None:
+    def _answer_all(self, nursery: trio.Nursery, state: State, account: bytes, name: bytes = b"") -> None:
         """Answer the challenges to an account: all, or those in one placement."""
         for key, _ in blobs.CHALLENGES.items(state):
-            if key.holder == account and name in (b"", key.placement):
-                self._answer(key, (blobs.ITEMS.get(state, key.placement) or ())[key.item : key.item + 1])
+            if key.holder == account and name in (b"", key.placement) and key not in self._answering:
+                for item in (blobs.ITEMS.get(state, key.placement) or ())[key.item : key.item + 1]:
+                    self._answering.add(key)
+                    nursery.start_soon(self._answer, key, item)
 
     def _register(self) -> None:
         """Register with the bond, only once. Otherwise a holder that left, or was removed for a failed chunk challenge,
@@ -153,14 +156,15 @@ class BlobHolder:
         """Check a task's data in the background."""
         try:
             if not groups.is_closed(self._node.ledger.state(), name):  # else it is encrypted, and only readers can tell
-                await trio.to_thread.run_sync(check_samples, self._node.blobs.path(spec.data_blob), spec.data)
+                async with self._node.blobs.on_disk(spec.data_blob) as path:
+                    await trio.to_thread.run_sync(check_samples, path, spec.data)
             if spec.scalar_names and spec.scalars_blob != spec.scalars_root:
                 raise WrongSamples(f"its table of step scalars is not {spec.scalars_root.hex()}")
             self._judged[name] = True
         except (WrongSamples, FileNotFoundError) as error:  # a placement may leave the data out
             self._judged[name] = False
             logger.warning("no receipt for task %s: its data do not match its roots: %s", name.hex(), error)
-        except OSError as error:
+        except (BlobUnavailable, OSError) as error:
             self._judged.pop(name, None)
             logger.warning("the data of task %s cannot be read: %s", name.hex(), error)
 
@@ -201,21 +205,20 @@ class BlobHolder:
             return False
         return True
 
-    def _answer(self, key: ChallengeKey, items: tuple[Item, ...]) -> None:
-        store = self._node.blobs
-        for item in items:
+    async def _answer(self, key: ChallengeKey, item: Item) -> None:
+        """Post a challenged chunk. After a failure, the next block starts another attempt."""
+        store, index = self._node.blobs, key.chunk // UNIT_CHUNKS
+        try:
             if not self._has(item):
-                logger.error("cannot answer the challenge for chunk %d: blob %s is missing", key.chunk, item.root.hex())
-                return
-            roots = store.unit_roots(item.root)
-            if roots is None:
-                for _ in store.index(item.root):
-                    pass
-                roots = store.unit_roots(item.root) or []
-            start = key.chunk // UNIT_CHUNKS * UNIT_BYTES
-            unit = b"".join(store.read(item.root, start, start + unit_length(item.size, key.chunk // UNIT_CHUNKS)))
-            data, path = chunk_proof(roots, item.size, key.chunk, unit)
+                raise BlobMissing(f"blob {item.root.hex()} is missing")
+            roots = store.unit_roots(item.root) or await store.index(item.root)
+            pieces = store.pieces(item.root, index * UNIT_BYTES, index * UNIT_BYTES + unit_length(item.size, index))
+            data, path = chunk_proof(roots, item.size, key.chunk, b"".join([piece async for piece in pieces]))
             self._send("post_chunk", blobs.PostChunk(key.placement, key.item, key.chunk, data, path))
+        except (SolventError, OSError) as error:
+            logger.error("cannot answer the challenge for chunk %d: %s", key.chunk, error)
+        finally:
+            self._answering.discard(key)
 
     def _send(self, call: str, args: Record) -> None:
         """Submit a call, unless it was sent a moment ago."""

@@ -131,11 +131,20 @@ class Part:
             last += 1
         return range(first, last)
 
-    def pick_outstanding(self) -> range:
-        """Return one of the units that others have reserved, round-robin; none if there is none."""
-        index = self._states.find(_TAKEN, self._picked + 1)
-        self._picked = index = index if index >= 0 else self._states.find(_TAKEN)
-        return range(index, index + 1) if index >= 0 else range(0)
+    def claim(self, units: range) -> None:
+        """Reserve those of these units that are missing."""
+        for index in units:
+            if self._states[index] == _MISSING:
+                self._states[index] = _TAKEN
+
+    def pick_outstanding(self, most: int) -> range:
+        """Return up to ``most`` units in a row that others have reserved, round-robin; none if there is none."""
+        first = self._states.find(_TAKEN, self._picked + 1)
+        last = first = first if first >= 0 else self._states.find(_TAKEN)
+        while 0 <= last < min(self.count, first + most) and self._states[last] == _TAKEN:
+            last += 1
+        self._picked = last - 1
+        return range(first, last)
 
     def give_back(self, units: range) -> None:
         """Release reserved units that did not arrive, so that another source can take them."""
@@ -143,10 +152,10 @@ class Part:
             if self._states[index] == _TAKEN:
                 self._states[index] = _MISSING
 
-    def write(self, index: int, data: bytes) -> None:
-        """Store a verified unit. Raises ``OSError``."""
+    def write(self, index: int, data: bytes, unit_root: bytes = b"") -> None:
+        """Store a verified unit, with its root if that is known. Raises ``OSError``."""
         _write_all(self._file, data, index * UNIT_BYTES)
-        _write_all(self._units, compute_unit_root(data, self.count == 1), index * _ROOT_BYTES)
+        _write_all(self._units, unit_root or compute_unit_root(data, self.count == 1), index * _ROOT_BYTES)
         self._states[index] = _HERE
 
     def read(self, start: int, end: int) -> bytes:

@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections import Counter, OrderedDict
 from collections.abc import AsyncGenerator
+from contextlib import aclosing
 from typing import NoReturn
 
 import trio
@@ -25,13 +26,14 @@ from solvent.chain.messages import (
     decode_message,
     encode_message,
 )
+from solvent.node.blobs.errors import BlobUnavailable
 from solvent.node.blobs.store import BlobStore
-from solvent.node.blobs.units import UNIT_BYTES, compute_unit_root, unit_length, unit_tree
+from solvent.node.blobs.units import UNIT_BYTES, compute_unit_root, unit_tree
 from solvent.p2p.interface import Host, PeerId, RequestRefused
 from solvent.runtime.trees import Tree
 
 STREAMS_PER_PEER = 8
-STREAMS = 24
+STREAMS = 64
 """Answers under way at once; more are refused as "busy". A peer's only one never is: else a few slow readers could keep
 validators from a demanded state."""
 BYTES_PER_SECOND = 64 * 1024 * 1024
@@ -94,10 +96,18 @@ class BlobServer:
         self._open[peer] += 1
         try:
             tree = await self._tree(request.root)
-            for index in range(request.first, min(request.first + request.count, tree.width)):
-                unit = self._read_unit(request.root, tree, index)
-                await trio.sleep(self._allowances.wait_for(peer, UNIT_BYTES, trio.current_time()))
-                yield encode_message(BlobUnit(tree.path(index), unit))
+            stop = min(request.first + request.count, tree.width)
+            end = min(stop * UNIT_BYTES, self._store.size(request.root) or 0)
+            async with aclosing(self._store.pieces(request.root, request.first * UNIT_BYTES, end)) as pieces:
+                for index in range(request.first, stop):
+                    unit = await self._read_unit(pieces)
+                    if compute_unit_root(unit, tree.width == 1) != tree.node(0, index):
+                        self._drop_damaged(request.root)
+                    if wait := self._allowances.wait_for(peer, UNIT_BYTES, trio.current_time()):
+                        await trio.sleep(wait)
+                    yield encode_message(BlobUnit(tree.path(index), unit))
+        except BlobUnavailable:
+            raise RequestRefused("not available now") from None
         finally:
             self._open[peer] -= 1
             if not self._open[peer]:
@@ -121,26 +131,18 @@ class BlobServer:
 
     async def _index(self, root: bytes) -> list[bytes]:
         try:
-            for _ in self._store.index(root):
-                await trio.lowlevel.checkpoint()
-            return self._store.unit_roots(root) or []
-        except (OSError, KeyError):
+            return await self._store.index(root)
+        except OSError:
             raise RequestRefused("not here any more") from None
 
-    def _read_unit(self, root: bytes, tree: Tree, index: int) -> bytes:
-        size = self._store.size(root)
-        if size is None:
-            raise RequestRefused("not here any more")
-        start = index * UNIT_BYTES
+    async def _read_unit(self, pieces: AsyncGenerator[bytes, None]) -> bytes:
+        """Return the next unit; empty for an empty blob, and for one that is cut short or unreadable."""
         try:
-            unit = b"".join(self._store.read(root, start, start + unit_length(size, index)))
+            return await anext(pieces, b"")
         except OSError:
-            unit = b""
-        if compute_unit_root(unit, tree.width == 1) != tree.node(0, index):
-            self._drop_damaged(root)
-        return unit
+            return b""
 
     def _drop_damaged(self, root: bytes) -> NoReturn:
-        logger.error("blob %s is damaged on this node's disk and was dropped", root.hex())
+        logger.error("blob %s is damaged in this node's store and was dropped", root.hex())
         self._store.remove(root)
         raise RequestRefused("damaged here")

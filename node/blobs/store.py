@@ -14,11 +14,13 @@ from __future__ import annotations
 
 import contextlib
 import os
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import AsyncGenerator, AsyncIterator, Callable, Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-from solvent.node.blobs.errors import BlobBusy, BlobOffsetMismatch, BlobQuotaExceeded, BlobTooLarge
+import trio
+
+from solvent.node.blobs.errors import BlobBusy, BlobOffsetMismatch, BlobQuotaExceeded, BlobTooLarge, BlobUnavailable
 from solvent.node.blobs.parts import UNITS_SUFFIX, Part, Upload, read_pieces
 from solvent.node.blobs.units import UnitHasher, unit_count
 from solvent.node.blobs.wanted import Wanted
@@ -29,7 +31,9 @@ CACHED = ""
 
 
 @dataclass(slots=True)
-class _Entry:
+class Entry:
+    """A stored blob: its bytes, its owner, and the store's clock when it was last used. Mutable."""
+
     size: int
     owner: str
     used: int
@@ -54,13 +58,13 @@ class BlobStore:
             arrivals.mkdir(parents=True, exist_ok=True)
         self._uploads: dict[bytes, Upload] = {}
         self._parts: dict[bytes, Part] = {}
-        self._entries: dict[bytes, _Entry] = {}
+        self._entries: dict[bytes, Entry] = {}
         self._reserved: dict[bytes, Collection[tuple[bytes, int]]] = {}
         self.wanted = Wanted()
         self._clock = 0
         for path in sorted(folder.glob("??/*"), key=lambda path: path.stat().st_mtime_ns):
             if len(path.name) == 64:
-                self._entries[bytes.fromhex(path.name)] = _Entry(path.stat().st_size, _read_owner(path), self._tick())
+                self._entries[bytes.fromhex(path.name)] = Entry(path.stat().st_size, read_owner(path), self._tick())
 
     def _tick(self) -> int:
         self._clock += 1
@@ -216,7 +220,7 @@ class BlobStore:
         path = self.path(root)
         arrived.replace(path)
         sync_folder(path.parent)
-        self._entries[root] = _Entry(size, owner, self._tick())
+        self._entries[root] = Entry(size, owner, self._tick())
         self.wanted.forget(root)
 
     def _write_unit_roots(self, root: bytes, unit_roots: list[bytes]) -> None:
@@ -231,14 +235,15 @@ class BlobStore:
         found = [data[at : at + 32] for at in range(0, len(data), 32)]
         return found if len(data) == 32 * unit_count(self._entries[root].size) else None
 
-    def index(self, root: bytes) -> Iterator[None]:
-        """Recompute a stored blob's unit roots, a piece at a time."""
+    async def index(self, root: bytes) -> list[bytes]:
+        """Recompute a stored blob's unit roots, and return them. Raises as `pieces` does."""
         hasher = UnitHasher()
-        for piece in read_pieces(self.path(root), 0, self._entries[root].size):
-            hasher.update(piece)
-            yield
+        async with contextlib.aclosing(self.pieces(root, 0, self.size(root) or 0)) as pieces:
+            async for piece in pieces:
+                hasher.update(piece)
         hasher.finish()
         self._write_unit_roots(root, hasher.unit_roots)
+        return hasher.unit_roots
 
     def remove(self, root: bytes) -> None:
         """Delete a blob."""
@@ -248,15 +253,35 @@ class BlobStore:
             self.path(root).with_suffix(suffix).unlink(missing_ok=True)
 
     def read(self, root: bytes, start: int, end: int) -> Iterator[bytes]:
-        """Yield bytes ``start`` to ``end`` (exclusive) in pieces, and mark the blob as recently used."""
+        """Yield bytes ``start`` to ``end`` (exclusive) of a blob's file in pieces, and mark it as recently used."""
         entry = self._entries[root]
         entry.used = self._tick()
         with contextlib.suppress(OSError):
             os.utime(self.path(root))
         return read_pieces(self.path(root), start, end)
 
+    async def pieces(self, root: bytes, start: int, end: int) -> AsyncGenerator[bytes, None]:
+        """Yield bytes ``start`` to ``end`` (exclusive), a unit's length at a time, wherever the blob is kept.
 
-def _read_owner(path: Path) -> str:
+        Raises `BlobUnavailable`, or ``OSError`` if the disk fails.
+        """
+        if root not in self._entries:
+            raise BlobUnavailable(f"blob {root.hex()} has been dropped to make room")
+        for piece in self.read(root, start, end):
+            yield piece
+            await trio.lowlevel.checkpoint()
+
+    def require_readable(self, root: bytes) -> None:
+        """Raise `BlobUnavailable` if a stored blob is known to be out of reach. One on disk never is."""
+
+    @contextlib.asynccontextmanager
+    async def on_disk(self, root: bytes) -> AsyncIterator[Path]:
+        """Provide a blob as a file for the length of the context. Raises as `pieces` does."""
+        yield self.path(root)
+
+
+def read_owner(path: Path) -> str:
+    """Return the owner of the blob that a file belongs to."""
     try:
         return path.with_suffix(".owner").read_text()
     except OSError:

@@ -39,16 +39,16 @@ def unit_tree(unit_roots: Sequence[bytes]) -> Tree:
     return Tree(unit_roots, FAN_LEVELS)
 
 
-def verify_unit(root: bytes, size: int, index: int, data: bytes, path: Sequence[bytes]) -> bool:
-    """Return whether ``data`` is unit ``index`` of a blob. For the last unit, this also proves the size."""
+def verify_unit(root: bytes, size: int, index: int, data: bytes, path: Sequence[bytes]) -> bytes | None:
+    """Return the unit root of ``data`` if it is unit ``index`` of a blob. The last unit also proves the size."""
     count = unit_count(size)
     if not 0 <= index < count or len(data) != unit_length(size, index):
-        return False
-    if not verify_path(root, count, index, compute_unit_root(data, count == 1), path):
-        return False
-    return index < count - 1 or all(
-        index >> level & 1 or sibling == PADDING[FAN_LEVELS + level] for level, sibling in enumerate(path)
-    )
+        return None
+    unit_root = compute_unit_root(data, count == 1)
+    if not verify_path(root, count, index, unit_root, path):
+        return None
+    is_padded = (index >> level & 1 or sibling == PADDING[FAN_LEVELS + level] for level, sibling in enumerate(path))
+    return unit_root if index < count - 1 or all(is_padded) else None
 
 
 class UnitHasher:

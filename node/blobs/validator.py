@@ -77,7 +77,7 @@ class ValidatorHolder(BlobHolder):
         for name in names:
             account, placement = blobs.seat_owner(state, name, key), blobs.PLACEMENTS.get(state, name)
             items = blobs.ITEMS.get(state, name) or ()
-            self._answer_all(state, account, name)
+            self._answer_all(nursery, state, account, name)
             if placement is None or Seat(account, False) not in placement.seats:
                 continue
             missing = [item for item in items if not self._has(item)]

@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 import trio
 from libp2p.host.basic_host import BasicHost
+from libp2p.io.trio import TrioTCPStream
 from libp2p.network.auto_connector import AutoConnector
 from libp2p.network.connection.swarm_connection import SwarmConn
 from libp2p.network.swarm import Swarm
@@ -37,8 +38,12 @@ from .attacker import attacking
 from .conftest import PATIENCE, QUICK, connect, hosts, next_message
 
 OVERRIDDEN = [
-    (GuardedYamux, yamux.Yamux, ("start", "_write_frame", "open_stream", "accept_stream")),
-    (_ThriftyStream, yamux.YamuxStream, ("_auto_tune_and_send_window_update",)),
+    (
+        GuardedYamux,
+        yamux.Yamux,
+        ("start", "_write_frame", "open_stream", "accept_stream", "handle_incoming", "_read_data_body"),
+    ),
+    (_ThriftyStream, yamux.YamuxStream, ("_auto_tune_and_send_window_update", "write", "reset")),
     (_GuardedMuxer, muxer_multistream.MuxerMultistream, ("new_conn",)),
     (_NoDialling, AutoConnector, ("run_background_task", "maybe_connect", "record_disconnect")),
     (GuardedSwarm, Swarm, ("_handle_inbound_connection", "add_conn")),
@@ -90,6 +95,8 @@ def test_what_is_overridden_is_there_with_the_same_parameters(ours: type, base: 
         (Swarm.dial_peer, "_negative_peer_cache.mark_failed", "10: a failed dial bars the next"),
         (yamux.YamuxStream.write, "trio.move_on_after(5.0)", "12: a writer that starves is cut off"),
         (yamux.Yamux.open_stream, "stream_backlog_semaphore.acquire()", "13: leaked streams block new ones"),
+        (TrioTCPStream.get_remote_address, "len(remote_addr) != 2", "14: IPv6 peers have no address"),
+        (yamux.Yamux.handle_incoming, "await self._write_frame(ack_header)", "15: the reader waits to write"),
         (SwarmConn._handle_muxed_stream, "await self.swarm.common_stream_handler", "1: a handler's error spreads"),
         (RpcQueue.__init__, "PriorityQueue(max_size)", "the outgoing queue is where it was"),
     ],

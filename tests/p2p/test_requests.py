@@ -24,7 +24,7 @@ class FrozenPeer:
     def get_connections(self, peer: Any) -> list[Any]:
         return [peer]
 
-    async def new_stream(self, peer: Any, protocols: Any) -> Any:
+    async def new_stream(self, peer: Any) -> Any:
         await trio.sleep_forever()
 
 

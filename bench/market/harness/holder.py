@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Coroutine, Iterator
-from contextlib import suppress
+from collections.abc import AsyncIterator, Callable, Coroutine
+from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any, cast
@@ -46,13 +46,14 @@ class _Store:
     def reserve(self, key: bytes, blobs: object) -> None:
         """Reserve nothing, since this store evicts nothing."""
 
-    def path(self, root: bytes) -> Path:
+    @asynccontextmanager
+    async def on_disk(self, root: bytes) -> AsyncIterator[Path]:
         if root in self.kept:
             self.folder.mkdir(parents=True, exist_ok=True)
             (self.folder / root.hex()).write_bytes(self.kept[root])
-        return self.folder / root.hex()
+        yield self.folder / root.hex()
 
-    def read(self, root: bytes, start: int, end: int) -> Iterator[bytes]:
+    async def pieces(self, root: bytes, start: int, end: int) -> AsyncIterator[bytes]:
         yield self.kept[root][start:end]
 
     def unit_roots(self, root: bytes) -> list[bytes]:
@@ -112,9 +113,10 @@ class Holder(BlobHolder):
             _JUDGED[key] = self._judged[name]
         self._judged[name] = _JUDGED[key]
 
-    def _answer(self, key: blobs.ChallengeKey, items: tuple[blobs.Item, ...]) -> None:
+    async def _answer(self, key: blobs.ChallengeKey, item: blobs.Item) -> None:
+        self._answering.discard(key)
         if self.strategy == HONEST:
-            super()._answer(key, items)
+            await super()._answer(key, item)
 
     def _send(self, call: str, args: Record) -> None:
         self._due.append(args)

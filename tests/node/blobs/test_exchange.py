@@ -29,6 +29,7 @@ from solvent.node.blobs.fetch import HEDGE_SECONDS
 from solvent.node.blobs.server import BURST_BYTES, BYTES_PER_SECOND, STREAMS_PER_PEER, Allowances
 from solvent.node.blobs.store import BlobStore
 from solvent.node.blobs.units import UNIT_BYTES, UnitHasher, unit_tree
+from solvent.node.blobs.window import LARGEST
 from solvent.p2p.host import SocketHost
 from solvent.p2p.interface import Host, PeerId, RequestRefused
 from solvent.runtime.commitments import tensor_root
@@ -37,6 +38,13 @@ from tests.p2p.conftest import connect, hosts
 
 BOTH = pytest.mark.parametrize("kind", ["socket", "memory"])
 MIB = 1024 * 1024
+
+
+@pytest.fixture
+def in_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Fetch one run at a time, so that a test knows which units came before a fault. See test_window.py for several."""
+    monkeypatch.setattr("solvent.node.blobs.fetch.STREAMS_PER_PEER", 1)
+    monkeypatch.setattr(SocketHost, "is_paced", lambda self, peer: False)
 
 
 def content(units: int, salt: int = 0) -> bytes:
@@ -130,6 +138,7 @@ async def test_a_blob_of_one_node_is_read_at_another_and_then_held_there(kind: s
 @pytest.mark.extended(except_cases=["memory"])
 @BOTH
 @pytest.mark.trio
+@pytest.mark.usefixtures("in_order")
 async def test_a_range_in_the_middle_comes_first(kind: str, tmp_path: Path) -> None:
     async with sites(kind, tmp_path) as start:
         holder, asker = await start(1), await start(2)
@@ -219,6 +228,7 @@ async def test_a_blob_that_no_peer_holds_is_looked_for_beyond_them(tmp_path: Pat
 @pytest.mark.extended(except_cases=["memory"])
 @BOTH
 @pytest.mark.trio
+@pytest.mark.usefixtures("in_order")
 async def test_a_false_unit_costs_its_sender_and_what_was_good_is_kept(kind: str, tmp_path: Path) -> None:
     async with sites(kind, tmp_path) as start:
         honest, bad, asker = await start(1), await start(2), await start(3)
@@ -268,6 +278,7 @@ async def test_a_peer_that_lies_about_the_size_fills_no_disk(kind: str, claim: i
 @pytest.mark.extended(except_cases=["memory"])
 @BOTH
 @pytest.mark.trio
+@pytest.mark.usefixtures("in_order")
 async def test_several_peers_send_at_once_and_one_that_falls_silent_does_not_stop_the_others(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -288,6 +299,7 @@ async def test_several_peers_send_at_once_and_one_that_falls_silent_does_not_sto
 @pytest.mark.extended(except_cases=["memory"])
 @BOTH
 @pytest.mark.trio
+@pytest.mark.usefixtures("in_order")
 async def test_a_fetch_survives_the_loss_of_its_only_peer_when_another_comes(kind: str, tmp_path: Path) -> None:
     async with sites(kind, tmp_path) as start:
         first, second, asker = await start(1), await start(2), await start(3)
@@ -310,6 +322,7 @@ async def test_a_fetch_survives_the_loss_of_its_only_peer_when_another_comes(kin
 
 @BOTH
 @pytest.mark.trio
+@pytest.mark.usefixtures("in_order")
 async def test_a_node_that_was_killed_half_way_goes_on_where_it_was_but_trusts_no_damaged_unit(
     kind: str, tmp_path: Path
 ) -> None:
@@ -396,6 +409,7 @@ async def test_many_who_want_one_blob_share_one_fetch_and_too_many_blobs_are_ref
 @pytest.mark.extended
 @BOTH
 @pytest.mark.trio
+@pytest.mark.usefixtures("in_order")
 async def test_a_fetch_that_nobody_reads_stops_and_keeps_what_came(kind: str, tmp_path: Path) -> None:
     async with sites(kind, tmp_path) as start:
         holder, asker = await start(1), await start(2, idle_seconds=0.3)
@@ -496,7 +510,7 @@ async def test_the_memory_that_a_fetch_takes_does_not_grow_with_the_blob(tmp_pat
         finally:
             tracemalloc.stop()
         assert at == len(data)
-        assert peak < 8 * MIB  # of both nodes; 3 MB when it was written
+        assert peak < LARGEST * UNIT_BYTES  # of both nodes
 
 
 def test_peers_that_stall_do_not_hold_up_a_blob_that_this_node_owes(tmp_path: Path) -> None:

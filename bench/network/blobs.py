@@ -1,0 +1,193 @@
+"""Blob benchmark: node to node against HTTP on the same link, and what a transfer does to finality.
+
+Two validators run as processes, joined by a relay (`solvent.bench.network.relay`). A blob is uploaded to one, and read
+from it over the relay by HTTP, and then from the other, which has to fetch it. Neither can finalize alone, so every
+vote shares its connection with the blob.
+"""
+
+from __future__ import annotations
+
+import os
+import tempfile
+import time
+import urllib.request
+from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, replace
+from pathlib import Path
+from statistics import median
+from typing import Any
+from urllib.error import HTTPError
+
+from solvent.bench.network.cluster import ClusterError
+from solvent.bench.network.cluster_processes import START_SECONDS, free_ports
+from solvent.bench.network.relay import Link, relaying
+from solvent.bench.report import Progress, Report, Table, silent
+from solvent.cli.node.testnet import arguments_of, write_network
+from solvent.cli.processes import Family
+from solvent.client import Client, ClientError
+from solvent.runtime.crypto import derive_seed
+from solvent.runtime.pallets import timestamp
+
+ROUND_TRIPS_MS = (0, 100, 200)
+TARGET_SHARE, TARGET_RATE = 0.5, 30.0
+"""Node to node must reach this share of HTTP's rate, or so many MB/s."""
+SLOW = Link(round_trip=0.1, rate=2e6)
+"""The link on which finality is measured: a blob fills it."""
+POLL_SECONDS = 0.05
+
+
+@dataclass(frozen=True)
+class Pair:
+    """Clients of the node that holds the blobs and of the one that fetches them, and the link between the nodes.
+
+    ``distant_url`` is the holder's over that link.
+    """
+
+    holder: Client
+    fetcher: Client
+    distant_url: str
+    link: Link
+
+    def upload(self, size: int) -> bytes:
+        """Give a new blob to the holder, and return its root."""
+        return self.holder.put_blob(os.urandom(size), derive_seed("//Alice"))
+
+
+@contextmanager
+def running_pair() -> Iterator[Pair]:
+    """Two validators that have finalized a block. Raises `ClusterError`."""
+    ports, link = free_ports(6), Link()
+    with tempfile.TemporaryDirectory(prefix="solvent-bench-") as name, Family(Path(name) / "logs") as family:
+        first, second, _ = write_network(Path(name), list(zip(ports[::2], ports[1::2], strict=True)))
+        with (
+            relaying(first.port, link) as peer_port,
+            relaying(first.rpc_port, link) as rpc_port,
+            Client(first.url) as holder,
+            Client(second.url) as fetcher,
+        ):
+            distant = replace(first, port=peer_port, rpc_port=rpc_port)
+            family.start(first.name, *arguments_of(Path(name), first, [first]))
+            family.start(second.name, *arguments_of(Path(name), second, [distant, second]))
+            _wait_for_finality(fetcher, family)
+            yield Pair(holder, fetcher, distant.url, link)
+
+
+def _wait_for_finality(client: Client, family: Family) -> None:
+    deadline = time.monotonic() + START_SECONDS
+    while time.monotonic() < deadline:
+        for child in family.dead():
+            raise ClusterError(f"{child.name} exited unexpectedly:\n{child.tail()}")
+        with suppress(ClientError):
+            if client.finalized_number():
+                return
+        time.sleep(0.2)
+    raise ClusterError(f"nothing was finalized within {START_SECONDS:.0f} seconds")
+
+
+def download(url: str, root: bytes) -> float:
+    """Read a blob by HTTP, and return the rate in MB/s, from the request to the last byte."""
+    began = time.monotonic()
+    with urllib.request.urlopen(f"{url}/blobs/{root.hex()}", timeout=120) as answer:
+        size = sum(map(len, iter(lambda: answer.read(2**20), b"")))
+        if size != int(answer.headers["Content-Length"]):
+            raise ClusterError(f"the transfer from {url} stopped after {size} bytes")
+    return size / 1e6 / (time.monotonic() - began)
+
+
+def compare(pair: Pair, milliseconds: int, size: int, times: int) -> dict[str, Any]:
+    """Return the median rates of HTTP and of node to node at one round trip."""
+    pair.link.round_trip = milliseconds / 1000
+    roots = (pair.upload(size) for _ in range(times))
+    rates = [(download(pair.distant_url, root), download(pair.fetcher.url, root)) for root in roots]
+    http, nodes = map(median, zip(*rates, strict=True))
+    return {
+        "round_trip_ms": milliseconds,
+        "http_mb_per_second": round(http, 1),
+        "nodes_mb_per_second": round(nodes, 1),
+        "nodes_over_http": round(nodes / http, 2),
+        "meets_target": nodes >= min(TARGET_SHARE * http, TARGET_RATE),
+    }
+
+
+def time_request(url: str) -> float:
+    """Return the seconds that a node takes to find out that its peer lacks a blob: one small request between them."""
+    began = time.monotonic()
+    try:
+        download(url, os.urandom(32))
+    except HTTPError as error:
+        error.close()
+    return time.monotonic() - began
+
+
+def time_finality(client: Client, is_over: Callable[[], bool]) -> list[float]:
+    """Return the seconds from each block's timestamp until the node has finalized it."""
+    delays, seen = list[float](), client.finalized_number()
+    while not is_over() or not delays:
+        time.sleep(POLL_SECONDS)
+        latest, now = client.finalized_number(), time.time()
+        delays += [now - client.read(timestamp.NOW, at=client.block_hash(n + 1)) / 1000 for n in range(seen, latest)]
+        seen = latest
+    return delays
+
+
+def watch(pair: Pair, work: Callable[[], object]) -> dict[str, float]:
+    """Measure finality and small requests while ``work`` runs."""
+    with ThreadPoolExecutor(2) as pool:
+        working = pool.submit(work)
+        finality, requests = pool.submit(time_finality, pair.fetcher, working.done), list[float]()
+        while not working.done() or not requests:
+            requests.append(time_request(pair.fetcher.url))
+        working.result()
+    samples = {"finality": finality.result(), "request": requests}
+    return {
+        f"{name}_{kind}_seconds": round(summary(values), 3)
+        for name, values in samples.items()
+        for kind, summary in (("median", median), ("longest", max))
+    }
+
+
+def run(quick: bool = False, progress: Progress = silent) -> Report:
+    """Run the benchmark. Raises `ClusterError`."""
+    size, times, seconds = (30_000_000, 1, 10) if quick else (100_000_000, 3, 40)
+    with running_pair() as pair:
+        progress(f"moving blobs of {size / 1e6:.0f} MB")
+        rates = [compare(pair, milliseconds, size, times) for milliseconds in ROUND_TRIPS_MS]
+        pair.link.round_trip, pair.link.rate = SLOW.round_trip, SLOW.rate
+        root, filled = pair.upload(int(seconds * SLOW.rate)), list[float]()
+        progress("finalizing on a slow link, idle and then full")
+        idle = watch(pair, lambda: time.sleep(seconds))
+        full = watch(pair, lambda: filled.append(download(pair.fetcher.url, root)))
+    figures = {
+        "blob_bytes": size,
+        "rates": rates,
+        "idle": idle,
+        "full": full,
+        "link_used": round(filled[0] * 1e6 / SLOW.rate, 2),
+        "finality_full_over_idle": round(full["finality_median_seconds"] / idle["finality_median_seconds"], 2),
+    }
+    return describe(figures)
+
+
+def describe(figures: dict[str, Any]) -> Report:
+    """Build the report of these figures."""
+    rates = Table(
+        f"A blob of {figures['blob_bytes'] / 1e6:.0f} MB",
+        (">round trip, ms", ">HTTP, MB/s", ">node to node, MB/s", ">ratio", "target met"),
+        tuple((*map(str, list(row.values())[:-1]), "yes" if row["meets_target"] else "NO") for row in figures["rates"]),
+    )
+    idle, full = figures["idle"], figures["full"]
+    delays = Table(
+        f"Seconds on a link of {SLOW.rate / 1e6:.0f} MB/s and {SLOW.round_trip * 1000:.0f} ms",
+        ("what", ">idle", ">during a transfer", ">ratio"),
+        tuple(
+            (", ".join(key.split("_")[:2]), f"{idle[key]:.2f}", f"{full[key]:.2f}", f"{full[key] / idle[key]:.2f}")
+            for key in idle
+        ),
+    )
+    remarks = (
+        f"The target is {TARGET_SHARE:.0%} of HTTP's rate, or {TARGET_RATE:.0f} MB/s if that is less.",
+        f"The transfer used {figures['link_used']:.0%} of the slow link.",
+    )
+    return Report("blobs", figures, (rates, delays), remarks)

@@ -1,0 +1,35 @@
+"""How many units of a blob to have in flight from one peer. It does no I/O; the caller passes times, in seconds.
+
+A link is full when its rate times its round trip is in flight. Anything more waits in some queue, and so do the votes
+on the same connection. The *window* therefore follows the measured rate, as in BBR (Cardwell et al., 2016). It is
+requested as about `RUNS` *runs* of consecutive units, so that the link does not idle between two requests.
+"""
+
+from __future__ import annotations
+
+import math
+
+from solvent.chain.messages import MAX_UNITS
+
+RUNS = 6
+LARGEST = RUNS * MAX_UNITS
+"""24 MiB: enough for 120 MB/s at a round trip of 200 ms, and less than a connection's ``Limits.buffered_bytes``."""
+QUEUE_SECONDS = 0.1
+"""How long requested units may wait on top of the round trip."""
+
+
+class Window:
+    """The units in flight from one peer. Mutable; ``size`` is how many may be."""
+
+    def __init__(self, size: int, round_trip: float) -> None:
+        self.size, self._round_trip = size, round_trip
+
+    def next_run(self, in_flight: int) -> int:
+        """Return how many units to request next; 0 while the window is full."""
+        run = math.ceil(self.size / RUNS)
+        return run if in_flight + run <= self.size else 0
+
+    def on_run(self, units: int, seconds: float) -> None:
+        """Resize the window after a run, during whose ``seconds`` so many ``units`` of all runs arrived."""
+        filling = units / max(seconds, 1e-6) * (self._round_trip + QUEUE_SECONDS)
+        self.size = max(1, min(math.ceil(filling), 4 * self.size, LARGEST))

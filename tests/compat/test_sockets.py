@@ -1,0 +1,53 @@
+"""Today's node and the real releases on real sockets: blocks and blobs go both ways."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from random import Random
+
+import pytest
+
+from solvent.bench.network.cluster_processes import free_ports
+from solvent.cli.processes import Child, Family
+from solvent.client import Client
+from solvent.runtime.block import slot_of
+from solvent.runtime.crypto import derive_seed
+from tests.support.sealed import COMMITS, unpack_release
+from tests.support.waiting import until
+
+
+@pytest.mark.story
+@pytest.mark.parametrize("name", COMMITS)
+def test_a_release_exchanges_blocks_and_blobs_with_this_node(name: str, tmp_path: Path) -> None:
+    release, (old_rpc, new_rpc) = unpack_release(name, tmp_path / "release"), free_ports(2)
+    main = "solvent.cli.main" if (release / "solvent" / "cli").exists() else "cli.main"
+    program = f"import sys; sys.path.insert(0, {str(release)!r}); import {main} as m; print(m.__file__); m.main()"
+
+    def arguments(who: str, port: int) -> list[str]:
+        places = ["--base-path", str(tmp_path / who), "--rpc-port", str(port), "--listen-addr", "/ip4/127.0.0.1/tcp/0"]
+        return ["node", "--chain", "local", f"--{who}", "--no-prometheus", *places]
+
+    with (
+        Family(tmp_path / "logs") as family,
+        Client(f"http://127.0.0.1:{old_rpc}") as old,
+        Client(f"http://127.0.0.1:{new_rpc}") as new,
+    ):
+        command = [sys.executable, "-P", "-c", program, *arguments("alice", old_rpc)]
+        child = family.children["old"] = Child("old", command, family.log_of("old"))
+        address = until(lambda: old.call("system_localListenAddresses"))[0]
+        assert str(release) in child.tail(100)
+        family.start("new", *arguments("bob", new_rpc), "--bootnodes", address)
+        until(lambda: new.call("system_health")["peers"])
+        for seed, (holder, fetcher) in enumerate([(old, new), (new, old)]):
+            data = Random(seed).randbytes(12_000_000)
+            assert fetcher.get_blob(holder.put_blob(data, derive_seed("//Charlie"))) == data
+        authors: dict[Client, set[bytes]] = {old: set(), new: set()}
+
+        def have_both_authors() -> bool:
+            for client, seen in authors.items():
+                head = client.head()
+                seen |= {slot_of(head.digest).author} if head.number else set()
+            return all(len(seen) == 2 for seen in authors.values())
+
+        until(have_both_authors)
