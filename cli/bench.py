@@ -383,6 +383,18 @@ def rpc(quick: bool, as_json: bool) -> None:
 
 @command.command()
 @bench_options
+@click.option(
+    "--baseline",
+    type=click.Path(exists=True, dir_okay=False, path_type=Path),
+    help="Also run the load with the workers of this `solvent` executable, such as an older release's.",
+)
+def calls(quick: bool, as_json: bool, baseline: Path | None) -> None:
+    """Count the RPC calls that a solver and a verifier need for 40 tasks."""
+    measure("network.calls", quick, as_json, baseline=baseline and baseline.absolute())
+
+
+@command.command()
+@bench_options
 def transfers(quick: bool, as_json: bool) -> None:
     """Measure signed transfers per second: authoring, and cold and warm import."""
     measure("network.transfers", quick, as_json)

@@ -52,7 +52,9 @@ class Endpoint:
                 if self.pacer.starved_seconds >= self._rate_patience:
                     raise
                 if self.pacer.rate == math.inf:
-                    logger.warning("%s limits the rate of calls; waiting for it", self.url)
+                    logger.warning(
+                        "%s limits the rate of calls; waiting for it", self.url, extra={"event": "rate_limited"}
+                    )
                 self.pacer.on_refused(sent_at, error.retry_after)
             else:
                 self.pacer.on_served()

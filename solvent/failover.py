@@ -182,7 +182,9 @@ class Failover:
     def _move(self, node: Endpoint, reason: str) -> None:
         left, self.current = self.current, node
         self.disruptions += 1
-        logger.warning("using the node %s instead of %s: %s", node.url, left.url, reason)
+        logger.warning(
+            "using the node %s instead of %s: %s", node.url, left.url, reason, extra={"event": "node_changed"}
+        )
         for listener in self.listeners:
             listener(node.url, f"{left.url}: {reason}")
 

@@ -17,6 +17,8 @@ from solvent.websocket import Subscription
 
 IDLE_SECONDS = 120.0
 """The subscription ends if nobody has asked for the best block for this long."""
+SILENT_SECONDS = 15.0
+"""After this long without a block the subscription is not trusted, since its node or connection may hang."""
 FIRST_PAUSE, LONGEST_PAUSE = 0.5, 30.0
 """Seconds between two attempts to subscribe, which double."""
 
@@ -30,7 +32,7 @@ class Heads:
         self._best: Header | None = None
         self._subscription: Subscription | None = None
         self._is_listening = self._is_closed = False
-        self._asked_at = self._retry_at = 0.0
+        self._asked_at = self._retry_at = self._heard_at = 0.0
         self._pause = FIRST_PAUSE
 
     def best(self) -> Header | None:
@@ -40,7 +42,14 @@ class Heads:
             if not (self._is_listening or self._is_closed) and self._asked_at >= self._retry_at:
                 self._is_listening = True
                 threading.Thread(target=self._listen, name="heads", daemon=True).start()
-            return self._best
+            return self._best if self._asked_at < self._heard_at + SILENT_SECONDS else None
+
+    def await_announced(self, is_announced: Callable[[], bool], seconds: float) -> bool:
+        """Wait until a condition on the announced blocks holds. Otherwise distrust the subscription until its next."""
+        with self._changed:
+            if self.best() is None or not self._changed.wait_for(is_announced, seconds):
+                self._heard_at = -SILENT_SECONDS
+            return self.best() is not None
 
     def after(self, known: Header, seconds: float, poll_seconds: float) -> Header | None:
         """Wait up to ``seconds`` for another best block than ``known``. None if none was announced.
@@ -48,10 +57,10 @@ class Heads:
         Without a subscription this waits only ``poll_seconds``, after which the caller should ask the node.
         """
         with self._changed:
-            if self.best() is None and not self._changed.wait_for(lambda: self._best, min(poll_seconds, seconds)):
+            if not self._changed.wait_for(self.best, min(poll_seconds, seconds)):
                 return None
             self._changed.wait_for(lambda: self._best != known, seconds)
-            return None if self._best == known else self._best
+            return None if self._best == known else self.best()
 
     def close(self) -> None:
         """End the subscription for good."""
@@ -74,7 +83,7 @@ class Heads:
 
     def _announce(self, told: object) -> None:
         header: Header = decode(bytes_of_hex(told.get("encoded") if isinstance(told, dict) else told), Header)
-        self._on_head(header)
         with self._changed:
-            self._best, self._pause = header, FIRST_PAUSE
+            self._on_head(header)
+            self._best, self._pause, self._heard_at = header, FIRST_PAUSE, time.monotonic()
             self._changed.notify_all()

@@ -91,7 +91,7 @@ class Uploads:
                 self._closed.wait(RETRY_SECONDS)
             except (ClientError, OSError, RuntimeError) as error:
                 if not self._closed.is_set():
-                    logger.warning("blob %s was not republished: %s", root.hex(), error)
+                    logger.warning("blob %s was not republished: %s", root.hex(), error, extra={"event": "blob_lost"})
 
     def _send(self, root: bytes) -> None:
         with ExitStack() as stack:

@@ -325,18 +325,32 @@ def earnings(account: bytes, url: str, as_json: bool) -> None:
 @command.command()
 @click.argument("account", type=ACCOUNT)
 @NODE_URL
+@click.option(
+    "--work-dir",
+    type=click.Path(file_okay=False, path_type=Path),
+    help="Read what hinders the worker from this folder, which it runs with. Default: ~/.local/share/solvent/workers.",
+)
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
-def status(account: bytes, url: str, as_json: bool) -> None:
+def status(account: bytes, url: str, as_json: bool, work_dir: Path | None = None) -> None:
     """Show whether ACCOUNT can be drawn for work, and why not.
 
-    Also shows its net earnings, its open tasks, why it was not drawn for recent tasks, and when unbonded SOLV can be
-    withdrawn.
+    Also shows its net earnings, its open tasks, why it was not drawn for recent tasks, its recent fines, and when
+    unbonded SOLV can be withdrawn. On the worker's machine it shows what keeps it from its duties, even without a node.
     """
     from solvent.cli.worker.status import print_status, status_document
-    from solvent.client import Client
+    from solvent.cli.worker.troubles import print_processes, read_processes
+    from solvent.client import Client, ClientError
 
-    with Client(url) as client:
-        document = status_document(client, account)
+    processes = read_processes(work_dir or default_work_dir(), account)
+    try:
+        with Client(url) as client:
+            document = status_document(client, account, processes)
+    except ClientError:
+        if processes and as_json:
+            print_json({"processes": processes})
+        elif processes:
+            print_processes(processes)
+        raise
     if as_json:
         print_json(document)
     else:
@@ -370,12 +384,14 @@ command.add_command(build_check((solver, verifier, whistleblower), default_work_
 
 def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     """Run a worker until it is stopped. Logs the error and exits with 1 if it cannot continue."""
+    from solvent.caching import CachingClient
     from solvent.client import Client, NodeUnreachable
     from solvent.ml.adversaries.silence import with_silence
     from solvent.ml.exact.devices import open_backend
     from solvent.ml.workers.common.jobs import ThreadedJobs
     from solvent.ml.workers.common.journal import Journal
     from solvent.ml.workers.common.limits import Limits, hold_memory, usable_disk
+    from solvent.ml.workers.common.monitor import Monitor
     from solvent.ml.workers.common.session import Session, claim_folder, run
     from solvent.ml.workers.common.waking import News, Waking
     from solvent.runtime.crypto import to_ss58
@@ -394,7 +410,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
         limits = Limits(options["max_memory"] or _usable_memory(), usable_disk(folder, options["max_disk"]))
         hold_memory(limits.memory)
         with claim_folder(folder):
-            client = Client(options["url"])
+            client = CachingClient(Client(options["url"]))
             reach = take_reach(options)
             session = Session(
                 client, seed, folder, journal, jobs, threads, options["device"], stopped, limits,
@@ -404,12 +420,14 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
             if limits.disk < options["max_disk"]:
                 journal.event("disk_limited", bytes=limits.disk, reason="the disk has less free space than --max-disk")
             worker = build(with_silence(session, role, options["strategy"], options["silent_at"] or ""))
+            monitor = Monitor(session, role, client, jobs)
             if options["metrics_port"] is not None:
                 from solvent.cli.worker.metrics import serve_metrics
 
-                port = serve_metrics(session, role, options["metrics_port"], options["metrics_host"])
+                port = serve_metrics(session, role, options["metrics_port"], options["metrics_host"], monitor)
                 journal.event("metrics_served", port=port)
-            run(worker, options["patience"])
+            with monitor.running():
+                run(worker, options["patience"])
             try:
                 worker.leave()
             except NodeUnreachable as error:

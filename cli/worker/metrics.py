@@ -10,6 +10,7 @@ from collections.abc import Iterator
 from prometheus_client import CollectorRegistry, ProcessCollector, start_http_server
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 
+from solvent.ml.workers.common.monitor import CAUSES, Monitor
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.errors import SolventError
 
@@ -23,8 +24,8 @@ class MetricsPortTaken(SolventError):
 class WorkerCollector:
     """Collects a worker's metrics at each scrape."""
 
-    def __init__(self, session: Session, role: str) -> None:
-        self._session, self._role = session, role
+    def __init__(self, session: Session, role: str, monitor: Monitor | None = None) -> None:
+        self._session, self._role, self._monitor = session, role, monitor
 
     def collect(self) -> Iterator[Metric]:
         """Yield every metric with its current value. The account and role are labels of ``solvent_worker_info``."""
@@ -33,6 +34,8 @@ class WorkerCollector:
         info.add_metric([self._role, session.address], 1)
         yield info
         yield _gauge("node_is_away", "1 if the node is unreachable", figures.node_is_away)
+        if self._monitor is not None:
+            yield from _troubles(self._monitor)
         yield from self._money()
         yield from self._tasks()
         room = session.room
@@ -76,14 +79,29 @@ class WorkerCollector:
         yield loss
 
 
+def _troubles(monitor: Monitor) -> Iterator[Metric]:
+    present = [cause for cause, _ in monitor.obstacles]
+    obstacles = GaugeMetricFamily(PREFIX + "obstacles", "What keeps the worker from its duties now", labels=["cause"])
+    for cause in CAUSES:
+        obstacles.add_metric([cause], present.count(cause))
+    yield obstacles
+    fined = CounterMetricFamily(PREFIX + "fined_units", "Fines and slashes, in units", labels=["reason", "cause"])
+    for labels, units in sorted(monitor.fined.items()):
+        fined.add_metric(labels, units)
+    yield fined
+    yield CounterMetricFamily(PREFIX + "failovers", "Moves to another node", monitor.failovers)
+
+
 def _gauge(name: str, text: str, value: float) -> Metric:
     return GaugeMetricFamily(PREFIX + name, text, float(value))
 
 
-def serve_metrics(session: Session, role: str, port: int, host: str = "127.0.0.1") -> int:
+def serve_metrics(
+    session: Session, role: str, port: int, host: str = "127.0.0.1", monitor: Monitor | None = None
+) -> int:
     """Serve the worker's metrics on the interface ``host``, and return the port; 0 picks a free one."""
     registry = CollectorRegistry()
-    registry.register(WorkerCollector(session, role))
+    registry.register(WorkerCollector(session, role, monitor))
     ProcessCollector(PREFIX.rstrip("_"), registry=registry)
     try:
         server, _ = start_http_server(port, host, registry)

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import time
+from collections.abc import Sequence
 from datetime import datetime
 from typing import Any
 
 from solvent.cli.output import format_amount, print_table, say, show_amount
+from solvent.cli.worker.troubles import list_fines, print_fines, print_processes
 from solvent.client import Client
 from solvent.errors import RpcFailed, TooPoor
 from solvent.means import require_means
@@ -60,8 +62,8 @@ def _find_shortage(client: Client, account: bytes, standings: list[Standing]) ->
     return None
 
 
-def status_document(client: Client, account: bytes) -> dict[str, Any]:
-    """Return a worker's status as JSON."""
+def status_document(client: Client, account: bytes, processes: Sequence[dict[str, Any]] = ()) -> dict[str, Any]:
+    """Return a worker's status as JSON. ``processes`` are those of `read_processes`."""
     free = (client.read(balances.ACCOUNTS, account) or balances.EMPTY).free
     told, standings = _ask_node(client, account), read_standings(client, account)
     reasons = {role["role"]: {one["reason"]: one["tasks"] for one in role["passedBy"]} for role in told["roles"]}
@@ -70,6 +72,8 @@ def status_document(client: Client, account: bytes) -> dict[str, Any]:
         "free": str(free),
         "shortage": _find_shortage(client, account, standings),
         "earned": {name: _kept(told[name]) for name in ("today", "week")},
+        "processes": list(processes),
+        "fines": list_fines(client, account, processes),
         "roles": [
             {
                 "role": one.worker.role,
@@ -120,3 +124,5 @@ def print_status(document: dict[str, Any]) -> None:
         for chunk in role["leaving"]:
             amount = show_amount(int(chunk["amount"]))
             say(f"{amount} of its bond can be withdrawn from {chunk['free']}: run `solvent worker leave` then.")
+    print_processes(document["processes"])
+    print_fines(document["fines"])

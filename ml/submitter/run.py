@@ -42,7 +42,7 @@ from solvent.ml.submitter.names import Note, free_name, suggest_name, write_note
 from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Rule, Single
 from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
 from solvent.ml.submitter.results import PROVEN, End, Trained, find_end, forget_end
-from solvent.ml.submitter.snapshots import Snapshot, look, take_snapshot
+from solvent.ml.submitter.snapshots import Snapshot, Watcher, look, take_snapshot
 from solvent.ml.submitter.submission import require_accepted, require_kept_private, seal_samples, submit_bundle
 from solvent.ml.submitter.terms import USUAL, Request, paid_for, with_limit
 from solvent.ml.submitter.waiting import Waiting, is_transient, log, patiently, repeat
@@ -290,6 +290,7 @@ class Run:
             self._budget = Budget(self.client, self.journal, self._save, public_key(self._seed))
             self._keys = KeyWatch.of_readers(self.client, self._seed, self.request.readers, self._budget)
             self._delivery = Delivery(self.client, self._seed, self._budget, self.builder.fetch)
+            self._watcher = Watcher(self.client)
             yield from repeat(self.client, step, timeout)
 
     def _jobs(self) -> Sequence[Job]:
@@ -378,9 +379,10 @@ class Run:
         number, required = len(self.journal.rounds), self.plan.count_required(len(jobs))
         entries, arrived, lost = self.journal.get_round(number), dict[str, Finished](), dict[Job, str]()
         self._keys.look()
+        snapshots = self._watcher.look([entries[job.key].task for job in jobs])
         for job in jobs:
             entry = entries[job.key]
-            if (snapshot := look(self.client, entry.task)) is None:
+            if (snapshot := snapshots[entry.task]) is None:
                 continue
             yield from self._report(entry, snapshot)
             spec, status = snapshot.task.spec, snapshot.task.status

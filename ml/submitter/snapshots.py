@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 
+from solvent.caching import CachingClient
 from solvent.client import Client
 from solvent.errors import UnknownTask
 from solvent.ml.submitter.errors import WrongRequest
@@ -117,20 +118,34 @@ def look(client: Client, name: bytes) -> Snapshot | None:
     return take_snapshot(client, name, final) if task is not None and task.status not in LIVE else None
 
 
+class Watcher:
+    """Looks at tasks again and again, with two calls per look for all of them together. Mutable."""
+
+    def __init__(self, client: Client) -> None:
+        self._reader = CachingClient(client) if type(client) is Client else client
+
+    def look(self, names: Sequence[bytes]) -> dict[bytes, Snapshot | None]:
+        """Return `look` of each task."""
+        if isinstance(self._reader, CachingClient):
+            self._reader.refresh()
+            self._reader.prefetch(tasks.TASKS, names)
+        return {name: look(self._reader, name) for name in names}
+
+
 def follow(
     client: Client, name: bytes, timeout: float | None = None, keys: KeyWatch | None = None,
     secure: Callable[[bytes], Iterable[Waiting]] = lambda _: (),
 ) -> Iterator[Snapshot]:  # fmt: skip
     """Yield a snapshot on each change, until the task ends or ``timeout`` seconds have passed. ``secure`` is
     `Delivery.look`; its notices are logged."""
-    last = None
+    last, watcher = None, Watcher(client)
 
     def step() -> Generator[Snapshot | Waiting, None, bool]:
         nonlocal last
         if keys is not None:
             keys.look()
         yield from secure(name)
-        if (snapshot := look(client, name)) is not None and snapshot != last:
+        if (snapshot := watcher.look([name])[name]) is not None and snapshot != last:
             last = snapshot
             yield snapshot
         return snapshot is not None and snapshot.over

@@ -194,6 +194,8 @@ def attend(session: Session, role: str, offer: Offer) -> tuple[bytes, ...]:
     _watch_cap(session)
     record = ensure_registered(session, role, offer)
     session.figures.record = record
+    session.prefetch(tasks.TASKS, record.jobs)
+    session.prefetch(workers.LOCKS, ((session.account, name) for name in record.jobs))
     session.room.hold(record.jobs)
     for name in session.figures.note_jobs(record.jobs):
         report_end(session, name)

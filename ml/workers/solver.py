@@ -6,13 +6,15 @@ and does what is due, so it does not matter where an earlier run of the same wor
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import ExitStack
 from dataclasses import replace
-from functools import partial
+from functools import cache, partial
 from itertools import count
 
 import numpy as np
 
+from solvent.caching import CachingClient, last_known
 from solvent.client import ClientError
 from solvent.ml.dispute import Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
@@ -33,17 +35,19 @@ from solvent.ml.workers.caution import CautiousLearner, TooCoarse, explain_risk
 from solvent.ml.workers.common.closed import blobs_of, find_readers, naming_of
 from solvent.ml.workers.common.declining import prepare_or_decline
 from solvent.ml.workers.common.figures import TaskProgress
+from solvent.ml.workers.common.jobs import ThreadedJobs
 from solvent.ml.workers.common.limits import TaskRefused
 from solvent.ml.workers.common.materials import Materials, fetch_materials
-from solvent.ml.workers.common.publishing import Publisher
+from solvent.ml.workers.common.publishing import Heartbeats, Publisher
 from solvent.ml.workers.common.session import CallFailed, Session
 from solvent.ml.workers.common.shelf import Shelf
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.common.training import Trainer
 from solvent.ml.workers.registration import Offer, attend, pause
+from solvent.pacing import due_at
 from solvent.runtime.codec import replace as change
 from solvent.runtime.dispute.records import Game
-from solvent.runtime.pallets import disputes, proofs, system, tasks, workers
+from solvent.runtime.pallets import disputes, groups, proofs, system, tasks, workers
 from solvent.runtime.pallets.disputes import Dispute
 from solvent.runtime.pallets.proofs import Proof
 from solvent.runtime.pallets.tasks import Task, segment_job
@@ -79,25 +83,46 @@ class Solver(HasStrategy):
         self.shelf = Shelf(session, self._find_frozen)
         self._materials: dict[bytes, Materials] = {}
         self._players: dict[tuple[bytes, int, int], Defender] = {}
+        self._untrained: dict[bytes, Task] = {}
+        """Accepted tasks that may still need training, nearest deadline first."""
+        self._published: set[bytes] = set()
+        """Tasks whose proofs this process has uploaded."""
         self.auditor = Auditor(session)
         """Looks into what verifiers report of tolerant tasks."""
         self.strategy = strategy
 
     def turn(self) -> bool:
-        """Begin what is due for each of this worker's tasks, for disputes first, since their clocks run."""
+        """Begin what is due for each of this worker's tasks, for disputes first, and then by deadline."""
         names = attend(self.session, ROLE, self.offer)
         self._forget(names)
         found = [(name, self.session.chain.read(tasks.TASKS, name)) for name in names]
         mine = [(name, task) for name, task in found if task is not None and task.solver == self.session.account]
         self.session.figures.duties |= {name: DUTIES.get(task.status, "") for name, task in mine}
-        self._serve_states([name for name, task in mine if task.status in CHECKED])
+        checked = {name: task for name, task in mine if task.status in CHECKED}
+        self._serve_states(list(checked))
+        if isinstance(self.session.chain, CachingClient):  # only a real node can lose blobs
+            for name in checked.keys() - self._published:
+                self.session.jobs.run(name + b"blobs", partial(self._republish, name, checked[name]))
         due = [(name, task) for name, task in mine if task.status in DUE[task.spec.mode]]
-        for name, task in sorted(due, key=lambda pair: pair[1].status != DISPUTED):
+        due.sort(key=lambda pair: _deadline_of(pair[1]))
+        self._untrained = {name: task for name, task in due if task.status == TRAINING}
+        if self._untrained:  # so that their training can start without the node
+            self.session.prefetch(groups.READERS, self._untrained)
+            self.session.chain.read(system.PARAMETERS)
+        for name, task in due:
             blocks = max(task.spec.training_blocks, task.estimate.training_blocks)
             heavy = task.status == TRAINING and self.session.may_queue(task.deadline, blocks)
-            if self.session.jobs.run(name, partial(self._work, name, task.status), heavy):
-                return True
+            with due_at(_deadline_of(task)):
+                if self.session.jobs.run(name, partial(self._work, name, task.status), heavy):
+                    return True
         return False
+
+    def turn_offline(self) -> None:
+        """Start the training of accepted tasks while no node answers."""
+        for name, task in list(self._untrained.items()):
+            if name in self._materials:
+                with due_at(task.deadline):
+                    self.session.jobs.run(name, partial(self._train, name, task), True)
 
     def _serve_states(self, names: list[bytes]) -> None:
         """Upload the states of these tasks that somebody asks for."""
@@ -144,38 +169,68 @@ class Solver(HasStrategy):
         return True
 
     def _train(self, name: bytes, task: Task) -> bool:
-        materials = self.materials(name, task)
-        exact = self._training_runner(materials)
-        reported: tasks.Progress | None = self.session.chain.read(tasks.PROGRESS, name)
-        ends, allowance, sent = (1, task.spec.steps), task.estimate.gas * task.price // REPORTS_SHARE, count(1)
+        """Train a task and register its proof. Only other threads talk to the node until the last step is done."""
+        self._untrained.pop(name, None)
+        session, materials = self.session, self.materials(name, task)
+        exact, store = self._training_runner(materials), materials.store
+        is_kept, last = cache(partial(self._keeps, name, materials)), checkpoint_steps(materials.spec)[-1]
+        jobs = session.jobs if isinstance(session.jobs, ThreadedJobs) else None
+        with ExitStack() as stack:
+            send = self._heartbeat_sender(name, task)
+            heartbeats = jobs and Heartbeats(send)
+            if heartbeats:
+                stack.callback(heartbeats.stop)
 
-        def heartbeat(step: int, bits: int) -> None:
-            if reported is not None and step < reported.step:
-                return
-            loss = float(np.uint32(bits).view(np.float32))
-            self.session.figures.progress[name] = TaskProgress(step, task.spec.steps, loss)
-            self.session.journal.event("progress", task=name.hex(), step=step, steps=task.spec.steps, loss=loss)
-            if step not in ends and next(sent) * self.session.figures.last_fees.get(HEARTBEAT, 0) > allowance:
-                return
-            try:
-                self.session.post("tasks", tasks.Heartbeat(name, step, bits))
-            except ClientError as error:
-                self.session.journal.warn("heartbeat_lost", error=str(error))
+            def heartbeat(step: int, bits: int) -> None:
+                loss = float(np.uint32(bits).view(np.float32))
+                session.figures.progress[name] = TaskProgress(step, task.spec.steps, loss)
+                session.journal.event("progress", task=name.hex(), step=step, steps=task.spec.steps, loss=loss)
+                (heartbeats.add if heartbeats else send)(step, bits)
 
-        journal, store = self.session.journal, materials.store
-        is_kept, last = self._keeps(name, materials), checkpoint_steps(materials.spec)[-1]
-        shared, naming = self._shared(name), naming_of(self.session, name)
-        publisher = Publisher(shared, self.session.seed, journal, lambda step: is_kept and step < last, naming)
-        try:
-            for step, root in store.roots().items():
-                publisher.add(step, store.path(step, root))
-            trainer = Trainer(materials, exact, journal, heartbeat, self.session.stopped, publisher.add)
-            if self._train_cautiously(trainer, task) if exact is materials.trainer else trainer.train():
+            with last_known():
+                shared, naming = self._shared(name), naming_of(session, name)
+                publisher = Publisher(
+                    shared, session.seed, session.journal, lambda step: step < last and is_kept(), naming
+                )
+                stack.callback(publisher.stop)
+                for step, root in store.roots().items():
+                    publisher.add(step, store.path(step, root))
+                trainer = Trainer(materials, exact, session.journal, heartbeat, session.stopped, publisher.add)
+                is_trained = self._train_cautiously(trainer, task) if exact is materials.trainer else trainer.train()
+            if is_trained:
+                if jobs and heartbeats:
+                    jobs.free_slot(name)
+                    heartbeats.finish()
                 publisher.finish()
-                self._register(name, materials, publisher.roots, is_kept)
-        finally:
-            publisher.stop()
+                self._register(name, materials, publisher.roots, is_kept())
         return True
+
+    def _heartbeat_sender(self, name: bytes, task: Task) -> Callable[[int, int], None]:
+        """Return the function that posts a step's loss. Steps other than the first and the last are left out if their
+        fees or the node's rate limit are better spent otherwise."""
+        session, ends, sent = self.session, (1, task.spec.steps), count(1)
+        allowance = task.estimate.gas * task.price // REPORTS_SHARE
+        reported = cache(partial(session.chain.read, tasks.PROGRESS, name))
+        is_failing = False
+
+        def send(step: int, bits: int) -> None:
+            nonlocal is_failing
+            try:
+                with due_at(task.deadline):
+                    if reported() is not None and step < reported().step:
+                        return
+                    if step not in ends and (
+                        session.is_rate_limited or next(sent) * session.figures.last_fees.get(HEARTBEAT, 0) > allowance
+                    ):
+                        return
+                    session.post("tasks", tasks.Heartbeat(name, step, bits))
+                is_failing = False
+            except ClientError as error:
+                if not is_failing:
+                    session.journal.warn("heartbeat_lost", error=str(error))
+                is_failing = True
+
+        return send
 
     def _training_runner(self, materials: Materials) -> StepRunner:
         """Return the runner for the steps after the last checkpoint on disk."""
@@ -215,6 +270,26 @@ class Solver(HasStrategy):
         """Register the proof. ``known`` has its states' blob roots by step. The node should have those blobs, or only
         the last one if the others are kept here."""
         session, spec = self.session, materials.spec
+        manifest, blob = self._publish(name, materials, known, is_kept)
+        roots = tuple(state.root for state in manifest.states)
+        moved = self._measure(materials) if spec.mode == tasks.TOLERANT else ()
+        if spec.mode == tasks.TOLERANT:
+            session.journal.event("magnitudes", task=name.hex(), moved=[f"{to_float(one):.4g}" for one in moved])
+        self._attach_losses(materials)
+        session.call("proofs", proofs.RegisterProof(name, roots, moved, blob))
+        session.journal.event("proof_registered", task=name.hex(), checkpoints=len(roots), manifest=blob.hex())
+
+    def _republish(self, name: bytes, task: Task) -> bool:
+        """Upload a proof that an earlier process registered, since the node that had it may be gone."""
+        materials = self.materials(name, task)
+        self._publish(name, materials, {}, self._keeps(name, materials))
+        return True
+
+    def _publish(
+        self, name: bytes, materials: Materials, known: Mapping[int, bytes], is_kept: bool
+    ) -> tuple[Manifest, bytes]:
+        """Upload what the node lacks of a proof. Return its manifest, and the blob that the chain names."""
+        session, spec = self.session, materials.spec
         shared = self._shared(name)
         self._share_start(materials)
         store, naming = materials.store, naming_of(session, name)
@@ -228,13 +303,8 @@ class Solver(HasStrategy):
         blob = upload_manifest(shared, session.seed, manifest)
         if materials.program.newest.since == system.FIRST_RULES and find_readers(session, name) is None:
             blob = self._list_whole(materials, manifest, blob)
-        roots = tuple(state.root for state in manifest.states)
-        moved = self._measure(materials) if spec.mode == tasks.TOLERANT else ()
-        if spec.mode == tasks.TOLERANT:
-            session.journal.event("magnitudes", task=name.hex(), moved=[f"{to_float(one):.4g}" for one in moved])
-        self._attach_losses(materials)
-        session.call("proofs", proofs.RegisterProof(name, roots, moved, blob))
-        session.journal.event("proof_registered", task=name.hex(), checkpoints=len(roots), manifest=blob.hex())
+        self._published.add(name)
+        return manifest, blob
 
     def _attach_losses(self, materials: Materials) -> None:
         """Upload the loss of every step, and name it on chain. The proof does not wait for that, or depend on it."""
@@ -328,4 +398,10 @@ class Solver(HasStrategy):
             del self._materials[name]
         for key in [key for key in self._players if key[0] not in jobs]:
             del self._players[key]
+        self._published.intersection_update(jobs)
         self.auditor.forget(set(jobs))
+
+
+def _deadline_of(task: Task) -> int:
+    """Return the clock height by which a task's solver must act; disputes come before everything."""
+    return -1 if task.status == DISPUTED else task.deadline

@@ -21,7 +21,8 @@ from solvent.ml.workers.common.declining import downloading_before, prepare_or_d
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.registration import Offer, attend, pause
-from solvent.runtime.pallets import jackpot, profiles, proofs, reports, tasks, workers
+from solvent.pacing import due_at
+from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, tasks, workers
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
 from solvent.runtime.pallets.proofs.storage import (
@@ -67,19 +68,33 @@ class Verifier(HasStrategy):
         self.auditor.forget(set(names))
         self._drawn = {name: attempt for name, attempt in self._drawn.items() if name in names}
         self.profiling.forget(set(names))
-        for name in names:
-            stage = profile_stage(self.session, name)
-            work = partial(self._profile, name, stage)
-            if stage and self.session.jobs.run(name, work, stage == profiles.OPENED and self._may_queue(name)):
-                return True
-            audit = self._audit(name)
-            status = audit.status if audit else ""
-            if status:
-                self.session.figures.duties[name] = DUTIES.get(status, "")
-            heavy = status == OPENED and self._may_queue(name, audit)
-            if status in DUE and self.session.jobs.run(name, partial(self._work, name, status), heavy):
-                return True
+        self.session.prefetch(profiles.PROFILES, (profiles.ProfileKey(name, self.session.account) for name in names))
+        audits = {name: self._audit(name) for name in names}
+        deadlines = {name: self._deadline_of(name, audit) for name, audit in audits.items()}
+        for name in sorted(names, key=deadlines.__getitem__):
+            with due_at(deadlines[name]):
+                if self._begin(name, audits[name]):
+                    return True
         return False
+
+    def _deadline_of(self, name: bytes, audit: Audit | None) -> int:
+        """Return the clock height by which this worker must act on a task; disputes come before everything."""
+        if audit is not None:
+            return -1 if audit.status in (DISPUTING, ACCUSING) else audit.deadline
+        profile = self.session.chain.read(profiles.PROFILES, profiles.ProfileKey(name, self.session.account))
+        return 0 if profile is None else int(profile.deadline)
+
+    def _begin(self, name: bytes, audit: Audit | None) -> bool:
+        """Start what is due for one task, and return whether something was already done."""
+        stage = profile_stage(self.session, name)
+        work = partial(self._profile, name, stage)
+        if stage and self.session.jobs.run(name, work, stage == profiles.OPENED and self._may_queue(name)):
+            return True
+        status = audit.status if audit else ""
+        if status:
+            self.session.figures.duties[name] = DUTIES.get(status, "")
+        heavy = status == OPENED and self._may_queue(name, audit)
+        return status in DUE and self.session.jobs.run(name, partial(self._work, name, status), heavy)
 
     def _may_queue(self, name: bytes, audit: Audit | None = None) -> bool:
         """Return whether an audit, or else this worker's profile of the task, may still wait for other jobs."""
@@ -156,6 +171,7 @@ class Verifier(HasStrategy):
         if is_new:
             self.auditor.reserve_states(name, task.spec, is_taken=True)  # a restart forgets reservations
         self._drawn[name] = task.attempt
+        self.session.prefetch(disputes.DEMANDS, (disputes.DemandKey(name, one) for one in segments))
         is_tolerant = task.spec.mode == tasks.TOLERANT
         try:
             failed = self._find_failure(name, task, proof, [one for one in segments if one == 0 or not is_tolerant])

@@ -58,6 +58,8 @@ class Figures:
     """What the worker's offer agrees to, whether the chain knows that or not."""
     node_is_away: bool = False
     cap_is_near: bool = False
+    refusal: str = ""
+    """Why the latest turn failed, if the node answered; empty after a turn that succeeded."""
     _jobs: frozenset[bytes] = frozenset()
     _lock: threading.Lock = field(default_factory=threading.Lock)
 

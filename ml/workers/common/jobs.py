@@ -14,6 +14,7 @@ import threading
 import time
 import traceback
 from collections.abc import Callable
+from contextvars import copy_context
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -26,6 +27,8 @@ EXPECTED = (SolventError, OSError, MemoryError)
 """Failures that need no place in the program to be understood."""
 FIRST_PAUSE, LONGEST_PAUSE = 1.0, 60.0
 """Seconds before a failed job is tried again."""
+RETRIED_SECONDS = 10.0
+"""A failure that has not recurred this long after its pause no longer counts as an obstacle."""
 PLACE_SECONDS = 0.2
 """How soon a worker looks for more to do when a job has made place."""
 JOIN_SECONDS = 10.0
@@ -78,6 +81,18 @@ class ThreadedJobs:
         """See `Jobs`."""
         return sum(heavy for _, heavy in list(self._running.values()))
 
+    @property
+    def failures(self) -> dict[bytes, str]:
+        """Why jobs that are still being retried have failed, by task."""
+        now, failures = time.monotonic(), list(self._failures.items())
+        return {task: one.message for task, one in failures if now < one.until + RETRIED_SECONDS}
+
+    def free_slot(self, task: bytes) -> None:
+        """Let a heavy job, which has finished computing, give its slot to the next. Only that job may call this."""
+        if task in self._running:
+            self._running[task] = self._running[task][0], False
+            self.ring()
+
     def run(self, task: bytes, work: Work, heavy: bool = False) -> bool:
         """See `Jobs`. Raises what ended an earlier job if that was to end the program."""
         if self._crash is not None:
@@ -90,7 +105,10 @@ class ThreadedJobs:
         if task in self._running or (heavy and self.heavy >= self.limit):
             return False
         self._awaited = before
-        thread = threading.Thread(target=self._do, args=(task, work), name=f"task {task.hex()[:8]}", daemon=True)
+        inherit = copy_context().run  # the job's calls get the deadline that `solvent.pacing.due_at` has set here
+        thread = threading.Thread(
+            target=inherit, args=(self._do, task, work), name=f"task {task.hex()[:8]}", daemon=True
+        )
         self._running[task] = thread, heavy
         thread.start()
         return False

@@ -7,7 +7,7 @@ from contextlib import suppress
 
 from solvent.amounts import show_amount
 
-AMOUNTS = frozenset({"bond", "max_stake", "earned", "slashed", "expected", "cost"})
+AMOUNTS = frozenset({"bond", "max_stake", "earned", "slashed", "amount", "expected", "cost"})
 SIZES = frozenset({"memory", "disk"})
 """Fields that hold units of balance, and bytes."""
 
@@ -28,6 +28,11 @@ SENTENCES = {
     "state_placed": "Answered the demand for the checkpoint of segment {segment} of task {task}.",
     "holder_challenged": "Challenged holder {holder} to post chunk {chunk} of tensor {item}.",
     "node_away": "Cannot reach the node; retrying: {error}",
+    "node_changed": "Failed over: {detail}",
+    "node_unusable": "Cannot use the node {url}: {reason}",
+    "obstructed": "Duties are at risk ({cause}): {detail}",
+    "unobstructed": "No longer hindered by {cause}, after {seconds} s.",
+    "fined": "Fined {amount} for task {task}. Reason: {reason}. Likely cause: {cause}",
     "node_back": "Reconnected after {away_seconds} s.",
 }
 """Event -> its sentence, with the event's fields."""

@@ -1,11 +1,11 @@
-"""Uploading checkpoints to the node in the background, while training continues."""
+"""Sending checkpoints and heartbeats to the node in the background, so that training never waits for it."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 from pathlib import Path
 from queue import SimpleQueue
-from threading import Thread
+from threading import Condition, Thread
 
 from solvent.ml.training.proof import Blobs, Name, name_plainly
 from solvent.ml.workers.common.journal import Journal
@@ -58,3 +58,41 @@ class Publisher:
                 if not self._has_failed:
                     self._journal.warn("published_later", step=step, error=f"{type(error).__name__}: {error}")
                 self._has_failed = True
+
+
+class Heartbeats:
+    """Sends a training's heartbeats on a thread of its own. Mutable. While the node is slow or away, only the first and
+    the latest one wait. ``send`` takes the step and the bits of the loss, and handles its own errors."""
+
+    def __init__(self, send: Callable[[int, int], None]) -> None:
+        self._send = send
+        self._waiting: list[tuple[int, int]] = []
+        self._changed, self._is_over = Condition(), False
+        self._thread = Thread(target=self._run, name="heartbeats", daemon=True)
+        self._thread.start()
+
+    def add(self, step: int, bits: int) -> None:
+        """Send a heartbeat soon."""
+        with self._changed:
+            self._waiting = [*(one for one in self._waiting if one[0] == 1), (step, bits)]
+            self._changed.notify()
+
+    def finish(self) -> None:
+        """Wait until the latest heartbeat was sent or lost."""
+        self.stop()
+        self._thread.join()
+
+    def stop(self) -> None:
+        """Let the thread end after the heartbeats that wait."""
+        with self._changed:
+            self._is_over = True
+            self._changed.notify()
+
+    def _run(self) -> None:
+        while True:
+            with self._changed:
+                self._changed.wait_for(lambda: self._waiting or self._is_over)
+                if not self._waiting:
+                    return
+                heartbeat = self._waiting.pop(0)
+            self._send(*heartbeat)

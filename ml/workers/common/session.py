@@ -10,13 +10,14 @@ from __future__ import annotations
 import fcntl
 import os
 import time
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import InitVar, dataclass, field
 from functools import cached_property
 from pathlib import Path
 from typing import Any, Protocol
 
+from solvent.caching import CachingClient
 from solvent.client import ExtrinsicExpired, NodeUnreachable, Outcome, SubmissionRefused, WaitTimedOut
 from solvent.errors import WouldFail
 from solvent.keys import account_of
@@ -48,6 +49,8 @@ FORGOTTEN_SECONDS = 120.0
 RETRY_SECONDS = 1.0
 """Pause after an error that is not the connection's, and first pause after one that is: it doubles from try to try."""
 LONGEST_RETRY_SECONDS = 30.0
+CALLS_PER_TURN = 6
+"""Under a rate limit, turns are so many calls apart, which leaves most of the limit to the jobs."""
 
 
 class CallFailed(SolventError):
@@ -113,6 +116,16 @@ class Session:
     @property
     def address(self) -> str:
         return to_ss58(self.account)
+
+    @property
+    def is_rate_limited(self) -> bool:
+        """Whether calls are waiting for the node's rate limit."""
+        return isinstance(self.chain, CachingClient) and self.chain.failover.current.pacer.is_limiting
+
+    def prefetch(self, descriptor: Any, keys: Iterable[Any]) -> None:
+        """Fetch entries of a storage map in one call, if the connection has a cache to keep them in."""
+        if isinstance(self.chain, CachingClient):
+            self.chain.prefetch(descriptor, keys)
 
     def clock(self) -> int:
         """Return the clock height of the next block, unless its author knows more to be final. It may change with every
@@ -222,7 +235,10 @@ def claim_folder(folder: Path) -> Iterator[None]:
 
 
 class Worker(Protocol):
-    """One role: `turn` starts what is due and returns whether it did something at once; `leave` ends its offer."""
+    """One role: `turn` starts what is due and returns whether it did something at once; `leave` ends its offer.
+
+    A role may also have ``turn_offline``, which starts what needs no node while none answers.
+    """
 
     session: Session
 
@@ -247,10 +263,11 @@ def run(worker: Worker, patience: float | None = None) -> None:
             head = session.chain.head()
             busy = worker.turn()
             session.count_fees()
-            complaint = ""
+            complaint = session.figures.refusal = ""
             if lost_at is not None:
                 journal.event("node_back", away_seconds=round(time.monotonic() - lost_at, 1))
                 lost_at, pause, session.figures.node_is_away = None, RETRY_SECONDS, False
+            _spare_rate_limit(session)
             if not busy and not _sleep(session):
                 _await_block(session, head)
         except NodeUnreachable as error:
@@ -260,19 +277,28 @@ def run(worker: Worker, patience: float | None = None) -> None:
                 journal.warn("node_away", error=str(error), advice="retrying until it answers")
             if patience is not None and now - lost_at > patience:
                 raise
-            _wait(session, pause)
+            _wait(session, pause, getattr(worker, "turn_offline", lambda: None))
             pause = min(2 * pause, LONGEST_RETRY_SECONDS)
         except HasLeft as error:
             journal.event("left_the_market", reason=str(error))
             break
         except SolventError as error:
             reason = error.reason if isinstance(error, SubmissionRefused) else ""  # its figures change all the time
+            session.figures.refusal = f"{type(error).__name__}: {error}"
             if complaint != (reason or str(error)):
                 complaint = reason or str(error)
                 advice = {"advice": f"send tokens to {session.address}"} if reason == "unaffordable" else {}
-                journal.warn("refused", error=f"{type(error).__name__}: {error}", **advice)
+                journal.warn("refused", error=session.figures.refusal, **advice)
             _wait(session, RETRY_SECONDS)
     session.jobs.stop()
+
+
+def _spare_rate_limit(session: Session) -> None:
+    """Pause after a turn if calls are waiting for the node's rate limit, since a turn's calls go first."""
+    if isinstance(session.chain, CachingClient) and (pacer := session.chain.failover.current.pacer).is_limiting:
+        until = time.monotonic() + min(CALLS_PER_TURN / pacer.rate, LONGEST_SLEEP)
+        while (left := until - time.monotonic()) > 0 and not session.stopped():
+            time.sleep(min(left, 1.0))
 
 
 def _sleep(session: Session) -> bool:
@@ -295,8 +321,9 @@ def _await_block(session: Session, head: Header) -> None:
             return
 
 
-def _wait(session: Session, seconds: float) -> None:
+def _wait(session: Session, seconds: float, meanwhile: Callable[[], object] = lambda: None) -> None:
     """Sleep a second at a time, so that a worker stops promptly when told to."""
     while seconds > 0 and not session.stopped():
+        meanwhile()
         session.jobs.rest(min(1.0, seconds))
         seconds -= 1.0

@@ -88,7 +88,8 @@ class Shelf:
 
     def _find_wanted(self, roots: Collection[bytes]) -> list[bytes]:
         try:
-            return sorted(self._session.chain.wanted_blobs(roots))
+            news = self._session.news
+            return sorted(news.find_wanted(roots) if news else self._session.chain.wanted_blobs(roots))
         except RpcFailed:  # a node of release 0.1.0, which has got everything
             return []
 

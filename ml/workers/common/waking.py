@@ -9,12 +9,14 @@ from __future__ import annotations
 
 import threading
 import time
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from math import inf
 from typing import Any
 
+from solvent.caching import CachingClient
 from solvent.client import Client, ClientError, RateLimited, RpcFailed
 from solvent.outcomes import bytes_of_hex
+from solvent.pacing import NOW, due_at
 from solvent.runtime.pallets import (
     blobs,
     disputes,
@@ -77,6 +79,11 @@ class News:
         self._client, self._ring = client, ring
         self._kept: frozenset[bytes] | None = None
         """Blobs of which it matters whether somebody asks for them."""
+        self._requests = 0
+        """Grows with each request for a kept blob, and whenever requests may have been missed."""
+        self._hears_requests = False
+        self._unwanted: tuple[int, frozenset[bytes]] = (-1, frozenset())
+        """``_requests`` when the node last wanted none of these blobs."""
         self._begin(self._follow, "state_subscribeChanges", watched_prefixes())
 
     def keep(self, roots: Iterable[bytes]) -> None:
@@ -85,6 +92,15 @@ class News:
         if is_first:
             self._begin(self._heed, "blobs_subscribeWanted")
 
+    def find_wanted(self, roots: Collection[bytes]) -> set[bytes]:
+        """Return those of the kept blobs that the node was asked for. It is asked only if that may have changed."""
+        requests, (then, unwanted) = self._requests, self._unwanted
+        if self._hears_requests and requests == then and unwanted.issuperset(roots):
+            return set()
+        wanted = self._client.wanted_blobs(roots)
+        self._unwanted = requests, frozenset(roots) - wanted
+        return wanted
+
     def _begin(self, follow: Callable[[Subscription], None], method: str, *params: Any) -> None:
         threading.Thread(target=self._listen, args=(follow, method, *params), name=method, daemon=True).start()
 
@@ -92,7 +108,7 @@ class News:
         pause = RECONNECT_SECONDS
         while True:
             try:
-                with self._client.subscribe(method, *params) as told:
+                with due_at(NOW), self._client.subscribe(method, *params) as told:
                     pause = RECONNECT_SECONDS
                     follow(told)
             except ClientError as error:
@@ -104,7 +120,9 @@ class News:
     def _follow(self, changes: Subscription) -> None:
         """Ring at each change, and at the first notification, since earlier reads may be stale."""
         try:
-            for _ in changes:
+            for block in changes:
+                if isinstance(self._client, CachingClient):
+                    self._client.catch_up(bytes_of_hex(block))
                 self.is_live = True
                 self._ring()
         finally:
@@ -113,6 +131,11 @@ class News:
 
     def _heed(self, requests: Subscription) -> None:
         """Ring at each request for a kept blob, and at the first notification, since earlier requests were missed."""
-        for roots in requests:
-            if not roots or not (self._kept or frozenset()).isdisjoint(map(bytes_of_hex, roots)):
-                self._ring()
+        try:
+            for roots in requests:
+                if not roots or not (self._kept or frozenset()).isdisjoint(map(bytes_of_hex, roots)):
+                    self._requests += 1
+                    self._hears_requests = True
+                    self._ring()
+        finally:
+            self._hears_requests = False

@@ -1,0 +1,82 @@
+"""The part of ``solvent worker status`` that tells what hinders a worker's processes, and what it was fined for."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import asdict
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+from solvent.cli.output import say, show_amount
+from solvent.client import Client, RpcFailed
+from solvent.ml.workers.common.fines import read_fines
+from solvent.ml.workers.common.status_file import WRITE_SECONDS, read_status
+from solvent.runtime.crypto import to_ss58
+
+ROLES = ("solver", "verifier", "whistleblower")
+PAGES = 2
+"""Pages of the account's latest earnings that are searched for fines."""
+
+
+def read_processes(work_dir: Path, account: bytes) -> list[dict[str, Any]]:
+    """Return what an account's workers last wrote to their status files."""
+    found = ((role, read_status(work_dir / role / to_ss58(account))) for role in ROLES)
+    return [
+        {
+            "role": role,
+            "running": status["running"] and time.time() < status["time"] + 3 * WRITE_SECONDS,
+            "time": status["time"],
+            "node": status["node"],
+            "unusableNodes": status["unusable"],
+            "obstacles": [one for one in status["obstacles"] if one["until"] is None],
+            "fines": [one | {"amount": str(one["amount"])} for one in status["fines"]],
+        }
+        for role, status in found
+        if status is not None
+    ]
+
+
+def list_fines(client: Client, account: bytes, processes: Sequence[dict[str, Any]]) -> list[dict[str, Any]]:
+    """Return the recent fines that the node's index or a worker knows of, oldest first. Only workers know causes."""
+    fines = []
+    with suppress(RpcFailed):  # the node keeps no index
+        listed, _ = read_fines(client, to_ss58(account), 0, PAGES)
+        fines = [asdict(one) | {"amount": str(one.amount), "cause": None} for one in listed]
+    fines += [one for process in processes for one in process["fines"]]
+    distinct = {(one["block"], one["task"], one["role"], one["amount"]): one for one in fines}
+    return [distinct[key] for key in sorted(distinct)]
+
+
+def print_processes(processes: Sequence[dict[str, Any]]) -> None:
+    """Print the result of `read_processes`."""
+    say("")
+    if not processes:
+        say("To see what keeps a worker from its duties, run this on its machine, with its --work-dir.")
+    for one in processes:
+        if not one["running"]:
+            say(f"The {one['role']} is not running; it was last alive at {_date(one['time'])}.")
+            continue
+        say(
+            f"The {one['role']} is running with the node {one['node']}" + (":" if one["obstacles"] else ", unhindered.")
+        )
+        for obstacle in one["obstacles"]:
+            task = f", task {obstacle['task'][:12]}" if obstacle["task"] else ""
+            say(f"  since {_date(obstacle['since'])} ({obstacle['cause']}{task}): {obstacle['detail']}")
+        for url, reason in one["unusableNodes"].items():
+            say(f"It cannot use the node {url}: {reason}")
+
+
+def print_fines(fines: Sequence[dict[str, Any]]) -> None:
+    """Print the result of `list_fines`."""
+    for one in fines:
+        task = f" for task {one['task'][:12]}" if one["task"] else ""
+        cause = f" Likely cause: {one['cause']}" if one["cause"] else ""
+        amount = show_amount(int(one["amount"]))
+        say(f"{_date(one['time'])}: fined {amount} as a {one['role']}{task}. Reason: {one['reason']}.{cause}")
+
+
+def _date(seconds: float) -> str:
+    return datetime.fromtimestamp(seconds).strftime("%Y-%m-%d %H:%M:%S")

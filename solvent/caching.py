@@ -1,0 +1,205 @@
+"""`CachingClient`: a client for programs that follow the chain block by block, such as workers."""
+
+from __future__ import annotations
+
+import math
+import threading
+import time
+from collections.abc import Collection, Iterable, Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import Any, NamedTuple
+
+from solvent.arguments import NO_KEY, storage_key
+from solvent.client import ERA_BLOCKS, Client, Submitted, _decode_entry
+from solvent.errors import ClientError, RpcFailed
+from solvent.failover import Failover
+from solvent.inclusion import is_unknown_block
+from solvent.outcomes import Outcome
+from solvent.pacing import NOW, due_at
+from solvent.runtime.block import Header, header_hash
+from solvent.runtime.codec import Record
+from solvent.runtime.crypto import public_key, to_ss58
+from solvent.runtime.state import Map, Value
+from solvent.snapshots import Snapshot, Snapshots
+
+FRESH_SECONDS = 1.0
+"""How long a snapshot may serve after a new block, and a polled head without a subscription."""
+NONCE_SECONDS = 5.0
+"""How long nonces are counted locally before the node is asked again."""
+ANNOUNCED_SECONDS = 0.5
+"""How long one subscription may lag behind another."""
+_MAY_BE_OLD = ContextVar("may be old", default=False)
+
+
+@contextmanager
+def last_known() -> Iterator[None]:
+    """Let this thread's reads return cached values of any age, so that they do not wait for the node."""
+    token = _MAY_BE_OLD.set(True)
+    try:
+        yield
+    finally:
+        _MAY_BE_OLD.reset(token)
+
+
+class _Latest(NamedTuple):
+    """The newest snapshot, and what was known when it was requested."""
+
+    snapshot: Snapshot
+    head: bytes
+    disruptions: int
+    asked_at: float
+    answered_at: float
+
+
+class CachingClient(Client):
+    """A `Client` that learns of blocks by subscription, and reads storage with about one call per block.
+
+    A read is at most a second behind the announced best block. It is never older than a header that `head` has returned
+    to its thread, or an outcome that `wait` has returned to that thread or before the thread's first read.
+
+    :param client: The client whose connections and pending extrinsics this one shares. Close either of them.
+    """
+
+    def __init__(self, client: Client) -> None:
+        vars(self).update(vars(client))
+        self._snapshots = Snapshots(self.call)
+        self._latest: _Latest | None = None
+        self._thread = threading.local()
+        self._included_at, self._height = -math.inf, 0
+        self._polling, self._counting = threading.Lock(), threading.Lock()
+        self._polled: tuple[Header, float] | None = None
+        self._nonces: dict[bytes, tuple[int, int, float]] = {}
+        """Signer -> its next nonce, and the transport's disruptions and the time when the node was asked."""
+        self._lasting: Header | None = None
+        self._reporting: set[str] = set()
+        """The nodes that are known to report requests for blobs."""
+
+    @property
+    def failover(self) -> Failover:
+        """The nodes, and the one in use."""
+        return self._transport.failover
+
+    @property
+    def outage(self) -> str:
+        """Why the latest request found no node; empty if it found one."""
+        return self._transport.outage
+
+    def head(self) -> Header:
+        """Return the best block's header, which costs no call while the node announces its blocks."""
+        best = self._best()
+        self._thread.floor = time.monotonic()
+        return best
+
+    def refresh(self) -> None:
+        """Ask the node for its best block, and make this thread's reads at least as new."""
+        polled = self._polled = self.header(), time.monotonic()
+        self._height, self._thread.floor = polled[0].number, polled[1]
+
+    def catch_up(self, block: bytes) -> None:
+        """Make `head` at least as new as a block that another subscription has announced."""
+        if not self._heads.await_announced(lambda: block in self._blocks, ANNOUNCED_SECONDS):
+            self._polled = None
+
+    def _best(self) -> Header:
+        best = self._heads.best()
+        if best is not None and best.number >= self._height:
+            self._polled = None
+            return best
+        with self._polling, due_at(NOW):
+            polled = self._polled
+            if polled is None or polled[0].number < self._height or time.monotonic() > polled[1] + FRESH_SECONDS:
+                polled = self._polled = self.header(), time.monotonic()
+                self._height = polled[0].number
+            return polled[0]
+
+    def read(self, descriptor: Value[Any] | Map[Any, Any], key: Any = NO_KEY, at: bytes | None = None) -> Any:
+        """Read a storage item as `Client.read` does, from the cache if possible."""
+        place = storage_key(descriptor, key)
+        snapshot = self._current([place]) if at is None else self._snapshots.take(at, [place])
+        return _decode_entry(descriptor, snapshot.values[place])
+
+    def prefetch(self, descriptor: Map[Any, Any], keys: Iterable[Any]) -> None:
+        """Fetch entries of a map together, and keep them up to date as if they had been read."""
+        if places := [storage_key(descriptor, key) for key in keys]:
+            self._current(places)
+
+    def _current(self, keys: Collection[bytes]) -> Snapshot:
+        """Return a snapshot that is new enough for this thread, and has these keys."""
+        latest = self._latest
+        if (
+            latest
+            and all(key in latest.snapshot.values for key in keys)
+            and (_MAY_BE_OLD.get() or self._is_new(latest))
+        ):
+            self._snapshots.note_use(latest.snapshot, keys)
+            return latest.snapshot
+        with self._snapshots.fetching:
+            if (latest := self._latest) is not None and self._is_new(latest):
+                try:
+                    return self._snapshots.take(latest.snapshot.block, keys)
+                except RpcFailed as error:
+                    if not is_unknown_block(error):
+                        raise
+            asked_at, head = time.monotonic(), header_hash(self._best())
+            snapshot = self._snapshots.take(None, keys)
+            self._latest = _Latest(snapshot, head, self._transport.disruptions, asked_at, time.monotonic())
+            return snapshot
+
+    def _is_new(self, latest: _Latest) -> bool:
+        floor = vars(self._thread).setdefault("floor", self._included_at)
+        if latest.asked_at >= floor and time.monotonic() < latest.answered_at + FRESH_SECONDS:
+            return True
+        is_best = header_hash(self._best()) in (latest.head, latest.snapshot.block)
+        return is_best and latest.disruptions == self._transport.disruptions
+
+    def items(self, descriptor: Map[Any, Any], at: bytes | None = None) -> Iterator[tuple[Any, Any]]:
+        """Iterate over a storage map as `Client.items` does, by default at the block that `read` uses."""
+        return super().items(descriptor, at or self._current(()).block)
+
+    def wanted_blobs(self, roots: Collection[bytes]) -> set[bytes]:
+        """Return requested blobs as `Client.wanted_blobs` does. Each node is asked only once about no roots."""
+        node = self.active_url
+        found = super().wanted_blobs(roots) if roots or node not in self._reporting else set()
+        self._reporting.add(node)
+        return found
+
+    def wait(self, submitted: Submitted, timeout: float = 60.0) -> Outcome:
+        """Wait for an extrinsic as `Client.wait` does. Later reads see its effects."""
+        try:
+            outcome = super().wait(submitted, timeout)
+        except ClientError:
+            if timeout:  # it may have left a gap in the nonces
+                self._nonces.clear()
+            raise
+        self._height = max(self._height, outcome.block_number)
+        self._included_at = self._thread.floor = time.monotonic()
+        return outcome
+
+    def _prepare(self, signer: bytes, anchor: Header | None) -> tuple[int, Header, Header]:
+        head = self._best()
+        with self._counting, due_at(NOW):
+            nonce, disruptions, asked_at = self._nonces.get(signer, (0, 0, -math.inf))
+            if disruptions != self._transport.disruptions or time.monotonic() > asked_at + NONCE_SECONDS:
+                disruptions = self._transport.disruptions
+                nonce = self.call("system_accountNextIndex", to_ss58(signer))
+                self._nonces[signer] = nonce, disruptions, time.monotonic()
+            lasting = self._lasting
+            if anchor is None and (lasting is None or not 0 <= head.number - lasting.number < ERA_BLOCKS // 16):
+                final = self.finalized_hash()
+                lasting = self._lasting_block(head, final)
+                self._lasting = lasting if header_hash(lasting) == final else None
+        return nonce, head, anchor or lasting or head
+
+    def _submit_once(self, seed: bytes, pallet: str, args: Record, tip: int, anchor: Header | None) -> Submitted:
+        try:
+            submitted = super()._submit_once(seed, pallet, args, tip, anchor)
+        except ClientError:
+            self._nonces.clear()
+            self._lasting = None
+            raise
+        signer = public_key(seed)
+        with self._counting:
+            if (known := self._nonces.get(signer)) is not None:
+                self._nonces[signer] = max(known[0], submitted.nonce + 1), known[1], known[2]
+        return submitted

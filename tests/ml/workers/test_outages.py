@@ -1,0 +1,232 @@
+"""A solver at a real node that is slow or away: it trains on, and says what hinders it and why it was fined."""
+
+from __future__ import annotations
+
+import io
+import json
+import random
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from solvent import caching
+from solvent.caching import CachingClient
+from solvent.cli.worker.metrics import WorkerCollector
+from solvent.cli.worker.status import print_status, status_document
+from solvent.cli.worker.troubles import read_processes
+from solvent.client import Client, NodeUnreachable
+from solvent.ml.workers.common import monitor as monitors
+from solvent.ml.workers.common.jobs import ThreadedJobs
+from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.monitor import Monitor
+from solvent.ml.workers.common.publishing import Heartbeats
+from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.common.status_file import STATUS_FILE, read_status
+from solvent.ml.workers.registration import Offer, attend
+from solvent.ml.workers.solver import Solver
+from solvent.node.service import Node
+from solvent.runtime.codec import encode, replace
+from solvent.runtime.crypto import derive_seed, public_key, to_ss58
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import proofs, system, tasks, workers
+from solvent.runtime.parameters import TOKEN
+from tests.scenarios.tiny import STEPS, program_bytes, tiny_task
+from tests.support.front import Front, in_front_of
+from tests.support.node import running_node
+
+ALICE, SOLVER = derive_seed("//Alice"), derive_seed("//Solver")
+OFFER = Offer(1, 1000 * TOKEN)
+
+
+@dataclass
+class Rig:
+    """A node that makes blocks only for extrinsics, and a solver behind a proxy whose turns the test gives."""
+
+    node: Node
+    direct: Client
+    front: Front
+    work_dir: Path
+
+    def start(self) -> None:
+        """Start the solver, or restart it."""
+        self.client, self.journal = (
+            CachingClient(Client(self.front.url, patience=0.0)),
+            Journal("", stream=io.StringIO()),
+        )
+        self.jobs, folder = ThreadedJobs(1, self.journal), self.work_dir / "solver" / to_ss58(public_key(SOLVER))
+        self.session = Session(self.client, SOLVER, folder, self.journal, self.jobs)
+        self.solver, self.monitor = Solver(self.session, OFFER), Monitor(self.session, "solver", self.client, self.jobs)
+
+    def until(self, is_so: Callable[[], object]) -> None:
+        """Make blocks until something holds."""
+        for _ in range(500):
+            if is_so():
+                return
+            self.direct.submit_and_wait(ALICE, "system", system.Remark(b""))
+        raise AssertionError("it did not happen in 500 blocks")
+
+    def assign(self, salt: int) -> bytes:
+        tiny = tiny_task()
+        spec = replace(tiny.spec, salt=bytes([salt]) * len(tiny.spec.salt or b" "))
+        for blob in (tiny.data_blob, tiny.scalars_blob):
+            self.direct.put_blob(blob, ALICE)
+        call = tasks.Submit(encode(spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
+        assert self.direct.submit_and_wait(ALICE, "tasks", call).ok
+        self.until(lambda: self.status(tasks.task_id(spec)) == "assigned")
+        return tasks.task_id(spec)
+
+    def status(self, task: bytes) -> str:
+        return str(self.direct.read(tasks.TASKS, task).status)
+
+    def turn(self) -> None:
+        self.solver.turn()
+        self.jobs.stop()
+
+    def events(self, name: str) -> list[dict[str, Any]]:
+        return [fields for event, fields in self.journal.recent if event == name]
+
+    def metrics(self, name: str) -> dict[tuple[str, ...], float]:
+        [family] = [one for one in WorkerCollector(self.session, "solver", self.monitor).collect() if one.name == name]
+        return {tuple(one.labels.values()): one.value for one in family.samples if one.value}
+
+
+@pytest.fixture
+def rig(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Rig]:
+    for module, name in ((caching, "FRESH_SECONDS"), (monitors, "HEALTH_SECONDS"), (monitors, "FINES_SECONDS")):
+        monkeypatch.setattr(module, name, 0.0)
+    monkeypatch.setattr(monitors, "INDEX_SECONDS", 0.0)
+    with running_node(tmp_path / "node", seal_seconds=3600.0) as (node, direct), in_front_of(direct.url) as front:
+        rig = Rig(node, direct, front, tmp_path / "work")
+        rig.start()
+        verifier = Session(direct, derive_seed("//Verifier"), tmp_path / "verifier", rig.journal, rig.jobs)
+        for _ in range(2):
+            attend(verifier, workers.VERIFIER, OFFER)
+            rig.turn()
+        yield rig
+
+
+def test_heartbeats_wait_for_a_slow_node_without_delaying_the_training() -> None:
+    sent, is_busy, may_send = list[int](), threading.Event(), threading.Event()
+
+    def send(step: int, bits: int) -> None:
+        is_busy.set()
+        assert may_send.wait(30)
+        sent.append(step)
+
+    heartbeats = Heartbeats(send)
+    heartbeats.add(1, 0)
+    assert is_busy.wait(30)
+    for step in range(2, 100):
+        heartbeats.add(step, 0)
+    may_send.set()
+    heartbeats.finish()
+    assert sent == [1, 99]
+
+
+@pytest.mark.extended
+def test_accepted_tasks_are_trained_without_the_node_nearest_deadline_first(rig: Rig) -> None:
+    names = [rig.assign(salt) for salt in (1, 2)]
+    for name in reversed(names):
+        rig.solver._work(name, "assigned")
+    rig.jobs.limit = 0
+    rig.turn()
+    rig.front.is_down, rig.jobs.limit = True, 1
+    for _ in names:
+        rig.solver.turn_offline()
+        rig.jobs.stop()
+    finished = [one["task"] for one in rig.events("progress") if one["step"] == STEPS]
+    assert finished == [name.hex() for name in reversed(names)]
+    rig.front.is_down, rig.jobs.limit = False, 2
+    rig.turn()
+    assert len(rig.events("proof_registered")) == 2
+
+
+@pytest.mark.extended
+def test_a_restarted_solver_gives_its_proof_to_a_node_that_lacks_it(rig: Rig, tmp_path: Path) -> None:
+    name = rig.assign(1)
+    rig.turn()
+    rig.turn()
+    manifest = rig.direct.read(proofs.PROOFS, name).manifest
+    stored, uploaded = rig.direct.get_blob(manifest), list[bytes]()
+    rig.start()
+    rig.client._put_blob = lambda data, seed, root: uploaded.append(data) or rig.direct.put_blob(data, seed, root)  # type: ignore[method-assign, func-returns-value, arg-type]
+    rig.turn()
+    rig.turn()
+    assert uploaded.count(stored) == 1
+    assert len(uploaded) > 1, "and the model"
+
+
+@pytest.mark.extended
+def test_each_obstacle_shows_in_the_log_the_metrics_and_the_status(rig: Rig) -> None:
+    def causes() -> list[str]:
+        rig.monitor.look_at_node()
+        rig.monitor.look()
+        [process] = read_processes(rig.work_dir, rig.session.account)
+        found = [one["cause"] for one in process["obstacles"]]
+        assert rig.metrics("solvent_worker_obstacles") == {(cause,): 1 for cause in found}
+        return found
+
+    def fail() -> bool:
+        raise SolventError("the disk is full")
+
+    assert causes() == []
+    rig.front.health = {"problems": ["the node has no peers"]}
+    assert causes() == ["node_without_peers"]
+    rig.direct.submit_and_wait(ALICE, "system", system.Remark(b""))
+    assert causes() == [], "a chain with one validator finalizes without peers"
+    rig.front.health = {"problems": ["the best block is 90 seconds old"]}
+    assert causes() == ["node_stalled"]
+    rig.front.health, rig.front.is_down = {}, True
+    with suppress(NodeUnreachable):
+        rig.turn()
+    assert causes() == ["node_away"]
+    rig.front.is_down, rig.front.statuses = False, [429]
+    rig.client.call("system_name")
+    rig.jobs.run(bytes(32), fail)
+    rig.jobs.stop()
+    assert causes() == ["job_failed", "rate_limited"]
+    logged = [one["cause"] for one in rig.events("obstructed")]
+    assert logged == ["node_without_peers", "node_stalled", "node_away", "rate_limited"]
+    assert "the disk is full" in rig.events("refused")[0]["error"]
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("has_index", [True, False])
+def test_a_fine_during_a_restart_is_reported_once_with_its_reason_and_cause(
+    rig: Rig, has_index: bool, capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rig.monitor.look_for_fines()
+    rig.monitor.look()
+    name = rig.assign(1)
+    rig.until(lambda: rig.status(name) != "assigned")
+    amount = rig.direct.read(workers.WORKERS, (rig.session.account, workers.SOLVER)).slashed
+    if not has_index:
+        monkeypatch.setattr(rig.node, "indexes", None)
+    reason = "acceptance missed" if has_index else "unknown"
+    for expected in ([(amount, reason, "the worker was not running")], []):
+        rig.start()
+        attend(rig.session, workers.SOLVER, OFFER)
+        for look in (rig.monitor.look_for_fines, rig.monitor.look) * 2:
+            look()
+        assert [(one["amount"], one["reason"], one["cause"]) for one in rig.events("fined")] == expected
+        assert rig.metrics("solvent_worker_fined_units") == ({(reason, "not_running"): amount} if expected else {})
+    print_status(status_document(rig.direct, rig.session.account, read_processes(rig.work_dir, rig.session.account)))
+    shown = " ".join(capsys.readouterr().out.split())
+    assert shown.count(f"Reason: {reason}. Likely cause: the worker was not running") == shown.count("fined") == 1
+
+
+def test_a_damaged_status_file_is_ignored_or_read_with_the_right_types(tmp_path: Path) -> None:
+    obstacle = {"cause": "refused", "detail": "", "task": "", "since": 1.0, "until": None}
+    status = {"time": 1, "running": True, "node": "", "block": 1, "slashed": 0, "unusable": {}, "fines": []}
+    draw, junk = random.Random(1), [None, "x", [], [1], {}, 1e400, -1]
+    for _ in range(200):
+        changed = {**status, "obstacles": [{**obstacle, draw.choice(list(obstacle)): draw.choice(junk)}]}
+        text = json.dumps({**changed, draw.choice([*status, "other"]): draw.choice(junk)})
+        (tmp_path / STATUS_FILE).write_text(text[: draw.choice([len(text)] * 3 + [draw.randrange(len(text))])])
+        found = read_status(tmp_path)
+        assert found is None or type(found["time"]) is type(found["obstacles"][0]["since"]) is float
