@@ -134,6 +134,8 @@ CALLS = {
     "tasks.locate": 1_600_000,
     "tasks.name": 400_000,
     "tasks.place_data": 1_200_000,
+    "tasks.schedule.node": 13_000,
+    "tasks.schedule.softmax": 650_000,
     "tasks.submit": 3_800_000,
     "tasks.submit.byte": 330,
     "tasks.submit.node": 160_000,

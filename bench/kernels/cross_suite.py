@@ -19,11 +19,12 @@ from solvent.bench.training.architectures import ARCHITECTURES, Architecture
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.task import capture_task
 from solvent.ml.exact import selftest
-from solvent.ml.exact.backend import ALIGNMENT, Array, Backend, Machine, Placement
+from solvent.ml.exact.backend import Array, Backend, Machine, Placement
 from solvent.ml.exact.executor import Executor
 from solvent.ml.exact.kernels import CpuBackend, Plan, ffi
 from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment
 from solvent.runtime.vm.job import Job
+from solvent.runtime.vm.schedule import ALIGNMENT
 from solvent.runtime.vm.types import TensorType
 
 MAGIC = 0x736F6C76
@@ -118,6 +119,16 @@ class RecordedMachine:
         self._note(READ, self.case.placement.offset[value], array.nbytes)
         self.case.expected.append(array.tobytes())
         return array
+
+    def read_bytes(self, value: int, start: int, stop: int) -> Array:
+        found = self.machine.read_bytes(value, start, stop)
+        self._note(READ, self.case.placement.offset[value] + start, len(found))
+        self.case.expected.append(found.tobytes())
+        return found
+
+    def write_bytes(self, value: int, start: int, data: bytes) -> None:
+        self._note(WRITE, self.case.placement.offset[value] + start, len(data), 0, data)
+        self.machine.write_bytes(value, start, data)
 
     def run(self, first: int, last: int, step: int) -> None:
         self._note(RUN, self.once + first, self.once + last, step)

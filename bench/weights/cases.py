@@ -10,7 +10,7 @@ from solvent.bench.weights.consensus import consensus
 from solvent.bench.weights.disputes import moves
 from solvent.bench.weights.governance import governing
 from solvent.bench.weights.groups import grouping
-from solvent.bench.weights.large_programs import submissions
+from solvent.bench.weights.large_programs import SOFTMAXES, of_activations, of_loops, submissions
 from solvent.bench.weights.lineage import lineages
 from solvent.bench.weights.profiles import profiling
 from solvent.bench.weights.proxies import proxying
@@ -44,6 +44,8 @@ from solvent.runtime.pallets.workers.storage import MAXIMUM_CHUNKS
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State
 from solvent.runtime.trees import hash_tagged
+from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.schedule import compute_schedule
 
 LONG_REMARK = 64 * 1024
 
@@ -129,6 +131,9 @@ def market_tasks(world: World) -> Iterator[Case]:
     small = fat.wide_program(fat.SMALL_NODES)
     for name, unit, units, args in submissions(small):
         yield Case(name, call(account(30), args), CACHE.clear, unit=unit, units=units)
+    deep, loops = check_program(of_activations()), check_program(of_loops())
+    yield Case("tasks.schedule.node", lambda _: compute_schedule(deep), parts=len(deep.program.nodes))
+    yield Case("tasks.schedule.softmax", lambda _: compute_schedule(loops), parts=SOFTMAXES)
     names = dict[str, bytes]()
     for salt, status in enumerate(("assigned", "training", "pooled"), 1):
         world.write(lambda state, salt=salt, status=status: names.update(  # type: ignore[misc]

@@ -11,12 +11,15 @@ from collections.abc import Callable, Iterator
 from solvent.bench.weights import fat_task as fat
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.pallets import tasks
+from solvent.runtime.vm.blocks import VISITS_PER_SOFTMAX
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.program import Input, Named, Node, Program
 
 DISTINCT_NODES, ALIKE_NODES, TENSORS = 2_000, 12_000, 4_000
 SIDE = 60
 """Columns f32[n, 1] and rows f32[1, m] that nodes combine: SIDE * SIDE pairs of types."""
+
+SOFTMAXES = 40
 
 Maker = Callable[[int, int, int], Node]
 
@@ -69,6 +72,32 @@ def of_tensors() -> tuple[Program, Program]:
     leaves = tuple(Named(name, number) for number, name in enumerate(names))
     start = tuple(Node("fill", (0,), ()) for _ in names)
     return Program(1, inputs, (), leaves, ()), Program(1, (), start, leaves, ())
+
+
+def of_activations() -> Program:
+    """Build a program whose whole forward pass is dropped and computed again."""
+    count, side = ALIKE_NODES // 4, 1 << 9
+    body = [Node("fill", (0, side, side), ()), *(Node("neg", (), (1 + number,)) for number in range(count))]
+    body += [Node("add", (), (1 + count + number, count - number)) for number in range(count)]
+    return _around(body, 1 + count)
+
+
+def of_loops() -> Program:
+    """Build a program whose softmaxes each have as many loops as a schedule allows: every sink waits for the last."""
+    rows = 1 << 11
+    body, values = [Node("fill", (0, rows, rows + 1), ()), Node("fill", (0, rows + 1, 1), ())], 3
+    for _ in range(SOFTMAXES):
+        body.append(Node("softmax", (0, 0), (1,)))
+        probabilities, values = values + 2, values + 3
+        for _ in range(VISITS_PER_SOFTMAX // 2):
+            body += [Node("neg", (), (2,)), Node("matmul", (0, 0), (probabilities, values))]
+            values += 2
+    return _around(body, 2)
+
+
+def _around(body: list[Node], loss: int) -> Program:
+    inputs = (Input("state", "w", "f32", (1, fat.COLUMNS)),)
+    return Program(1, inputs, tuple(body), (Named("w", 0),), (Named("loss", loss),))
 
 
 def submissions(small: Program) -> Iterator[tuple[str, str, int, tasks.SubmitCounted]]:

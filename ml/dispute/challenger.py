@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from itertools import zip_longest
 
 from solvent.ml.dispute.tracer import Tracer, Trees
-from solvent.runtime.commitments import CHUNK_BYTES, ITEM_BYTES
+from solvent.runtime.commitments import ITEM_BYTES
 from solvent.runtime.dispute.game import NEVER_DISPUTED, turn
 from solvent.runtime.dispute.moves import Move, Party, Phase, Select, SelectElement, SelectOperand
 from solvent.runtime.dispute.records import Game
@@ -41,10 +41,7 @@ class Challenger:
 
     def _select_element(self, game: Game) -> Move | None:
         size = ITEM_BYTES[self.tracer.checked.values[game.value].dtype]
-        start = game.cursor.index * CHUNK_BYTES
-        data = memoryview(self.tracer.step_values(game.step)[game.value]).cast("B")
-        mine = bytes(data[start : start + CHUNK_BYTES])
-        byte = _first_difference(game.chunk, mine)
+        byte = _first_difference(game.chunk, self.tracer.value_chunk(game.step, game.value, game.cursor.index))
         return None if byte is None else SelectElement(byte // size)
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from solvent.ml.dispute.tracer import Buffer, Tracer, Trees
+from solvent.ml.dispute.tracer import Tracer, Trees, chunk_of
 from solvent.runtime.commitments import CHUNK_BYTES, ITEM_BYTES
 from solvent.runtime.dispute.game import turn
 from solvent.runtime.dispute.leaf import operand_address, recipe_of
@@ -65,7 +65,7 @@ class Defender:
         return Reveal(self.trees.current(game).descendants(game.cursor.height, game.cursor.index))
 
     def _chunk(self, game: Game) -> Move:
-        return PostChunk(_chunk_of(self.tracer.step_values(game.step)[game.value], game.cursor.index))
+        return PostChunk(self.tracer.value_chunk(game.step, game.value, game.cursor.index))
 
     def _group(self, game: Game) -> Move:
         """Return the registers around the group. The first starts from constants; a sole one ends in the element."""
@@ -84,24 +84,20 @@ class Defender:
         address, dtype = operand_address(game, self.tracer.checked)
         chunk = address.element * ITEM_BYTES[dtype] // CHUNK_BYTES
         if address.space == "value":
-            data = self.tracer.step_values(game.step)[address.tensor]
+            data = self.tracer.value_chunk(game.step, address.tensor, chunk)
             tensor, holder = self.trees.tensor(game.step, address.tensor), self.trees.step(game.step)
         elif address.space == "state":
-            data = self.tracer.state_values(game.step - 1)[address.tensor]
+            data = chunk_of(self.tracer.state_values(game.step - 1)[address.tensor], chunk)
             tensor, holder = self.trees.state_tensor(game.step - 1, address.tensor), self.trees.state(game.step - 1)
         elif address.space == "data":
-            data = self.tracer.sample_field(address.tensor)
+            data = chunk_of(self.tracer.sample_field(address.tensor), chunk)
             tensor, holder = self.trees.sample_field(address.tensor), self.tracer.sample_tree()
         else:
-            data, tensor, holder = self.tracer.scalar_table(), self.trees.scalars(), Tree([])
+            data, tensor, holder = chunk_of(self.tracer.scalar_table(), chunk), self.trees.scalars(), Tree([])
         path = holder.path(address.tensor) if holder.width else ()
-        return OpenOperand(_chunk_of(data, chunk), tensor.path(chunk), tensor.root, path)
+        return OpenOperand(data, tensor.path(chunk), tensor.root, path)
 
     def _pack_opening(self, game: Game) -> Move:
         tree, value = self.trees.step(game.step), self.tracer.checked.state[game.cursor.index][1]
         assert game.cursor.level is Level.STATE
         return OpenValue(tree.node(0, value), tree.path(value))
-
-
-def _chunk_of(data: Buffer, index: int) -> bytes:
-    return bytes(memoryview(data).cast("B")[index * CHUNK_BYTES : (index + 1) * CHUNK_BYTES])

@@ -1,7 +1,9 @@
 """The fast tracer: a player's replay of one segment on the compiled kernels, down to the registers of any element.
 
 Everything is computed on demand: state roots first, then every value of one step, then one element's registers by the
-chain's interpreter. `FaultyRunner` gets one multiplication wrong, for the adversaries of ``docs/adversaries.md``. The
+chain's interpreter. If the executor has a recomputation schedule, no value is stored (`solvent.ml.dispute.recomputed`).
+
+`FaultyRunner` gets one multiplication wrong, for the adversaries of ``docs/adversaries.md``. The
 error propagates through the element's registers, the step, all later steps and the checkpoints, like a one-off hardware
 fault.
 """
@@ -14,12 +16,15 @@ from dataclasses import dataclass, replace
 import numpy as np
 
 from solvent.ml.dispute import ElementRuns
+from solvent.ml.dispute.recomputed import RecomputedValues
 from solvent.ml.dispute.tracer import Buffer, ElementRun
-from solvent.ml.exact.executor import StepResult
+from solvent.ml.exact.executor import Overwrite, Step, StepResult
 from solvent.ml.training.data import data_tree_of
-from solvent.ml.training.hashing import compute_state_root, tensor_content
+from solvent.ml.training.hashing import compute_state_root, tensor_content, view_content
 from solvent.ml.training.replay import State, StepRunner
+from solvent.ml.training.start_weights import find_untouched
 from solvent.ml.training.tensors import Tensors
+from solvent.runtime.commitments import CHUNK_BYTES, ITEM_BYTES
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.instructions import Address, Recipe
@@ -63,7 +68,13 @@ class ExecutorTracer(ElementRuns):
         self._snapshots: dict[int, Tensors] = {0: dict(start)}
         self._roots: list[bytes] = []
         self._values: dict[int, list[bytes]] = {}
-        self._states: dict[int, list[bytes]] = {}
+        self._states: dict[int, list[Buffer]] = {}
+        self._recomputes = runner.executor.schedule is not None
+        self._recomputed: dict[int, RecomputedValues] = {}
+        for name in find_untouched(runner.checked) if self._recomputes else ():
+            if start[name].flags.writeable:  # the executor copies no read-only tensor, and all states then share it
+                self._snapshots[0][name] = view = start[name].view()
+                view.flags.writeable = False
         self._sample_tree: Tree | None = None
 
     def state_roots(self) -> Sequence[bytes]:
@@ -74,25 +85,33 @@ class ExecutorTracer(ElementRuns):
                 self.runner.advance(self.job.first_step + step - 1)
                 state = self.runner.state()
                 roots.append(compute_state_root(state))
-                if step % self._stride == 0:
+                if step % self._stride == 0 and not self._recomputes:
                     self._snapshots[step] = state
+                del state
             self._roots = roots
         return self._roots
 
     def state(self, step: int) -> Tensors:
-        """Return the state after ``step`` steps of the segment, replayed from the nearest snapshot."""
+        """Return the state after ``step`` steps of the segment, replayed from the nearest snapshot.
+
+        With a schedule, only the start and the last state asked for are kept, as the task's footprint assumes.
+        """
         nearest = max(known for known in self._snapshots if known <= step)
         if nearest == step:
             return self._snapshots[step]
         self.runner.load(self._snapshots[nearest])
         for later in range(nearest, step):
             self.runner.advance(self.job.first_step + later)
-        return self.runner.state()
+        if not self._recomputes:
+            return self.runner.state()
+        self._snapshots, self._states, self._recomputed = {0: self._snapshots[0]}, {}, {}
+        self._snapshots[step] = self.runner.state()
+        return self._snapshots[step]
 
     def state_values(self, step: int) -> Sequence[Buffer]:
         if step not in self._states:
             state = self.state(step)
-            self._states = {step: [tensor_content(state[name]) for name in sorted(state)]}
+            self._states = {step: [view_content(state[name]) for name in sorted(state)]}
         return self._states[step]
 
     def step_values(self, step: int) -> Sequence[Buffer]:
@@ -100,6 +119,29 @@ class ExecutorTracer(ElementRuns):
             result = self.runner.step(self.state(step - 1), self.job.first_step + step - 1)
             self._values = {step: kept_values(result)}
         return self._values[step]
+
+    def value_roots(self, step: int) -> Sequence[bytes]:
+        return self._recompute(step).compute_roots() if self._recomputes else super().value_roots(step)
+
+    def value_tree(self, step: int, value: int) -> Tree:
+        return self._recompute(step).build_tree(value) if self._recomputes else super().value_tree(step, value)
+
+    def value_chunk(self, step: int, value: int, index: int) -> bytes:
+        if self._recomputes:
+            return self._recompute(step).read_chunk(value, index)
+        return super().value_chunk(step, value, index)
+
+    def load_operands(self, step: int, recipe: Recipe) -> Load:
+        if not self._recomputes:
+            return super().load_operands(step, recipe)
+        values = self._recompute(step).load_operands(recipe)
+        return lambda address: values(address) if address.space == "value" else self.load(step, address)
+
+    def _recompute(self, step: int) -> RecomputedValues:
+        if step not in self._recomputed:
+            described = self.runner.describe(self.state(step - 1), self.job.first_step + step - 1)
+            self._recomputed = {step: RecomputedValues(self.runner.executor, described)}
+        return self._recomputed[step]
 
     def sample_tree(self) -> Tree:
         if self._sample_tree is None:
@@ -116,7 +158,10 @@ class ExecutorTracer(ElementRuns):
     def load(self, step: int, address: Address) -> int:
         if address.space == "value":
             dtype = self.checked.values[address.tensor].dtype
-            return read_element(self.step_values(step)[address.tensor], dtype, address.element)
+            if not self._recomputes:
+                return read_element(self.step_values(step)[address.tensor], dtype, address.element)
+            chunk, within = divmod(address.element, CHUNK_BYTES // ITEM_BYTES[dtype])
+            return read_element(self.value_chunk(step, address.tensor, chunk), dtype, within)
         if address.space == "state":
             _, _, kind = self.checked.start_state[address.tensor]
             return read_element(self.state_values(step - 1)[address.tensor], kind.dtype, address.element)
@@ -133,7 +178,7 @@ class ExecutorTracer(ElementRuns):
         if fault is None or (number, value, element) != (fault.step, fault.value, fault.element):
             return run
         recipe = self.recipe(step, value, element)
-        registers = faulty_trace(recipe, lambda address: self.load(step, address), fault.operation, fault.flip)
+        registers = faulty_trace(recipe, self.load_operands(step, recipe), fault.operation, fault.flip)
         return replace(run, registers=tuple(registers))
 
 
@@ -154,16 +199,34 @@ class FaultyRunner(StepRunner):
     def advance(self, number: int) -> dict[str, np.ndarray]:
         if number != self.faulty_step:
             return super().advance(number)
+        if self.executor.schedule is not None:
+            return self.executor.complete(self.describe(self.state(), number))
         result = self.step(self.state(), number)
         self.load(result.state)
         return result.metrics
+
+    def describe(self, state: State, number: int) -> Step:
+        honest = super().describe(state, number)
+        if number != self.faulty_step:
+            return honest
+        values, dtype = RecomputedValues(self.executor, honest), self.checked.values[self.value].dtype
+        if values.source[self.value] != self.value:
+            raise ValueError(f"value {self.value} is a reshape of value {values.source[self.value]}; corrupt that one")
+        if self.fault is None:
+            self.fault = find_fault(self.checked, self.job, number, self.value, values.load_operands, self.flip)
+        data = write_element(self.fault.bits, dtype)
+        return replace(honest, overwrite=Overwrite(self.value, self.fault.element * len(data), data))
 
     def step(self, state: State, number: int) -> StepResult:
         if number != self.faulty_step:
             return super().step(state, number)
         if self.fault is None:
             honest = kept_values(super().step(state, number))
-            self.fault = find_fault(self.checked, self.job, number, self.value, honest, self.flip)
+
+            def load(address: Address) -> int:
+                return read_element(honest[address.tensor], self.checked.values[address.tensor].dtype, address.element)
+
+            self.fault = find_fault(self.checked, self.job, number, self.value, lambda _: load, self.flip)
         return self.run_step(state, number, self._break)
 
     def _break(self, value: int, array: np.ndarray) -> None:
@@ -186,23 +249,22 @@ def first_layer_gradient(checked: CheckedProgram) -> int:
     return checked.value_of(nodes[-1], 0)
 
 
-def find_fault(checked: CheckedProgram, job: Job, step: int, value: int, values: Sequence[Buffer], flip: int) -> Fault:
+def find_fault(
+    checked: CheckedProgram, job: Job, step: int, value: int, load_operands: Callable[[Recipe], Load], flip: int
+) -> Fault:
     """Find the first element in which a wrong multiplication changes the result.
 
     The search starts at a position derived from the step number. A multiplication that ends a group of operations is
     preferred, because the chain's verdict then names that operation.
     """
-
-    def load(address: Address) -> int:
-        if address.space != "value":
-            raise ValueError(f"the value to corrupt reads {address} from outside the step; choose an operator's output")
-        return read_element(values[address.tensor], checked.values[address.tensor].dtype, address.element)
-
+    if value < len(checked.program.inputs):
+        raise ValueError(f"value {value} is read from outside the step; choose an operator's output to corrupt")
     elements = checked.values[value].elements
     for last_only in (True, False):
         for attempt in range(min(elements, SEARCHED_ELEMENTS)):
             element = (step * 7919 + elements // 2 + attempt * 31) % elements
             recipe = element_recipe(checked, job, step, value, element)
+            load = load_operands(recipe)
             for operation in products(recipe, load, last_only):
                 wrong = faulty_trace(recipe, load, operation, flip)[-1][0]
                 if wrong != evaluate(recipe, load)[0]:

@@ -11,7 +11,7 @@ from collections.abc import Callable, Hashable, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
-from solvent.runtime.commitments import registers_leaf, state_tree, tensor_root, tensor_tree
+from solvent.runtime.commitments import CHUNK_BYTES, registers_leaf, state_tree, tensor_root, tensor_tree
 from solvent.runtime.dispute.moves import Level
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.trees import Tree
@@ -38,8 +38,14 @@ class Tracer(Protocol):
     def state_values(self, step: int) -> Sequence[Buffer]:
         """Return the tensors of the state after ``step`` steps, as ``checked.state`` lists them, or ``start_state``."""
 
-    def step_values(self, step: int) -> Sequence[Buffer]:
-        """Every value of step ``step`` (from 1) by its number in the program, inputs first."""
+    def value_roots(self, step: int) -> Sequence[bytes]:
+        """Return the root of every value of step ``step`` (from 1) by its number in the program, inputs first."""
+
+    def value_tree(self, step: int, value: int) -> Tree:
+        """Return the tree over the chunks of one value."""
+
+    def value_chunk(self, step: int, value: int, index: int) -> bytes:
+        """Return one chunk of a value."""
 
     def sample_tree(self) -> Tree:
         """Return the tree over the data set: leaf = sample * fields + field."""
@@ -66,7 +72,7 @@ class ElementRun:
 
 
 class ElementRuns(ABC):
-    """Gives `Tracer` its registers and operands from one method that reads any element.
+    """Gives `Tracer` its values' hashes from `step_values`, and its registers and operands from `load`.
 
     A cheat overrides `run_element` to hand out the registers or operands of a run that never happened.
     """
@@ -80,15 +86,32 @@ class ElementRuns(ABC):
     def load(self, step: int, address: Address) -> int:
         """Bits of one element that a step reads: of an earlier value, the state before, the data or the scalars."""
 
+    @abstractmethod
+    def step_values(self, step: int) -> Sequence[Buffer]:
+        """Return every value of step ``step`` (from 1) by its number in the program, inputs first."""
+
+    def value_roots(self, step: int) -> Sequence[bytes]:
+        return [tensor_root(value) for value in self.step_values(step)]
+
+    def value_tree(self, step: int, value: int) -> Tree:
+        return tensor_tree(self.step_values(step)[value])
+
+    def value_chunk(self, step: int, value: int, index: int) -> bytes:
+        return chunk_of(self.step_values(step)[value], index)
+
+    def load_operands(self, step: int, recipe: Recipe) -> Callable[[Address], int]:
+        """Return `load` for the operands of one recipe."""
+        return lambda address: self.load(step, address)
+
     def recipe(self, step: int, value: int, element: int) -> Recipe:
         return element_recipe(self.checked, self.job, self.job.first_step + step - 1, value, element)
 
     def run_element(self, step: int, value: int, element: int) -> ElementRun:
         """Run a recipe group by group."""
         recipe = self.recipe(step, value, element)
-        registers, operands = [recipe.constants], []
+        registers, operands, load = [recipe.constants], [], self.load_operands(step, recipe)
         for group in range(1, recipe.groups + 1):
-            result = load_group(recipe, group, registers[-1], lambda address: self.load(step, address))
+            result = load_group(recipe, group, registers[-1], load)
             registers.append(result.registers_after)
             operands.append(result.operands)
         return ElementRun(tuple(registers), tuple(operands))
@@ -119,13 +142,13 @@ class Trees:
         """Return the values of a step, then the root of the state after it."""
 
         def build() -> Tree:
-            values = [tensor_root(value) for value in self.tracer.step_values(step)]
-            return Tree([*values, self.tracer.state_roots()[step]])
+            end = self.tracer.state_roots()[step]
+            return Tree([*self.tracer.value_roots(step), end])
 
         return self._get(("step", step), build)
 
     def tensor(self, step: int, value: int) -> Tree:
-        return self._get(("tensor", step, value), lambda: tensor_tree(self.tracer.step_values(step)[value]))
+        return self._get(("tensor", step, value), lambda: self.tracer.value_tree(step, value))
 
     def state(self, step: int) -> Tree:
         """Return the tensors of the state after ``step`` steps."""
@@ -172,3 +195,8 @@ class Trees:
         if key not in self._built:
             self._built[key] = build()
         return self._built[key]
+
+
+def chunk_of(data: Buffer, index: int) -> bytes:
+    """Return one chunk of a tensor's bytes."""
+    return bytes(memoryview(data).cast("B")[index * CHUNK_BYTES : (index + 1) * CHUNK_BYTES])

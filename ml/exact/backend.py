@@ -16,12 +16,10 @@ import numpy as np
 
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.operator_base import Application
+from solvent.runtime.vm.schedule import aligned
 from solvent.runtime.vm.types import TensorType
 
 Array = np.ndarray
-
-ALIGNMENT = 64
-"""The alignment of every value in bytes, for the widest vectors and a cache line."""
 
 DTYPES: dict[str, np.dtype[Any]] = {
     "f32": np.dtype("<f4"),
@@ -70,16 +68,30 @@ class Instruction:
     """A map's fused kernel, as ``ml/exact/csrc/map.h`` reads it, or the attributes of an ``elements.h`` operator."""
     application: Application | None = None
     """The node of an ``elements.h`` operator, which is interpreted if there is no kernel."""
+    starts: tuple[int, ...] = ()
+    """For a block of rows: the byte at which each input, and then each output, begins in its buffer."""
+
+    def list_places(self) -> list[tuple[int, int]]:
+        """Return the buffer and the first byte of each input, and then of each output."""
+        buffers = (*self.inputs, *self.outputs)
+        return list(zip(buffers, self.starts or (0,) * len(buffers), strict=True))
 
 
 class Machine(Protocol):
     """A placed program in some memory. Mutable; one caller at a time."""
 
     def write(self, value: int, array: Array) -> None:
-        """Copy an array of the value's type into its buffer."""
+        """Copy an array of the value's type into its buffer. A `Placement.read_only` input may stay in the array
+        instead, if that is read-only too."""
 
     def read(self, value: int, room: Array | None = None) -> Array:
         """Copy a value out while its buffer still holds it, into ``room`` if given."""
+
+    def read_bytes(self, value: int, start: int, stop: int) -> Array:
+        """Return bytes of a buffer, which are valid until the next instruction runs."""
+
+    def write_bytes(self, value: int, start: int, data: bytes) -> None:
+        """Overwrite bytes of a buffer."""
 
     def run(self, first: int, last: int, step: int) -> None:
         """Execute instructions first, ..., last - 1 of the placement's schedule as those of a step."""
@@ -95,16 +107,21 @@ class Backend(Protocol):
         """Allocate a placement's memory and run its ``once`` instructions. Values beyond ``types`` are scratch."""
 
 
+def allocate(size: int) -> Array:
+    """Return ``size`` zero bytes. Arenas, copies of states and a dispute's hashes all come from here."""
+    return np.zeros(size, np.uint8)
+
+
 def copy_array(array: Array, room: Array | None) -> Array:
     """Copy an array, into ``room`` if given."""
     if room is None:
-        return array.copy()
+        room = (
+            allocate(array.nbytes).view(array.dtype).reshape(array.shape)
+            if array.nbytes >> 16
+            else np.empty_like(array)
+        )
     np.copyto(room, array)
     return room
-
-
-def aligned(size: int) -> int:
-    return -(-size // ALIGNMENT) * ALIGNMENT
 
 
 @dataclass
@@ -112,13 +129,14 @@ class Placement:
     """A memory plan. Mutable while it is built.
 
     ``offset[value]`` is an offset in an arena of ``size`` bytes. ``schedule`` runs at each step, and ``once`` when the
-    executor is built.
+    executor is built. The first ``read_only`` bytes are for inputs that no instruction writes.
     """
 
     offset: list[int]
     size: int = 0
     schedule: list[Instruction] = field(default_factory=list)
     once: list[Instruction] = field(default_factory=list)
+    read_only: int = 0
 
     def extend(self, byte_count: int) -> int:
         """Allocate a buffer at the end of the arena."""

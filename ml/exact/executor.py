@@ -5,6 +5,9 @@ updated where they lie, read it back with `state`. *Single*: `run_step` takes a 
 request with every value of the step (for traces) or with a hook that may tamper with values (for tests and for showing
 that a tampered run is caught).
 
+A large step follows its recomputation schedule (`solvent.runtime.vm.schedule`), with the same bits in far less memory.
+Then `trace` shows values while they are computed.
+
 ::
 
     SolventError
@@ -14,26 +17,55 @@ that a tampered run is caught).
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import numpy as np
 
 from solvent.ml.exact import selftest
-from solvent.ml.exact.backend import DTYPES, Array, Backend, Placement
+from solvent.ml.exact.backend import DTYPES, Array, Backend, Placement, copy_array
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.masks import leave_out_masked
 from solvent.ml.exact.placement import place_compactly, place_openly
+from solvent.ml.exact.scheduling import Piece, Stage, Unrolled, unroll
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.philox import key_words
+from solvent.runtime.vm.schedule import Schedule, find_read_only, find_schedule, prefers_recomputation
+from solvent.runtime.vm.types import TensorType
 
 Arrays = Mapping[str, Array]
 Patch = Callable[[int, Array], None]
 """patch(value number, array): called right after a value is computed (inputs too); may write to the array."""
+Watch = Callable[[int, int, Array], None]
+"""watch(value number, first byte, bytes): called with the parts of a value in order, each once. The bytes are valid
+only during the call."""
+PART_BYTES = 1 << 24
+"""The most that a `Watch` gets at once, so that a GPU's values need little memory on the host."""
+
+
+class Overwrite(NamedTuple):
+    """Bytes that replace those of a value from ``start`` on, whenever it is computed: a deliberate error."""
+
+    value: int
+    start: int
+    data: bytes
+
+
+@dataclass(frozen=True, eq=False)
+class Step:
+    """Everything that one step reads. The arrays must not change, since `Executor.trace` recognises the object."""
+
+    state: Arrays
+    job: Job
+    number: int
+    batch: Arrays
+    scalars: Sequence[float] | Array
+    overwrite: Overwrite | None = None
 
 
 class ExecutorError(SolventError):
@@ -50,10 +82,19 @@ class StepResult:
 
 
 class Executor:
-    """Runs one program. Mutable: it holds buffers and a resident state; use it from one thread at a time."""
+    """Runs one program. Mutable: it holds buffers and a resident state; use it from one thread at a time.
 
-    def __init__(self, checked: CheckedProgram, threads: int = 1, backend: Backend | None = None) -> None:
+    ``recompute`` is a schedule to follow, or whether to follow the program's own; by default, only a large step does.
+    Read-only state arrays that the program never writes are used in place, and returned as the same objects.
+    """
+
+    def __init__(
+        self, checked: CheckedProgram, threads: int = 1, backend: Backend | None = None,
+        recompute: Schedule | bool | None = None,
+    ) -> None:  # fmt: skip
         self.checked = checked
+        wanted = prefers_recomputation(checked) if recompute is None else recompute
+        self.schedule = find_schedule(checked) if wanted is True else wanted or None
         self.backend = backend or open_backend(threads=threads)
         selftest.check(self.backend)
         self._instructions = [build_instruction(checked, node) for node in range(len(checked.program.nodes))]
@@ -109,7 +150,31 @@ class Executor:
             homes = run.homes if run is self._compact else run.outputs
             return StepResult(run.state(homes), run.metrics(), values)
 
+    # -- Traces, of an executor that has a schedule -------------------------------------------------------------------
+
+    def trace(self, step: Step, watch: Watch, wanted: Collection[int] | None = None) -> None:
+        """Show values of a step to ``watch``, under the numbers of their `Schedule.source`.
+
+        Without ``wanted``, it shows all values and leaves the next state resident. Otherwise ``wanted`` are a value or
+        operands of one node, and the step is paused there. Another look at that node then computes only the node.
+        """
+        with self._exclusive():
+            run = self._resident()
+            assert isinstance(run, _ScheduledRun), "only a schedule can be traced"
+            run.trace(step, watch, wanted)
+
+    def complete(self, step: Step) -> dict[str, Array]:
+        """Execute a step with its `Step.overwrite`, leave the next state resident, and return the metrics."""
+        with self._exclusive():
+            run = self._resident()
+            assert isinstance(run, _ScheduledRun), "only a schedule can be traced"
+            run.complete(step)
+            return run.metrics()
+
     def _resident(self) -> _Run:
+        if self._compact is None and self.schedule is not None:
+            unrolled = unroll(self.checked, self.schedule, self._instructions)
+            self._compact = _ScheduledRun(self.checked, self.schedule, unrolled, self.backend)
         if self._compact is None:
             placement = place_compactly(self.checked, leave_out_masked(self.checked, self._instructions))
             self._compact = _Run(self.checked, placement, self.backend)
@@ -134,11 +199,13 @@ class Executor:
 class _Run:
     """A placed program: its machine, and the value numbers of inputs and outputs by name. Mutable."""
 
-    def __init__(self, checked: CheckedProgram, placement: Placement, backend: Backend) -> None:
+    def __init__(
+        self, checked: CheckedProgram, placement: Placement, backend: Backend, types: Sequence[TensorType] = ()
+    ) -> None:
         self.checked = checked
         self.placement = placement
         try:
-            self.machine = backend.open(placement, checked.values)
+            self.machine = backend.open(placement, types or checked.values)
         except MemoryError:
             raise ExecutorError(
                 f"a step needs {placement.size:,} bytes, more than this machine has free; use a smaller batch or model"
@@ -150,11 +217,18 @@ class _Run:
         self.start = {name: value for name, value, _ in checked.start_state}
         self.outputs = {name: value for name, value, _ in checked.state}
         self.homes = self.start if checked.continues or not self.outputs else self.outputs
+        self._read_only = frozenset(find_read_only(checked) if placement.read_only else ())
+        self._lent: dict[int, Array] = {}
+        """The caller's read-only arrays of inputs that are never written."""
 
     def load_state(self, state: Arrays) -> None:
         _require_names("state", state, self.start)
         for name, value in self.start.items():
-            self._copy_in(f"state {name}", value, state[name])
+            if self._lent.get(value) is not state[name]:
+                self._lent.pop(value, None)
+                self._copy_in(f"state {name}", value, state[name])
+            if value in self._read_only and not state[name].flags.writeable:
+                self._lent[value] = state[name]
 
     def load_step(self, job: Job, batch: Arrays, scalars: Sequence[float] | Array) -> None:
         _require_names("batch", batch, self.batch)
@@ -185,13 +259,16 @@ class _Run:
     def state(self, places: Mapping[str, int], room: Arrays | None = None) -> dict[str, Array]:
         given = room or {}
         kept = {name: array for name, array in given.items() if not array.flags.writeable}
-        return {
-            name: kept[name] if name in kept else self.machine.read(places[name], given.get(name))
-            for name in sorted(places)
-        }
+        kept |= {name: self._lent[at] for name, at in places.items() if at in self._lent and name not in given}
+        read = self.machine.read if places is self.start else self._read
+        return {name: kept[name] if name in kept else read(places[name], given.get(name)) for name in sorted(places)}
 
     def metrics(self) -> dict[str, Array]:
-        return {entry.name: self.machine.read(entry.value) for entry in self.checked.program.metrics}
+        return {entry.name: self._read(entry.value) for entry in self.checked.program.metrics}
+
+    def _read(self, value: int, room: Array | None = None) -> Array:
+        """Copy a tensor of the next state or a metric."""
+        return self.machine.read(value, room)
 
     def _patch(self, patch: Patch, value: int) -> None:
         array = self.machine.read(value)
@@ -206,6 +283,92 @@ class _Run:
                 f"{what} is {array.dtype}{list(array.shape)}, but the program expects {dtype}{list(kind.shape)}"
             )
         self.machine.write(value, array)
+
+
+class _ScheduledRun(_Run):
+    """A program that is placed by a schedule. Mutable: it may be paused in a step."""
+
+    def __init__(self, checked: CheckedProgram, schedule: Schedule, unrolled: Unrolled, backend: Backend) -> None:
+        super().__init__(checked, unrolled.placement, backend, unrolled.types)
+        self.schedule, self.stages = schedule, unrolled.stages
+        self._paused: tuple[Step, Stage] | None = None
+        """The stage that ran last. No call overwrites what it reads, so it can run again."""
+
+    def load_state(self, state: Arrays) -> None:
+        self._paused = None
+        super().load_state(state)
+
+    def load_step(self, job: Job, batch: Arrays, scalars: Sequence[float] | Array) -> None:
+        self._paused = None
+        super().load_step(job, batch, scalars)
+
+    def complete(self, step: Step) -> None:
+        self._begin(step)
+        for stage in self.stages:
+            self._run(step, stage, lambda _: None)
+
+    def trace(self, step: Step, watch: Watch, wanted: Collection[int] | None) -> None:
+        values = range(len(self.checked.values)) if wanted is None else wanted
+        shown = {self.schedule.source[value]: 0 for value in values}
+
+        def show(piece: Piece) -> None:
+            if shown.get(piece.value) == piece.start:
+                shown[piece.value] += piece.size
+                for at in range(0, piece.size, PART_BYTES):
+                    part = self.machine.read_bytes(piece.buffer, at, min(at + PART_BYTES, piece.size))
+                    watch(piece.value, piece.start + at, part)
+
+        inputs = len(self.checked.program.inputs)
+        if wanted is not None and self._paused and self._paused[0] is step and _has_all(self._paused[1], shown):
+            self._visit(step, self._paused[1], show, shown)
+            return
+        self._begin(step)
+        if wanted is None or max(shown) < inputs:
+            for value in range(inputs):
+                show(Piece(0, value, value, 0, self.schedule.sizes[value]))
+        for stage in self.stages if wanted is None or max(shown) >= inputs else ():
+            if wanted is not None and _has_all(stage, shown):
+                self._run(step, stage, show)
+                for piece in stage.reads:
+                    show(piece)
+                self._paused = step, stage
+                return
+            self._run(step, stage, show if wanted is None else lambda _: None)
+        if any(size < self.checked.values[value].bytes for value, size in shown.items()):
+            raise ExecutorError(f"values {sorted(shown)[:8]} are not the operands of one node")
+
+    def _visit(self, step: Step, stage: Stage, show: Callable[[Piece], None], wanted: Collection[int]) -> None:
+        """Show the paused stage again. Only blocked values need its instructions."""
+        if any(piece.value in wanted and piece.size < self.checked.values[piece.value].bytes for piece in stage.makes):
+            self._run(step, stage, show)
+        for piece in (*stage.reads, *stage.makes):
+            show(piece)
+
+    def _begin(self, step: Step) -> None:
+        self.load_state(step.state)
+        self.load_step(step.job, step.batch, step.scalars)
+
+    def _run(self, step: Step, stage: Stage, show: Callable[[Piece], None]) -> None:
+        done, wrong = stage.first, step.overwrite
+        for piece in stage.makes:
+            self.machine.run(done, piece.ready, step.number)
+            done = piece.ready
+            if wrong and wrong.value == piece.value and 0 <= wrong.start - piece.start < piece.size:
+                self.machine.write_bytes(piece.buffer, wrong.start - piece.start, wrong.data)
+            show(piece)
+        self.machine.run(done, stage.last, step.number)
+
+    def _read(self, value: int, room: Array | None = None) -> Array:
+        buffer = self.schedule.results[value]
+        if self.schedule.source[value] == value:
+            return self.machine.read(buffer, room)
+        found = self.machine.read(buffer).reshape(self.checked.values[value].shape)
+        return found if room is None else copy_array(found, room)
+
+
+def _has_all(stage: Stage, values: Collection[int]) -> bool:
+    """Return whether a stage that computes something reads or makes all of these values."""
+    return bool(stage.makes) and {piece.value for piece in (*stage.reads, *stage.makes)}.issuperset(values)
 
 
 def _require_names(what: str, given: Arrays, wanted: Mapping[str, int]) -> None:

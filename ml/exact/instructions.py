@@ -58,8 +58,11 @@ def merge_dimensions(sizes: Shape, strides: Sequence[Shape]) -> tuple[Shape, tup
 
 def build_instruction(checked: CheckedProgram, node: int) -> Instruction:
     """Return the kernel instruction that computes every output of one node."""
-    application = checked.application(node)
-    op = checked.program.nodes[node].op
+    return build_applied(checked.program.nodes[node].op, checked.application(node))
+
+
+def build_applied(op: str, application: Application) -> Instruction:
+    """Return the kernel instruction of an operator on the types of an application."""
     if op in BINARY and application.inputs[0].dtype == "f32":
         return _binary(op, application)
     if op in BINARY:

@@ -19,19 +19,9 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
-import numpy as np
-
 from solvent.ml.exact import operator_header
-from solvent.ml.exact.backend import (
-    ALIGNMENT,
-    DTYPES,
-    Array,
-    FpuModeError,
-    Instruction,
-    KernelsMissing,
-    Placement,
-    copy_array,
-)
+from solvent.ml.exact.backend import FpuModeError, Instruction, KernelsMissing, Placement
+from solvent.ml.exact.host_memory import HostMemory
 from solvent.ml.exact.kernel_build import REBUILD, fingerprint
 from solvent.ml.exact.record import code_words, fill_record
 from solvent.runtime.errors import SolventError
@@ -118,7 +108,9 @@ class Plan:
     def __init__(self, instructions: Sequence[Instruction], addresses: Sequence[int]) -> None:
         self.length = len(instructions)
         self.records = ffi.new("struct solvent_instruction[]", max(1, self.length))
-        self.codes = [ffi.from_buffer("int32_t[]", code_words(one)) for one in instructions]
+        distinct = {one.code: one for one in instructions}
+        words = {code: ffi.from_buffer("int32_t[]", code_words(one)) for code, one in distinct.items()}
+        self.codes = [words[one.code] for one in instructions]
         for record, instruction, code in zip(self.records, instructions, self.codes, strict=False):
             fill_record(ffi, record, instruction, addresses)
             record.code = code
@@ -143,27 +135,25 @@ class CpuBackend:
         return CpuMachine(self, placement, types)
 
 
-class CpuMachine:
-    """One block of memory, views of the values in it, and the plan over it (`solvent.ml.exact.backend.Machine`).
-    Mutable."""
+class CpuMachine(HostMemory):
+    """A placed program's memory and the plan over it (`solvent.ml.exact.backend.Machine`). Mutable."""
 
     def __init__(self, backend: CpuBackend, placement: Placement, types: Sequence[TensorType]) -> None:
+        super().__init__(placement, types)
         self.backend = backend
-        block = np.zeros(placement.size + ALIGNMENT, dtype=np.uint8)
-        start = -block.ctypes.data % ALIGNMENT
-        addresses = [block.ctypes.data + start + offset for offset in placement.offset]
-        self.views: list[Array] = [
-            block[start + offset : start + offset + kind.bytes].view(DTYPES[kind.dtype]).reshape(kind.shape)
-            for offset, kind in zip(placement.offset, types, strict=False)
-        ]
+        addresses = self.list_addresses()
         self.plan = Plan(placement.schedule, addresses)
         Plan(placement.once, addresses).run(backend.pool, backend.name, 0, len(placement.once), 0)
+        self._readers: dict[int, list[tuple[int, int, int]]] = {}
+        """(instruction, input, first byte) of each use of a read-only input, by its offset."""
+        for index, one in enumerate(placement.schedule if placement.read_only else ()):
+            for slot, (value, start) in enumerate(one.list_places()):
+                if placement.offset[value] < placement.read_only:
+                    self._readers.setdefault(placement.offset[value], []).append((index, slot, start))
 
-    def write(self, value: int, array: Array) -> None:
-        np.copyto(self.views[value], array)
-
-    def read(self, value: int, room: Array | None = None) -> Array:
-        return copy_array(self.views[value], room)
+    def moved(self, offset: int, address: int) -> None:
+        for index, slot, start in self._readers.get(offset, ()):
+            getattr(self.plan.records[index], "in")[slot] = ffi.cast("void *", address + start)
 
     def run(self, first: int, last: int, step: int) -> None:
         self.plan.run(self.backend.pool, self.backend.name, first, last, step)

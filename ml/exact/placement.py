@@ -9,8 +9,10 @@ from __future__ import annotations
 
 from bisect import insort
 
-from solvent.ml.exact.backend import Instruction, Placement, aligned
+from solvent.ml.exact.backend import Instruction, Placement
+from solvent.ml.exact.scheduling import build_copy
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.schedule import aligned, find_read_only
 
 SMALL_CONSTANT = 64 * 1024
 """A ``fill`` of at most this many bytes is computed once and keeps its buffer."""
@@ -76,8 +78,12 @@ class _Compact:
 
     def place(self) -> Placement:
         inputs = len(self.checked.program.inputs)
-        for value in range(inputs):
+        for value in find_read_only(self.checked):
             self._pin(value)
+        self.placement.read_only = self.placement.size
+        for value in range(inputs):
+            if value not in self.pinned:
+                self._pin(value)
         moved = [self._alias_or_keep(index) for index in range(len(self.instructions))]
         last_use = self._last_uses()
         dying: dict[int, list[int]] = {}
@@ -181,6 +187,4 @@ class _Compact:
 
 
 def _copy(checked: CheckedProgram, source: int, target: int) -> Instruction:
-    tensor = checked.values[min(source, target)]
-    size = tensor.bytes
-    return Instruction("move_byte", (size,), (source,), (target,), strides=((1,),), work=size // 16)
+    return build_copy(checked.values[min(source, target)].bytes, source, target)

@@ -27,10 +27,10 @@ def fill_record(ffi: Any, record: Any, instruction: Instruction, addresses: Sequ
         for index, stride in enumerate(strides):
             record.stride[side][index] = stride
     pointers = getattr(record, "in")  # a keyword in Python
-    for index, value in enumerate(instruction.inputs):
-        pointers[index] = ffi.cast("void *", addresses[value])
-    for index, value in enumerate(instruction.outputs):
-        record.out[index] = ffi.cast("void *", addresses[value])
+    inputs = len(instruction.inputs)
+    for index, (value, start) in enumerate(instruction.list_places()):
+        side, slot = (pointers, index) if index < inputs else (record.out, index - inputs)
+        side[slot] = ffi.cast("void *", addresses[value] + start)
 
 
 def code_words(instruction: Instruction) -> Array:

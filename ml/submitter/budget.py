@@ -24,6 +24,7 @@ from solvent.runtime.pallets.tasks.pricing import scalar_bytes, state_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
 from solvent.runtime.parameters import TOKEN
+from solvent.runtime.vm.schedule import prefers_recomputation
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 if TYPE_CHECKING:
@@ -145,6 +146,8 @@ def estimate_fees(
     start = [kind.bytes for _, _, kind in check_bytes(init or train).start_state]
     submission = tasks.Submit(bytes(SPEC_BYTES), train, init, (bytes(32),) * len(start))
     weight = tasks.weigh_submission(submission, sum(check_bytes(one).distinct_nodes for one in (train, init) if one))
+    if client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE and prefers_recomputation(check_bytes(train)):
+        weight += tasks.weigh_options(submission, tasks.Options(recompute=True))
     calls = [*more, (len(encode(submission)) + READER_BYTES * readers, weight + CALLS["groups.key"] * readers)]
     pot = 0
     if network.blobs.receipts:

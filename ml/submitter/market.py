@@ -24,6 +24,7 @@ from solvent.runtime.pallets.tasks.stakes import covered_by
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
 from solvent.runtime.parameters import PARTS, PRESETS, BlockParameters
+from solvent.runtime.vm.schedule import find_schedule, prefers_recomputation
 from solvent.runtime.weights import compute_extrinsic_weight
 
 if TYPE_CHECKING:
@@ -67,25 +68,35 @@ def needs_of(
     client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, options: Options = NO_OPTIONS
 ) -> Needs:
     """Return a submission's requirements, and how many workers meet them."""
-    rules, footprint = _measure(client, bundle, spec)
+    rules, footprint = _measure(client, bundle, spec, options)
     solvers, verifiers = (len(find_knowing(client, role, rules)) for role in workers.ROLES)
     obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate), footprint)
     return Needs(rules, solvers, verifiers, obstacle, going_price(client), options)
 
 
-def _measure(client: Client, bundle: Bundle, spec: TaskSpec) -> tuple[int, tasks.Footprint]:
+def wants_recomputation(client: Client, bundle: Bundle, spec: TaskSpec) -> bool:
+    """Return whether a task is submitted with `Options.recompute`: if its step is large, and the network allows it."""
+    train, init = bundle.record.train, bundle.record.init
+    if spec.mode != tasks.EXACT or not prefers_recomputation(check_bytes(train)):
+        return False
+    is_known = client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE
+    return is_known and (not init or find_schedule(check_bytes(init)) is not None)
+
+
+def _measure(client: Client, bundle: Bundle, spec: TaskSpec, options: Options) -> tuple[int, tasks.Footprint]:
     """Return the runtime version that a task needs, and its memory and disk footprint."""
     record = bundle.record
     program, init = check_bytes(record.train), check_bytes(record.init) if record.init else None
     derived = derive_programs(spec, program, client.read(system.PARAMETERS).market.noise_replays)
     programs = list_programs(program, init, derived)
     start = [Item(bytes(32), kind.bytes) for _, _, kind in (init or program).start_state]
-    return tasks.newest_part(spec, program, init, derived).since, tasks.compute_footprint(spec, programs, start)
+    rules = tasks.newest_part(spec, program, init, derived, options).since
+    return rules, tasks.compute_footprint(spec, programs, start, options.recompute)
 
 
 def find_solvers(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> list[Ask]:
     """Return the asks of the solvers that could be drawn for a task now."""
-    rules, footprint = _measure(client, bundle, spec)
+    rules, footprint = _measure(client, bundle, spec, Options(recompute=wants_recomputation(client, bundle, spec)))
     lock = compute_reservation(estimate, reserves_for(client, bundle, spec, estimate), workers.SOLVER).total
     least, needed = client.read(system.PARAMETERS).market.minimum_bond, footprint.of(workers.SOLVER)
     knowing, stated = find_knowing(client, workers.SOLVER, rules), dict(client.items(workers.LIMITS))
@@ -177,10 +188,11 @@ class Load(NamedTuple):
         return ""
 
 
-def load_of(submission: tasks.Submit, distinct: int) -> Load:
+def load_of(submission: tasks.Submit, distinct: int, options: Options = NO_OPTIONS) -> Load:
     """Return the load of a submission, given the number of distinct nodes in its programs."""
     length = len(encode(submission)) + ENVELOPE_BYTES
-    return Load(compute_extrinsic_weight(length, tasks.weigh_submission(submission, distinct)), length)
+    more = tasks.weigh_options(submission, options) if options != NO_OPTIONS else 0
+    return Load(compute_extrinsic_weight(length, tasks.weigh_submission(submission, distinct) + more), length)
 
 
 def describe_refusals(load: Load) -> str:
@@ -192,11 +204,11 @@ def describe_refusals(load: Load) -> str:
     return "; ".join(f"{', '.join(names)}: {reason}" for reason, names in reasons.items())
 
 
-def require_room(client: Client, submission: tasks.Submit) -> None:
+def require_room(client: Client, submission: tasks.Submit, options: Options = NO_OPTIONS) -> None:
     """Raise `TooLarge` if a submission fits no block. Runtime version 1 counts differently, and refuses it itself."""
     if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
         return
     parameters = client.read(system.PARAMETERS)
-    excess = load_of(submission, tasks.count_distinct(submission, parameters.market)).excess(parameters.block)
+    excess = load_of(submission, tasks.count_distinct(submission, parameters.market), options).excess(parameters.block)
     if excess:
         raise TooLarge(f"this network cannot take the task: {excess}; {ADVICE}")

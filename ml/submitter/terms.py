@@ -15,7 +15,7 @@ from solvent.ml.progress import stage
 from solvent.ml.submitter.continuing import FRESH, Part, Start, choose_part, choose_start
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.files import UPLOADED, Hosting
-from solvent.ml.submitter.market import Needs, needs_of, require_room, reserves_for, usual_limit
+from solvent.ml.submitter.market import Needs, needs_of, require_room, reserves_for, usual_limit, wants_recomputation
 from solvent.ml.submitter.results import MODEL
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
@@ -165,21 +165,24 @@ def allow_time(client: Client, bundle: Bundle, spec: TaskSpec) -> TaskSpec:
     """Return the spec with at least three times the shortest training deadline that the chain accepts."""
     market = market_of(client)
     init = check_bytes(bundle.record.init) if bundle.record.init else None
-    least = tasks.minimum_training_blocks(spec, check_bytes(bundle.record.train), init, market)
+    options = Options(recompute=wants_recomputation(client, bundle, spec))
+    least = tasks.minimum_training_blocks(spec, check_bytes(bundle.record.train), init, market, options)
     blocks = max(spec.training_blocks, 3 * least)
     return replace(spec, training_blocks=min(blocks, market.maximum_training_blocks))
 
 
 def options_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) -> Options:
     """Return the options that a request asks for. This is the one place where they are set."""
-    return Options(challenge_blocks=_window_for(client, bundle, spec, request.challenge_blocks))
+    recompute = wants_recomputation(client, bundle, spec)
+    return Options(challenge_blocks=_window_for(client, bundle, spec, request.challenge_blocks), recompute=recompute)
 
 
 def _window_for(client: Client, bundle: Bundle, spec: TaskSpec, wanted: int | str | None) -> int:
     """Return the challenge window to ask for, in blocks; 0 if the default is long enough."""
     if wanted is None:
         return 0
-    usual, network = price(client, bundle, spec), client.read(system.PARAMETERS)
+    plain = Options(recompute=wants_recomputation(client, bundle, spec))
+    usual, network = price(client, bundle, spec, plain), client.read(system.PARAMETERS)
     if isinstance(wanted, str):
         start = sum(kind.bytes for _, _, kind in check_bytes(bundle.record.init or bundle.record.train).start_state)
         fetching = data_blocks(spec, start, tasks.carried_bytes(network.block))
@@ -240,7 +243,8 @@ def make_offer(client: Client, given: Bundle, request: Request = USUAL) -> Offer
     """Price a request. Raises `SolventError` if the bundle does not fit its base or a block."""
     bundle = choose_start(client, given, request.start)
     spec = spec_of(client, bundle, request)
-    require_room(client, tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, ()))
+    submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, ())
+    require_room(client, submission, Options(recompute=wants_recomputation(client, bundle, spec)))
     return offer_for(client, bundle, spec, request)
 
 

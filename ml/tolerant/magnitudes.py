@@ -26,7 +26,7 @@ class Ruler:
     def __init__(self, training: CheckedProgram, backend: Backend) -> None:
         checked = check_program(magnitude_program(training.state))
         job = comparison_job(checked.root, bytes(32))
-        self.runner = StepRunner(checked, job, _NOTHING, executor=Executor(checked, backend=backend))
+        self.runner = StepRunner(checked, job, _NOTHING, executor=Executor(checked, backend=backend, recompute=False))
 
     def lay_out(self, start: State, end: State) -> Tensors:
         """Arrange a segment's start and end states as the measurement's inputs."""

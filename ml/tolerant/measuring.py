@@ -45,8 +45,8 @@ class Meter:
         self.states = compared_states(replays)
         self.perturbed = check_program(perturb_program(training, precision))
         self.comparison = check_program(distance_program(training.state, replays))
-        self._noisy = Executor(self.perturbed, backend=backend)
-        self._comparing = Executor(self.comparison, backend=backend)
+        self._noisy = Executor(self.perturbed, backend=backend, recompute=False)
+        self._comparing = Executor(self.comparison, backend=backend, recompute=False)
 
     def measure(
         self, job: Job, start: State, claimed: State, noises: Sequence[int], inner: Collection[int] = ()

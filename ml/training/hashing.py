@@ -43,7 +43,7 @@ def compute_state_root(state: Mapping[str, np.ndarray]) -> bytes:
 
 def hash_tensors(state: Mapping[str, np.ndarray]) -> dict[str, bytes]:
     """Return the root of every tensor, computed unless it is known."""
-    return {name: get_root(array) or tensor_root(_bytes_of(array)) for name, array in state.items()}
+    return {name: get_root(array) or tensor_root(view_content(array)) for name, array in state.items()}
 
 
 def list_roots(state: Mapping[str, np.ndarray]) -> tuple[bytes, ...]:
@@ -72,7 +72,7 @@ class RootKeeper:
         return join_roots(state, self._known | new)
 
 
-def _bytes_of(array: np.ndarray) -> memoryview:
+def view_content(array: np.ndarray) -> memoryview:
     """Return `tensor_content`, without a copy if the array already has that layout."""
     ordered = np.ascontiguousarray(array)
     return ordered.astype(ordered.dtype.newbyteorder("<"), copy=False).reshape(-1).view("u1").data

@@ -29,6 +29,7 @@ from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
 from solvent.runtime.vm.gas import gas_units, step_time
 from solvent.runtime.vm.job import DataSource, Job
+from solvent.runtime.vm.schedule import prefers_recomputation, require_schedule
 
 OPERATIONS_PER_SECOND = 1e10
 """A typical core's scalar operations per second, to decide whether a step is short enough to time."""
@@ -91,7 +92,7 @@ def outline(bundle: Bundle) -> Outline:
         program_bytes=len(record.train),
         init_bytes=len(record.init),
         distinct_nodes=train.distinct_nodes + init.distinct_nodes,
-        memory=place_compactly(train, instructions).size,
+        memory=(require_schedule(train) if prefers_recomputation(train) else place_compactly(train, instructions)).size,
         state=sum(kind.bytes for _, _, kind in train.state),
         gas_of_step=gas_units(train.gas),
         gas=gas_units(train.gas * record.steps) + gas_units(init.gas),

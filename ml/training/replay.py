@@ -12,7 +12,7 @@ from typing import Protocol
 
 import numpy as np
 
-from solvent.ml.exact.executor import Executor, Patch, StepResult
+from solvent.ml.exact.executor import Executor, Patch, Step, StepResult
 from solvent.ml.training.hashing import RootKeeper, get_root
 from solvent.ml.training.job import JobInputs
 from solvent.ml.training.start_weights import find_sources, find_untouched
@@ -74,6 +74,10 @@ class StepRunner:
     def state(self, room: Tensors | None = None) -> Tensors:
         """Copy the resident state, into the arrays of ``room`` if given."""
         return self.executor.state(room)
+
+    def describe(self, state: State, number: int) -> Step:
+        """Return what step ``number`` reads, for `Executor.trace`."""
+        return Step(state, self.job, number, self._job_inputs.batch(number), self._job_inputs.scalars(number))
 
     def step(self, state: State, number: int) -> StepResult:
         """Run step ``number`` on another state than the resident one, and keep every value of the step."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from solvent.runtime.commitments import chunk_count
-from solvent.runtime.dispute.moves import Phase
+from solvent.runtime.dispute.leaf import recipe_of
+from solvent.runtime.dispute.moves import Level, Phase
 from solvent.runtime.dispute.records import Game
 from solvent.runtime.trees import FAN_LEVELS, depth_of
 from solvent.runtime.vm.check import CheckedProgram
@@ -62,14 +63,31 @@ def replay_gas(checked: CheckedProgram, game: Game) -> int:
     return 0
 
 
-def replay_time(checked: CheckedProgram, game: Game) -> int:
+def replay_time(checked: CheckedProgram, game: Game, recomputation: int | None = None) -> int:
     """Return how long that replay takes, in scalar operations, with everything hashed that the root is over. The trace
-    of one element is interpreted, operation by operation."""
+    of one element is interpreted, operation by operation.
+
+    Parties that follow a schedule, which adds ``recomputation`` to each step, store no values. They get another replay
+    for each move that opens one, since other disputes may have taken their memory meanwhile.
+    """
+    if game.phase not in (Phase.SEGMENT_ROOT, Phase.STEP_ROOT, Phase.TRACE_ROOT) and recomputation is None:
+        return 0
+    step = step_time(checked) + (recomputation or 0)
     if game.phase is Phase.SEGMENT_ROOT:
-        return step_time(checked) * game.claim.job.steps
+        return step * game.claim.job.steps
     if game.phase is Phase.STEP_ROOT:
-        values = sum(kind.bytes for kind in checked.values)
-        return step_time(checked) * game.step + BYTE_OVERHEAD * values
-    if game.phase is Phase.TRACE_ROOT:
-        return INTERPRETED_OPERATION * GROUP * _longest_recipe(checked, game.value)
-    return 0
+        return step * game.step + BYTE_OVERHEAD * checked.value_bytes
+    time = INTERPRETED_OPERATION * GROUP * _longest_recipe(checked, game.value) if game.phase is Phase.TRACE_ROOT else 0
+    if recomputation is not None and _opens_values(checked, game):
+        time += step * (game.step + 1) + BYTE_OVERHEAD * max(kind.bytes for kind in dict.fromkeys(checked.values))
+    return time
+
+
+def _opens_values(checked: CheckedProgram, game: Game) -> bool:
+    """Return whether the due move, or the answer to it, is the first to need a part of a value or the next state."""
+    cursor = game.cursor
+    if game.phase is Phase.REVEAL:
+        return cursor.level not in (Level.SEGMENT, Level.STEP) and cursor.height == depth_of(cursor.width)
+    if game.phase is Phase.GROUP:
+        return recipe_of(game, checked).groups == 1
+    return game.phase in (Phase.CHUNK, Phase.TRACE_ROOT, Phase.OPENING)

@@ -25,8 +25,11 @@ from solvent.runtime.vm.types import TensorType
 PROGRAM_VERSION = 1
 MAX_INPUTS = 4096
 MAX_NAME = 128
+MAX_VALUE_BYTES = 1 << 36
+"""Bound on the bytes of one value."""
 MAX_STEP_BYTES = 1 << 36
-"""Bound on the bytes of all values of one step together."""
+"""Bound on the bytes of all values of one step together, before runtime version 4."""
+UNBOUNDED_STEP = Part(4, f"a step whose values have more than {MAX_STEP_BYTES >> 30} GiB together")
 MAX_GAS = (1 << 63) - 1
 """Bound on the scalar operations of a step, and of a whole job."""
 
@@ -50,6 +53,8 @@ class CheckedProgram:
     """Scalar operations of each node, all outputs together."""
     alike: tuple[int, ...]
     """For each node the first that is like it, which is itself for a distinct one."""
+    value_bytes: int
+    """Bytes of all values of a step together."""
 
     @cached_property
     def distinct_nodes(self) -> int:
@@ -91,6 +96,8 @@ class CheckedProgram:
     def newest(self) -> Part:
         """Return the feature of this program that needs the newest runtime version."""
         parts = {Part(INPUT_KINDS[source.kind], source.kind) for source in self.program.inputs}
+        if self.value_bytes > MAX_STEP_BYTES:
+            parts.add(UNBOUNDED_STEP)
         for index in dict.fromkeys(self.alike):
             node = self.program.nodes[index]
             operator = OPERATORS[node.op]
@@ -118,6 +125,10 @@ class CheckedProgram:
     def value_of(self, node: int, output: int) -> int:
         """Return the value number of a node's output; node -1 is the inputs."""
         return output if node == -1 else self.node_starts[node] + output
+
+    def outputs(self, node: int) -> range:
+        """Return the value numbers of a node's outputs."""
+        return range(self.node_starts[node], self._end(node))
 
     def application(self, node: int, step: int = 0) -> Application:
         """Return a node with its types resolved, at a global step."""
@@ -174,7 +185,7 @@ def check_encoded(data: bytes, most_distinct: int = MAX_NODES) -> CheckedProgram
             raise ProgramError(f"node {index} ({node.op[:MAX_NAME]!r}): {error}") from None
     root = hash_tagged(b"solvent:program", data)
     gas, alike = tuple([effect.gas for effect in effects]), tuple([effect.node for effect in effects])
-    checked = CheckedProgram(program, root, tuple(tally.types), tuple(starts), gas, alike)
+    checked = CheckedProgram(program, root, tuple(tally.types), tuple(starts), gas, alike, tally.bytes)
     _check_outputs(checked)
     return checked
 
@@ -237,9 +248,7 @@ class _Tally:
         self._alike: dict[tuple[str, tuple[int, ...], tuple[TensorType, ...]], _Effect] = {}
 
     def add(self, value: TensorType) -> None:
-        self.bytes += value.bytes
-        if self.bytes > MAX_STEP_BYTES:
-            raise ProgramError(f"{value} brings the step's values to {self.bytes} bytes, more than {MAX_STEP_BYTES}")
+        self.bytes += _check_size(value)
         self.types.append(value)
 
     def apply(self, index: int, node: Node) -> _Effect:
@@ -252,9 +261,6 @@ class _Tally:
         effect = self._alike.get(kind)
         if effect is None:
             effect = self._alike[kind] = self._look_closely(index, node, kind[2])
-        if self.bytes + effect.bytes > MAX_STEP_BYTES:
-            for output in effect.outputs:
-                self.add(output)
         self.bytes += effect.bytes
         known.extend(effect.outputs)
         self.gas += effect.gas
@@ -270,12 +276,19 @@ class _Tally:
         outputs = operator.shapes(node.attributes, inputs)
         for output in outputs:
             require_shape(output.shape)
-        size = sum(output.bytes for output in outputs)
-        if self.bytes + size > MAX_STEP_BYTES:  # before a recipe of that size is priced
-            return _Effect(index, outputs, size, 0)
+        size = sum(map(_check_size, outputs))  # before a recipe of that size is priced
         application = Application(index, 0, node.attributes, inputs, outputs, node.inputs, len(self.types))
         gas = sum(operator.gas(application, output) for output in range(len(outputs)))
         return _Effect(index, outputs, size, gas)
+
+
+def _check_size(value: TensorType) -> int:
+    size = value.bytes
+    if size > MAX_VALUE_BYTES:
+        raise ProgramError(
+            f"{value} has {size} bytes, more than {MAX_VALUE_BYTES}: use a smaller batch or shorter rows"
+        )
+    return size
 
 
 def _check_name(name: str) -> None:

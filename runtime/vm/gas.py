@@ -11,6 +11,7 @@ from collections.abc import Iterable, Sequence
 from solvent.runtime.codec import U63, Hash, Record, encode
 from solvent.runtime.trees import depth_of, hash_tagged
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.schedule import require_schedule
 
 GAS_UNIT = 1000
 """Scalar operations in one unit of gas, the unit of prices."""
@@ -97,13 +98,20 @@ def gas_units(operations: int) -> int:
     return -(-operations // GAS_UNIT)
 
 
-def step_time(checked: CheckedProgram) -> int:
+def step_time(checked: CheckedProgram, recompute: bool = False) -> int:
     """Return how long a step takes with the state after it hashed, in scalar operations. Gas says what is paid;
     deadlines must also leave room for what costs time but no gas, or a program of many tiny nodes, or of a huge state
-    that it hardly touches, would make honest workers late."""
+    that it hardly touches, would make honest workers late. With ``recompute`` it includes `recomputation_time`."""
     inputs = sum(kind.bytes for kind in checked.values[: len(checked.program.inputs)])
     state = sum(kind.bytes for _, _, kind in checked.state)
-    return checked.gas + STEP_OVERHEAD + NODE_OVERHEAD * len(checked.program.nodes) + BYTE_OVERHEAD * (inputs + state)
+    time = checked.gas + STEP_OVERHEAD + NODE_OVERHEAD * len(checked.program.nodes) + BYTE_OVERHEAD * (inputs + state)
+    return time + recomputation_time(checked) if recompute else time
+
+
+def recomputation_time(checked: CheckedProgram) -> int:
+    """Return how much longer a step takes by its schedule, in scalar operations. Raises `ProgramError` without one."""
+    schedule = require_schedule(checked)
+    return max(schedule.gas - checked.gas, 0) + NODE_OVERHEAD * schedule.launches
 
 
 def _join(left: GasNode, right: GasNode) -> GasNode:

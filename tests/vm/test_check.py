@@ -17,7 +17,7 @@ from solvent.runtime.errors import ProgramError
 from solvent.runtime.trees import hash_tagged
 from solvent.runtime.vm.check import (
     MAX_GAS,
-    MAX_STEP_BYTES,
+    MAX_VALUE_BYTES,
     bound_distinct,
     check_encoded,
     check_job,
@@ -246,10 +246,12 @@ def test_an_operator_refuses_what_it_cannot_take(op: str) -> None:
     assert accepted <= 4
 
 
-def test_the_bytes_of_a_steps_values_are_bounded() -> None:
+def test_the_bytes_of_a_value_are_bounded_and_those_of_a_step_only_before_version_4() -> None:
     huge = Input("state", "x", "u8", (1 << 31, 32))
-    assert check_program(Program(1, (huge,), (), (), OUT)).values[0].bytes == MAX_STEP_BYTES
-    refuse(Program(1, (huge, Input("state", "y", "u8", ())), (), (), OUT), "bytes, more than 68719476736")
+    assert check_program(Program(1, (huge,), (), (), OUT)).values[0].bytes == MAX_VALUE_BYTES
+    assert check_program(Program(1, (huge,), (), (), OUT)).newest.since == 1
+    assert check_program(Program(1, (huge, Input("state", "y", "u8", ())), (), (), OUT)).newest.since == 4
+    refuse(Program(1, (Input("state", "x", "u8", (1 << 31, 33)),), (), (), OUT), "bytes, more than 68719476736")
     refuse(applied("add", (), ("f32", (1 << 31, 1)), ("f32", (1, 1 << 31))), "node 0 ('add'): f32[2147483648")
     refuse(applied("matmul", (0, 0), ("f32", (1 << 32, 1)), ("f32", (1, 1 << 32))), "node 0 ('matmul'): f32[42949")
     refuse(unary("broadcast_to", *(1 << 32,) * 6, 4, 6), "node 0 ('broadcast_to'): f32[4294967296")
@@ -334,7 +336,7 @@ def test_a_mutated_program_is_valid_or_a_program_error(seed: int) -> None:
         checked = check_program(decode_program(data))
     except ProgramError:
         return
-    assert sum(tensor.bytes for tensor in checked.values) <= MAX_STEP_BYTES
+    assert max(tensor.bytes for tensor in checked.values) <= MAX_VALUE_BYTES
     assert checked.gas <= MAX_GAS
 
 

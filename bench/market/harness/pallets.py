@@ -195,7 +195,7 @@ class PalletMarket(Market):
         start = self.final_state(name, plan.base) if plan.base else {}
         is_traced = bool(plan.base) and self.task(plan.base).status != SETTLED
         tiny = build_task(plan._replace(base=b"") if is_traced else plan, start)
-        order = build_order(self.rules, self.state, name, tiny, start, plan.readers, plan.value)
+        order = build_order(self.rules, self.state, name, tiny, start, plan.readers, plan.options)
         return order._replace(calls=(*order.calls, trace_start(order.task, plan.base, start))) if is_traced else order
 
     def publish(self, order: Order) -> None:

@@ -115,6 +115,11 @@ class TaskPlan(NamedTuple):
     program: Program = TRAINING
     value: int = 0
     """What a slashed solver pays the submitter. Runtime versions before 4 ignore it."""
+    recompute: bool = False
+
+    @property
+    def options(self) -> tasks.Options:
+        return tasks.Options(self.value, recompute=self.recompute)
 
     @property
     def limit(self) -> int:
@@ -193,9 +198,10 @@ def price_successor(rules: Rules, state: State, plan: TaskPlan) -> int:
 
 
 def build_order(
-    rules: Rules, state: State, submitter: str, tiny: Tiny, start: Tensors, readers: Sequence[str] = (), value: int = 0
-) -> Order:
-    """Return the order for a task that begins in the state ``start``. ``readers`` and ``value`` are `TaskPlan`'s."""
+    rules: Rules, state: State, submitter: str, tiny: Tiny, start: Tensors, readers: Sequence[str] = (),
+    options: tasks.Options = tasks.NO_OPTIONS,
+) -> Order:  # fmt: skip
+    """Return the order for a task that begins in the state ``start``. ``readers`` and ``options`` are `TaskPlan`'s."""
     if readers and start:
         raise ValueError("the harness submits no private task that starts from a state: leave out one of the two")
     key = key_of(submitter)
@@ -205,14 +211,14 @@ def build_order(
     init = encode(tiny.init_program.program) if spec.init_program else b""
     plain = tasks.Submit(encode(spec), encode(tiny.program.program), init, tuple(map(tensor_root, tensors)))
     calls: list[Record] = [plain]
-    value = value if rules.version >= tasks.OPTIONS_SINCE else 0
-    if readers or value:
+    has_options = options != tasks.NO_OPTIONS and rules.version >= tasks.OPTIONS_SINCE
+    if readers or has_options:
         given: tasks.SubmitCounted | tasks.SubmitFor
         given = counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, rules.workers.parameters(state)))
         if readers:
             boxes = seal_keys((key,), dict.fromkeys(map(account, (submitter, *readers))))
             given = tasks.SubmitFor(counted, "", boxes, (), public_keys((key,))[0])
-        calls = [tasks.SubmitWithOptions(given, tasks.Options(value)) if value else given]
+        calls = [tasks.SubmitWithOptions(given, options) if has_options else given]
     if rules.blobs.is_on(state):
         calls.append(tasks.PlaceData(tasks.task_id(spec), len(data)))
     return Order(submitter, spec, tuple(calls), (data, tiny.scalars_blob, *tensors))

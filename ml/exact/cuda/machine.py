@@ -64,6 +64,14 @@ class CudaMachine:
         self.device.download(self.addresses[value], found.reshape(-1).data.cast("B"))
         return found
 
+    def read_bytes(self, value: int, start: int, stop: int) -> Array:
+        found = np.empty(stop - start, np.uint8)
+        self.device.download(self.addresses[value] + start, found.data)
+        return found
+
+    def write_bytes(self, value: int, start: int, data: bytes) -> None:
+        self.device.upload(self.addresses[value] + start, memoryview(bytearray(data)))
+
     def run(self, first: int, last: int, step: int) -> None:
         for one in self.schedule[first:last]:
             self._launch(one, step & 0xFFFFFFFF)

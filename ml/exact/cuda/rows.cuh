@@ -121,7 +121,7 @@ KERNEL solvent_softmax(record in, uint32_t step) {
     struct lane l = lane_of(in.size[0], in.size[1]);
     const float *x = input<float>(in, 0) + l.row * in.size[1];
     float *out = output<float>(in, 2) + l.row * in.size[1], scale = from_bits(in.scalar[0]), sum = 0.0f;
-    int64_t seen = in.scalar[1] ? l.row % in.size[2] + 1 : l.columns;
+    int64_t seen = in.scalar[1] ? (in.offset[0] + l.row) % in.size[2] + 1 : l.columns;
     if (seen > l.columns) seen = l.columns;
     float largest = largest_of(l, x, scale, seen);
     for (int64_t c = l.number; c < seen; c += LANE_COUNT) {

@@ -12,8 +12,9 @@ from dataclasses import replace
 
 import numpy as np
 
-from solvent.ml.exact.backend import ALIGNMENT, DTYPES, Array, FpuModeError, Instruction, Placement, copy_array
+from solvent.ml.exact.backend import FpuModeError, Instruction, Placement
 from solvent.ml.exact.definition import compute_outputs
+from solvent.ml.exact.host_memory import HostMemory
 from solvent.ml.exact.numpy import moves, sums
 from solvent.runtime.vm.types import TensorType
 
@@ -30,26 +31,13 @@ class NumpyBackend:
         return NumpyMachine(placement, types)
 
 
-class NumpyMachine:
-    """One block of memory and views of the values in it (`solvent.ml.exact.backend.Machine`). Mutable."""
+class NumpyMachine(HostMemory):
+    """A placed program and its memory (`solvent.ml.exact.backend.Machine`). Mutable."""
 
     def __init__(self, placement: Placement, types: Sequence[TensorType]) -> None:
+        super().__init__(placement, types)
         self.schedule = placement.schedule
-        block = np.zeros(placement.size + ALIGNMENT, dtype=np.uint8)
-        start = -block.ctypes.data % ALIGNMENT
-        memory = block[start : start + placement.size]
-        self.places = [memory[offset:] for offset in placement.offset]
-        self.views = [
-            place[: kind.bytes].view(DTYPES[kind.dtype]).reshape(kind.shape)
-            for place, kind in zip(self.places, types, strict=False)
-        ]
         self._execute(placement.once, 0)
-
-    def write(self, value: int, array: Array) -> None:
-        np.copyto(self.views[value], array)
-
-    def read(self, value: int, room: Array | None = None) -> Array:
-        return copy_array(self.views[value], room)
 
     def run(self, first: int, last: int, step: int) -> None:
         self._execute(self.schedule[first:last], step)
@@ -58,12 +46,13 @@ class NumpyMachine:
         check_fpu_mode()
         with np.errstate(all="ignore"):
             for instruction in instructions:
-                inputs = sums.Inputs([self.places[value] for value in instruction.inputs])
+                places = [self.place(value)[start:] for value, start in instruction.list_places()]
+                inputs = sums.Inputs(places[: len(instruction.inputs)])
                 outputs = OPERATORS.get(instruction.op, by_definition)(instruction, inputs, step)
                 # All of them are computed before the first is stored: it may take the place of an input.
-                for value, output in zip(instruction.outputs, outputs, strict=True):
+                for place, output in zip(places[len(instruction.inputs) :], outputs, strict=True):
                     data = np.ascontiguousarray(output).reshape(-1).view(np.uint8)
-                    self.places[value][: len(data)] = data
+                    place[: len(data)] = data
 
 
 def by_definition(instruction: Instruction, inputs: sums.Inputs, step: int) -> sums.Outputs:

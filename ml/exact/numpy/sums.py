@@ -211,7 +211,7 @@ def softmax(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
     rows, columns, matrix = instruction.sizes
     seen = np.full(rows, columns)
     if instruction.scalars[1]:
-        seen = np.minimum(np.arange(rows) % matrix + 1, columns)
+        seen = np.minimum((sum(instruction.offsets) + np.arange(rows)) % matrix + 1, columns)
     mask = np.arange(columns) < seen[:, None]
     x = inputs.table(0, rows, columns) * scalar(instruction.scalars[0])
     top = largest(np.where(mask, x, f32(-np.inf)))

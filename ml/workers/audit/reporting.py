@@ -155,5 +155,5 @@ def runner_of(meter: Meter, job: Job) -> StepRunner:
     is_replay = job.program == meter.perturbed.root
     checked = meter.perturbed if is_replay else meter.comparison
     inputs = meter.exact.inputs if is_replay else NO_INPUTS
-    executor = Executor(checked, backend=meter.exact.executor.backend)
+    executor = Executor(checked, backend=meter.exact.executor.backend, recompute=False)
     return StepRunner(checked, job, inputs, executor=executor)

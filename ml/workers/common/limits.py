@@ -71,10 +71,11 @@ def data_layout(spec: TaskSpec) -> dict[str, tuple[str, tuple[int, ...]]]:
 
 
 def compute_need(
-    spec: TaskSpec, programs: Sequence[CheckedProgram], trains: bool = False, start: Sequence[Item] = ()
-) -> Need:
+    spec: TaskSpec, programs: Sequence[CheckedProgram], trains: bool = False, start: Sequence[Item] = (),
+    recompute: bool = False,
+) -> Need:  # fmt: skip
     """Return a task's maximum needs, from the footprint that the chain's draws use (`tasks.compute_footprint`)."""
-    needed = compute_footprint(spec, programs, start).of(workers.SOLVER if trains else workers.VERIFIER)
+    needed = compute_footprint(spec, programs, start, recompute).of(workers.SOLVER if trains else workers.VERIFIER)
     return Need(needed.memory, needed.disk, (spec.data_blob, spec.scalars_blob, *(item.root for item in start)))
 
 

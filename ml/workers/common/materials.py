@@ -52,7 +52,8 @@ class Materials:
     ``folder`` is where its checkpoints go, and ``replays`` is the number of noisy replays in a tolerant audit. It has a
     ``start_state`` if it continues another task or has uploaded weights. A continued task may have no init program;
     then only its solver is sure to need the start. Its checkpoints can be partial (``may_be_lean``) at least if no
-    worker of release 0.1.0 can be drawn for it.
+    worker of release 0.1.0 can be drawn for it. ``recompute`` is the task's option: without it, a dispute's clocks
+    leave no time to compute values again, so they are kept.
     """
 
     task: bytes
@@ -66,6 +67,7 @@ class Materials:
     replays: int = 0
     start_state: StartState | None = None
     may_be_lean: bool = False
+    recompute: bool = False
 
     def start(self) -> Tensors:
         """Return the state that the task starts from; no tensors, if there is none."""
@@ -121,7 +123,7 @@ class Materials:
         return self.trainer if segment else self.initializer
 
     def _runner(self, program: CheckedProgram, segment: int, threads: int) -> StepRunner:
-        executor = Executor(program, backend=open_backend(self.device, threads))
+        executor = Executor(program, backend=open_backend(self.device, threads), recompute=self.recompute)
         return StepRunner(program, self._job(segment), self.inputs, executor=executor)
 
     def _job(self, segment: int) -> Job:
@@ -179,7 +181,10 @@ def fetch_materials(
         programs = [_read_program(session, root) for root in (derived.perturbed, derived.distance)]
     items = session.chain.read(tasks.STARTS, task) or ()
     hosted = HostedBlobs(session, session.chain.read(tasks.LOCATIONS, task) or ())
-    need = compute_need(spec, [program, *filter(None, (init, *programs))], trains, items)
+    recompute = (
+        needed >= tasks.OPTIONS_SINCE and (session.chain.read(tasks.OPTIONS, task) or tasks.NO_OPTIONS).recompute
+    )
+    need = compute_need(spec, [program, *filter(None, (init, *programs))], trains, items, recompute)
     start = StartState(session, spec, items, init or program) if items else None
     sealed = tuple(item.root for item in start.sealed) if start else ()
     session.room.admit(task, replace(need, blobs=(*need.blobs, *sealed)), is_taken)
@@ -190,7 +195,9 @@ def fetch_materials(
     if start and not is_taken and (trains or init is not None):
         start.read()  # nobody should promise to go on from what cannot be had
     is_newer = needed > system.FIRST_RULES
-    return Materials(task, spec, program, init, inputs, folder, threads, session.device, replays, start, is_newer)
+    return Materials(
+        task, spec, program, init, inputs, folder, threads, session.device, replays, start, is_newer, recompute
+    )
 
 
 def _read_program(session: Session, root: bytes) -> CheckedProgram:

@@ -16,13 +16,15 @@ from solvent.runtime.dispute.records import Game
 from solvent.runtime.pallet import Context
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.disputes.storage import DISPUTES, GAMES, REPLAYS, TIMEOUTS, Dispute, Timeout, parameters
+from solvent.runtime.pallets.tasks.storage import RECOMPUTATION
 from solvent.runtime.state import State
 from solvent.runtime.vm.gas import gas_units
 
 
 def replay_blocks(ctx: Context, game: Game) -> int:
     """Return the number of blocks allowed for the replay that the due move needs."""
-    time = gas_units(replay_time(tasks.checked_program(ctx, game.claim.job.program), game))
+    root = game.claim.job.program
+    time = gas_units(replay_time(tasks.checked_program(ctx, root), game, RECOMPUTATION.get(ctx.state, root)))
     return -(-time // parameters(ctx.state).gas_per_block)
 
 

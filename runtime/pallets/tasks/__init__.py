@@ -57,4 +57,4 @@ from solvent.runtime.pallets.tasks.storage import (
 )
 from solvent.runtime.pallets.tasks.terms import change_market, terms_of
 from solvent.runtime.pallets.tasks.curves import CURVES, CURVES_SINCE, MAXIMUM_CURVE_STEPS, AttachLosses
-from solvent.runtime.pallets.tasks.options import SubmitWithOptions
+from solvent.runtime.pallets.tasks.options import SubmitWithOptions, weigh_options

@@ -375,7 +375,7 @@ def validate_submission(  # noqa: PLR0913 - a submission, and the chain that it 
         derived = derive_programs(spec, program, market.noise_replays)
         for data in derived or ():
             distinct -= check_bytes(data, distinct).distinct_nodes
-        require_rules(newest_part(spec, program, init, derived), rules)
+        require_rules(newest_part(spec, program, init, derived, options), rules)
         return spec, estimate(spec, program, init, market, audit_work(derived, market.noise_replays), carried, options)
     except ProgramError as error:
         raise InvalidSpec(str(error)) from None

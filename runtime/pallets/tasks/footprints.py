@@ -16,11 +16,19 @@ from solvent.runtime.pallets.tasks.spec import TaskSpec, segment_count
 from solvent.runtime.pallets.tasks.storage import PALLET
 from solvent.runtime.state import Map, State
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.schedule import require_schedule
 
 FILE_HEADER = 1024 * 1024
 """Bytes that a file of tensors may have besides them."""
 STEP_COPIES = 3
 """Times that a step's values may be in memory: for training, and twice for the trace of a step in a dispute."""
+STATE_COPIES = 3
+"""With a schedule, the copies of a state besides the resident one: a segment's start, the state before a disputed
+step, and one that is being hashed or saved. Frozen weights need one fewer, or none if they are uploaded."""
+TREE_SHARE = 64
+"""A dispute holds the hashes of two values' chunks, each 1/128 of its bytes."""
+LAUNCH_BYTES, NODE_BYTES, BUFFER_BYTES = 2048, 4096, 32 * 1024 * 1024
+"""A worker's bookkeeping for each kernel call and each node, and its buffers for hashing and for the kernels."""
 
 
 class Footprint(Record):
@@ -40,15 +48,35 @@ FOOTPRINTS: Map[bytes, Footprint] = PALLET.map("footprints", Hash, Footprint)
 """Task -> what it takes; none for those that were submitted under runtime version 1."""
 
 
-def compute_footprint(spec: TaskSpec, programs: Sequence[CheckedProgram], start: Sequence[Item] = ()) -> Footprint:
+def compute_footprint(
+    spec: TaskSpec, programs: Sequence[CheckedProgram], start: Sequence[Item] = (), recompute: bool = False
+) -> Footprint:
     """Return the footprint of a task with these ``programs``, the training program first, and these ``start`` tensors.
-    Samples stay on disk."""
+    Samples stay on disk. ``recompute`` is the task's option of that name."""
     table = scalar_bytes(spec)
-    step = max(sum(value.bytes for value in program.values) for program in programs)
     states = [state_bytes(program) + FILE_HEADER for program in programs]
-    memory = 2 * (table + max(states)) + STEP_COPIES * step
+    if recompute:
+        memory = 2 * table + _measure_scheduled(programs)
+    else:
+        memory = 2 * (table + max(states)) + STEP_COPIES * max(program.value_bytes for program in programs)
     disk = sum(field_bytes(spec)) + FILE_HEADER + table + sum(item.size for item in start)
     return Footprint(*(min(size, MAXIMUM_AMOUNT) for size in (memory, disk, segment_count(spec) * states[0])))
+
+
+def _measure_scheduled(programs: Sequence[CheckedProgram]) -> int:
+    """Return the memory of a worker that follows the schedules of a training program and of its init program."""
+    train, first = programs[0], programs[-1]
+    frozen = {name for (name, old, _), (_, new, _) in zip(train.start_state, train.state, strict=True) if old == new}
+    inputs = len(first.program.inputs)
+    mapped = {value: kind.bytes for name, value, kind in first.state if name in frozen and value < inputs}
+    shared = sum(mapped.values())
+    drawn = sum(kind.bytes for name, _, kind in train.state if name in frozen) - shared
+    copies = STATE_COPIES * (state_bytes(train) - shared) - drawn
+    memory = BUFFER_BYTES + copies - (shared if first is not train else 0)
+    for program in programs:
+        schedule = require_schedule(program)
+        memory += schedule.size + LAUNCH_BYTES * schedule.launches + NODE_BYTES * len(program.program.nodes)
+    return memory + max(kind.bytes for program in programs for kind in dict.fromkeys(program.values)) // TREE_SHARE
 
 
 def with_room(state: State, task: bytes, role: str, asks: list[workers.Ask]) -> list[workers.Ask]:

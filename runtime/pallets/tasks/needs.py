@@ -13,11 +13,12 @@ from typing import NamedTuple
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, compute_footprint
-from solvent.runtime.pallets.tasks.spec import SpecError, TaskSpec, task_id
-from solvent.runtime.pallets.tasks.storage import NEEDS, STARTS
+from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, Options, SpecError, TaskSpec, task_id
+from solvent.runtime.pallets.tasks.storage import NEEDS, RECOMPUTATION, STARTS, options_of
 from solvent.runtime.pallets.tasks.tolerance import Derived
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.gas import recomputation_time
 from solvent.runtime.vm.operator_base import Part
 
 
@@ -31,13 +32,16 @@ class Form(NamedTuple):
 BROUGHT = Part(2, "a start from uploaded weights")
 FORMS: tuple[Form, ...] = (Form(BROUGHT, lambda spec: not spec.base and spec.start != EMPTY_STATE_ROOT),)
 """What specs can ask for since a later runtime version than the first."""
+RECOMPUTE = Part(4, "the recomputation of activations")
 
 
 def newest_part(
-    spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None = None
-) -> Part:
+    spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None = None,
+    options: Options = NO_OPTIONS,
+) -> Part:  # fmt: skip
     """Return the task's feature that requires the latest runtime version."""
     parts: list[Part] = [one.newest for one in list_programs(program, init, derived)]
+    parts += [RECOMPUTE] if options.recompute else []
     return max(parts + [form.part for form in FORMS if form.is_used(spec)])
 
 
@@ -60,12 +64,16 @@ def require_rules(part: Part, version: int) -> None:
 def note_needs(
     state: State, spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, derived: Derived | None
 ) -> None:
-    """Store the runtime version and the footprint that a new task requires."""
-    name, needed = task_id(spec), newest_part(spec, program, init, derived).since
+    """Store the runtime version, the footprint and the time for recomputation that a new task requires."""
+    name = task_id(spec)
+    options = options_of(state, name)
+    needed = newest_part(spec, program, init, derived, options).since
     if needed > system.FIRST_RULES:
         NEEDS.put(state, name, needed)
     programs = list_programs(program, init, derived)
-    FOOTPRINTS.put(state, name, compute_footprint(spec, programs, STARTS.get(state, name) or ()))
+    FOOTPRINTS.put(state, name, compute_footprint(spec, programs, STARTS.get(state, name) or (), options.recompute))
+    for one in programs if options.recompute else ():
+        RECOMPUTATION.put(state, one.root, recomputation_time(one))
 
 
 def needed_rules(state: State, task: bytes) -> int:

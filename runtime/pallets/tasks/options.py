@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from solvent.runtime.codec import AccountId, Record
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets.tasks.calls import SubmitCounted, enter, weigh_counted
+from solvent.runtime.pallets.tasks.calls import Submit, SubmitCounted, enter, weigh_counted
 from solvent.runtime.pallets.tasks.closed import SubmitFor, enter_private, weigh_private
+from solvent.runtime.pallets.tasks.programs import weigh_schedules
 from solvent.runtime.pallets.tasks.spec import Options
 from solvent.runtime.pallets.tasks.storage import PALLET
 from solvent.runtime.weights import CALLS
@@ -18,11 +19,17 @@ class SubmitWithOptions(Record):
     options: Options
 
 
+def weigh_options(submission: Submit, options: Options) -> int:
+    """Return the weight that options add to a submission, which is mostly that of computing schedules."""
+    programs = (submission.program, submission.init_program) if options.recompute else ()
+    return CALLS["tasks.submit_with_options"] + weigh_schedules(programs)
+
+
 def _weigh(args: SubmitWithOptions) -> int:
     given = args.submission
-    return CALLS["tasks.submit_with_options"] + (
-        weigh_private(given) if isinstance(given, SubmitFor) else weigh_counted(given)
-    )
+    counted = given.counted if isinstance(given, SubmitFor) else given
+    weight = weigh_private(given) if isinstance(given, SubmitFor) else weigh_counted(given)
+    return weight + weigh_options(counted.submission, args.options)
 
 
 @PALLET.call(weight=_weigh)

@@ -133,23 +133,26 @@ def carried_bytes(block: BlockParameters) -> int:
 
 
 def minimum_training_blocks(
-    spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, parameters: MarketParameters
-) -> int:
+    spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, parameters: MarketParameters,
+    options: Options = NO_OPTIONS,
+) -> int:  # fmt: skip
     """Return the shortest training deadline that a spec may set: it leaves a slow solver the time to compute."""
-    time = gas_units((step_time(init) if init else 0) + step_time(program) * spec.steps)
+    time = gas_units(
+        (step_time(init, options.recompute) if init else 0) + step_time(program, options.recompute) * spec.steps
+    )
     return parameters.minimum_training_blocks + -(-time // parameters.training_gas_per_block)
 
 
-def _compute_times(
+def _compute_times(  # noqa: PLR0913 - a task, and the network that it is for
     spec: TaskSpec, program: CheckedProgram, init: CheckedProgram | None, parameters: MarketParameters,
-    work: AuditWork, audited: int, carried: int,
+    work: AuditWork, audited: int, carried: int, options: Options,
 ) -> Times:  # fmt: skip
     """Return the blocks that slow workers need to train the task, audit ``audited`` segments, or challenge one. Raises
     `SpecError` if the spec allows less, or an audit would take too long."""
-    computing, state = minimum_training_blocks(spec, program, init, parameters), state_bytes(program)
+    computing, state = minimum_training_blocks(spec, program, init, parameters, options), state_bytes(program)
     publishing = segment_count(spec) * state // carried
-    replaying = (step_time(program) + work.noise_time) * segment_steps(spec, 1) + work.distance_time
-    first, later = gas_units(step_time(init)) if init else 0, gas_units(replaying)
+    replaying = (step_time(program, options.recompute) + work.noise_time) * segment_steps(spec, 1) + work.distance_time
+    first, later = gas_units(step_time(init, options.recompute)) if init else 0, gas_units(replaying)
     states = audited * (2 if spec.mode == TOLERANT else 1)
     verdict = parameters.verdict_blocks + (first + audited * later) // parameters.gas_per_block
     verdict += states * state // carried
@@ -223,7 +226,7 @@ def estimate(
     escrow += price_window(options, parameters, solver_lock, [verifier_lock] * spec.verifiers)
     if escrow > MAXIMUM_AMOUNT:
         raise SpecError(f"a challenge window of {options.challenge_blocks} blocks costs more units than can exist")
-    times = _compute_times(spec, program, init, parameters, work, audited, carried)
+    times = _compute_times(spec, program, init, parameters, work, audited, carried, options)
     return Estimate(
         program_gas=program_gas,
         init_gas=init_gas,

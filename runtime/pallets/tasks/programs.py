@@ -12,10 +12,10 @@ from collections.abc import Sequence
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import state_tree
 from solvent.runtime.pallet import Context
-from solvent.runtime.pallets.tasks.storage import DISTINCT, PROGRAMS, UnknownTask
+from solvent.runtime.pallets.tasks.storage import DISTINCT, PROGRAMS, RECOMPUTATION, UnknownTask
 from solvent.runtime.state import State
 from solvent.runtime.vm.check import CheckedProgram, bound_distinct, check_encoded, require_distinct
-from solvent.runtime.vm.program import MAX_NODES, Node, Program
+from solvent.runtime.vm.program import MAX_NODES, Input, Named, Node, Program
 from solvent.runtime.weights import CALLS
 
 CACHE_BYTES = 2 * 1024 * 1024
@@ -23,6 +23,10 @@ CACHE_BYTES = 2 * 1024 * 1024
 
 SHORTEST_NODE = len(encode(Node("", (), ())))
 """Bytes that no node falls short of."""
+SHORT_RECORD = 24
+"""The weight of a byte is that of programs whose records have at most this many. Further bytes, such as those of
+tensors' names, take less than an eighth of it."""
+_TAGS = (encode(Input("", "", "", ()))[1:6], encode(Named("", 0))[1:6])
 
 
 def state_root_of(program: CheckedProgram, roots: Sequence[bytes]) -> bytes:
@@ -80,6 +84,15 @@ def check_weight(length: int, distinct: int | None = None) -> int:
     return CALLS["tasks.submit.byte"] * length + CALLS["tasks.submit.node"] * distinct
 
 
+def weigh_schedules(programs: Sequence[bytes]) -> int:
+    """Return nanoseconds of computing the schedules of encoded programs, less what their check leaves unused."""
+    data = b"".join(programs)
+    nodes = bound_distinct(data)
+    long = max(len(data) - SHORT_RECORD * (nodes + sum(map(data.count, _TAGS))), 0)
+    needed = CALLS["tasks.schedule.node"] * nodes + CALLS["tasks.schedule.softmax"] * data.count(b"softmax")
+    return max(needed - CALLS["tasks.submit.byte"] * long * 7 // 8, 0)
+
+
 def put_program(state: State, data: bytes) -> CheckedProgram:
     """Keep a program for disputes about what it leaves, with what it weighs to check."""
     checked = check_bytes(data)
@@ -92,6 +105,7 @@ def drop_program(state: State, root: bytes) -> None:
     """Delete a program that no task uses."""
     PROGRAMS.delete(state, root)
     DISTINCT.delete(state, root)
+    RECOMPUTATION.delete(state, root)
 
 
 def keep_program(ctx: Context, program: Program) -> bytes:

@@ -92,12 +92,15 @@ class Options(Record):
     solver's stake grows to cover it, and a slashed solver pays it (`money.end_refuted`). It comes from that stake
     alone, so a solver and a submitter that collude only lose. ``full_audit`` has every segment replayed.
     ``challenge_blocks`` is a longer challenge window, 0 for the default. ``minimum_speed`` is 0 for none.
+
+    With ``recompute``, the footprint and the deadlines assume the programs' schedules (`solvent.runtime.vm.schedule`).
     """
 
     value: U63 = 0
     full_audit: bool = False
     challenge_blocks: U63 = 0
     minimum_speed: U63 = 0
+    recompute: bool = False
 
 
 NO_OPTIONS = Options()
@@ -107,6 +110,8 @@ OPTIONS_SINCE = 4
 
 def validate_options(spec: TaskSpec, options: Options) -> None:
     """Raise `SpecError` if a task cannot have these options. `pricing.estimate` checks those that depend on a price."""
+    if options.recompute and spec.mode == TOLERANT:
+        raise SpecError("the option `recompute` is for exact tasks, and this one is tolerant: leave it out")
     for name in ("full_audit", "minimum_speed"):
         if getattr(options, name):
             raise SpecError(f"this runtime does not support the option {name}")

@@ -150,6 +150,8 @@ PROGRAMS: Map[bytes, bytes] = PALLET.map("programs", Hash, bytes)
 """Program hash -> canonical bytes, of every program that a task has named."""
 DISTINCT: Map[bytes, int] = PALLET.map("distinct", Hash, U32)
 """Program hash -> how many distinct nodes it has; none for those that were named under runtime version 1."""
+RECOMPUTATION: Map[bytes, int] = PALLET.map("recomputation", Hash, U63)
+"""Program hash -> its `recomputation_time`, if a task has named it with `Options.recompute`."""
 AUDIT_PROGRAMS: Map[bytes, AuditPrograms] = PALLET.map("audit_programs", Hash, AuditPrograms)
 """What the audits of each tolerant task run besides its training program."""
 DERIVED: Map[bytes, bytes] = PALLET.map("derived", Hash, Hash)

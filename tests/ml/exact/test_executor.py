@@ -63,11 +63,12 @@ CASES = {
 }  # fmt: skip
 
 
+@pytest.mark.parametrize("recompute", [False, True])
 @pytest.mark.parametrize("name", CASES)
-def test_both_placements_agree_with_the_interpreter_over_several_steps(name: str) -> None:
+def test_all_placements_agree_with_the_interpreter_over_several_steps(name: str, recompute: bool) -> None:
     nodes, outputs, metrics = CASES[name]
     checked = program(nodes, outputs, metrics)
-    executor, job, state = Executor(checked), job_of(checked), tensors()
+    executor, job, state = Executor(checked, recompute=recompute), job_of(checked), tensors()
     executor.load(state)
     for step in range(3):
         expected = interpret(checked, [state[key] for key in sorted(state)])

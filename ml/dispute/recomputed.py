@@ -1,0 +1,157 @@
+"""The values of a large step in a dispute: hashed while they are computed, and computed again to be opened.
+
+Each question costs at most the step up to the value, which the clocks allow for (`solvent.runtime.dispute.bounds`).
+Usually only the first does, because the executor stays paused at the disputed node.
+"""
+
+from __future__ import annotations
+
+from array import array
+from collections import defaultdict
+from collections.abc import Callable, Mapping, Sequence
+
+import numpy as np
+
+from solvent.ml.exact import backend
+from solvent.ml.exact.backend import Array
+from solvent.ml.exact.executor import Executor, Step
+from solvent.ml.training.hashing import get_root
+from solvent.runtime.commitments import CHUNK_BYTES, ITEM_BYTES, chunk_count, chunk_leaves
+from solvent.runtime.hashing import HASH_BYTES
+from solvent.runtime.trees import PADDING, Tree, climb, depth_of
+from solvent.runtime.vm.instructions import Address, Load, Recipe
+
+PAGE_LEVELS = 10
+"""A *page* is a subtree of this height: 4 MiB of a value."""
+PAGE_BYTES = HASH_BYTES << PAGE_LEVELS
+
+
+class RecomputedValues:
+    """Answers questions about the values of one step, from an executor that has a schedule. It stores no value."""
+
+    def __init__(self, executor: Executor, step: Step) -> None:
+        assert executor.schedule is not None
+        self.executor, self.step = executor, step
+        self.types, self.source = executor.checked.values, executor.schedule.source
+
+    def compute_roots(self) -> list[bytes]:
+        """Return the root of every value."""
+        given = self.executor.checked.start_state
+        roots = {value: root for name, value, _ in given if (root := get_root(self.step.state[name]))}
+        begun: dict[int, _Hasher] = {}
+
+        def watch(value: int, start: int, part: Array) -> None:
+            if value not in roots:
+                hasher = begun.setdefault(value, _Hasher(self.types[value].bytes))
+                hasher.update(part)
+                if not hasher.missing:
+                    roots[value] = begun.pop(value).build_top().root
+
+        self.executor.trace(self.step, watch)
+        return [roots[value] for value in self.source]
+
+    def build_tree(self, value: int) -> Tree:
+        """Return the tree over a value's chunks, which takes 1/128 of its bytes."""
+        size = self.types[value].bytes
+        leaves = backend.allocate(HASH_BYTES * chunk_count(size))
+        hasher = _Hasher(size, leaves)
+        self.executor.trace(self.step, lambda _, start, part: hasher.update(part), (value,))
+        return _PagedTree(leaves, hasher.build_top())
+
+    def read_chunk(self, value: int, index: int) -> bytes:
+        """Return one chunk of a value."""
+        low, found = index * CHUNK_BYTES, bytearray()
+
+        def watch(_: int, start: int, part: Array) -> None:
+            found.extend(part[max(low - start, 0) : max(low + CHUNK_BYTES - start, 0)].data)
+
+        self.executor.trace(self.step, watch, (value,))
+        return bytes(found)
+
+    def load_operands(self, recipe: Recipe) -> Callable[[Address], int]:
+        """Return a function that reads the values' elements which a recipe loads. Those with a fixed address are
+        gathered at the first read; one whose address depends on an index is fetched when it is read."""
+        wanted: dict[int, array[int]] = defaultdict(lambda: array("q"))
+        for number in range(recipe.length):
+            for source in recipe.instruction(number).sources:
+                if isinstance(source, Load) and source.address.space == "value":
+                    wanted[self.source[source.address.tensor]].append(source.address.element)
+        gathered: dict[int, tuple[Array, Array]] = {}
+
+        def load(address: Address) -> int:
+            value = self.source[address.tensor]
+            if wanted and not gathered:
+                gathered.update(self._gather(wanted))
+            if value in gathered:
+                elements, bits = gathered[value]
+                at = int(elements.searchsorted(address.element))
+                if at < len(elements) and elements[at] == address.element:
+                    return int(bits[at])
+            return int(self._gather({value: [address.element]})[value][1][0])
+
+        return load
+
+    def _gather(self, wanted: Mapping[int, Sequence[int]]) -> dict[int, tuple[Array, Array]]:
+        """Return the wanted elements of each value in ascending order, and their bits."""
+        found = {}
+        for value, numbers in wanted.items():
+            elements = np.unique(np.asarray(numbers, np.int64))
+            found[value] = elements, np.zeros(len(elements), f"<u{ITEM_BYTES[self.types[value].dtype]}")
+
+        def watch(value: int, start: int, part: Array) -> None:
+            elements, bits = found[value]
+            words, first = part.view(bits.dtype), start // bits.itemsize
+            low, high = elements.searchsorted((first, first + len(words)))
+            bits[low:high] = words[elements[low:high] - first]
+
+        self.executor.trace(self.step, watch, found)
+        return found
+
+
+class _Hasher:
+    """Hashes a value of ``size`` bytes part by part, and writes the chunks' hashes to ``leaves`` if given. Mutable."""
+
+    def __init__(self, size: int, leaves: Array | None = None) -> None:
+        self.missing = size
+        self._levels = min(PAGE_LEVELS, depth_of(chunk_count(size)))
+        self._leaves = leaves
+        self._rest = b""
+        """The beginning of a chunk."""
+        self._open = b""
+        """The leaves of an incomplete page."""
+        self._pages: list[bytes] = []
+
+    def update(self, part: Array) -> None:
+        self.missing -= len(part)
+        if self._rest:
+            part = np.concatenate([np.frombuffer(self._rest, np.uint8), part])
+        whole = len(part) - len(part) % CHUNK_BYTES if self.missing else len(part)
+        self._rest = part[whole:].tobytes()
+        leaves = chunk_leaves(part[:whole].data) if whole else b""
+        if self._leaves is not None:
+            self._leaves[: len(leaves)] = np.frombuffer(leaves, np.uint8)
+            self._leaves = self._leaves[len(leaves) :]
+        self._open += leaves
+        while len(self._open) >= PAGE_BYTES or (self._open and not self.missing):
+            self._pages.append(climb(self._open[:PAGE_BYTES], self._levels))
+            self._open = self._open[PAGE_BYTES:]
+
+    def build_top(self) -> Tree:
+        """Return the tree over the pages, once all parts are there."""
+        return Tree(self._pages, self._levels)
+
+
+class _PagedTree(Tree):
+    """A tensor's tree that stores only its concatenated leaves and the ``top`` over its pages."""
+
+    def __init__(self, leaves: Array, top: Tree) -> None:
+        self._leaves, self._top = leaves, top
+        self.width = len(leaves) // HASH_BYTES
+        self.depth = depth_of(self.width)
+
+    def node(self, height: int, index: int) -> bytes:
+        if height >= PAGE_LEVELS:
+            return self._top.node(height - PAGE_LEVELS, index)
+        size = HASH_BYTES << height
+        below = self._leaves[index * size : (index + 1) * size].tobytes()
+        return climb(below, height) if below else PADDING[height]

@@ -1,0 +1,61 @@
+"""The memory of a placed program on the host, which the C and NumPy machines share."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import numpy as np
+
+from solvent.ml.exact import backend
+from solvent.ml.exact.backend import DTYPES, Array, Placement
+from solvent.runtime.vm.schedule import ALIGNMENT
+from solvent.runtime.vm.types import TensorType
+
+
+class HostMemory:
+    """One block of memory, and the read-only inputs, which stay in the caller's arrays if they can. Mutable."""
+
+    def __init__(self, placement: Placement, types: Sequence[TensorType]) -> None:
+        self._placement, self._types = placement, types
+        block = backend.allocate(placement.size - placement.read_only + ALIGNMENT)
+        self._block = block[-block.ctypes.data % ALIGNMENT :]
+        self._outside: dict[int, Array] = {}
+        """The bytes of each read-only input, by its offset."""
+
+    def place(self, value: int) -> Array:
+        """Return the bytes from the start of a buffer on."""
+        offset = self._placement.offset[value] - self._placement.read_only
+        return self._block[offset:] if offset >= 0 else self._outside[self._placement.offset[value]]
+
+    def list_addresses(self) -> list[int]:
+        """Return the address of every buffer. Those of read-only inputs mean nothing: see `moved`."""
+        base = self._block.ctypes.data - self._placement.read_only
+        return [base + offset for offset in self._placement.offset]
+
+    def moved(self, offset: int, address: int) -> None:
+        """Handle a new address of the read-only input at an offset."""
+
+    def write(self, value: int, array: Array) -> None:
+        offset = self._placement.offset[value]
+        if offset < self._placement.read_only:
+            is_lent = not array.flags.writeable and array.flags.c_contiguous and array.flags.aligned
+            if is_lent or offset not in self._outside or not self._outside[offset].flags.writeable:
+                held = array.reshape(-1).view(np.uint8) if is_lent else backend.allocate(array.nbytes)
+                self._outside[offset] = held
+                self.moved(offset, held.ctypes.data)
+            if is_lent:
+                return
+        np.copyto(self._view(value), array)
+
+    def read(self, value: int, room: Array | None = None) -> Array:
+        return backend.copy_array(self._view(value), room)
+
+    def read_bytes(self, value: int, start: int, stop: int) -> Array:
+        return self.place(value)[start:stop]
+
+    def write_bytes(self, value: int, start: int, data: bytes) -> None:
+        self.place(value)[start : start + len(data)] = np.frombuffer(data, np.uint8)
+
+    def _view(self, value: int) -> Array:
+        kind = self._types[value]
+        return self.place(value)[: kind.bytes].view(DTYPES[kind.dtype]).reshape(kind.shape)

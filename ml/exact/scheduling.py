@@ -1,0 +1,226 @@
+"""Instructions of a recomputation schedule (`solvent.runtime.vm.schedule`), with its loops unrolled.
+
+A block of a node is the same kernel on fewer rows, so every backend runs it. Instructions name buffers, not values.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from math import prod
+from typing import NamedTuple
+
+from solvent.ml.exact.backend import Instruction, Placement
+from solvent.ml.exact.instructions import build_applied
+from solvent.runtime.commitments import ITEM_BYTES
+from solvent.runtime.vm.blocks import ELEMENTWISE, MATMULS, describe_matmul, get_rows_shape, sums_rows
+from solvent.runtime.vm.check import CheckedProgram
+from solvent.runtime.vm.instructions import BLOCK
+from solvent.runtime.vm.operator_base import broadcast_element
+from solvent.runtime.vm.schedule import Call, Loop, Schedule
+from solvent.runtime.vm.types import TensorType
+
+At = tuple[int, int]
+"""A buffer, and a byte in it."""
+
+
+class Piece(NamedTuple):
+    """Bytes ``start`` to ``start + size`` of a value, which are in ``buffer`` before instruction ``ready`` runs."""
+
+    ready: int
+    value: int
+    buffer: int
+    start: int
+    size: int
+
+
+class Stage(NamedTuple):
+    """The instructions of one call, the stored values that it ``reads``, and the pieces that it ``makes``."""
+
+    first: int
+    last: int
+    reads: Sequence[Piece]
+    makes: Sequence[Piece]
+
+
+@dataclass(frozen=True)
+class Unrolled:
+    """A schedule as a machine runs it: the placement, each buffer's type, and a stage for each call."""
+
+    placement: Placement
+    types: Sequence[TensorType]
+    stages: Sequence[Stage]
+
+
+def unroll(checked: CheckedProgram, schedule: Schedule, instructions: Sequence[Instruction]) -> Unrolled:
+    """Return the instructions of a schedule, given those of the whole nodes."""
+    placement = Placement(list(schedule.offsets), schedule.size, read_only=schedule.read_only)
+    types = [TensorType("u8", (size,)) for size in schedule.sizes]
+    inputs = len(checked.program.inputs)
+    types[:inputs] = checked.values[:inputs]
+    stages, done = [], placement.schedule
+    for call in schedule.calls:
+        (unit, reads, own), first, makes = call, len(done), list[Piece]()
+        if unit.loop is not None:
+            makes = _LoopWriter(checked, schedule, call, unit.loop, done).write()
+        elif unit.nodes:
+            outputs = tuple(range(own, own + len(unit.writes)))
+            done.append(replace(instructions[unit.nodes[0]], inputs=tuple(reads), outputs=outputs))
+        else:
+            done.append(build_copy(schedule.sizes[own], reads[0], own))
+        for buffer, value in enumerate(unit.writes, own):
+            types[buffer] = checked.values[value]
+            makes.append(Piece(len(done), value, buffer, 0, schedule.sizes[buffer]))
+        read = {
+            value: Piece(first, value, at, 0, schedule.sizes[at]) for value, at in zip(unit.reads, reads, strict=True)
+        }
+        stages.append(Stage(first, len(done), list(read.values()), makes))
+    return Unrolled(placement, types, stages)
+
+
+def build_copy(size: int, source: int, target: int) -> Instruction:
+    """Return the instruction that copies ``size`` bytes from one buffer to another."""
+    return Instruction("move_byte", (size,), (source,), (target,), strides=((1,),), work=size // 16)
+
+
+class _Block(NamedTuple):
+    """``count`` rows from ``row`` on, of one of a loop's matrices."""
+
+    matrix: int
+    row: int
+    count: int
+
+
+class _LoopWriter:
+    """Appends the instructions of one loop to a list. Mutable."""
+
+    def __init__(
+        self, checked: CheckedProgram, schedule: Schedule, call: Call, loop: Loop, done: list[Instruction]
+    ) -> None:
+        self.checked, self.loop, self.done = checked, loop, done
+        (unit, reads, own), self.source = call, schedule.source
+        self.nodes = unit.nodes
+        self.buffers = dict(zip(unit.reads, reads, strict=True))
+        self.buffers |= {value: buffer for buffer, value in enumerate((*unit.writes, *loop.inner), own)}
+        sinks = [node for node in unit.nodes if checked.node_starts[node] not in loop.inner]
+        first = own + len(unit.writes) + len(loop.inner)
+        self.scratch = {node: first + 2 * number for number, node in enumerate(sinks)}
+        """A sink's buffer for partial sums. The next is for its result before the heads are joined."""
+        self._kernels: dict[tuple[int, int], Instruction] = {}
+
+    def write(self) -> list[Piece]:
+        """Append the instructions, and return the pieces of the blocked values."""
+        loop, nodes, pieces = self.loop, self.checked.program.nodes, list[Piece]()
+        for matrix in range(loop.matrices):
+            for row in range(0, loop.rows, loop.block):
+                block = _Block(matrix, row, min(loop.block, loop.rows - row))
+                for node in self.nodes:
+                    is_sum = nodes[node].op in MATMULS or nodes[node].op == "col_sum"
+                    self.done += self._multiply(node, block) if is_sum else [self._by_rows(node, block)]
+                    pieces += self._list_pieces(node, block)
+        for node, scratch in self.scratch.items():
+            if nodes[node].op in MATMULS and (matmul := describe_matmul(self.checked, node)).joins_heads:
+                first, second, rows, columns, _ = matmul.sizes
+                strides = (second * rows * columns, columns, rows * columns, 1)
+                target, sizes = self.buffers[self.checked.node_starts[node]], (first, rows, second, columns)
+                self.done.append(
+                    Instruction("move_f32", sizes, (scratch + 1,), (target,), strides=(strides,), work=prod(sizes) // 2)
+                )
+        return pieces
+
+    def _list_pieces(self, node: int, block: _Block) -> Iterator[Piece]:
+        if node not in self.scratch:
+            lead = get_rows_shape(self.checked, node)[:-2]
+            for value in self.checked.outputs(node):
+                line = self.checked.values[value].bytes // (prod(lead) * self.loop.rows)
+                start = (self._own_matrix(lead, block) * self.loop.rows + block.row) * line
+                yield Piece(len(self.done), value, self.buffers[value], start, block.count * line)
+
+    def _own_matrix(self, lead: Sequence[int], block: _Block) -> int:
+        """Return which matrix of a node a block needs; the node may have fewer than the loop, as a mask does."""
+        return block.matrix // (self.loop.matrices // prod(lead))
+
+    def _at(self, value: int, element: int) -> At:
+        """Return where a block of a value is: at that element if it is stored, or else at the start of its buffer."""
+        start = 0 if value in self.loop.inner else element * ITEM_BYTES[self.checked.values[value].dtype]
+        return self.buffers[self.source[value]], start
+
+    # -- Row by row -------------------------------------------------------------------------------------------------
+
+    def _by_rows(self, node: int, block: _Block) -> Instruction:
+        record, shape = self.checked.program.nodes[node], get_rows_shape(self.checked, node)
+        values = (*record.inputs, *self.checked.outputs(node))
+        cut = self._cut_broadcast if record.op in ELEMENTWISE else self._cut_rows
+        shapes, starts = zip(*(cut(self.checked.values[value].shape, shape, block) for value in values), strict=True)
+        if (node, block.count) not in self._kernels:
+            kinds = [TensorType(self.checked.values[v].dtype, part) for v, part in zip(values, shapes, strict=True)]
+            inputs, outputs = tuple(kinds[: len(record.inputs)]), tuple(kinds[len(record.inputs) :])
+            applied = replace(self.checked.application(node), inputs=inputs, outputs=outputs)
+            self._kernels[node, block.count] = build_applied(record.op, applied)
+        kernel = self._kernels[node, block.count]
+        if record.op == "softmax" and record.attributes[1]:
+            kernel = replace(kernel, sizes=(*kernel.sizes[:2], self.loop.rows), offsets=(block.row,))
+        return _placed(kernel, [self._at(*pair) for pair in zip(values, starts, strict=True)], len(record.inputs))
+
+    def _cut_broadcast(self, own: tuple[int, ...], wide: tuple[int, ...], block: _Block) -> tuple[tuple[int, ...], int]:
+        """Return the shape and the first element of what a block uses of an element-wise operand."""
+        rows, columns = (1, 1, *own)[-2:]
+        start = broadcast_element(self._own_matrix(wide[:-2], block), wide[:-2], own[:-2]) * rows * columns
+        return ((block.count, columns), start + block.row * columns) if rows > 1 else ((1, columns), start)
+
+    def _cut_rows(self, own: tuple[int, ...], wide: tuple[int, ...], block: _Block) -> tuple[tuple[int, ...], int]:
+        """Return the same for a scalar, or for a tensor with one row or one number for each row of ``wide``."""
+        if not own:
+            return (), 0
+        row = self._own_matrix(wide[:-2], block) * self.loop.rows + block.row
+        columns = prod(own) // prod(wide[:-1])
+        return (block.count,) if own == wide[:-1] else (block.count, columns), row * columns
+
+    # -- Matmuls and sums -------------------------------------------------------------------------------------------
+
+    def _multiply(self, node: int, block: _Block) -> Iterator[Instruction]:
+        """Yield the instructions of a block of a matmul or a column sum."""
+        record, result = self.checked.program.nodes[node], self.checked.node_starts[node]
+        kind = self.checked.values[result]
+        blocked = next((at for at, value in enumerate(record.inputs) if value in self.loop.inner), None)
+        matrix = self._own_matrix(kind.shape[:-2], block) if blocked is None else block.matrix
+        size = prod(kind.shape[-2:]) if blocked is None else kind.elements // self.loop.matrices
+        is_sum = blocked is not None and sums_rows(self.checked, node, blocked)
+        target = self._at(result, matrix * size + (0 if is_sum else block.row * size // self.loop.rows))
+        if record.op in MATMULS and describe_matmul(self.checked, node).joins_heads:
+            target = self.scratch[node] + 1, target[1]
+        if not is_sum or block.count == self.loop.rows:
+            yield self._part(node, block._replace(matrix=matrix), 0, is_sum, target)
+            return
+        for within in range(0, block.count, BLOCK):
+            part = _Block(matrix, block.row + within, min(BLOCK, block.count - within))
+            yield self._part(node, part, within, True, (self.scratch[node], 0) if part.row else target)
+            if part.row:
+                add = Instruction("add", (size,), (), (), strides=((1,), (1,)), work=size // 3)
+                yield _placed(add, [target, (self.scratch[node], 0), target], 2)
+
+    def _part(self, node: int, part: _Block, within: int, is_sum: bool, target: At) -> Instruction:
+        """Return the instruction for some rows, which begin at row ``within`` of the blocked operand's buffer."""
+        record = self.checked.program.nodes[node]
+        if record.op == "col_sum":
+            columns = self.checked.values[record.inputs[0]].shape[1]
+            total = Instruction("col_sum", (part.count, columns), (), (), work=part.count * columns // 5)
+            return _placed(total, [(self.buffers[record.inputs[0]], 4 * within * columns), target], 1)
+        matmul = describe_matmul(self.checked, node)
+        _, second, rows, columns, inner = matmul.sizes
+        sizes = (1, 1, rows, columns, part.count) if is_sum else (1, 1, part.count, columns, inner)
+        steps = (matmul.views[0][4], matmul.views[1][3]) if is_sum else (matmul.views[0][3], 0)
+        outer, batch = divmod(part.matrix, second)
+        offsets = tuple(
+            within * step if value in self.loop.inner else view[0] + outer * view[1] + batch * view[2] + part.row * step
+            for value, view, step in zip(record.inputs, matmul.views, steps, strict=True)
+        )
+        strides = tuple(view[1:] for view in matmul.views)
+        kernel = Instruction("batch_matmul", sizes, (), (), (0,), strides, prod(sizes) // 50, offsets=offsets)
+        return _placed(kernel, [*(self._at(value, 0) for value in record.inputs), target], 2)
+
+
+def _placed(kernel: Instruction, places: Sequence[At], inputs: int) -> Instruction:
+    """Return an instruction on these places, of which the first are its ``inputs``."""
+    buffers, starts = zip(*places, strict=True)
+    return replace(kernel, inputs=buffers[:inputs], outputs=buffers[inputs:], starts=starts)

@@ -1,0 +1,73 @@
+"""A task with the option ``recompute``: its workers, its footprint, its deadlines and its disputes."""
+
+from __future__ import annotations
+
+import pytest
+
+from solvent.bench.market.harness.tasks import TaskPlan
+from solvent.bench.weights.large_programs import of_activations
+from solvent.ml.dispute.recomputed import RecomputedValues
+from solvent.runtime.codec import replace
+from solvent.runtime.errors import ProgramError
+from solvent.runtime.pallets import system, tasks, workers
+from solvent.runtime.pallets.tasks.spec import SpecError, validate_options
+from solvent.runtime.pallets.tasks.storage import RECOMPUTATION
+from solvent.runtime.parameters import DEV
+from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.gas import step_time
+from solvent.runtime.vm.program import Input, Named, Node, Program
+from solvent.runtime.vm.schedule import require_schedule
+from tests.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market
+from tests.ml.workers import test_under_attack as shipped
+
+RECOMPUTE = tasks.Options(recompute=True)
+
+
+def test_only_workers_of_version_4_are_drawn() -> None:
+    market = Market(solvers=2, verifiers=4)
+    plain = market.submission()
+    counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, DEV.market))
+    market.submit(SUBMITTER, tasks.SubmitWithOptions(counted, RECOMPUTE))
+    market.skip(5)
+    assert (market.record.status, tasks.NEEDS.get(market.state, market.task)) == ("pooled", 4)
+    assert RECOMPUTATION.contains(market.state, SPEC.program)
+    new = [(SOLVERS[1], "solver"), (VERIFIERS[1], "verifier"), (VERIFIERS[3], "verifier")]
+    market.author(*[(who, workers.Declare(role, system.RULES_VERSION)) for who, role in new])
+    market.to_settled()
+    assert [market.solver, *sorted(market.auditors())] == [who for who, _ in new]
+
+
+def test_footprint_and_deadline_follow_the_schedule() -> None:
+    program, spec = check_program(of_activations()), replace(SPEC, steps=100)
+    kept, recomputed = (tasks.compute_footprint(spec, [program], (), flag).memory for flag in (False, True))
+    assert require_schedule(program).size < recomputed < kept // 20
+    assert step_time(program, recompute=True) > 1.4 * step_time(program)
+    short, long = (
+        tasks.minimum_training_blocks(spec, program, None, DEV.market, one) for one in (tasks.NO_OPTIONS, RECOMPUTE)
+    )
+    assert short < long
+
+
+def test_a_program_that_would_repeat_unpaid_work_has_no_schedule() -> None:
+    nodes = [Node("softmax", (0, 0), (0,))]
+    for number in range(8):  # each sink waits for the one before, so no two share a loop
+        nodes += [Node("matmul", (0, 0), (4, 1 if number == 0 else 4 + number))]
+    inputs = Input("state", "w", "f32", (4096, 4096)), Input("state", "x", "f32", (4096, 1))
+    program = check_program(Program(1, inputs, tuple(nodes), (), (Named("loss", 12),)))
+    with pytest.raises(ProgramError, match="without the option `recompute`"):
+        step_time(program, recompute=True)
+
+
+def test_a_tolerant_task_cannot_ask_for_it() -> None:
+    with pytest.raises(SpecError, match="exact tasks"):
+        validate_options(replace(SPEC, mode=tasks.TOLERANT), RECOMPUTE)
+
+
+@pytest.mark.extended
+def test_the_shipped_workers_refute_a_lie_without_storing_values(monkeypatch: pytest.MonkeyPatch) -> None:
+    hashed, compute_roots = list[RecomputedValues](), RecomputedValues.compute_roots
+    monkeypatch.setattr(RecomputedValues, "compute_roots", lambda self: hashed.append(self) or compute_roots(self))  # type: ignore[func-returns-value]
+    with shipped.playing(solver="corrupt") as market:
+        task = market.submit(shipped.SUBMITTER, TaskPlan(segments=2, audits=2, recompute=True))
+        assert shipped.decide(market, task) == "void"
+    assert len({id(one.executor) for one in hashed}) >= 2

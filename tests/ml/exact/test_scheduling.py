@@ -1,0 +1,104 @@
+"""A recomputation schedule gives the bits of the whole program, in memory that is linear in the length of a row."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import numpy as np
+import pytest
+
+from solvent.ml.dispute.recomputed import RecomputedValues
+from solvent.ml.exact.backend import Backend
+from solvent.ml.exact.devices import open_backend
+from solvent.ml.exact.executor import ExecutorError
+from solvent.ml.exact.numpy.backend import NumpyBackend
+from solvent.ml.training.hashing import compute_state_root, tensor_content
+from solvent.ml.training.replay import replay
+from solvent.runtime.commitments import tensor_root
+from solvent.runtime.vm.blocks import SOFTMAXES, find_blocked
+from solvent.runtime.vm.schedule import BLOCK_ELEMENTS, Schedule, find_schedule
+from tests.ml.exact.cuda_host import host_backend
+from tests.ml.exact.long_rows import KINDS, Captured, capture
+
+pytestmark = pytest.mark.extended
+
+
+def assert_same_bits(case: Captured, schedule: Schedule, backend: Backend | None = None) -> None:
+    """Every value of a step, and the state and the loss after it."""
+    whole, runner = case.runner(False).step(case.start, 0), case.runner(schedule, backend)
+    assert whole.values is not None
+    roots = RecomputedValues(runner.executor, runner.describe(case.start, 0)).compute_roots()
+    assert [
+        value for value, array in enumerate(whole.values) if tensor_root(tensor_content(array)) != roots[value]
+    ] == []
+    runner.load(case.start)
+    assert runner.advance(0)["loss"].tobytes() == whole.metrics["loss"].tobytes()
+    assert compute_state_root(runner.state()) == compute_state_root(whole.state)
+
+
+@pytest.mark.parametrize("block_elements", [1, 512 * 600, 600 * 1024], ids=["256 rows", "512 rows", "whole heads"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_blocks_and_recomputation_change_no_bit(kind: str, block_elements: int) -> None:
+    case = capture(kind)
+    schedule = case.schedule(block_elements)
+    assert_same_bits(case, schedule)
+    ends = [compute_state_root(replay(case.runner(one), case.job, case.start)) for one in (schedule, False)]
+    assert ends[0] == ends[1]
+
+
+@pytest.mark.parametrize("open_other", [NumpyBackend, host_backend], ids=["numpy", "cuda on the host"])
+def test_other_backends_follow_a_schedule_too(open_other: Callable[[], Backend]) -> None:
+    case = capture("causal", 260, 1, 1)
+    assert_same_bits(case, case.schedule(), open_other())
+
+
+def test_infinities_and_nan_give_the_same_bits_in_blocks() -> None:
+    case = capture("causal")
+    table = case.start["model.embedding.weight"].copy()
+    table[5], table[7] = np.inf, -0.0
+    assert_same_bits(case._replace(start=case.start | {"model.embedding.weight": table}), case.schedule())
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_no_matrix_of_attention_or_of_the_output_layer_is_stored(kind: str) -> None:
+    case = capture(kind)
+    checked, blocked = case.checked, find_blocked(case.checked, 1)
+    assert {node.inputs[0] for node in checked.program.nodes if node.op in SOFTMAXES} <= blocked
+    assert max(case.schedule().sizes) <= 4 * 256 * 600
+
+
+def test_memory_is_linear_in_the_length_of_a_row() -> None:
+    short, long = (capture("masked", tokens).schedule(BLOCK_ELEMENTS >> 6).size for tokens in (600, 4800))
+    assert long <= 8 * short
+
+
+def test_the_activations_of_a_deep_model_are_recomputed_once() -> None:
+    case = capture("causal", 64, 6)
+    schedule, kept = case.schedule(), find_schedule(case.checked)
+    assert kept is not None
+    assert kept.gas == case.checked.gas < schedule.gas < 1.5 * kept.gas
+    state = sum(kind.bytes for _, _, kind in case.checked.state)
+    assert schedule.size - state < 0.7 * (kept.size - state)
+    assert_same_bits(case, schedule)
+
+
+@pytest.mark.parametrize("backend", [open_backend(), NumpyBackend()], ids=["default", "numpy"])
+@pytest.mark.parametrize("recompute", [False, True])
+def test_read_only_frozen_weights_are_used_in_place(backend: Backend, recompute: bool) -> None:
+    case, name = capture("causal", 260, 1, 1), "model.embedding.weight"
+    runner, ends = case.runner(recompute, backend), []
+    for factor, is_writeable in ((1, False), (2, False), (1, True), (2, True), (1, False)):
+        table = case.start[name] * np.float32(factor)
+        table.flags.writeable = is_writeable
+        end = replay(runner, case.job, case.start | {name: table})
+        assert (end[name] is table) != is_writeable
+        ends.append(compute_state_root(end))
+    assert ends[0] == ends[2] == ends[4] != ends[1] == ends[3]
+
+
+def test_values_that_no_node_reads_together_cannot_be_traced() -> None:
+    case = capture("causal", 260, 1, 1)
+    runner = case.runner(True)
+    wanted = len(case.checked.program.inputs), len(case.checked.values) - 1
+    with pytest.raises(ExecutorError, match="operands of one node"):
+        runner.executor.trace(runner.describe(case.start, 0), lambda *_: None, wanted)
