@@ -85,7 +85,8 @@ class Snapshots:
                     wanted.add(key)
         elif all(key in found.values for key in keys):  # another thread has just fetched them
             return found
-        missing, values = sorted(wanted - (found.values.keys() if found else set())), {}
+        missing = sorted(wanted.difference(found.values if found else ()))
+        values: dict[bytes, bytes | None] = {}
         for start in range(0, max(len(missing), 1), MOST_KEYS):
             page = ["0x" + key.hex() for key in missing[start : start + MOST_KEYS]]
             [answer] = self._call("state_queryStorageAt", page, block and "0x" + block.hex())

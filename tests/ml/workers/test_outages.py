@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import io
+import itertools
 import json
 import random
 import threading
@@ -14,7 +15,7 @@ from typing import Any
 
 import pytest
 
-from solvent import caching
+from solvent import caching, pacing
 from solvent.caching import CachingClient
 from solvent.cli.worker.metrics import WorkerCollector
 from solvent.cli.worker.status import print_status, status_document
@@ -30,6 +31,8 @@ from solvent.ml.workers.common.status_file import STATUS_FILE, read_status
 from solvent.ml.workers.registration import Offer, attend
 from solvent.ml.workers.solver import Solver
 from solvent.node.service import Node
+from solvent.pacing import Pacer
+from solvent.rpc.transport.connections import Gate
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.crypto import derive_seed, public_key, to_ss58
 from solvent.runtime.errors import SolventError
@@ -144,6 +147,37 @@ def test_accepted_tasks_are_trained_without_the_node_nearest_deadline_first(rig:
     rig.front.is_down, rig.jobs.limit = False, 2
     rig.turn()
     assert len(rig.events("proof_registered")) == 2
+
+
+@pytest.mark.extended
+def test_a_turn_costs_two_calls_however_many_tasks_wait(rig: Rig, monkeypatch: pytest.MonkeyPatch) -> None:
+    for salt in range(OFFER.capacity):
+        rig.solver._work(rig.assign(salt), "assigned")
+    monkeypatch.setattr(caching, "FRESH_SECONDS", 3600.0)
+    rig.jobs.limit = 0
+    for _ in range(2):
+        rig.direct.submit_and_wait(ALICE, "system", system.Remark(b""))
+        rig.front.methods.clear()
+        rig.client.refresh()
+        rig.turn()
+    assert rig.front.methods == ["chain_getHeader", "state_queryStorageAt"]
+
+
+@pytest.mark.extended
+def test_a_solver_under_a_rate_limit_accepts_its_tasks_and_gives_its_calls_their_deadlines(
+    rig: Rig, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    names = [rig.assign(salt) for salt in range(3)]
+    deadlines = {rig.direct.read(tasks.TASKS, name).deadline for name in names}
+    verdicts, admit, queued = itertools.cycle([True] * 4 + [False]), Pacer.admit, set[float]()
+    monkeypatch.setattr(pacing, "FIRST_RATE", 10_000.0)
+    monkeypatch.setattr(pacing, "LOWEST_RATE", 1000.0)
+    monkeypatch.setattr(Pacer, "admit", lambda *given: queued.add(pacing._DEADLINE.get()) or admit(*given))
+    monkeypatch.setattr(Gate, "may_call", lambda *_: next(verdicts))
+    rig.turn()
+    assert sorted(one["task"] for one in rig.events("accepted")) == sorted(name.hex() for name in names)
+    assert rig.events("refused") == []
+    assert deadlines <= queued
 
 
 @pytest.mark.extended

@@ -115,6 +115,26 @@ def test_a_worker_hears_when_its_node_is_asked_for_what_it_keeps(tmp_path: Path)
         assert rings.empty(), "others' blobs are none of its business"
 
 
+def test_the_node_is_asked_for_wanted_blobs_only_after_it_has_told_of_a_request(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    kept, rings, asked = b"k" * 32, Queue[None](), list[object]()
+    with running_node(tmp_path) as (_, client):
+        wanted = client.wanted_blobs
+        monkeypatch.setattr(client, "wanted_blobs", lambda roots: asked.append(roots) or wanted(roots))
+        news = News(client, lambda: rings.put(None))
+        news.keep([kept])
+        while not news._hears_requests:
+            rings.get(timeout=10)
+        assert [news.find_wanted([kept]) for _ in range(3)] == [set()] * 3
+        assert len(asked) == 1
+        with pytest.raises(BlobFailed):
+            client.get_blob(kept)
+        client.submit_and_wait(seed("//Alice"), "system", system.Remark(b"a block"))
+        while not news.find_wanted([kept]):
+            rings.get(timeout=10)
+
+
 def test_what_changes_all_the_time_wakes_nobody() -> None:
     watched = watched_prefixes()
     assert len(watched) <= MAX_KEYS, "nodes would refuse the subscription, and workers would poll"
