@@ -41,6 +41,7 @@ Running = tuple[Node, Client]
 def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
     settings = RpcSettings(RpcLimits(message_bytes=2_000_000))
     with running_node(tmp_path_factory.mktemp("fuzz"), seal_seconds=0.2, rpc=settings) as running:
+        running[1]._heads.close()  # tests count the connections, so this client polls instead of subscribing
         running[1].submit_and_wait(derive_seed("//Alice"), "system", system.Remark(b"a block"))
         yield running
 

@@ -32,6 +32,7 @@ Running = tuple[Node, Client]
 def running(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Running]:
     folder = tmp_path_factory.mktemp("websocket")
     with running_node(folder, seal_seconds=0.2, rpc=RpcSettings(LIMITS)) as running:
+        running[1]._heads.close()  # tests count the connections, so this client polls instead of subscribing
         yield running
 
 
