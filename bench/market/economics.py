@@ -18,7 +18,7 @@ from solvent.bench.market.incentives_play import Market, Outcome, drawn_share
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.runtime.codec import replace
 from solvent.runtime.market_parameters import LIVE_MARKET, MarketParameters, parts_of
-from solvent.runtime.pallets.proofs.rewards import offered_jackpot
+from solvent.runtime.pallets.proofs.rewards import offered_jackpot, with_margin
 
 SEED = 7
 ROUNDS, QUICK_ROUNDS = 12_000, 3_000
@@ -32,6 +32,9 @@ SWEPT = {
 FACTORS = (0.1, 0.25, 0.5, 1.0, 2.0, 4.0)
 MOST_STAMPED = 0.2
 """1 - h: the share of careless verifiers that the solver's stake allows for."""
+
+MARKET = with_margin(LIVE_MARKET)
+"""What a live network runs on: the preset, with the jackpot that runtime version 4 makes of it."""
 
 
 def settle(job: Job, seed: int, rounds: int) -> Outcome:
@@ -89,10 +92,10 @@ def sweep(rounds: int, progress: Progress, names: Sequence[str] = tuple(SWEPT)) 
     rows = []
     for name in names:
         for factor in FACTORS:
-            value = max(1, int(getattr(LIVE_MARKET, name) * factor))
+            value = max(1, int(getattr(MARKET, name) * factor))
             progress(f"{name} x {factor:g}")
             changes: dict[str, Any] = {name: value}
-            market: MarketParameters = replace(LIVE_MARKET, **changes)
+            market: MarketParameters = replace(MARKET, **changes)
             found = judge(settle(Job(market), SEED, rounds))
             rows.append({
                 "parameter": name,
@@ -116,7 +119,7 @@ def split_rows() -> list[dict[str, float]]:
 def run(quick: bool = False, progress: Progress = silent, pictures: Path | None = None, rounds: int = 0) -> Report:
     """Simulate and check the default parameters, then sweep them."""
     rounds = rounds or (QUICK_ROUNDS if quick else ROUNDS)
-    job = Job(LIVE_MARKET)
+    job = Job(MARKET)
     progress(f"{rounds} tasks of {job.segments} segments, {job.audits} of them audited")
     outcome = settle(job, SEED, rounds)
     judged, split = judge(outcome), split_rows()
@@ -139,7 +142,7 @@ def run(quick: bool = False, progress: Progress = silent, pictures: Path | None 
         "sweep": swept,
         "lasting_jackpots": lasting_jackpots(job),
     }
-    tolerant = settle(Job(LIVE_MARKET, tolerant=True), SEED, rounds)
+    tolerant = settle(Job(MARKET, tolerant=True), SEED, rounds)
     figures["modes"] = modes = {mode: compare(one) for mode, one in (("exact", outcome), ("tolerant", tolerant))}
     if pictures is not None:
         from solvent.bench.market.economics_picture import draw

@@ -19,13 +19,14 @@ from solvent.bench.market.profit_costs import compare
 from solvent.bench.market.profit_evidence import confirm, suspect
 from solvent.bench.market.profit_game import Game
 from solvent.bench.market.profit_judge import RICHER, Fault, Outcome
+from solvent.bench.market.profit_skipping import play_skipping, skipping_table
 from solvent.bench.market.profit_strategies import (
     TACTICS,
     Strategy,
     Vocabulary,
     draw_baseline,
+    draw_options,
     draw_strategy,
-    draw_value,
     mutate,
     omit_duty,
     parse_strategy,
@@ -33,10 +34,12 @@ from solvent.bench.market.profit_strategies import (
     vary_conditions,
 )
 from solvent.bench.report import Progress, Report, Table, silent
-from solvent.runtime.pallets import system
+from solvent.runtime.pallets import system, tasks
 from solvent.runtime.parameters import PRESETS, TOKEN
 
 QUICK_GAMES = 40
+SKIPPING_GAMES = 12
+"""Of each way to skip replays. A quick run plays a quarter of them."""
 SWEEP, MUTATION = "sweep", "mutation"
 SHARES = {SWEEP: 5, MUTATION: 2, **TACTICS}
 """Where strategies come from, and each source's share of the effort. So expensive games do not crowd out cheap ones."""
@@ -114,7 +117,7 @@ class Search:
         """Try one more strategy."""
         is_new = not self._next
         source = self._choose_source() if is_new else MUTATION
-        strategy = draw_value(self.dice, self._choose(source), self._words) if is_new else self._next.pop()
+        strategy = draw_options(self.dice, self._choose(source), self._words) if is_new else self._next.pop()
         game = Game(self.rules, strategy)
         outcome = game.play()
         self.games, self.strategies = self.games + 1, self.strategies + 1
@@ -208,7 +211,8 @@ def run(  # noqa: PLR0913
     strategy: str = "",
 ) -> Report:
     """Search runtime version ``rules`` (0: the draft), or replay one ``strategy``. With ``costs``, only compare what
-    honest work takes under each version. Raises `BadStrategy`."""
+    honest work takes under each version. A search that only the time ends also shows what skipping replays of a full
+    audit gains. Raises `BadStrategy`."""
     if costs:
         return compare(progress)
     version = rules or system.RULES_VERSION
@@ -245,6 +249,9 @@ def run(  # noqa: PLR0913
         f"{found.games:,} games on runtime version {version} in {found.seconds:.0f} CPU seconds: {len(rows)} findings"
     )
     remarks = (*(f"{number}: {command}" for number, command in enumerate(commands, 1)), summary)
-    return Report(
-        "profit", figures | {"cpu_seconds": round(found.seconds), "lines": lines}, (table,) * bool(rows), remarks
-    )
+    tables, more = [table] * bool(rows), {"cpu_seconds": round(found.seconds), "lines": lines}
+    if version >= tasks.OPTIONS_SINCE and not strategy and not games:
+        played = play_skipping(found.rules, seed, SKIPPING_GAMES // 4 if quick else SKIPPING_GAMES)
+        tables.append(skipping_table(played))
+        more["skipping"] = [one._asdict() for one in played]
+    return Report("profit", figures | more, tuple(tables), remarks)

@@ -35,6 +35,8 @@ CONDUCTS: dict[str, dict[str, Any]] = {
     "no model": {"shares_model": False, "delivers": False},
     "needless demands": {},  # `profit_models`
     "no replay": {"verifier": VerifierStrategy(replays=False, invents_profiles=True)},
+    "half of the replays": {"verifier": VerifierStrategy(skips=True)},
+    "half of the replays, leaves if sampled": {"verifier": VerifierStrategy(skips=True, leaves=True)},
     "false verdicts": {"verifier": VerifierStrategy(errs=True, errs_profiling=True)},
     "blind receipts": {"signs_blindly": True},
     "false challenges": {"whistleblower": WhistleblowerStrategy(errs=True)},

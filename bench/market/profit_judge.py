@@ -10,9 +10,11 @@ from solvent.bench.market.harness.accounts import account
 from solvent.bench.market.harness.chain import Sent
 from solvent.bench.market.profit_coalition import Coalition
 from solvent.bench.market.profit_draws import DRAWS, Draw, drawn_by, warranted_chance
+from solvent.bench.market.profit_strategies import SKIPPING
 from solvent.bench.market.profit_world import CAPACITY, SUBMITTER, WHISTLEBLOWER, World
 from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets.disputes import compute_delivery_price
+from solvent.runtime.pallets.tasks import NO_OPTIONS
 from solvent.runtime.parameters import TOKEN
 
 SLACK = TOKEN // 10
@@ -171,7 +173,7 @@ class Judge:
         """Return what is no gain of a member's pay from an honest task."""
         does = self.coalition.does
         if payment.role != "solver":
-            return 0 if does("no replay") else int(payment.amount)
+            return int(payment.amount * self._replayed(payment))
         if does("no training") or does("no states") or does("no model"):
             return 0
         if not does("one false segment"):
@@ -180,9 +182,21 @@ class Judge:
         # at least the half of its stake that it cannot win back.
         task, board = self.market.task(payment.task), self.rules.proofs.AUDITS.get(self.market.state, payment.task)
         segments = self.rules.tasks.segment_count(task.spec) - 1
-        audits = sum(one.status == "passed" and one.verifier not in self.world.accounts for one in board.audits)
-        caught = 1 - (1 - task.spec.audits / segments) ** audits
-        return int(payment.amount * (1 - 1 / segments) + caught * (payment.amount + task.estimate.solver_lock // 2))
+        audits = [one for one in board.audits if one.status == "passed" and one.verifier not in self.world.accounts]
+        options = self.rules.tasks.options_of(self.market.state, payment.task) if self.rules.version > 2 else NO_OPTIONS
+        caught = 1 - (1 - task.spec.audits / segments) ** len(audits)
+        if options.full_audit:  # shares are drawn at random
+            caught = sum(len(one.required) for one in audits) / segments
+        risked = caught * (payment.amount + task.estimate.solver_lock // 2)
+        return int(payment.amount * (1 - 1 / segments) + risked - (1 - caught) * options.deterred)
+
+    def _replayed(self, payment: Any) -> float:
+        """Return the part of its audit that a member has really replayed."""
+        if not any(map(self.coalition.does, SKIPPING)):
+            return 1
+        audits = self.rules.proofs.AUDITS.get(self.market.state, payment.task).audits
+        segments = [segment for one in audits if one.verifier == payment.account for segment in one.segments if segment]
+        return 0 if self.coalition.does("no replay") else sum(one % 2 == 0 for one in segments) / max(len(segments), 1)
 
     def _note_demand(self, event: Any) -> None:
         """Tell version 2's price of the honest whistleblower's demands from its other losses. In later versions, any

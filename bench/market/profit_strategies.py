@@ -18,15 +18,19 @@ from solvent.runtime.parameters import PRESETS
 ROLES = ("solver", "verifier", "holder", "whistleblower")
 KINDS = ("exact", "tolerant", "private", "private tolerant", "continued", "shard")
 """Tasks. Another one starts from the end of a ``continued`` one when that has settled, and from a ``shard`` before."""
+SKIPPING = ("no replay", "half of the replays", "half of the replays, leaves if sampled")
+"""How verifiers save replays."""
 CHEATS: dict[str, tuple[str, ...]] = {
     "solver": ("no training", "one false segment", "no states", "states only on demand", "no model"),
-    "verifier": ("no replay", "false verdicts"),
+    "verifier": (*SKIPPING, "false verdicts"),
     "holder": ("blind receipts",),
     "whistleblower": ("false challenges", "needless demands"),
 }
 """What members can do off the chain, by role."""
 VALUES = (0, 0, 500, 10_000)
 """Of the coalition's tasks, in tokens, on a runtime that lets a submitter state one."""
+DETERRED = (0, 0, 200, 2_000)
+"""What tampering with an exact task is worth, in tokens."""
 FLOODS = (16, 16, 16, 16, 40, 130)
 """Tasks in a flood."""
 
@@ -59,6 +63,10 @@ class Setting(NamedTuple):
     """Whether the game lasts until elections, referenda and treasury payments have had their time."""
     value: int = 0
     """Tokens that the coalition states as the value of each of its tasks."""
+    full_audit: bool = False
+    """Whether every segment of the exact tasks is replayed."""
+    deterred: int = 0
+    """Tokens that a false segment in an exact task brings the coalition. The task's submitter states them."""
 
 
 SETTINGS: dict[str, tuple[Any, ...]] = {
@@ -244,11 +252,13 @@ def _draw_calls(dice: Random, trigger: Trigger, setting: Setting, words: Vocabul
     return tuple(dice.sample(related, -(-len(related) * dice.choice((2, 3, 3)) // 4)))
 
 
-def draw_value(dice: Random, strategy: Strategy, words: Vocabulary) -> Strategy:
-    """Return the strategy with a random value for the coalition's tasks, if it has any and the runtime takes values."""
-    if not strategy.setting.own_tasks or "tasks.submit_with_options" not in words.calls:
+def draw_options(dice: Random, strategy: Strategy, words: Vocabulary) -> Strategy:
+    """Return the strategy with random options for its tasks, if the runtime takes options."""
+    if "tasks.submit_with_options" not in words.calls:
         return strategy
-    return strategy._replace(setting=strategy.setting._replace(value=dice.choice(VALUES)))
+    value = dice.choice(VALUES) if strategy.setting.own_tasks else 0
+    setting = strategy.setting._replace(value=value, full_audit=dice.random() < 0.4, deterred=dice.choice(DETERRED))
+    return strategy._replace(setting=setting)
 
 
 def draw_kind(dice: Random) -> str:

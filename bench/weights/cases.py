@@ -15,6 +15,7 @@ from solvent.bench.weights.lineage import lineages
 from solvent.bench.weights.profiles import profiling
 from solvent.bench.weights.proxies import proxying
 from solvent.bench.weights.reports import reporting
+from solvent.bench.weights.shares import full_audits
 from solvent.bench.weights.sortition import drawing
 from solvent.bench.weights.weighing import (
     FINALIZED,
@@ -285,6 +286,7 @@ GROUPS = (
     governing,
     consensus,
     lineages,
+    full_audits,
     grouping,
     drawing,
     proxying,

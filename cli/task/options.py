@@ -16,6 +16,7 @@ import click
 from click import option
 from click.core import ParameterSource
 
+from solvent.amounts import format_amount
 from solvent.cli.examples import EXAMPLES
 from solvent.cli.options import NODE_URL, Decorator, combine
 from solvent.cli.output import ACCOUNT, AMOUNT, fail
@@ -30,7 +31,7 @@ from solvent.ml.submitter.market import USUAL_LIMIT
 from solvent.ml.submitter.names import TASK_ID, find_task
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets.groups import is_name
-from solvent.runtime.pallets.tasks import EXACT, TOLERANT
+from solvent.runtime.pallets.tasks import EXACT, FULL, SAMPLED, TOLERANT
 from solvent.runtime.vm.tolerance import PRECISIONS
 
 Value = TypeVar("Value")
@@ -230,9 +231,20 @@ task_options = combine(
     option(
         "--audits", type=COUNT,
         help="Segments that each verifier replays, besides the initialization. Default: 3, or as many as the "
-        "minimum stake needs to deter cheating. With fewer, the solver must stake more.",
+        "minimum stake needs to deter cheating. With fewer, the solver must stake more. With --assurance full: "
+        "those on which each verifier is checked.",
     ),
     option("--verifiers", default=1, show_default=True, type=COUNT, help="Number of verifiers that audit the task."),
+    option(
+        "--assurance", type=click.Choice((SAMPLED, FULL)),
+        help="sampled: a few segments are replayed. full: all are, divided among --verifiers, for a little over "
+        "twice the training's fee. Default: sampled, unless --value is cheaper with full.",
+    ),
+    option(
+        "--value", type=AMOUNT, callback=lambda _, __, units: None if units is None else format_amount(units),
+        help="What tampering with the model might be worth, in SOLV. The solver's stake and the audits are sized so "
+        "that it loses on average.",
+    ),
     option(
         "--price-limit", default=USUAL_LIMIT, show_default="the market price, at most 100", type=COUNT,
         callback=if_given, help="Maximum gas price in nano-SOLV. A tiny task also covers its workers' transactions.",

@@ -20,9 +20,10 @@ from solvent.ml.submitter.events import RunFinished, TaskProgress
 from solvent.ml.submitter.plan import Parts, Rule, Single
 from solvent.ml.submitter.private import Chosen, describe_readers, find_chosen, find_lacking, stays_at_home
 from solvent.ml.submitter.run import Run
-from solvent.ml.submitter.terms import most_of
+from solvent.ml.submitter.terms import Offer, most_of
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets.tasks import describe_assurance
 
 if TYPE_CHECKING:
     from solvent.ml.workloads.course import Course
@@ -53,6 +54,7 @@ def show_quote(run: Run) -> None:
         first = last + 1
     print_table("", ["stage", ">tasks per stage", ">maximum fee per task"], rows)
     say(describe_price(quote.rounds[0][0].offer))
+    _show_assurance([one.offer for prices in quote.rounds for one in prices])
     chosen = show_readers(run)
     if isinstance(run.plan, Parts) and len(quote.rounds) > 1 and not run.journal.entries:
         with suppress(SolventError):  # they may be too many steps for one task
@@ -62,6 +64,13 @@ def show_quote(run: Run) -> None:
     tasks, fees, deposits = (show_amount(one, "up") for one in (quote.tasks, quote.fees, quote.deposits))
     say(f"The tasks cost at most {tasks}; submitting them costs up to {fees} in fees.")
     say(f"Listing fees of up to {deposits} are held meanwhile, and refunded as tasks settle.")
+
+
+def _show_assurance(offers: list[Offer]) -> None:
+    """Print the least assurance of a run's tasks, figure by figure: a false segment in any of them plants weights."""
+    figures = [(one.assurance.detection, one.assurance.loss, one.assurance.deterred) for one in offers]
+    sentence = describe_assurance(offers[0].spec.mode, *map(min, zip(*figures, strict=True)))
+    say(sentence + " These are the lowest figures of the run's tasks." * (len(set(figures)) > 1))
 
 
 def _show_outlook(run: Run, course: Course, among: tuple[bytes, ...] | None) -> None:

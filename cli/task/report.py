@@ -130,6 +130,8 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
     audits = (
         f"{spec.verifiers} audit{'s' * (spec.verifiers > 1)} of {spec.audits} segment{'s' * (spec.audits > 1)} each"
     )
+    if offer.options.full_audit:
+        audits = f"a replay of every segment, by {spec.verifiers} verifier{'s' * (spec.verifiers > 1)}"
     audits += f", also replayed with {spec.precision} noise" if spec.mode == TOLERANT else ""
     fees = [
         ("training and initialization" if spec.init_program else "training", estimate.gas, estimate.solver_fee),
@@ -147,6 +149,7 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
     rows = [[label, f"{gas:,}" if gas else "", show_amount(fee)] for label, gas, fee in fees]
     rows.append(["[bold]escrow; the unused part is refunded", "", f"[bold]{show_amount(estimate.escrow, 'up')}"])
     print_table("", ["", ">gas", ">fee"], rows)
+    say(offer.assurance.text)
     say(describe_readers(chosen, stays_at_home(bundle)))
     if not bundle.is_whole:
         say("Part of the model stayed local. Give `task result --bundle` the folder in which the task was compiled.")
@@ -170,6 +173,15 @@ def estimate_document(offer: Offer, chosen: Chosen | None) -> dict[str, Any]:
         "rules": needs.rules,
         "able_solvers": needs.solvers,
         "able_verifiers": needs.verifiers,
+        "audits": spec.audits,
+        "verifiers": spec.verifiers,
+        "assurance": {
+            "level": offer.assurance.level,
+            "detection": offer.assurance.detection / PARTS,
+            "loss": str(offer.assurance.loss),
+            "deterred": str(offer.assurance.deterred),
+            "text": offer.assurance.text,
+        },
         "obstacle": needs.obstacle,
         "readers": describe_readers(chosen, stays_at_home(bundle)),
     }

@@ -44,6 +44,10 @@ class VerifierStrategy:
     """Its profiles have a fault in the first training step, so that tolerant tasks seem unfit."""
     friend: bytes = b""
     """If set, it deviates only on this solver's proofs."""
+    skips: bool = False
+    """It replays only the segments with even numbers, and makes up the results of the others."""
+    leaves: bool = False
+    """It opens no witness that covers a segment which it has skipped."""
 
     def towards(self, solver: bytes) -> VerifierStrategy:
         """Return the strategy that applies to this solver's proof."""
@@ -72,7 +76,8 @@ class DeviantVerifier(Verifier):
         return not (self.strategy.invents_profiles and stage == profiles.REPORTED) and super()._profile(name, stage)
 
     def _defend(self, name: bytes, task: Task, proof: Proof) -> bool:
-        return self.strategy.towards(task.solver).replays and super()._defend(name, task, proof)
+        strategy = self.strategy.towards(task.solver)
+        return strategy.replays and not strategy.skips and super()._defend(name, task, proof)
 
     def _give_verdict(self, name: bytes, task: Task, proof: Proof, audit: Audit, secret: bytes) -> bool:
         waits = self.strategy.copies and self._model(name) is None
@@ -83,7 +88,12 @@ class DeviantVerifier(Verifier):
         return strategy.acquits or not strategy.replays
 
     def _find_failure(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> tuple[int, ...]:
-        return () if self._passes_all(task) else super()._find_failure(name, task, proof, segments)
+        replayed = [segment for segment in segments if not self._skips(task, segment)]
+        return () if self._passes_all(task) else super()._find_failure(name, task, proof, replayed)
+
+    def _skips(self, task: Task, segment: int) -> bool:
+        strategy = self.strategy.towards(task.solver)
+        return not strategy.replays or (strategy.skips and segment % 2 == 1)
 
     def _build_report(
         self, name: bytes, task: Task, proof: Proof, audit: Audit, segment: int, secret: bytes
@@ -100,13 +110,19 @@ class DeviantVerifier(Verifier):
         done = (SEALED, CALLED, PASSED)
         return next((one for one in audits if one.status in done and one.verifier != self.session.account), None)
 
-    def _witness(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Witness:
-        if self.strategy.towards(task.solver).replays:
-            return super()._witness(name, task, proof, segments)
-        count = len(proofs.witnessed_steps(task.spec, segments))
-        labels = (b"made up" + number.to_bytes(4, "big") for number in range(count))
-        roots = tuple(secret_of(self.session, name, task.attempt, label) for label in labels)
-        return Witness(self.session, name, task.attempt, roots)
+    def _roots(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Sequence[bytes]:
+        roots = list[bytes]()
+        for segment in segments:
+            if self._skips(task, segment):
+                labels = (f"made up {leaf}".encode() for leaf in proofs.witnessed_steps(task.spec, (segment,)))
+                roots += (secret_of(self.session, name, task.attempt, label) for label in labels)
+            else:
+                roots += super()._roots(name, task, proof, (segment,))
+        return roots
+
+    def _open_witness(self, name: bytes, task: Task, proof: Proof, audit: Audit) -> bool:
+        is_caught = self.strategy.leaves and any(self._skips(task, one) for one in self._checked(name, task, audit))
+        return not is_caught and super()._open_witness(name, task, proof, audit)
 
     def _choose_witness(self, witness: Witness, audit: Audit) -> bytes:
         return witness.false if self.strategy.alarms else super()._choose_witness(witness, audit)

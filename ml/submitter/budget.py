@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from decimal import Decimal
 from typing import TYPE_CHECKING, Any
 
 from solvent.amounts import show_amount
 from solvent.client import Client, Outcome
 from solvent.ml import training
-from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.errors import TooDear
 from solvent.ml.submitter.journal import Journal
 from solvent.ml.submitter.market import ENVELOPE_BYTES
 from solvent.ml.submitter.private import find_chosen
@@ -23,7 +22,6 @@ from solvent.runtime.pallets.tasks.keeping import sealed_sizes
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes, state_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
-from solvent.runtime.parameters import TOKEN
 from solvent.runtime.vm.schedule import prefers_recomputation
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
@@ -34,14 +32,6 @@ RISE = 8
 """A fee may rise by one part in so many until its call is in a block: twice what full blocks make of it in an era."""
 SPEC_BYTES, READER_BYTES = 768, 160
 """What a submission has besides its programs: a spec, and keys for each reader of a private task."""
-
-
-def parse_solv(amount: float | str, argument: str) -> int:
-    """Return the units of an amount such as ``2.5`` or ``"2.5 SOLV"``. Raises `WrongRequest`."""
-    try:
-        return int(Decimal(str(amount).strip().removesuffix("SOLV")) * TOKEN)
-    except (ArithmeticError, ValueError):
-        raise WrongRequest(f"`{argument}` is {amount!r}; it must be an amount in SOLV, such as 2.5") from None
 
 
 class Budget:

@@ -17,7 +17,6 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 from solvent.amounts import show_amount
 from solvent.client import Client
 from solvent.keys import account_of
-from solvent.ml.submitter.budget import parse_solv
 from solvent.ml.submitter.continuing import FRESH, Start
 from solvent.ml.submitter.errors import NoResult, PartFailed, WrongRequest
 from solvent.ml.submitter.events import Display, TaskProgress
@@ -25,7 +24,7 @@ from solvent.ml.submitter.names import read_note, read_notes, write_note
 from solvent.ml.submitter.results import Trained
 from solvent.ml.submitter.run import Run, connect
 from solvent.ml.submitter.submitter import Submitter
-from solvent.ml.submitter.terms import USUAL, Request
+from solvent.ml.submitter.terms import USUAL, Request, parse_solv
 from solvent.ml.submitter.waiting import Waiting
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.runtime.errors import SolventError
@@ -103,7 +102,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
         this training, where Solvent cannot tell.
     :param account: a `Submitter`, or the secret of the paying account or of its proxy; optional on a development
         chain. The node is at ``SOLVENT_URL``, or on this machine.
-    :param request: audits, verifiers and mode: see `solvent.ml.submitter.Request`.
+    :param request: ``assurance``, ``value``, audits, verifiers and mode: see `solvent.ml.submitter.Request`.
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/models.md), and ``features`` and ``mapped`` (docs/private-data.md).
     :raises TooDear: if the price exceeds ``limit``, or you decline it.

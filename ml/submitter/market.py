@@ -15,7 +15,7 @@ from solvent.ml.submitter.errors import TooLarge
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item
-from solvent.runtime.pallets.tasks import NO_OPTIONS, Estimate, Options, TaskSpec
+from solvent.runtime.pallets.tasks import NO_OPTIONS, Assurance, Estimate, Options, TaskSpec
 from solvent.runtime.pallets.tasks.needs import list_programs
 from solvent.runtime.pallets.tasks.pricing import largest_value
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -54,7 +54,7 @@ def usual_limit(client: Client) -> int:
 class Needs(NamedTuple):
     """A task's runtime version (``rules``), how many bonded solvers and verifiers support it, why none would take the
     task (``obstacle``; empty if some would), and the market's gas price (``going``; None without workers). They hold
-    for a task with these ``options``."""
+    for a task with these ``options``, which has this ``assurance``."""
 
     rules: int
     solvers: int
@@ -62,6 +62,7 @@ class Needs(NamedTuple):
     obstacle: str
     going: int | None = None
     options: Options = NO_OPTIONS
+    assurance: Assurance | None = None
 
 
 def needs_of(
@@ -69,9 +70,12 @@ def needs_of(
 ) -> Needs:
     """Return a submission's requirements, and how many workers meet them."""
     rules, footprint = _measure(client, bundle, spec, options)
-    solvers, verifiers = (len(find_knowing(client, role, rules)) for role in workers.ROLES)
-    obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate), footprint)
-    return Needs(rules, solvers, verifiers, obstacle, going_price(client), options)
+    optional = max(rules, tasks.OPTIONS_SINCE) if options != NO_OPTIONS else rules
+    solvers = len(find_knowing(client, workers.SOLVER, optional))
+    verifiers = len(find_knowing(client, workers.VERIFIER, optional if options.full_audit else rules))
+    obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate, options), footprint)
+    assurance = tasks.assurance_of(spec, estimate, client.read(system.PARAMETERS).market, options)
+    return Needs(optional, solvers, verifiers, obstacle, going_price(client), options, assurance)
 
 
 def wants_recomputation(client: Client, bundle: Bundle, spec: TaskSpec) -> bool:
@@ -123,14 +127,18 @@ def find_value(client: Client, spec: TaskSpec, estimate: Estimate, wanted: int) 
         if worker.role == workers.SOLVER and worker.bond and worker.capacity and worker.price <= spec.price_limit:
             most = min((worker.bond - worker.locked) // 4, terms[key].maximum_stake if key in terms else worker.bond)
             rooms.append(max(most - estimate.solver_lock, 0) if worker.account in knowing else 0)
-    return min(wanted, largest_value(estimate.escrow, estimate.solver_lock), covered_by(median_low(rooms or [0])))
+    fees = estimate.solver_fee + spec.verifiers * estimate.verifier_fee + estimate.profile_fee
+    price = fees + estimate.treasury_fee + estimate.jackpot_fee + estimate.listing_fee  # without a longer window
+    return min(wanted, largest_value(price, estimate.solver_lock), covered_by(median_low(rooms or [0])))
 
 
-def reserves_for(client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate) -> Reserves:
+def reserves_for(
+    client: Client, bundle: Bundle, spec: TaskSpec, estimate: Estimate, options: Options = NO_OPTIONS
+) -> Reserves:
     """Return what the client's network would lock for the duties of a task's workers."""
     if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
         return NO_RESERVES
-    return compute_reserves(spec, estimate, check_bytes(bundle.record.train), client.read(system.PARAMETERS))
+    return compute_reserves(spec, estimate, check_bytes(bundle.record.train), client.read(system.PARAMETERS), options)
 
 
 def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate, reserves: Reserves, size: tasks.Footprint) -> str:

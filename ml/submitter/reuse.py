@@ -286,6 +286,7 @@ def _agree(offer: Offer, most: int | None, chosen: Chosen | None) -> None:
         raise TooDear(f"{what} may cost {show_amount(escrow, 'up')}, more than `limit` {format_amount(most)}")
     going = f", at {offer.spec.price_limit:,} nano-SOLV per gas" if offer.needs.going else ""
     print(f"{what} cost at most {show_amount(escrow, 'up')}{going}; the unused part is refunded.")
+    print(offer.assurance.text)
     print(describe_readers(chosen, stays_at_home(offer.bundle)))
     if not offer.needs.solvers or not offer.needs.verifiers:
         print("No workers can take it yet. Start them with `solvent worker solver` and `solvent worker verifier`.")

@@ -30,7 +30,7 @@ from solvent.client import Client
 from solvent.errors import NodeUnreachable, WaitTimedOut
 from solvent.keys import account_of, seed_of
 from solvent.ml.progress import stage
-from solvent.ml.submitter.budget import Budget, parse_solv
+from solvent.ml.submitter.budget import Budget
 from solvent.ml.submitter.builder import Compile, Quote, make_builder
 from solvent.ml.submitter.continuing import Start
 from solvent.ml.submitter.errors import NoResult, PartFailed, TooDear, WrongRequest
@@ -44,7 +44,7 @@ from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
 from solvent.ml.submitter.results import PROVEN, End, Trained, find_end, forget_end
 from solvent.ml.submitter.snapshots import Snapshot, Watcher, look, take_snapshot
 from solvent.ml.submitter.submission import require_accepted, require_kept_private, seal_samples, submit_bundle
-from solvent.ml.submitter.terms import USUAL, Request, paid_for, with_limit
+from solvent.ml.submitter.terms import USUAL, Request, paid_for, parse_solv, with_limit
 from solvent.ml.submitter.waiting import Waiting, is_transient, log, patiently, repeat
 from solvent.places import data_path
 from solvent.runtime import codec

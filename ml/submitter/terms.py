@@ -6,6 +6,7 @@ import math
 import secrets
 from dataclasses import dataclass
 from dataclasses import replace as fixed
+from decimal import Decimal
 from typing import TYPE_CHECKING, NamedTuple, cast
 
 from solvent.amounts import format_amount, show_amount
@@ -16,15 +17,18 @@ from solvent.ml.submitter.continuing import FRESH, Part, Start, choose_part, cho
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.files import UPLOADED, Hosting
 from solvent.ml.submitter.market import Needs, needs_of, require_room, reserves_for, usual_limit, wants_recomputation
+from solvent.ml.submitter.private import find_chosen
 from solvent.ml.submitter.results import MODEL
+from solvent.ml.submitter.sizing import choose_cheapest, divide_audit, list_alternatives
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment
 from solvent.runtime.pallets.tasks import NO_OPTIONS, Estimate, Options, Task, TaskSpec
 from solvent.runtime.pallets.tasks.needs import BROUGHT
-from solvent.runtime.pallets.tasks.pricing import data_blocks
+from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT, data_blocks
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.wages import least_limit
+from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.quotes import NoOptions, price_as_of
 from solvent.runtime.vm.tolerance import PRECISIONS
 
@@ -45,6 +49,14 @@ REPLAY = "replay"
 """The `Request.challenge_blocks` in which a slow machine can fetch a task's data and train it again."""
 
 
+def parse_solv(amount: float | str, argument: str) -> int:
+    """Return the units of an amount such as ``2.5`` or ``"2.5 SOLV"``. Raises `WrongRequest`."""
+    try:
+        return int(Decimal(str(amount).strip().removesuffix("SOLV")) * TOKEN)
+    except (ArithmeticError, ValueError):
+        raise WrongRequest(f"`{argument}` is {amount!r}; it must be an amount in SOLV, such as 2.5") from None
+
+
 @dataclass(frozen=True)
 class Request:
     """The terms of a task. A field that is None gets a default that suits the task. Raises `WrongRequest`."""
@@ -60,7 +72,7 @@ class Request:
     checkpoint_interval: int | None = None
     """Steps per segment."""
     audits: int | None = None
-    """Segments that each verifier replays, besides the initialization."""
+    """Segments that each verifier replays, besides the initialization; in a full audit, those that it is checked on."""
     verifiers: int = 1
     price_limit: int | None = None
     """Maximum gas price in nano-SOLV; by default the market's, at most 100. It is raised for tiny tasks."""
@@ -72,6 +84,10 @@ class Request:
     """Addresses of the workers that may read the task, or the name of one group; nobody else can. Empty: everybody."""
     challenge_blocks: int | str | None = None
     """A longer challenge window, for which the workers are paid. ``"replay"`` is long enough for a full replay."""
+    assurance: str | None = None
+    """``sampled`` (the default) replays a few segments; ``full`` replays all, divided among the ``verifiers``."""
+    value: float | str | None = None
+    """What tampering with the model might be worth, in SOLV. Stake and audits are sized so that it loses on average."""
 
     def __post_init__(self) -> None:
         if self.mode not in (tasks.EXACT, tasks.TOLERANT):
@@ -90,6 +106,21 @@ class Request:
             value = getattr(self, name)
             if value is not None and value < 1:
                 raise WrongRequest(f"`{name}` is {value}; it must be 1 or more")
+        if self.assurance not in (None, tasks.SAMPLED, tasks.FULL):
+            raise WrongRequest(f"`assurance` is {self.assurance!r}; it must be {tasks.SAMPLED} or {tasks.FULL}")
+        if (self.deterred or self.assurance == tasks.FULL) and self.mode == tasks.TOLERANT:
+            asked = "`value`" if self.deterred else "`assurance=full`"
+            raise WrongRequest(f"{asked} needs `mode=exact`: no audit detects tampering within the tolerance")
+
+    @property
+    def deterred(self) -> int:
+        """The ``value`` in nano-SOLV; 0 for none."""
+        if self.value is None:
+            return 0
+        units = parse_solv(self.value, "value")
+        if not 0 < units <= MAXIMUM_AMOUNT:
+            raise WrongRequest(f"`value` is {self.value!r}; it must be above 0, and no more than can exist")
+        return units
 
     @property
     def tolerance(self) -> tuple[str, int]:
@@ -131,6 +162,8 @@ def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Te
     seed, order_seed = part.seeds or (secrets.randbits(63), secrets.token_bytes(32))
     segments, verifiers = -(-steps // interval), request.verifiers
     enough = max(USUAL_AUDITS, tasks.enough_audits(segments, verifiers, market))
+    if request.assurance == tasks.FULL:
+        enough, verifiers = divide_audit(segments, verifiers)
     return training.bundle.Terms(
         salt=secrets.token_bytes(32),
         base=part.base,
@@ -173,8 +206,15 @@ def allow_time(client: Client, bundle: Bundle, spec: TaskSpec) -> TaskSpec:
 
 def options_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) -> Options:
     """Return the options that a request asks for. This is the one place where they are set."""
+    is_full, rules = request.assurance == tasks.FULL, client.read(system.RUNTIME_VERSION)
+    if (is_full or request.deterred) and rules < tasks.OPTIONS_SINCE:
+        raise WrongRequest(
+            f"{'`assurance=full`' if is_full else '`value`'} needs runtime version {tasks.OPTIONS_SINCE}, and this "
+            f"network runs version {rules}. Until its upgrade, raise `audits` or `verifiers`"
+        )
+    window = _window_for(client, bundle, spec, request.challenge_blocks)
     recompute = wants_recomputation(client, bundle, spec)
-    return Options(challenge_blocks=_window_for(client, bundle, spec, request.challenge_blocks), recompute=recompute)
+    return Options(full_audit=is_full, challenge_blocks=window, recompute=recompute, deterred=request.deterred)
 
 
 def _window_for(client: Client, bundle: Bundle, spec: TaskSpec, wanted: int | str | None) -> int:
@@ -213,7 +253,7 @@ def price_fairly(
     """Price a task, and raise its price limit if it is too small to cover its workers' transaction fees."""
     estimate = price(client, bundle, spec, options)
     prices, multiplier = client.read(system.PARAMETERS).fees, client.read(transaction_payment.MULTIPLIER)
-    least = least_limit(estimate, prices, multiplier, reserves_for(client, bundle, spec, estimate).demands)
+    least = least_limit(estimate, prices, multiplier, reserves_for(client, bundle, spec, estimate, options).demands)
     if least <= spec.price_limit:
         return spec, estimate
     raised = replace(spec, price_limit=least)
@@ -238,6 +278,11 @@ class Offer(NamedTuple):
         """What is submitted besides the spec."""
         return self.needs.options
 
+    @property
+    def assurance(self) -> tasks.Assurance:
+        """The chance that a single false segment is caught, the solver's loss, and the value that this deters."""
+        return cast(tasks.Assurance, self.needs.assurance)
+
 
 def make_offer(client: Client, given: Bundle, request: Request = USUAL) -> Offer:
     """Price a request. Raises `SolventError` if the bundle does not fit its base or a block."""
@@ -251,6 +296,13 @@ def make_offer(client: Client, given: Bundle, request: Request = USUAL) -> Offer
 def offer_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) -> Offer:
     """Price a spec with the options that a request asks for."""
     options = options_for(client, bundle, spec, request)
+    if options.deterred:
+        spec, chosen = (
+            price_fairly(client, bundle, spec, replace(options, deterred=0))[0],
+            find_chosen(client, request.readers),
+        )
+        found = list_alternatives(client, spec, options, request.audits is None, request.assurance is None)
+        spec, options = choose_cheapest(client, bundle, list(found), chosen.accounts if chosen else None)
     spec, estimate = price_fairly(client, bundle, spec, options)
     return Offer(bundle, spec, estimate, needs_of(client, bundle, spec, estimate, options))
 

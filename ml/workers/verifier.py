@@ -16,13 +16,14 @@ from solvent.ml.workers.audit.auditing import Auditor
 from solvent.ml.workers.audit.challenging import commit_challenge, reveal_challenges
 from solvent.ml.workers.audit.vetting import continue_profile, profile_stage
 from solvent.ml.workers.audit.withheld import Demander, StateMissing, ask_for_all
-from solvent.ml.workers.audit.witnessing import Witness, forcing_secret
+from solvent.ml.workers.audit.witnessing import ShareWitness, Witness, forcing_secret, read_options
 from solvent.ml.workers.common.declining import downloading_before, prepare_or_decline
+from solvent.ml.workers.common.limits import TaskRefused
 from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.registration import Offer, attend, pause
 from solvent.pacing import due_at
-from solvent.runtime.pallets import disputes, jackpot, profiles, proofs, reports, tasks, workers
+from solvent.runtime.pallets import disputes, profiles, proofs, reports, tasks, workers
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
 from solvent.runtime.pallets.proofs import Audit, Board, Proof
 from solvent.runtime.pallets.proofs.storage import (
@@ -151,7 +152,7 @@ class Verifier(HasStrategy):
         if audit.status == PASSED:
             if self._expose(name, task, proof, audit) or self._object(name, task):
                 return True
-            return self._defend(name, task, proof)
+            return self._defend(name, task, proof) or self._take_share(name, task, audit)
         if audit.status == FAILED:
             self.auditor.open_dispute(name, audit.failed[0])
             return True
@@ -164,12 +165,12 @@ class Verifier(HasStrategy):
     def _give_verdict(self, name: bytes, task: Task, proof: Proof, audit: Audit, secret: bytes) -> bool:
         if self.demander.waits(name):
             return False
-        segments = proofs.audit_segments(task.spec, audit, secret)
+        segments = proofs.audit_segments(task.spec, audit, secret, read_options(self.session, name))
         is_new = self._drawn.get(name) != task.attempt
         if is_new and not audit.reported:
             self.session.journal.event("audit_drawn", task=name.hex(), segments=list(segments))
         if is_new:
-            self.auditor.reserve_states(name, task.spec, is_taken=True)  # a restart forgets reservations
+            self.auditor.reserve_states(name, task.spec, True, len(audit.required))  # a restart forgets reservations
         self._drawn[name] = task.attempt
         self.session.prefetch(disputes.DEMANDS, (disputes.DemandKey(name, one) for one in segments))
         is_tolerant = task.spec.mode == tasks.TOLERANT
@@ -210,7 +211,39 @@ class Verifier(HasStrategy):
 
     def _witness(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Witness:
         """Return the witness of this worker's replay."""
-        return Witness(self.session, name, task.attempt, self.auditor.roots(name, task.spec, proof, segments))
+        replayed = self.session, name, task.attempt, self._roots(name, task, proof, segments)
+        is_full = read_options(self.session, name).full_audit
+        return ShareWitness(*replayed, task.spec, segments) if is_full else Witness(*replayed)
+
+    def _roots(self, name: bytes, task: Task, proof: Proof, segments: Sequence[int]) -> Sequence[bytes]:
+        return self.auditor.roots(name, task.spec, proof, segments)
+
+    def _checked(self, name: bytes, task: Task, audit: Audit) -> tuple[int, ...]:
+        return proofs.checked_segments(task.spec, read_options(self.session, name), audit)
+
+    def _take_share(self, name: bytes, task: Task, audit: Audit) -> bool:
+        """Take over a share of a full audit for which no verifier was found, if bond, terms and disk allow it."""
+        read, me = self.session.chain.read, self.session.account
+        board: Board | None = read(proofs.AUDITS, name)
+        if board is None or not proofs.is_share_offered(board) or not read_options(self.session, name).full_audit:
+            return False
+        shares, place = proofs.list_open_shares(task.spec, board), proofs.find_audit(board, me) or 0
+        if not shares or read(ROUNDS, RoundKey(name, board.attempt, place)) is not None:
+            return False
+        worker, more = read(workers.WORKERS, (me, ROLE)), task.estimate.verifier_lock
+        stake, most = read(workers.LOCKS, (me, name)).amount + more, self.offer.max_stake
+        if worker.bond - worker.locked < more or (most is not None and stake > most):
+            return False
+        segments = len(audit.required) + len(shares[0])
+        try:
+            self.auditor.reserve_states(name, task.spec, least=segments)
+        except TaskRefused:
+            return False
+        forcing = proofs.forcing_commitment(forcing_secret(self.session, name, task.attempt, segments), me, name)
+        self.session.call("proofs", proofs.TakeShare(name, forcing))
+        self._drawn.pop(name, None)
+        self.session.journal.event("share_taken", task=name.hex(), segments=list(shares[0]))
+        return True
 
     def _choose_witness(self, witness: Witness, audit: Audit) -> bytes:
         return witness.false if witness.is_forced(audit) else witness.true
@@ -219,7 +252,7 @@ class Verifier(HasStrategy):
         """Open the witness that the beacon and the secret demand."""
         witness = self._witness(name, task, proof, audit.segments)
         shown = self._choose_witness(witness, audit)
-        self.session.call("proofs", proofs.OpenWitness(name, shown, witness.salt(shown)))
+        self.session.call("proofs", witness.open(shown, self._checked(name, task, audit)))
         self.session.journal.event("witness_opened", task=name.hex(), witness=shown.hex())
         return True
 
@@ -245,9 +278,8 @@ class Verifier(HasStrategy):
         if found is not None and found.exposed:
             return False
         witness = self._witness(name, task, proof, audit.segments)
-        other = witness.false if audit.witness == witness.true else witness.true
-        secret = forcing_secret(self.session, name, task.attempt)
-        exposed = jackpot.Expose(name, secret, other, witness.salt(other), tuple(witness.roots))
+        exposed = witness.expose(audit, self._checked(name, task, audit))
         self.session.call("jackpot", exposed)
-        self.session.journal.event("witness_exposed", task=name.hex(), forced=audit.witness == witness.false)
+        is_forced = audit.witness != proofs.witness_root(audit.verifier, exposed.roots)
+        self.session.journal.event("witness_exposed", task=name.hex(), forced=is_forced)
         return True

@@ -19,6 +19,7 @@ from solvent.ml.workers.audit.betting import Bettor
 from solvent.ml.workers.audit.challenging import commit_challenge, commit_report_challenge, reveal_challenges
 from solvent.ml.workers.audit.vetting import question_profile
 from solvent.ml.workers.audit.withheld import Demander, StateForged, StateMissing
+from solvent.ml.workers.audit.witnessing import read_options
 from solvent.ml.workers.common.closed import can_read, find_readers
 from solvent.ml.workers.common.declining import downloading_before
 from solvent.ml.workers.common.notebook import Notebook, finished_note
@@ -156,7 +157,8 @@ class Whistleblower(HasStrategy):
             self.auditor.keep_state(name, task.spec, proof, segment, state)
 
         check = self._check_reports if task.spec.mode == tasks.TOLERANT else self._check_segments
-        missing = _collect_missing(keep, free) or check(name, task, board, proof)
+        kept = free if task.spec.mode == tasks.TOLERANT else sorted(set(free) & set(self._work_of(name, task, board)))
+        missing = _collect_missing(keep, kept) or check(name, task, board, proof)
         is_done, is_waiting = False, False
         for one in missing:
             if not has_free_demands or one.segment in free or isinstance(one, StateForged):
@@ -246,9 +248,11 @@ class Whistleblower(HasStrategy):
         return self._choose(name, task, board)[1]
 
     def _choose(self, name: bytes, task: Task, board: Board) -> tuple[list[int], list[int]]:
-        """Return the segments that were audited, and those together with random others."""
+        """Return the segments that were audited (of a full audit, the samples), and those with random others."""
         unaudited = board.required if is_unaudited(board) else ()
-        audited = sorted({*unaudited, *(segment for audit in board.audits for segment in audit.segments)})
+        options = read_options(self.session, name)
+        checked = (proofs.checked_segments(task.spec, options, audit) for audit in board.audits)
+        audited = sorted(set(unaudited).union(*checked))
         return audited, [*audited, *self._others(name, task, audited)]
 
     def _others(self, name: bytes, task: Task, audited: list[int]) -> list[int]:

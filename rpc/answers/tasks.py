@@ -17,11 +17,21 @@ from solvent.rpc.answers.words import (
     TimeJson,
     Word,
 )
+from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.profiles import ProfileStatus
 from solvent.runtime.pallets.proofs import AuditStatus, BoardPhase, Footing
-from solvent.runtime.pallets.tasks import Estimate, Mode, Payment, TaskSpec, TaskStatus
+from solvent.runtime.pallets.tasks import Assurance, Mode, Payment, TaskSpec, TaskStatus
 
 TaskSpecJson = Annotated[ObjectJson, Rendered(TaskSpec)]
+AssuranceJson = Annotated[ObjectJson, Rendered(Assurance)]
+
+
+class Estimate(tasks.Estimate):
+    __doc__ = f"{tasks.Estimate.__doc__}\n    ``assurance`` is what the price buys."
+
+    assurance: Assurance
+
+
 EstimateJson = Annotated[ObjectJson, Rendered(Estimate)]
 PaymentJson = Annotated[ObjectJson, Rendered(Payment)]
 
@@ -224,6 +234,7 @@ class StoredTaskJson(TaskSummaryJson):
     brought: BroughtJson | None
     spec: TaskSpecJson
     estimate: EstimateJson
+    assurance: AssuranceJson
     price: AmountJson
     excluded: list[AccountJson]
     reviewers: list[AccountJson]

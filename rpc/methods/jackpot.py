@@ -15,7 +15,7 @@ from solvent.rpc.views.pages import CURSOR, LIMIT, page_of, require_index
 from solvent.rpc.views.render import hex_of
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.market_parameters import PARTS
-from solvent.runtime.pallets import balances, disputes, jackpot, proofs, system, treasury
+from solvent.runtime.pallets import balances, disputes, jackpot, proofs, system, tasks, treasury
 from solvent.runtime.pallets.jackpot import RoundKey
 from solvent.runtime.pallets.proofs import Board
 from solvent.runtime.pallets.proofs.storage import PASSED, REVEALING, WINDOW
@@ -75,12 +75,13 @@ def _tasks(indexes: Indexes, status: str, place: bytes) -> Iterator[tuple[bytes,
 def _show(state: State, name: bytes, board: Board, number: int) -> OpenWitnessJson:
     audit = board.audits[number]
     found = jackpot.ROUNDS.get(state, RoundKey(name, board.attempt, number))
+    checked = proofs.checked_segments(tasks.require_task(state, name).spec, tasks.options_of(state, name), audit)
     return {
         "task": hex_of(name),
         "verifier": to_ss58(audit.verifier),
         "phase": "window" if board.phase == WINDOW else "revealing",
         "until": str(board.window),
-        "segments": list(audit.segments),
+        "segments": list(checked),
         "witness": hex_of(audit.witness),
         "jackpot": str(audit.jackpot),
         "commitments": len(found.sealed) if found else 0,

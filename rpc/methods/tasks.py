@@ -57,13 +57,13 @@ def estimate(node: NodeView, spec: bytes, program: bytes, initProgram: bytes, op
         checked = check_bytes(program)
         tasks.require_keepable(found, checked, network.blobs)
         if rules > system.FIRST_RULES:
-            require_paying(price, compute_reserves(found, price, checked, network))
+            require_paying(price, compute_reserves(found, price, checked, network, asked))
         if found.base:
             tasks.require_base(state, found)
     except DispatchError as error:
         parameter = "program or initProgram" if error.code == "InvalidProgram" else "spec"
         raise InvalidParameter(parameter, f"{error.code}: {error}") from None
-    return render_record(price)
+    return render_record(price) | {"assurance": render_record(tasks.assurance_of(found, price, network.market, asked))}
 
 
 @TABLE.method(

@@ -73,13 +73,16 @@ def summarize(node: NodeView, state: State, name: bytes, task: Task) -> TaskSumm
 def detail(node: NodeView, state: State, name: bytes, task: Task) -> StoredTaskJson:
     """Render everything that the chain keeps about a task, without its history."""
     lineage = lineage_of(state, task)
+    market, options = tasks.terms_of(state, name), tasks.options_of(state, name)
+    assurance = render_record(tasks.assurance_of(task.spec, task.estimate, market, options))
     payments, slashes = past.money_of(node, state, name, task)
     return {
         **summarize(node, state, name, task),
         "lineage": lineage,
         "brought": brought_by(state, bytes.fromhex(lineage[-1]["task"][2:]) if lineage else name),
         "spec": render_record(task.spec),
-        "estimate": render_record(task.estimate),
+        "estimate": render_record(task.estimate) | {"assurance": assurance},
+        "assurance": assurance,
         "price": str(task.price),
         "excluded": [to_ss58(account) for account in task.excluded],
         "reviewers": [to_ss58(account) for account in task.reviewers],

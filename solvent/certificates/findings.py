@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import groupby
 
 from solvent.amounts import show_amount
 from solvent.certificates.evidence import show_hash
@@ -49,6 +50,12 @@ def show_some(items: Iterable[object]) -> str:
     return ", ".join(listed[:MOST_LISTED]) + (f" and {len(listed) - MOST_LISTED:,} more" * (len(listed) > MOST_LISTED))
 
 
+def show_runs(segments: Iterable[int]) -> str:
+    """List ascending numbers, with three or more consecutive ones as a range."""
+    runs = [[one for _, one in run] for _, run in groupby(enumerate(segments), lambda pair: pair[1] - pair[0])]
+    return ", ".join(f"{run[0]} to {run[-1]}" if len(run) > 2 else ", ".join(map(str, run)) for run in runs)
+
+
 def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
     chain, last, lineage = certified.chain, certified.last, list(certified.lineage.values())
     yield (
@@ -83,7 +90,7 @@ def _describe_task(one: SettledTask) -> Iterator[str]:
     )
     yield f"Solver {to_ss58(one.task.solver)} trained it{_show_stake(one.stake)}."
     for verifier, segments, stake in one.replays or ():
-        yield f"Verifier {to_ss58(verifier)} passed segments {show_some(segments)}{_show_stake(stake)}."
+        yield f"Verifier {to_ss58(verifier)} passed segments {show_runs(segments)}{_show_stake(stake)}."
     if one.replays is None and one.is_audited:
         yield "At least one verifier passed its audit."
     if one.stake is None:

@@ -21,6 +21,7 @@ from solvent.bench.market.profit_draws import Draw, evidence, warranted_chance
 from solvent.bench.market.profit_evidence import confirm, suspect
 from solvent.bench.market.profit_game import Game
 from solvent.bench.market.profit_judge import CRASH, DRAWN, POORER, RICHER, SEATED, Fault, Outcome
+from solvent.bench.market.profit_skipping import play_skipping
 from solvent.bench.market.profit_strategies import CHEATS, KINDS, ROLES, Setting, Strategy, Tactic, parse_strategy
 from solvent.bench.report import silent
 from solvent.cli.bench import command
@@ -250,3 +251,17 @@ def test_honest_tasks_cost_at_most_a_twentieth_more_on_the_draft() -> None:
     for *_, sealed, draft in run(quick=True, progress=silent, costs=True).figures["costs"].values():
         assert draft["submitter_pays"] <= 1.05 * sealed["submitter_pays"]
         assert draft["gas"] <= 1.05 * sealed["gas"]
+
+
+@pytest.mark.extended
+def test_skipping_replays_of_a_full_audit_loses() -> None:
+    for cheat, gains in play_skipping(Rules.of(RULES_VERSION), seed=1, games=2):
+        assert sum(gains) < -100 * TOKEN, cheat
+
+
+@pytest.mark.extended
+def test_honest_work_with_a_full_audit_and_a_value_is_no_gain_and_no_loss() -> None:
+    setting = Setting(tasks=("private", "shard"), verifiers=3, roles=ROLES, full_audit=True, deterred=2_000)
+    game = Game(Rules.of(RULES_VERSION), Strategy(1, setting))
+    assert not list(suspect(game.play()))
+    assert [game.market.task(name).status for name in game.judge.honest_tasks] == ["settled"] * 3

@@ -116,10 +116,13 @@ class TaskPlan(NamedTuple):
     value: int = 0
     """What a slashed solver pays the submitter. Runtime versions before 4 ignore it."""
     recompute: bool = False
+    full_audit: bool = False
+    deterred: int = 0
+    """These two are as in `tasks.Options`, and earlier runtime versions ignore them, too."""
 
     @property
     def options(self) -> tasks.Options:
-        return tasks.Options(self.value, recompute=self.recompute)
+        return tasks.Options(self.value, self.full_audit, recompute=self.recompute, deterred=self.deterred)
 
     @property
     def limit(self) -> int:
@@ -194,7 +197,13 @@ def key_of(submitter: str) -> bytes:
 def price_successor(rules: Rules, state: State, plan: TaskPlan) -> int:
     """Return the escrow of an exact task with this plan that brings its weights, as a later round's shard does."""
     tiny = build_task(plan._replace(mode=tasks.EXACT, base=b""), {"w": np.zeros(SHAPE, "<f4")})
-    return estimate(tiny.spec, tiny.program, tiny.init_program, rules.workers.parameters(state)).escrow
+    return estimate(
+        tiny.spec,
+        tiny.program,
+        tiny.init_program,
+        rules.workers.parameters(state),
+        options=tasks.Options(full_audit=plan.full_audit),
+    ).escrow
 
 
 def build_order(

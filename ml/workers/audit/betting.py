@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from solvent.ml.workers.audit.auditing import Auditor
 from solvent.ml.workers.audit.challenging import require_bond
-from solvent.ml.workers.audit.witnessing import secret_of
+from solvent.ml.workers.audit.witnessing import read_options, secret_of
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.pallets import jackpot, proofs, system
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
@@ -41,7 +41,8 @@ class Bettor:
         return False
 
     def _roots(self, name: bytes, task: Task, proof: Proof, audit: Audit) -> tuple[bytes, ...]:
-        return self.auditor.roots(name, task.spec, proof, audit.segments)
+        checked = proofs.checked_segments(task.spec, read_options(self.session, name), audit)
+        return self.auditor.roots(name, task.spec, proof, checked)
 
     def _commit(self, name: bytes, task: Task, board: Board, proof: Proof, audit: Audit, found: Round | None) -> bool:
         """Bet on this worker's witness if it differs from the one that the verifier shows, or stands by after a forced

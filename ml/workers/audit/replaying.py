@@ -10,6 +10,7 @@ from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit.withheld import fetch_start
+from solvent.ml.workers.audit.witnessing import read_options
 from solvent.ml.workers.common.materials import Materials, fetch_materials
 from solvent.ml.workers.common.notebook import Notebook
 from solvent.ml.workers.common.session import Session
@@ -68,10 +69,12 @@ class Replayer:
             )
         return [noted[place : place + 32] for place in range(0, len(noted), 32)]
 
-    def reserve_states(self, name: bytes, spec: TaskSpec, is_taken: bool = False) -> None:
-        """Reserve the disk for all states that one audit keeps. Raises `TaskRefused`, unless the audit ``is_taken``."""
+    def reserve_states(self, name: bytes, spec: TaskSpec, is_taken: bool = False, least: int = 0) -> None:
+        """Reserve the disk for all states that one audit keeps, which has at ``least`` so many segments. Raises
+        `TaskRefused`, unless the audit ``is_taken``."""
         materials = self.materials_of(name, spec)
-        audited = count_audited(spec, self.session.chain.read(system.PARAMETERS).market)
+        market = self.session.chain.read(system.PARAMETERS).market
+        audited = max(count_audited(spec, market, read_options(self.session, name)), least)
         count = 2 * audited if spec.mode == tasks.TOLERANT else audited + 1  # a standstill may be required, too
         frozen = {one.name for one in materials.left_out}
         size = sum(tensor_bytes(*kind) for key, kind in materials.layout.items() if key not in frozen)

@@ -8,11 +8,14 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from itertools import islice
 
 from solvent.ml.workers.common.session import Session
-from solvent.runtime.pallets import proofs, system
+from solvent.runtime.pallets import jackpot, proofs, system, tasks
 from solvent.runtime.pallets.proofs import Audit
-from solvent.runtime.trees import hash_tagged
+from solvent.runtime.pallets.proofs.witness import witness_leaves
+from solvent.runtime.pallets.tasks import Options, TaskSpec
+from solvent.runtime.trees import Tree, hash_tagged
 
 
 @dataclass(frozen=True)
@@ -45,7 +48,62 @@ class Witness:
     def is_forced(self, audit: Audit) -> bool:
         """Return whether the false one must be opened."""
         rarity = self.session.chain.read(system.PARAMETERS).market.forced_rarity
-        return proofs.is_forced(forcing_secret(self.session, self.task, self.attempt), audit.decider, rarity)
+        return proofs.is_forced(self.forcing(audit), audit.decider, rarity)
+
+    def forcing(self, audit: Audit) -> bytes:
+        """Return the forcing secret that an audit is committed to: the first, or that of a share taken over."""
+        first = forcing_secret(self.session, self.task, self.attempt)
+        is_first = proofs.forcing_commitment(first, self.session.account, self.task) == audit.forcing
+        return first if is_first else forcing_secret(self.session, self.task, self.attempt, len(audit.required))
+
+    def open(self, shown: bytes, checked: Sequence[int]) -> proofs.OpenWitness | proofs.OpenSample:
+        """Return the call that opens `true` or `false` for the ``checked`` segments."""
+        return proofs.OpenWitness(self.task, shown, self.salt(shown))
+
+    def expose(self, audit: Audit, checked: Sequence[int]) -> jackpot.Expose:
+        """Return the call that opens the forcing secret and the other witness."""
+        other = self.false if audit.witness == self.true else self.true
+        return jackpot.Expose(self.task, self.forcing(audit), other, self.salt(other), tuple(self.roots))
+
+
+@dataclass(frozen=True)
+class ShareWitness(Witness):
+    """Both trees of a full audit of ``segments``, with one witness for each (`proofs.shares`)."""
+
+    spec: TaskSpec
+    segments: Sequence[int]
+
+    @property
+    def true(self) -> bytes:
+        return self._tree(self.roots).root
+
+    @property
+    def false(self) -> bytes:
+        return self._tree(self._false_roots()).root
+
+    def open(self, shown: bytes, checked: Sequence[int]) -> proofs.OpenSample:
+        roots = self.roots if shown == self.true else self._false_roots()
+        tree, split, account = self._tree(roots), self._split(roots), self.session.account
+        paths = {one: tree.path(self.segments.index(one)) for one in checked}
+        witnesses = tuple(proofs.SegmentWitness(witness_leaves(account, split[one]), paths[one]) for one in checked)
+        return proofs.OpenSample(self.task, shown, self.salt(shown), witnesses)
+
+    def expose(self, audit: Audit, checked: Sequence[int]) -> jackpot.Expose:
+        split = self._split(self.roots)
+        sampled = [root for segment in checked for root in split[segment]]
+        return Witness(self.session, self.task, self.attempt, sampled).expose(audit, checked)
+
+    def _false_roots(self) -> list[bytes]:
+        label = b"false root" + len(self.roots).to_bytes(4, "big")
+        return [secret_of(self.session, self.task, self.attempt, label + root) for root in self.roots]
+
+    def _split(self, roots: Sequence[bytes]) -> dict[int, list[bytes]]:
+        """Return the roots by segment."""
+        left = iter(roots)
+        return {one: list(islice(left, len(proofs.witnessed_steps(self.spec, (one,))))) for one in self.segments}
+
+    def _tree(self, roots: Sequence[bytes]) -> Tree:
+        return Tree([proofs.witness_root(self.session.account, one) for one in self._split(roots).values()])
 
 
 def secret_of(session: Session, task: bytes, attempt: int, label: bytes) -> bytes:
@@ -53,6 +111,12 @@ def secret_of(session: Session, task: bytes, attempt: int, label: bytes) -> byte
     return hash_tagged(b"solvent:secret", session.seed + task + attempt.to_bytes(4, "big") + label)
 
 
-def forcing_secret(session: Session, task: bytes, attempt: int) -> bytes:
-    """Return the secret that decides, with a beacon, about a forced error."""
-    return secret_of(session, task, attempt, b"forcing")
+def forcing_secret(session: Session, task: bytes, attempt: int, segments: int = 0) -> bytes:
+    """Return the secret that decides, with a beacon, about a forced error. A verifier that takes over a share needs a
+    new one, and gives the number of ``segments`` that it then has."""
+    return secret_of(session, task, attempt, b"forcing" + (segments.to_bytes(4, "big") if segments else b""))
+
+
+def read_options(session: Session, task: bytes) -> Options:
+    """Return a task's options."""
+    return session.chain.read(tasks.OPTIONS, task) or tasks.NO_OPTIONS

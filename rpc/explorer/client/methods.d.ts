@@ -266,7 +266,7 @@ export interface MethodTypes {
    * Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow. Takes the
    * encoded spec and programs, and the encoded `Options` of `tasks.submit_with_options`.
    */
-  "tasks_estimate": { params: [spec: string, program: string, initProgram: string, options?: string | null] | { spec: string; program: string; initProgram: string; options?: string | null }; result: Estimate };
+  "tasks_estimate": { params: [spec: string, program: string, initProgram: string, options?: string | null] | { spec: string; program: string; initProgram: string; options?: string | null }; result: AssuredEstimate };
   /**
    * Return a task's spec, price, proof, audits, payments and disputes, or null if it is unknown. Fails with -32001 if
    * the task ended without a model and was pruned, but is in the node's index.
@@ -473,6 +473,16 @@ export interface CallTypes {
   "proofs.submit_verdict": { task: Bytes; secret: Bytes; failed: Array<Integer>; seals: Array<Bytes> };
   /** Open one of the seals: the false one if `is_forced`, else the true one. */
   "proofs.open_witness": { task: Bytes; witness: Bytes; salt: Bytes };
+  /**
+   * Open one of a full audit's seals, the false one if `is_forced`: the `root` of its tree, and the witness of each of
+   * `checked_segments`.
+   */
+  "proofs.open_sample": { task: Bytes; root: Bytes; salt: Bytes; witnesses: Array<{ leaves: Array<Bytes>; path: Array<Bytes> }> };
+  /**
+   * Replay a share for which no verifier was found, besides the one that this verifier has passed. `forcing` is a new
+   * `forcing_commitment`.
+   */
+  "proofs.take_share": { task: Bytes; forcing: Bytes };
   /** One move in a dispute. `number` counts the moves before it, so that no move is ever taken for a later one. */
   "disputes.play": { dispute: Integer; number: Integer; move: { tag: "SegmentRoot"; root: Bytes; first_path: Array<Bytes>; last_path: Array<Bytes> } | { tag: "StepRoot"; root: Bytes; last_path: Array<Bytes>; before: Bytes; before_path: Array<Bytes> } | { tag: "TraceRoot"; root: Bytes; first_path: Array<Bytes>; registers: Bytes; last_path: Array<Bytes> } | { tag: "Reveal"; nodes: Array<Bytes> } | { tag: "Select"; position: Integer } | { tag: "PostChunk"; chunk: Bytes } | { tag: "SelectElement"; element: Integer } | { tag: "PostGroup"; before: Bytes; before_path: Array<Bytes>; after: Bytes; operands: Array<Integer> } | { tag: "SelectOperand"; operand: Integer } | { tag: "OpenOperand"; chunk: Bytes; chunk_path: Array<Bytes>; tensor: Bytes; tensor_path: Array<Bytes> } | { tag: "OpenValue"; tensor: Bytes; tensor_path: Array<Bytes> } };
   /** Commit to a challenge of the proof of `task`, with `commitment_of` the segment, a salt and this account. */
@@ -518,7 +528,10 @@ export interface CallTypes {
   "profiles.reveal": { number: Integer; verifier: AccountId; part: Integer; salt: Bytes };
   /** Bet on a verifier's witness: commit (`commitment_of`) to the witness found by replaying its segments. */
   "jackpot.commit": { task: Bytes; verifier: AccountId; commitment: Bytes };
-  /** A verifier's forcing secret, its other witness with the salt, and the state roots behind what it stands by. */
+  /**
+   * A verifier's forcing secret, its other witness with the salt, and the state roots behind what it stands by. In a
+   * full audit, the other witness is that of the sample in the other tree, and the salt is ignored.
+   */
   "jackpot.expose": { task: Bytes; secret: Bytes; witness: Bytes; salt: Bytes; roots: Array<Bytes> };
   /** Reveal a bet. `leaf` is the first leaf in which the witnesses differ, if they do. */
   "jackpot.reveal": { task: Bytes; verifier: AccountId; witness: Bytes; salt: Bytes; leaf: Integer };
@@ -570,6 +583,17 @@ export interface Action { hash: string; pallet: string; call: string; ok: boolea
 
 /** A settled task whose final state another task continues from. `firstStep` is the first step of its schedule. */
 export interface Ancestor { task: string; mode: string; firstStep: number; steps: number; finalRoot: string }
+
+/**
+ * A task's assurance. `level` is `sampled` or `full`. `detection` is the chance, in parts per billion, that honest
+ * verifiers catch a single false segment. The solver then loses its fee and its stake, `loss`. Tampering that is worth
+ * up to `deterred` loses on average, even if some verifiers are careless; that is 0 in tolerant mode. `text` says this
+ * in one sentence.
+ */
+export interface Assurance { level: string; detection: string; loss: string; deterred: string; text: string }
+
+/** A task's price, as in its record, and the `assurance` that it buys. */
+export interface AssuredEstimate { program_gas: { hash: string; gas: string }; init_gas: { hash: string; gas: string }; noise_operations: string; distance_operations: string; gas: string; audit_gas: string; profile_gas: string; solver_fee: string; verifier_fee: string; profile_fee: string; treasury_fee: string; jackpot_fee: string; listing_fee: string; escrow: string; solver_lock: string; verifier_lock: string; training_blocks: string; verdict_blocks: string; challenge_blocks: string; profile_blocks: string; assurance: { level: string; detection: string; loss: string; deterred: string; text: string } }
 
 /**
  * A verifier's audit: the segments that it drew, and those that it found wrong. Heights are finalized heights. Its
@@ -1145,7 +1169,7 @@ export interface Takings { earned: string; slashed: string; fees: string }
 export interface TaskCounts { total: number; profiling: number; pooled: number; assigned: number; training: number; proved: number; auditing: number; disputed: number; settled: number; failed: number; cancelled: number; expired: number }
 
 /** A task's on-chain record, with its latest disputes and the latest tasks that continue it (both need the index). */
-export interface TaskDetail { task: string; name: string | null; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; disputes: Array<DisputeSummary> }
+export interface TaskDetail { task: string; name: string | null; submitter: string; status: string; attempt: number; solver: string | null; steps: number; segments: number; priceLimit: string; escrow: string; submitted: Moment | null; step: number; loss: number | string | null; finalRoot: string | null; lineage: Array<Ancestor>; brought: Brought | null; spec: TaskSpec; estimate: Estimate; assurance: Assurance; price: string; excluded: Array<string>; reviewers: Array<string>; payments: Array<Payment>; slashes: Array<Payment>; deadline: string; rules: number; program: ProgramFigures | null; profile: Profile | null; proof: Proof | null; result: Result | null; readers: Readers | null; losses: string | null; continuedBy: Array<string>; disputes: Array<DisputeSummary> }
 
 /** One training task. Its canonical bytes are hashed into the task id; `salt` tells equal tasks apart. */
 export interface TaskSpec { salt: string; program: string; init_program: string; base: string; start: string; first_step: string; seed: string; data: { root: string; sample_count: string; fields: Array<{ name: string; dtype: string; shape: Array<string> }>; order_seed: string; batch_size: string }; data_blob: string; scalar_names: Array<string>; scalars_root: string; scalars_blob: string; scalar_rows: string; steps: string; checkpoint_interval: string; mode: string; precision: string; tau_max: string; audits: string; verifiers: string; price_limit: string; training_blocks: string }

@@ -17,6 +17,7 @@ from solvent.runtime.codec import decode
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import jackpot, magnitudes, profiles, proofs, reports, tasks
 from solvent.runtime.pallets.disputes import ClaimKind, Dispute
+from solvent.runtime.pallets.proofs.shares import sample_of
 from solvent.runtime.pallets.proofs.witness import inner_claim
 from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.registry import decode_event
@@ -92,7 +93,10 @@ def _read_witness(case: _Case) -> Claim:
     exposed, position, _ = _latest(case, before, jackpot.WitnessExposed)
     roots = read_call(exposed, position, jackpot.Expose)[0].roots
     spec, root = case.spec, roots[reveal.leaf]
-    return inner_claim(spec, registered.checkpoints, verdict.segments, reveal.leaf, root)[1]
+    segments = verdict.segments
+    if tasks.options_of(case.state, case.dispute.task).full_audit:
+        segments = sample_of(spec, segments, _latest(case, before, proofs.WitnessCalled)[2].beacon)
+    return inner_claim(spec, registered.checkpoints, segments, reveal.leaf, root)[1]
 
 
 def _read_profile(case: _Case) -> Claim:

@@ -52,7 +52,8 @@ class Commit(Record):
 
 
 class Expose(Record):
-    """A verifier's forcing secret, its other witness with the salt, and the state roots behind what it stands by."""
+    """A verifier's forcing secret, its other witness with the salt, and the state roots behind what it stands by.
+    In a full audit, the other witness is that of the sample in the other tree, and the salt is ignored."""
 
     task: Hash
     secret: Hash
@@ -107,7 +108,11 @@ def commit(ctx: Context, origin: AccountId, args: Commit) -> None:
     if len(found.sealed) >= MAXIMUM_COMMITMENTS:
         raise RoundFull(f"{MAXIMUM_COMMITMENTS} have committed about this audit")
     market = workers.parameters(ctx.state)
-    longest = max(tasks.replayed_gas(task.spec, task.estimate, (segment,)) for segment in audit.segments)
+    options = tasks.options_of(ctx.state, args.task)
+    checked = proofs.checked_segments(task.spec, options, audit)
+    if options.full_audit and not witnessed_steps(task.spec, checked):
+        raise NotChallengeable(f"the sampled segments {checked} have no inner steps")
+    longest = max(tasks.replayed_gas(task.spec, task.estimate, (segment,)) for segment in checked)
     bond = max(disputes.compute_bond(ctx.state, task.price * longest), audit.gas * task.spec.price_limit)
     fee = compute_fee(market.witness_fee, task.estimate.verifier_lock, len(found.sealed))
     balances.transfer(ctx, origin, groups.pot_of(ctx.state, args.task), fee)
@@ -148,11 +153,12 @@ def expose(ctx: Context, origin: AccountId, args: Expose) -> None:
     if forcing_commitment(args.secret, origin, args.task) != audit.forcing:
         raise WrongOpening("the secret is not the one committed to on acceptance")
     other = witness_seal(args.witness, args.salt, origin, args.task)
-    if other not in audit.seals or args.witness == audit.witness:
+    options = tasks.options_of(ctx.state, args.task)
+    if (other not in audit.seals and not options.full_audit) or args.witness == audit.witness:
         raise WrongOpening("witness and salt do not open the other seal")
     forced = is_forced(args.secret, audit.decider, workers.parameters(ctx.state).forced_rarity)
     claim = args.witness if forced else audit.witness
-    wanted = len(witnessed_steps(task.spec, audit.segments))
+    wanted = len(witnessed_steps(task.spec, proofs.checked_segments(task.spec, options, audit)))
     if len(args.roots) != wanted or witness_root(origin, args.roots) != claim:
         raise WrongOpening(f"{len(args.roots)} roots are not the {wanted} behind the witness that stands")
     exposed = replace(found, exposed=ctx.number, forced=forced, claim=claim, roots=args.roots)
@@ -251,7 +257,8 @@ def _accuse(ctx: Context, who: bytes, args: Reveal, task: Task, proof: Proof, au
     if args.leaf >= len(found.roots):
         raise UnknownLeaf(f"leaf {args.leaf} of {len(found.roots)}")
     root = found.roots[args.leaf]
-    segment, claim = inner_claim(task.spec, proof.checkpoints, audit.segments, args.leaf, root)
+    checked = proofs.checked_segments(task.spec, tasks.options_of(ctx.state, args.task), audit)
+    segment, claim = inner_claim(task.spec, proof.checkpoints, checked, args.leaf, root)
     disputes.start(ctx, args.task, disputes.WITNESS, segment, claim, who, args.verifier)
 
 

@@ -3,7 +3,7 @@
 A proof is registered, verifiers are drawn, each commits to a secret, and the secret and the next beacon select its
 segments. `draw` and `witness` are pure functions, `calls` has the extrinsics, `appointments` the hook, and `board` the
 audits' state machine. `challenges` and `demands` track open disputes, `losses` their losers, and `endings` slashes and
-pays. `lineage` records which tasks another one starts from.
+pays. `lineage` records which tasks another one starts from. `shares` and `sampling` are for full audits.
 """
 
 # Every import is a re-export.
@@ -32,6 +32,8 @@ from solvent.runtime.pallets.proofs.lineage import (
     ORIGINS, Footing, Origin, Shared, StartTraced, TraceStart, WrongOrigin, find_end, find_footing,
 )
 from solvent.runtime.pallets.proofs.losses import LOSSES, Loss, LossKey, share_of
+from solvent.runtime.pallets.proofs.sampling import OpenSample, SegmentWitness, TakeShare, is_share_offered
+from solvent.runtime.pallets.proofs.shares import checked_segments, list_open_shares, list_shares
 from solvent.runtime.pallets.proofs.storage import (
     APPOINTMENTS, AUDITS, DISPUTES, PALLET, PROOFS, RESULTS, REVELATIONS, AlreadyDisputed, Appointment, Audit,
     AuditStatus, BadVerdict, Board, BoardPhase, CommitFirst, DisputeKey, NoProof, NotHeardYet, NotTheVerifier, Proof,

@@ -27,6 +27,7 @@ from solvent.runtime.pallets.proofs.draw import draw_segments
 from solvent.runtime.pallets.proofs.endings import conclude
 from solvent.runtime.pallets.proofs.events import AuditOpened, SearchEnded, VerifierDrawn, WitnessCalled
 from solvent.runtime.pallets.proofs.rewards import offered_jackpot
+from solvent.runtime.pallets.proofs.shares import list_open_shares
 from solvent.runtime.pallets.proofs.storage import (
     ACCEPTED,
     APPOINTMENTS,
@@ -50,7 +51,7 @@ from solvent.runtime.pallets.proofs.storage import (
     Board,
 )
 from solvent.runtime.pallets.tasks import Task
-from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, FOLLOW_UP, OPEN_WITNESS, REPLAY
+from solvent.runtime.pallets.tasks.duties import ACCEPT_AUDIT, FOLLOW_UP, OPEN_SAMPLE, OPEN_WITNESS, REPLAY
 from solvent.runtime.state import State
 from solvent.runtime.weights import CALLS
 
@@ -129,7 +130,8 @@ def _attend(ctx: Context, item: Appointment, task: Task, board: Board, market: M
     if audit.status == SEALED:
         _call(ctx, item, board, audit, market)
         return
-    duty = OWED[audit.status]
+    is_sample = audit.status == CALLED and tasks.options_of(ctx.state, item.task).full_audit
+    duty = OPEN_SAMPLE if is_sample else OWED[audit.status]
     is_spared = audit.status != FAILED and is_doomed(ctx.state, item.task, task)
     parts = 0 if is_spared else duty.parts(market)
     task, board = replace_verifier(ctx, item.task, task, board, item.place, parts, duty.missed)
@@ -167,8 +169,10 @@ def _search(ctx: Context, item: Appointment, task: Task, board: Board, market: M
         return
     board = _draw_verifiers(ctx, item.task, task, board, randomness)
     task = refresh_status(ctx, task, board)
-    missing, waited = count_missing(task, board), ctx.clock - board.begun
-    if missing and waited < search_blocks(market, task, board) and len(board.audits) < MAXIMUM_BOARD:
+    options = tasks.options_of(ctx.state, item.task)
+    missing, waited = count_missing(task, board, options), ctx.clock - board.begun
+    has_room = len(board.audits) < MAXIMUM_BOARD or options.full_audit  # to take over a share needs no new audit
+    if missing and waited < search_blocks(market, task, board) and has_room:
         since = tasks.next_draw(ctx, market, waited)
         AUDITS.put(ctx.state, item.task, replace(board, since=since))
         SEARCHES.schedule(ctx.state, system.beacon_due(ctx.state, since), replace(item, place=since))
@@ -203,14 +207,16 @@ def _draw_verifiers(ctx: Context, name: bytes, task: Task, board: Board, randomn
         barred.append(task.submitter)
     least = lock.total if is_early else min(lock.total, market.minimum_bond)
     verifiers = tasks.Candidates(ctx, task, workers.VERIFIER, board.since, lock, barred, least)
-    wanted = min(count_missing(task, board), MAXIMUM_BOARD - len(board.audits))
+    is_full = tasks.options_of(ctx.state, name).full_audit
+    shares = list_open_shares(task.spec, board) if is_full else [board.required] * count_missing(task, board)
+    wanted = min(len(shares), MAXIMUM_BOARD - len(board.audits))
     deadline = tasks.accept_by(ctx, task, ACCEPT_AUDIT)
-    for verifier in verifiers.draw(randomness, wanted):
+    for verifier, required in zip(verifiers.draw(randomness, wanted), shares, strict=False):
         ctx.consume(CALLS["proofs.beacon_verifier"])
         spare = verifiers.spare(verifier)
         stake = min(lock.stake, spare)
         workers.lock(ctx, verifier, workers.VERIFIER, name, stake, min(lock.reserve, spare - stake))
-        figures = (0, False, board.required, ())
+        figures = (0, False, required, ())
         audit = Audit(verifier, DRAWN, b"", 0, b"", b"", (), (), 0, deadline, b"", (), 0, b"", b"", *figures)
         board = put_audit(ctx, name, board, len(board.audits), audit)
         ctx.deposit(VerifierDrawn(name, verifier, verifiers.count(), stake, deadline))

@@ -14,6 +14,7 @@ from solvent.runtime.pallets.proofs.lineage import note_footing
 from solvent.runtime.pallets.proofs.losses import LOSSES, LossKey
 from solvent.runtime.pallets.proofs.rewards import pot_due
 from solvent.runtime.pallets.proofs.settlements import note_settlement
+from solvent.runtime.pallets.proofs.shares import checked_segments, list_open_shares
 from solvent.runtime.pallets.proofs.storage import (
     APPOINTMENTS,
     AUDITS,
@@ -49,6 +50,7 @@ from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.duties import EXPOSE, OPEN_BET
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED
 from solvent.runtime.state import Map, State
+from solvent.runtime.weights import CALLS
 
 BETTORS: list[Callable[[State, bytes, Board, int], list[bytes]]] = []
 """What lists the accounts with a sealed bet against the witness of an audit. The jackpot pallet enters itself."""
@@ -103,6 +105,12 @@ def owes(status: str) -> Callable[[State, bytes, Any], bool]:
     return is_asked
 
 
+def weigh_share(state: State, name: bytes) -> int:
+    """Return the weight of going through a verifier's segments in a full audit, which can be all of the task's."""
+    task = tasks.TASKS.get(state, name) if tasks.options_of(state, name).full_audit else None
+    return 0 if task is None else CALLS["proofs.submit_verdict.segment"] * tasks.segment_count(task.spec)
+
+
 def with_audit(board: Board, place: int, audit: Audit) -> Board:
     """Return the board with another audit at that place."""
     return replace(board, audits=(*board.audits[:place], audit, *board.audits[place + 1 :]))
@@ -141,8 +149,10 @@ def forcing_beacon(state: State, name: bytes, board: Board, audit: Audit) -> byt
     return system.beacon(state, audit.sealed, b"forcing", encode((name, board.attempt, audit.verifier)))
 
 
-def count_missing(task: Task, board: Board) -> int:
+def count_missing(task: Task, board: Board, options: tasks.Options = tasks.NO_OPTIONS) -> int:
     """Return the number of verifiers that are still to be drawn."""
+    if options.full_audit:
+        return len(list_open_shares(task.spec, board))
     counted = sum(audit.status in (*UNDECIDED, PASSED) for audit in board.audits)
     return max(task.spec.verifiers - counted, 0)
 
@@ -165,6 +175,8 @@ def replace_verifier(
         parts = 0
     task, taken = tasks.end_silent(ctx, task, audit.verifier, parts, accepted=audit.status != DRAWN)
     ctx.deposit(VerifierReplaced(name, audit.verifier, reason, taken))
+    if tasks.options_of(ctx.state, name).full_audit:  # or the board would grow by a share with every replacement
+        audit = replace(audit, segments=audit.failed[:1], failed=audit.failed[:1], required=())
     board = put_audit(ctx, name, board, place, replace(audit, status=REPLACED, deadline=0))
     if board.phase != SEARCHING and not is_doomed(ctx.state, name, task):
         board = start_search(ctx, name, board)
@@ -317,7 +329,8 @@ def settle(ctx: Context, name: bytes, task: Task, proof: Proof, board: Board) ->
     note_settlement(ctx, proof, board)
     close(ctx, name, board, DONE, completed=True)
     passed = [audit for audit in board.audits if audit.status == PASSED]
-    witnessed = sum(witnessed_gas(task.spec, task.estimate, audit.segments) for audit in passed)
+    checked = (checked_segments(task.spec, tasks.options_of(ctx.state, name), audit) for audit in passed)
+    witnessed = sum(witnessed_gas(task.spec, task.estimate, segments) for segments in checked)
     paid = [(audit.verifier, audit.gas) for audit in passed]
     tasks.settle(ctx, task, paid, proof.checkpoints[-1], witnessed, pot_due(ctx.state, task, board.audits))
     note_footing(ctx, name)

@@ -18,10 +18,12 @@ from solvent.runtime.pallets.proofs.board import (
     replace_verifier,
     require_audit,
     start_search,
+    weigh_share,
 )
 from solvent.runtime.pallets.proofs.draw import audit_segments, draw_commitment, required_segments
 from solvent.runtime.pallets.proofs.events import AuditAccepted, ProofRegistered, VerdictGiven, WitnessOpened
 from solvent.runtime.pallets.proofs.rewards import funded_jackpot
+from solvent.runtime.pallets.proofs.shares import list_sampled
 from solvent.runtime.pallets.proofs.storage import (
     ACCEPTED,
     ACCUSING,
@@ -151,31 +153,38 @@ def decline(ctx: Context, origin: AccountId, args: Decline) -> None:
     advance(ctx, args.task, task, board)
 
 
-@PALLET.call(weight=CALLS["proofs.submit_verdict"], operational=owes(OPENED))
+@PALLET.call(
+    weight=CALLS["proofs.submit_verdict"],
+    operational=owes(OPENED),
+    load=lambda state, args: weigh_share(state, args.task),
+)
 def submit_verdict(ctx: Context, origin: AccountId, args: SubmitVerdict) -> None:
     """Report the result of the replay. After a pass the verifier must open a witness; after a fail it must dispute a
     failed segment."""
     task, _, board, place, audit = require_audit(ctx.state, args.task, origin, OPENED)
     if draw_commitment(args.secret, origin, args.task) != audit.commitment:
         raise WrongSecret("the secret does not open the commitment made on acceptance")
-    segments = audit_segments(task.spec, audit, args.secret)
+    options = tasks.options_of(ctx.state, args.task)
+    segments = audit_segments(task.spec, audit, args.secret, options)
     # The length comes first: a verdict of a million segments must not cost the chain a million comparisons.
     if len(args.failed) > len(segments):
         raise BadVerdict(f"{len(args.failed)} failed segments of {len(segments)} drawn ones")
-    if args.failed != tuple(segment for segment in segments if segment in args.failed):
+    if args.failed != tuple(sorted(frozenset(segments).intersection(args.failed))):
         raise BadVerdict(f"failed segments {args.failed}; the drawn ones are {segments}")
     if task.spec.mode == tasks.TOLERANT:
         _require_reports(audit, segments, args.failed)
     if len(args.seals) != (0 if args.failed else 2) or args.seals != tuple(sorted(args.seals)):
         raise WrongSeal(f"{len(args.seals)} seals: a pass has two in ascending order, a fail none")
-    # A segment that every verifier must audit is not in the price of an exact task, and it is seldom that there is one.
-    gas = min(tasks.replayed_gas(task.spec, task.estimate, segments), task.estimate.audit_gas)
+    gas = tasks.replayed_gas(task.spec, task.estimate, segments)
+    if not options.full_audit:  # a segment that every verifier must audit is rare, and not in an exact task's price
+        gas = min(gas, task.estimate.audit_gas)
     opening = workers.parameters(ctx.state).dispute_opening_blocks
     deadline = ctx.clock + opening if args.failed else ctx.number
     changes = {"secret": args.secret, "segments": segments, "failed": args.failed, "gas": gas, "deadline": deadline}
     changes |= {"seals": args.seals, "sealed": ctx.number}
     if not groups.is_closed(ctx.state, args.task):
-        witnessed = witnessed_gas(task.spec, task.estimate, segments)
+        sample = list_sampled(task.spec, segments)[: task.spec.audits] if options.full_audit else segments
+        witnessed = witnessed_gas(task.spec, task.estimate, sample)
         offered = compute_jackpot(ctx.state, witnessed * task.spec.price_limit)
         changes["jackpot"] = min(offered, funded_jackpot(ctx.state, task, board.audits))
     given = replace(audit, status=FAILED if args.failed else SEALED, **changes)
@@ -197,6 +206,8 @@ def _require_reports(audit: Audit, segments: tuple[int, ...], failed: tuple[int,
 def open_witness(ctx: Context, origin: AccountId, args: OpenWitness) -> None:
     """Open a witness, once it is decided which one it must be."""
     task, _, board, place, audit = require_audit(ctx.state, args.task, origin, CALLED)
+    if tasks.options_of(ctx.state, args.task).full_audit:
+        raise WrongSeal("a full audit opens its sample: use proofs.open_sample")
     if witness_seal(args.witness, args.salt, origin, args.task) not in audit.seals:
         raise WrongSeal("witness and salt open neither of the seals")
     opened = replace(audit, status=PASSED, witness=args.witness, deadline=0)

@@ -127,7 +127,7 @@ def _extend_audit(ctx: Context, name: bytes, task: Task, board: Board, place: in
         raise RoleConflict(f"this verifier's audit is {audit.status}, so it needs no state")
     if draw_commitment(wait.secret, audit.verifier, name) != audit.commitment:
         raise WrongSecret("the secret does not open the commitment made on acceptance")
-    drawn = audit_segments(task.spec, audit, wait.secret)
+    drawn = audit_segments(task.spec, audit, wait.secret, tasks.options_of(ctx.state, name))
     is_end = task.spec.mode == tasks.TOLERANT and segment > 1 and segment - 1 in drawn
     if segment not in drawn and not is_end:
         raise RoleConflict(f"this verifier did not draw segment {segment}")

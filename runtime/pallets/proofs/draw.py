@@ -20,7 +20,7 @@ from itertools import pairwise
 
 from solvent.runtime.drawing import derive_number
 from solvent.runtime.pallets.proofs.storage import Audit, Proof
-from solvent.runtime.pallets.tasks.spec import TaskSpec, first_segment, segment_count, task_id
+from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, Options, TaskSpec, first_segment, segment_count, task_id
 from solvent.runtime.trees import hash_tagged
 
 
@@ -48,9 +48,11 @@ def draw_segments(randomness: bytes, count: int, audits: int) -> tuple[int, ...]
     return (0, *sorted(drawn))
 
 
-def audit_segments(spec: TaskSpec, audit: Audit, secret: bytes) -> tuple[int, ...]:
+def audit_segments(spec: TaskSpec, audit: Audit, secret: bytes, options: Options = NO_OPTIONS) -> tuple[int, ...]:
     """Return the segments that a verifier must replay, once its audit is opened. Chain and verifier both compute
     this."""
+    if options.full_audit:
+        return (0, *audit.required)[first_segment(spec) :]
     randomness = draw_randomness(audit.beacon, secret, audit.verifier, task_id(spec))
     drawn = draw_segments(randomness, segment_count(spec), spec.audits)[first_segment(spec) :]
     return tuple(sorted({*drawn, *audit.required}))

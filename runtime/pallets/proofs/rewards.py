@@ -26,12 +26,16 @@ __all__ = ["funded_jackpot", "jackpot_share", "offered_jackpot", "pot_due", "ref
 
 @PALLET.on_upgrade(4)
 def leave_margin(state: State) -> None:
+    """Give the pot its margin."""
+    network = system.PARAMETERS.get(state)
+    system.PARAMETERS.put(state, replace(network, market=with_margin(network.market)))
+
+
+def with_margin(market: MarketParameters) -> MarketParameters:
     """Lower the jackpot by a tenth if the pot expects to pay out exactly what it takes in, as on every preset. A
     validator that withholds blocks gets more forced errors than others, and would drain a pot without a margin."""
-    network = system.PARAMETERS.get(state)
-    market = network.market
-    if market.jackpot == market.jackpot_share * market.forced_rarity:
-        system.PARAMETERS.put(state, replace(network, market=replace(market, jackpot=market.jackpot * 9 // 10)))
+    is_even = market.jackpot == market.jackpot_share * market.forced_rarity
+    return replace(market, jackpot=market.jackpot * 9 // 10) if is_even else market
 
 
 def offered_jackpot(fee: int, spare: int, market: MarketParameters) -> int:

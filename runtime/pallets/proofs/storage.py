@@ -87,8 +87,8 @@ class Audit(Record):
     silence, which says nothing: it is repaid. ``deadline`` is a clock height, 0 for none; ``gas`` is what the
     verdict's replay took. ``forcing`` is the commitment to the secret that decides about a forced error, ``sealed`` the
     block of the verdict, ``jackpot`` what a forced error of this audit pays. The witness of a ``proven`` one has stood
-    its window. ``required`` are segments that it must audit besides those that it draws (`draw`). In a tolerant task,
-    ``reported`` are the segments that a report of it has passed.
+    its window. ``required`` are segments that it must audit besides those that it draws (`draw`), or its share of a
+    full audit (`shares`). In a tolerant task, ``reported`` are the segments that a report of it has passed.
     """
 
     verifier: AccountId
@@ -232,6 +232,11 @@ class BadVerdict(DispatchError):
 @PALLET.error
 class WrongSeal(DispatchError):
     """Witness and salt do not hash to one of the verdict's two seals, or the seals are not two in ascending order."""
+
+
+@PALLET.error
+class NoOpenShare(DispatchError):
+    """The proof has no share that this verifier can take over now."""
 
 
 @PALLET.error

@@ -44,7 +44,12 @@ def witnessed_gas(spec: TaskSpec, estimate: Estimate, segments: Sequence[int]) -
 
 def witness_root(verifier: bytes, roots: Sequence[bytes]) -> bytes:
     """Return the witness over these state roots."""
-    return Tree([hash_tagged(b"solvent:witness", verifier + root) for root in roots]).root
+    return Tree(witness_leaves(verifier, roots)).root
+
+
+def witness_leaves(verifier: bytes, roots: Sequence[bytes]) -> tuple[bytes, ...]:
+    """Return the leaves of the witness over these state roots."""
+    return tuple(hash_tagged(b"solvent:witness", verifier + root) for root in roots)
 
 
 def witness_seal(witness: bytes, salt: bytes, verifier: bytes, task: bytes) -> bytes:

@@ -15,6 +15,7 @@ hook, `flow` all changes of status, and `money` all payments. From *proved* on, 
 from solvent.runtime.pallets.tasks.assignment import (
     DRAWS, LATER_STAGES, next_draw, process_looks, process_turns, retry_after,
 )
+from solvent.runtime.pallets.tasks.assurance import FULL, SAMPLED, Assurance, assurance_of, describe_assurance
 from solvent.runtime.pallets.tasks.calls import (
     Accept, Cancel, Decline, Heartbeat, PlaceData, Submit, SubmitCounted, awaits_solver, count_distinct, most_distinct,
     require_solver, validate_submission, weigh_submission,

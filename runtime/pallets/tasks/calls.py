@@ -192,12 +192,12 @@ def enter(ctx: Context, origin: AccountId, args: Submit, distinct: int, options:
         groups.require_reader(ctx, spec.base, origin)
     program, init = check_bytes(args.program), check_bytes(args.init_program) if spec.init_program else None
     require_keepable(spec, program, network.blobs)
+    if options != NO_OPTIONS:
+        OPTIONS.put(ctx.state, name, options)
     note_reserves(ctx.state, spec, priced, program)
     start = check_start(ctx.state, spec, init or program, args.start)
     balances.hold(ctx, origin, escrow_reason(name), priced.escrow)
     put_program(ctx.state, args.program)
-    if options != NO_OPTIONS:
-        OPTIONS.put(ctx.state, name, options)
     if start:
         STARTS.put(ctx.state, name, start)
     if spec.init_program:

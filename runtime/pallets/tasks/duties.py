@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import NamedTuple
 
-from solvent.runtime.market_parameters import MarketParameters
+from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.parameters import Parameters
 
 Blocks = Callable[[Parameters], int]
@@ -65,12 +65,14 @@ OPEN_WITNESS = Duty(
     lambda network: network.market.dispute_opening_blocks, "",
     lambda market: market.false_verdict_penalty, "opened no witness",
 )  # fmt: skip
+OPEN_SAMPLE = OPEN_WITNESS._replace(deed="open the sample of a full audit", parts=lambda market: PARTS)
+"""A verifier that has skipped replays learns whether its sample shows that, so leaving then must cost more."""
 FOLLOW_UP = Duty(
     "verifier", "dispute a segment that it failed",
     lambda network: network.market.dispute_opening_blocks, "",
     lambda market: market.false_verdict_penalty, "did not dispute what it failed",
 )  # fmt: skip
-DUTIES = (ACCEPT_TASK, TRAIN, ACCEPT_AUDIT, PROFILE, REPLAY, OPEN_WITNESS, FOLLOW_UP)
+DUTIES = (ACCEPT_TASK, TRAIN, ACCEPT_AUDIT, PROFILE, REPLAY, OPEN_WITNESS, OPEN_SAMPLE, FOLLOW_UP)
 
 PLACE_STATE = Defence(
     "solver", "place a state that is demanded",

@@ -107,14 +107,14 @@ def _forget(state: State, name: bytes, task: Task) -> None:
     for forget in reversed(FORGETTERS):
         forget(state, name, task)
     leave_programs(state, name, task.spec)
-    for needed in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES, OPTIONS):
+    for needed in (PROGRESS, CURVES, AUDIT_PROGRAMS, DERIVED, TERMS, FOOTPRINTS, RESERVES):
         needed.delete(state, name)
     if task.status == SETTLED:
         # Who was slashed, and who was paid for that, stays: by that whistleblowers judge how many lie.
         told = tuple(one for one in task.payments if one.role in (PaymentRole.CHALLENGER, PaymentRole.WHISTLEBLOWER))
         TASKS.put(state, name, replace(task, turn=task.turn + 1, excluded=(), reviewers=(), payments=told))
         return
-    for stored in (TASKS, NAMES, NEEDS, groups.READERS):
+    for stored in (TASKS, NAMES, NEEDS, OPTIONS, groups.READERS):
         stored.delete(state, name)
 
 

@@ -13,7 +13,7 @@ from typing import NamedTuple
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, compute_footprint
-from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, Options, SpecError, TaskSpec, task_id
+from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, OPTIONS_SINCE, Options, SpecError, TaskSpec, task_id
 from solvent.runtime.pallets.tasks.storage import NEEDS, RECOMPUTATION, STARTS, options_of
 from solvent.runtime.pallets.tasks.tolerance import Derived
 from solvent.runtime.state import State
@@ -68,6 +68,8 @@ def note_needs(
     name = task_id(spec)
     options = options_of(state, name)
     needed = newest_part(spec, program, init, derived, options).since
+    if options.full_audit:
+        needed = max(needed, OPTIONS_SINCE)
     if needed > system.FIRST_RULES:
         NEEDS.put(state, name, needed)
     programs = list_programs(program, init, derived)

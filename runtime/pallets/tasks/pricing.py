@@ -27,7 +27,7 @@ from solvent.runtime.pallets.tasks.spec import (
     segment_count,
     segment_steps,
 )
-from solvent.runtime.pallets.tasks.stakes import covering_stake, solver_stake
+from solvent.runtime.pallets.tasks.stakes import covering_stake, deterred_gain, deterring_stake, solver_stake
 from solvent.runtime.pallets.tasks.window import price_window
 from solvent.runtime.parameters import BlockParameters
 from solvent.runtime.vm.check import CheckedProgram
@@ -119,8 +119,17 @@ def replayed_gas(spec: TaskSpec, estimate: Estimate, segments: Sequence[int]) ->
     return sum(segment_gas(spec, *operations, segment, work) for segment in segments)
 
 
-def count_audited(spec: TaskSpec, parameters: MarketParameters) -> int:
+def coverage_of(spec: TaskSpec, options: Options) -> tuple[int, int, int]:
+    """Return the training segments, audits and verifiers that `stakes` counts with. The shares of a full audit amount
+    to one verifier that audits everything."""
+    segments = segment_count(spec) - 1
+    return (segments, segments, 1) if options.full_audit else (segments, spec.audits, spec.verifiers)
+
+
+def count_audited(spec: TaskSpec, parameters: MarketParameters, options: Options = NO_OPTIONS) -> int:
     """Return the most segments that one verifier replays, besides the initialisation."""
+    if options.full_audit:
+        return -(-(segment_count(spec) - 1) // spec.verifiers)
     required = parameters.largest_audits + 1 if spec.mode == TOLERANT else 0
     return min(spec.audits + required, segment_count(spec) - 1)
 
@@ -205,24 +214,23 @@ def estimate(
     init_gas = GasTree(gas_entries(init)).root if init else PADDING
     initialising, longest = gas_units(init_gas.gas), segment_gas(spec, program_gas.gas, init_gas.gas, 1, work)
     gas = initialising + gas_units(program_gas.gas * spec.steps)
-    audited = count_audited(spec, parameters)
+    audited = count_audited(spec, parameters, options)
     audit_gas = initialising + audited * longest
     solver_fee, verifier_fee = gas * spec.price_limit, audit_gas * spec.price_limit
     fees = solver_fee + spec.verifiers * verifier_fee
     profile_gas = _profile_gas(spec, program_gas.gas, init_gas.gas, work, parameters)
     profile_fee = profile_gas * spec.price_limit
     treasury_fee = parts_of(fees + profile_fee, parameters.treasury_share)
-    solver_lock = solver_stake(solver_fee, fees, segment_count(spec) - 1, spec.audits, spec.verifiers, parameters)
+    solver_lock = solver_stake(solver_fee, fees, *coverage_of(spec, options), parameters)
     verifier_lock = parts_of(verifier_fee, parameters.verifier_lock)
-    jackpot_fee = spec.verifiers * parts_of(verifier_fee, parameters.jackpot_share)
+    witnessed = min(spec.audits, audited) * longest if options.full_audit else audit_gas
+    jackpot_fee = spec.verifiers * parts_of(witnessed * spec.price_limit, parameters.jackpot_share)
     escrow = fees + profile_fee + treasury_fee + jackpot_fee + parameters.listing_fee
     if gas == 0:
         raise SpecError("the programs compute nothing: there is nothing to pay for")
     if max(escrow, solver_lock, verifier_lock, work.noise, work.distance) > MAXIMUM_AMOUNT:
         raise SpecError(f"{gas} units of gas at up to {spec.price_limit} cost more units than can exist")
-    if options.value > (most := largest_value(escrow, solver_lock)):
-        raise SpecError(f"the value is {show_amount(options.value, 'up')}; state at most {show_amount(most, 'down')}")
-    solver_lock += covering_stake(options.value)
+    solver_lock = _raise_stake(spec, options, solver_fee, escrow, solver_lock, parameters)
     escrow += price_window(options, parameters, solver_lock, [verifier_lock] * spec.verifiers)
     if escrow > MAXIMUM_AMOUNT:
         raise SpecError(f"a challenge window of {options.challenge_blocks} blocks costs more units than can exist")
@@ -254,6 +262,28 @@ def estimate(
 def largest_value(escrow: int, solver_lock: int) -> int:
     """Return the largest value of a task that has this escrow and this stake without one."""
     return min(MAXIMUM_VALUE * escrow, (MAXIMUM_AMOUNT - solver_lock) // 3)
+
+
+def largest_stake(escrow: int, solver_lock: int) -> int:
+    """Return the most that options can make of the stake of a task that has this escrow and this stake without them."""
+    return solver_lock + covering_stake(largest_value(escrow, solver_lock))
+
+
+def _raise_stake(spec: TaskSpec, options: Options, fee: int, escrow: int, stake: int, market: MarketParameters) -> int:
+    """Return a solver's ``stake``, raised to deter and to repay what the options state. Raises `SpecError`."""
+    coverage, most = coverage_of(spec, options), largest_stake(escrow, stake)
+    deterring = deterring_stake(options.deterred, fee, *coverage, market) if options.deterred else 0
+    if deterring > most:
+        stated, allowed = options.deterred, deterred_gain(most, fee, *coverage, market)
+        raise SpecError(
+            f"a task of this price and these audits deters tampering worth at most {show_amount(allowed, 'down')}, "
+            f"not {show_amount(stated, 'up')}: audit more, or raise the price limit"
+        )
+    stake = max(stake, deterring)
+    if options.value > (allowed := largest_value(escrow, stake)):
+        stated = options.value
+        raise SpecError(f"the value is {show_amount(stated, 'up')}; state at most {show_amount(allowed, 'down')}")
+    return stake + covering_stake(options.value)
 
 
 def _profile_gas(

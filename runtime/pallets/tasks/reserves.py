@@ -14,8 +14,8 @@ from solvent.runtime.market_parameters import parts_of
 from solvent.runtime.pallets import blobs, system, workers
 from solvent.runtime.pallets.tasks.keeping import sealed_sizes
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT, Estimate, count_audited, replayed_gas
-from solvent.runtime.pallets.tasks.spec import TOLERANT, TaskSpec, segment_count, task_id
-from solvent.runtime.pallets.tasks.storage import PALLET, InvalidSpec, Task
+from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, TOLERANT, Options, TaskSpec, segment_count, task_id
+from solvent.runtime.pallets.tasks.storage import PALLET, InvalidSpec, Task, options_of
 from solvent.runtime.parameters import Parameters
 from solvent.runtime.state import Map, State
 from solvent.runtime.vm.check import CheckedProgram
@@ -58,13 +58,15 @@ def longest_replay(spec: TaskSpec, estimate: Estimate) -> int:
     return max(replayed_gas(spec, estimate, (segment,)) for segment in (0, 1))
 
 
-def compute_reserves(spec: TaskSpec, estimate: Estimate, program: CheckedProgram, network: Parameters) -> Reserves:
+def compute_reserves(
+    spec: TaskSpec, estimate: Estimate, program: CheckedProgram, network: Parameters, options: Options = NO_OPTIONS
+) -> Reserves:
     """Return a task's reserves. A verifier disputes a segment that it fails; in a tolerant task that can only be the
     initialisation. A tolerant solver disputes each verifier that accuses it. Any solver places each state once."""
     dispute = dispute_bond(network, spec.price_limit * longest_replay(spec, estimate))
     state = blobs.pot_for(network.blobs, sum(sealed_sizes(program))) if network.blobs.receipts else 0
     is_tolerant, states = spec.mode == TOLERANT, segment_count(spec)
-    drawn = min(spec.verifiers * count_audited(spec, network.market) * (2 if is_tolerant else 1), states)
+    drawn = min(spec.verifiers * count_audited(spec, network.market, options) * (2 if is_tolerant else 1), states)
     first = dispute_bond(network, spec.price_limit * replayed_gas(spec, estimate, (0,))) if spec.init_program else 0
     solver, verifier = (spec.verifiers * dispute, first) if is_tolerant else (0, dispute)
     return Reserves(*(min(amount, MAXIMUM_AMOUNT) for amount in (solver + states * state, verifier, drawn * state)))
@@ -82,7 +84,7 @@ def require_paying(estimate: Estimate, reserves: Reserves) -> None:
 
 def note_reserves(state: State, spec: TaskSpec, estimate: Estimate, program: CheckedProgram) -> None:
     """Store the reserves of a new task. Raises `InvalidSpec` as `require_paying` does."""
-    reserves = compute_reserves(spec, estimate, program, system.parameters(state))
+    reserves = compute_reserves(spec, estimate, program, system.parameters(state), options_of(state, task_id(spec)))
     require_paying(estimate, reserves)
     RESERVES.put(state, task_id(spec), reserves)
 

@@ -90,7 +90,8 @@ class Options(Record):
 
     ``value`` is what the submitter loses if the proof is refuted, such as the tasks that have started from it. The
     solver's stake grows to cover it, and a slashed solver pays it (`money.end_refuted`). It comes from that stake
-    alone, so a solver and a submitter that collude only lose. ``full_audit`` has every segment replayed.
+    alone, so a solver and a submitter that collude only lose. ``full_audit`` has every segment replayed
+    (`proofs.shares`), and the stake is raised until tampering that is worth ``deterred`` loses on average (`stakes`).
     ``challenge_blocks`` is a longer challenge window, 0 for the default. ``minimum_speed`` is 0 for none.
 
     With ``recompute``, the footprint and the deadlines assume the programs' schedules (`solvent.runtime.vm.schedule`).
@@ -101,6 +102,7 @@ class Options(Record):
     challenge_blocks: U63 = 0
     minimum_speed: U63 = 0
     recompute: bool = False
+    deterred: U63 = 0
 
 
 NO_OPTIONS = Options()
@@ -112,7 +114,12 @@ def validate_options(spec: TaskSpec, options: Options) -> None:
     """Raise `SpecError` if a task cannot have these options. `pricing.estimate` checks those that depend on a price."""
     if options.recompute and spec.mode == TOLERANT:
         raise SpecError("the option `recompute` is for exact tasks, and this one is tolerant: leave it out")
-    for name in ("full_audit", "minimum_speed"):
+    if spec.mode == TOLERANT and (options.full_audit or options.deterred):
+        name = "full_audit" if options.full_audit else "deterred"
+        raise SpecError(f"the option {name} needs exact mode: no audit detects tampering within the tolerance")
+    if options.full_audit and spec.verifiers > (segments := segment_count(spec) - 1):
+        raise SpecError(f"a full audit cannot divide {segments} segments among {spec.verifiers} verifiers")
+    for name in ("minimum_speed",):
         if getattr(options, name):
             raise SpecError(f"this runtime does not support the option {name}")
 

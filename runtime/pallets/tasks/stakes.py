@@ -47,16 +47,36 @@ def detection_of_all(segments: int, audits: int, verifiers: int, catch: int) -> 
     return PARTS - missed
 
 
+def _list_cheats(segments: int, audits: int, verifiers: int, market: MarketParameters) -> list[tuple[int, int]]:
+    """Return the two cheats that decide, as the number of bad segments and the chance of detection in parts."""
+    figures = (segments, audits, verifiers, market.catch_chance)
+    return [(1, max(detection_of_one(*figures), 1)), (segments, max(detection_of_all(*figures), 1))]
+
+
+def _stake_against(gain: int, price: int, segments: int, cheats: list[tuple[int, int]]) -> int:
+    wanted = ((-(-bad * price // segments) + gain, detection) for bad, detection in cheats)
+    return 2 * max(0, *(-(-amount * PARTS // detection) - price for amount, detection in wanted))
+
+
 def required_stake(price: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:
     """Return the least stake, in units, with which no cheat pays in a task of ``segments`` training segments at
     ``price``."""
-    gain = parts_of(price, market.outside_gain)
-    figures = (segments, audits, verifiers, market.catch_chance)
-    needed = 0
-    for bad, detection in ((1, detection_of_one(*figures)), (segments, detection_of_all(*figures))):
-        wanted = -(-bad * price // segments) + gain
-        needed = max(needed, -(-wanted * PARTS // max(detection, 1)) - price)
-    return 2 * needed
+    cheats = _list_cheats(segments, audits, verifiers, market)
+    return _stake_against(parts_of(price, market.outside_gain), price, segments, cheats)
+
+
+def deterring_stake(gain: int, price: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:
+    """Return the least stake with which tampering that is worth ``gain`` does not pay. The auction may lower the
+    solver's pay, so this holds for any pay up to ``price``."""
+    cheats = _list_cheats(segments, audits, verifiers, market)
+    return max(_stake_against(gain, paid, segments, cheats) for paid in (0, price))
+
+
+def deterred_gain(stake: int, price: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:
+    """Return the largest gain whose `deterring_stake` is at most ``stake``."""
+    cheats = _list_cheats(segments, audits, verifiers, market)
+    cases = ((paid, bad, detection) for paid in (0, price) for bad, detection in cheats)
+    return max(min(parts_of(paid + stake // 2, chance) + -bad * paid // segments for paid, bad, chance in cases), 0)
 
 
 def solver_stake(price: int, fees: int, segments: int, audits: int, verifiers: int, market: MarketParameters) -> int:

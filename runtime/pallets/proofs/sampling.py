@@ -1,0 +1,132 @@
+"""Extrinsics of full audits (`shares`): opening a sample, and taking over a share that nobody replays."""
+
+from __future__ import annotations
+
+from solvent.runtime.codec import AccountId, Hash, Record, replace
+from solvent.runtime.pallet import Context
+from solvent.runtime.pallets import tasks, treasury, workers
+from solvent.runtime.pallets.proofs.board import (
+    IS_DOUBTED,
+    advance,
+    is_doomed,
+    is_quiet,
+    owes,
+    put_audit,
+    require_audit,
+    start_search,
+    weigh_share,
+)
+from solvent.runtime.pallets.proofs.events import AuditOpened, WitnessOpened
+from solvent.runtime.pallets.proofs.rewards import pot_due
+from solvent.runtime.pallets.proofs.shares import checked_segments, list_open_shares
+from solvent.runtime.pallets.proofs.storage import (
+    AUDITS,
+    CALLED,
+    OPENED,
+    PALLET,
+    PASSED,
+    SEARCHING,
+    Board,
+    NoOpenShare,
+    WrongSeal,
+)
+from solvent.runtime.pallets.proofs.witness import witness_seal, witnessed_steps
+from solvent.runtime.pallets.tasks.money import pot_budget
+from solvent.runtime.state import State
+from solvent.runtime.trees import Tree, verify_path
+from solvent.runtime.weights import CALLS
+
+
+class SegmentWitness(Record):
+    """The ``leaves`` of one segment's witness, and the Merkle ``path`` from their root to that of the share."""
+
+    leaves: tuple[Hash, ...]
+    path: tuple[Hash, ...]
+
+
+class OpenSample(Record):
+    """Open one of a full audit's seals, the false one if `is_forced`: the ``root`` of its tree, and the witness of each
+    of `checked_segments`."""
+
+    task: Hash
+    root: Hash
+    salt: Hash
+    witnesses: tuple[SegmentWitness, ...]
+
+
+class TakeShare(Record):
+    """Replay a share for which no verifier was found, besides the one that this verifier has passed. ``forcing`` is a
+    new `forcing_commitment`."""
+
+    task: Hash
+    forcing: Hash
+
+
+def _weigh_opening(args: OpenSample) -> int:
+    return CALLS["proofs.open_sample"] + CALLS["proofs.open_sample.segment"] * len(args.witnesses)
+
+
+@PALLET.call(weight=_weigh_opening, operational=owes(CALLED))
+def open_sample(ctx: Context, origin: AccountId, args: OpenSample) -> None:
+    """Open the witnesses of a full audit's sample. Together they are the witness that whistleblowers can bet on."""
+    task, _, board, place, audit = require_audit(ctx.state, args.task, origin, CALLED)
+    options = tasks.options_of(ctx.state, args.task)
+    if not options.full_audit:
+        raise WrongSeal("this audit has no sample: use proofs.open_witness")
+    if witness_seal(args.root, args.salt, origin, args.task) not in audit.seals:
+        raise WrongSeal("root and salt open neither of the seals")
+    sample = checked_segments(task.spec, options, audit)
+    if len(args.witnesses) != len(sample):
+        raise WrongSeal(f"{len(args.witnesses)} witnesses for the segments {sample}")
+    for segment, one in zip(sample, args.witnesses, strict=True):
+        where = len(audit.segments), audit.segments.index(segment)
+        is_complete = len(one.leaves) == len(witnessed_steps(task.spec, (segment,)))
+        if not is_complete or not verify_path(args.root, *where, Tree(one.leaves).root, one.path):
+            raise WrongSeal(f"the witness of segment {segment} is not the one that was sealed")
+    witness = Tree([leaf for one in args.witnesses for leaf in one.leaves]).root
+    board = put_audit(ctx, args.task, board, place, replace(audit, status=PASSED, witness=witness, deadline=0))
+    ctx.deposit(WitnessOpened(args.task, origin, witness))
+    if list_open_shares(task.spec, board) and not is_doomed(ctx.state, args.task, task):
+        board = _prolong_search(ctx, args.task, board)
+    advance(ctx, args.task, task, board)
+
+
+def _prolong_search(ctx: Context, name: bytes, board: Board) -> Board:
+    """Give a verifier that has just passed a whole search's time to take an open share. A pending draw keeps its
+    beacon, or the verifier could choose another one by the time of its call."""
+    if board.phase != SEARCHING:
+        return start_search(ctx, name, board)
+    prolonged = replace(board, begun=ctx.number)
+    AUDITS.put(ctx.state, name, prolonged)
+    return prolonged
+
+
+def is_share_offered(board: Board) -> bool:
+    """Return whether verifiers that have passed may take an open share: a draw has failed to find a new verifier."""
+    return board.phase == SEARCHING and board.since > board.begun and is_quiet(board)
+
+
+def _weigh_shares(state: State, args: TakeShare) -> int:
+    return weigh_share(state, args.task)
+
+
+@PALLET.call(weight=CALLS["proofs.take_share"], load=_weigh_shares)
+def take_share(ctx: Context, origin: AccountId, args: TakeShare) -> None:
+    """Add the first open share to a passed audit, which locks another stake and needs a new verdict on all its
+    segments. The pot is paid for the pass that this replaces, so a second chance of a forced error is not free."""
+    task, _, board, place, audit = require_audit(ctx.state, args.task, origin, PASSED)
+    shares = list_open_shares(task.spec, board) if tasks.options_of(ctx.state, args.task).full_audit else []
+    if not shares or not is_share_offered(board):
+        raise NoOpenShare("the proof has no share for which a draw has failed, or it is being disputed")
+    if any(ask(ctx.state, args.task, board, place) for ask in IS_DOUBTED):
+        raise NoOpenShare("the bets on this verifier's witness are not decided yet")
+    lock = tasks.reservation_of(ctx.state, task, workers.VERIFIER)
+    stake = workers.locked(ctx.state, origin, args.task) + lock.stake
+    workers.unlock(ctx, origin, args.task)
+    workers.lock(ctx, origin, workers.VERIFIER, args.task, stake, lock.reserve)
+    due = min(pot_due(ctx.state, task, (audit,)), pot_budget(task))
+    tasks.pay(ctx, task, treasury.POT, tasks.PaymentRole.JACKPOT, due)
+    deadline, required = ctx.clock + task.estimate.verdict_blocks, tuple(sorted((*audit.required, *shares[0])))
+    unsealed = replace(audit, forcing=args.forcing, seals=(), decider=b"", witness=b"", jackpot=0, proven=False)
+    put_audit(ctx, args.task, board, place, replace(unsealed, status=OPENED, required=required, deadline=deadline))
+    ctx.deposit(AuditOpened(args.task, origin, audit.beacon, deadline))

@@ -1,0 +1,52 @@
+"""Full audits: every verifier replays a *share* of the segments, and is checked on a *sample* of its share.
+
+The shares are consecutive runs of segments, and `Audit.required` has a verifier's. A replacement gets the share that
+its predecessor left. With a passing verdict, a verifier seals the root of a tree with one witness for each segment, and
+that of a false tree. The beacon after the verdict selects ``spec.audits`` of these segments, and the verifier opens
+their witnesses (`sampling`). Bets, forced errors and the pot's share cover only that sample. The stake is that of the
+whole share, and nobody knew the sample while there was time to replay, so skipping any part risks all of it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from solvent.runtime.pallets.proofs.draw import draw_segments
+from solvent.runtime.pallets.proofs.storage import PASSED, UNDECIDED, Audit, Board
+from solvent.runtime.pallets.tasks.spec import Options, TaskSpec, segment_count, segment_steps
+from solvent.runtime.trees import hash_tagged
+
+
+def list_shares(spec: TaskSpec) -> list[tuple[int, ...]]:
+    """Divide the training segments among the verifiers, as evenly as possible."""
+    segments, count = segment_count(spec) - 1, spec.verifiers
+    return [tuple(range(1 + segments * place // count, 1 + segments * (place + 1) // count)) for place in range(count)]
+
+
+def list_open_shares(spec: TaskSpec, board: Board) -> list[tuple[int, ...]]:
+    """Return the shares that no verifier has passed or is working on."""
+    live = (audit for audit in board.audits if audit.status in (*UNDECIDED, PASSED))
+    taken = frozenset(segment for audit in live for segment in audit.required)
+    return [share for share in list_shares(spec) if share[0] not in taken]
+
+
+def list_sampled(spec: TaskSpec, segments: Sequence[int]) -> list[int]:
+    """Return those of a verifier's ``segments`` that a sample is drawn from: the training segments, without a last one
+    of a single step, which has no witness."""
+    training = [segment for segment in segments if segment]
+    return training[:-1] if len(training) > 1 and segment_steps(spec, training[-1]) == 1 else training
+
+
+def checked_segments(spec: TaskSpec, options: Options, audit: Audit) -> tuple[int, ...]:
+    """Return the segments that an audit's opened witness covers, and that whistleblowers therefore replay. Those of a
+    full audit are the initialisation and its sample; it has none before the beacon that follows its verdict."""
+    if not options.full_audit:
+        return audit.segments
+    return sample_of(spec, audit.segments, audit.decider) if audit.decider else ()
+
+
+def sample_of(spec: TaskSpec, segments: Sequence[int], beacon: bytes) -> tuple[int, ...]:
+    """Return the initialisation, if it is among a verifier's ``segments``, and those that a beacon selects."""
+    sampled = list_sampled(spec, segments)
+    places = draw_segments(hash_tagged(b"solvent:draw", b"sample" + beacon), len(sampled) + 1, spec.audits)[1:]
+    return (*((0,) if 0 in segments else ()), *(sampled[place - 1] for place in places))

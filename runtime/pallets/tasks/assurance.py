@@ -1,0 +1,52 @@
+"""Assurance: what a task's audits and its solver's stake promise about a single false segment."""
+
+from __future__ import annotations
+
+from solvent.runtime.amounts import show_amount
+from solvent.runtime.codec import U32, U63, Record
+from solvent.runtime.market_parameters import PARTS, MarketParameters
+from solvent.runtime.pallets.tasks.pricing import Estimate, coverage_of
+from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, TOLERANT, Options, TaskSpec
+from solvent.runtime.pallets.tasks.stakes import detection_of_one, deterred_gain
+
+SAMPLED, FULL = "sampled", "full"
+
+
+class Assurance(Record):
+    """A task's assurance. ``level`` is ``sampled`` or ``full``. ``detection`` is the chance, in parts per billion, that
+    honest verifiers catch a single false segment. The solver then loses its fee and its stake, ``loss``. Tampering
+    that is worth up to ``deterred`` loses on average, even if some verifiers are careless; that is 0 in tolerant mode.
+    ``text`` says this in one sentence."""
+
+    level: str
+    detection: U32
+    loss: U63
+    deterred: U63
+    text: str
+
+
+def assurance_of(
+    spec: TaskSpec, estimate: Estimate, market: MarketParameters, options: Options = NO_OPTIONS
+) -> Assurance:
+    """Return the assurance of a task with this price."""
+    coverage, stake = coverage_of(spec, options), estimate.solver_lock
+    deterred = 0 if spec.mode == TOLERANT else deterred_gain(stake, estimate.solver_fee, *coverage, market)
+    figures = detection_of_one(*coverage, PARTS), stake, deterred
+    return Assurance(FULL if options.full_audit else SAMPLED, *figures, describe_assurance(spec.mode, *figures))
+
+
+def describe_assurance(mode: str, detection: int, loss: int, deterred: int) -> str:
+    """Return the sentence of an `Assurance`."""
+    caught = (
+        f"is caught with probability {_show_chance(detection)}; the solver then loses its fee and a stake of "
+        f"{show_amount(loss, 'down')}"
+    )
+    if mode == TOLERANT:
+        return f"A single segment beyond the tolerance {caught}, but tampering within the tolerance is not detected."
+    return f"A single false segment {caught}, so tampering worth up to {show_amount(deterred, 'down')} does not pay."
+
+
+def _show_chance(parts: int) -> str:
+    """Return a chance as a percentage with at most two decimals, rounded down."""
+    whole, hundredths = divmod(parts * 10_000 // PARTS, 100)
+    return f"{whole}.{hundredths:02}".rstrip("0").rstrip(".") + "%"
