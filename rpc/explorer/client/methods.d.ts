@@ -266,7 +266,7 @@ export interface MethodTypes {
    * Return the itemized cost of a task at its price limit, which is what `tasks.submit` would escrow. Takes the
    * encoded spec and programs, and the encoded `Options` of `tasks.submit_with_options`.
    */
-  "tasks_estimate": { params: [spec: string, program: string, initProgram: string, options?: string | null] | { spec: string; program: string; initProgram: string; options?: string | null }; result: AssuredEstimate };
+  "tasks_estimate": { params: [spec: string, program: string, initProgram: string, options?: string | null] | { spec: string; program: string; initProgram: string; options?: string | null }; result: Estimate };
   /**
    * Return a task's spec, price, proof, audits, payments and disputes, or null if it is unknown. Fails with -32001 if
    * the task ended without a model and was pruned, but is in the node's index.
@@ -592,9 +592,6 @@ export interface Ancestor { task: string; mode: string; firstStep: number; steps
  */
 export interface Assurance { level: string; detection: string; loss: string; deterred: string; text: string }
 
-/** A task's price, as in its record, and the `assurance` that it buys. */
-export interface AssuredEstimate { program_gas: { hash: string; gas: string }; init_gas: { hash: string; gas: string }; noise_operations: string; distance_operations: string; gas: string; audit_gas: string; profile_gas: string; solver_fee: string; verifier_fee: string; profile_fee: string; treasury_fee: string; jackpot_fee: string; listing_fee: string; escrow: string; solver_lock: string; verifier_lock: string; training_blocks: string; verdict_blocks: string; challenge_blocks: string; profile_blocks: string; assurance: { level: string; detection: string; loss: string; deterred: string; text: string } }
-
 /**
  * A verifier's audit: the segments that it drew, and those that it found wrong. Heights are finalized heights. Its
  * `witness` is `proven` once it can no longer be refuted. If the witness is a forced error, finding it pays `jackpot`.
@@ -726,7 +723,7 @@ export interface Error { pallet: string; code: string; message: string }
 export interface ErrorDocs { name: string; docs: string }
 
 /** The price of a task at its limit, part by part, in units; gas in thousands of scalar operations. */
-export interface Estimate { program_gas: { hash: string; gas: string }; init_gas: { hash: string; gas: string }; noise_operations: string; distance_operations: string; gas: string; audit_gas: string; profile_gas: string; solver_fee: string; verifier_fee: string; profile_fee: string; treasury_fee: string; jackpot_fee: string; listing_fee: string; escrow: string; solver_lock: string; verifier_lock: string; training_blocks: string; verdict_blocks: string; challenge_blocks: string; profile_blocks: string }
+export interface Estimate { program_gas: { hash: string; gas: string }; init_gas: { hash: string; gas: string }; noise_operations: string; distance_operations: string; gas: string; audit_gas: string; profile_gas: string; solver_fee: string; verifier_fee: string; profile_fee: string; treasury_fee: string; jackpot_fee: string; listing_fee: string; escrow: string; solver_lock: string; verifier_lock: string; training_blocks: string; verdict_blocks: string; challenge_blocks: string; profile_blocks: string; assurance: { level: string; detection: string; loss: string; deterred: string; text: string } }
 
 /**
  * An event with its position on the chain. `extrinsic` is the index of the body item that emitted it, or -1 for a
