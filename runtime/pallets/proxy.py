@@ -30,7 +30,9 @@ PERMITTED = {
     WORKER: {
         "workers": ("register", "set_ask", "declare", "set_limits", "set_terms", "bond_more"),
         "tasks": ("accept", "decline", "heartbeat", "attach_losses"),
-        "proofs": ("register", "accept_audit", "decline", "submit_verdict", "open_witness", "open_sample", "take_share"),
+        "proofs": (
+            "register", "accept_audit", "decline", "submit_verdict", "open_witness", "open_sample", "take_share",
+        ),
         "blobs": ("challenge_chunk",),
         **dict.fromkeys(("disputes", "reports", "magnitudes", "profiles", "jackpot"), ALL),
     },
