@@ -9,11 +9,11 @@ from __future__ import annotations
 
 import logging
 from collections import Counter
-from collections.abc import AsyncGenerator, AsyncIterator
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable
 from contextlib import aclosing, asynccontextmanager, suppress
 from pathlib import Path
 from tempfile import NamedTemporaryFile
-from typing import Any
+from typing import Any, TypeVar
 
 import trio
 
@@ -22,6 +22,8 @@ from solvent.node.blobs.errors import BlobUnavailable
 from solvent.node.blobs.parts import UNITS_SUFFIX
 from solvent.node.blobs.store import BlobStore, Entry, read_owner
 from solvent.node.blobs.units import UNIT_BYTES
+
+T = TypeVar("T")
 
 SAVED_SUFFIX = ".saved"
 """The suffix of the file with the size of a blob that is in the bucket."""
@@ -50,6 +52,9 @@ class BucketStore(BlobStore):
         self._has_work = trio.Event()
         self.failure = ""
         """Why the bucket is unavailable; empty while it works."""
+        self._is_readable = True
+        """False after a failed read. A bucket that is only full can still be read."""
+        self._next_warning = 0.0
         for path in self.folder.glob(f"??/*{SAVED_SUFFIX}"):
             with suppress(ValueError):  # torn by a crash: the survey finds the blob again
                 self._add_saved(bytes.fromhex(path.stem), int(path.read_text()), read_owner(path))
@@ -91,7 +96,7 @@ class BucketStore(BlobStore):
         self._has_work.set()
 
     def require_readable(self, root: bytes) -> None:
-        if self.failure and root in self._remote:
+        if not self._is_readable and root in self._remote:
             raise BlobUnavailable(f"blob {root.hex()} cannot be read now: {self.failure}")
 
     async def pieces(self, root: bytes, start: int, end: int) -> AsyncGenerator[bytes, None]:
@@ -102,11 +107,7 @@ class BucketStore(BlobStore):
             return
         self._entries[root].used = self._tick()
         for first in range(start, end, RANGE_BYTES):
-            try:
-                data = await self._bucket.get(root, first, min(first + RANGE_BYTES, end))
-            except BlobUnavailable as error:
-                self._on_failure(error)
-                raise
+            data = await self._ask(self._bucket.get(root, first, min(first + RANGE_BYTES, end)))
             for at in range(0, len(data), UNIT_BYTES):
                 yield data[at : at + UNIT_BYTES]
 
@@ -136,29 +137,35 @@ class BucketStore(BlobStore):
 
     async def run(self) -> None:
         """Copy new blobs to the bucket and delete evicted ones, until cancelled. After a failure, start over."""
-        next_warning = 0.0
         while True:
             try:
                 await self._reconcile()
-                if self.failure:
-                    logger.warning("the blob store %s works again", self._bucket.url)
-                self.failure, next_warning = "", 0.0
-                while not self.failure:
+                self._is_readable = True
+                while self._is_readable:
                     await self._step()
             except (BlobUnavailable, OSError) as error:
                 self._on_failure(error)
-                if trio.current_time() >= next_warning:
-                    next_warning = trio.current_time() + WARNING_SECONDS
-                    logger.warning("%s; new blobs stay on disk until it works again", error)
                 await trio.sleep(RETRY_SECONDS)
 
     def _on_failure(self, error: Exception) -> None:
         self.failure = str(error)
-        self._has_work.set()
+        if trio.current_time() >= self._next_warning:
+            self._next_warning = trio.current_time() + WARNING_SECONDS
+            logger.warning("%s; new blobs stay on disk until it works again", error)
+
+    async def _ask(self, reading: Awaitable[T]) -> T:
+        """Read from the bucket. If that fails, refuse further reads until the next survey succeeds."""
+        try:
+            return await reading
+        except BlobUnavailable as error:
+            self._on_failure(error)
+            self._is_readable = False
+            self._has_work.set()
+            raise
 
     async def _reconcile(self) -> None:
         """Learn the blobs that only the bucket knows, as after the loss of the disk, and those that it has lost."""
-        sizes, incomplete = await self._bucket.survey()
+        sizes, incomplete = await self._ask(self._bucket.survey())
         for root in [root for root in self._saved if sizes.get(root) != self._entries[root].size]:
             self._saved.remove(root)
             if root in self._remote:
@@ -186,6 +193,9 @@ class BucketStore(BlobStore):
         elif self._unsaved:
             await self._save(next(iter(self._unsaved)))
         else:
+            if self.failure:
+                logger.warning("the blob store %s works again", self._bucket.url)
+            self.failure = ""
             await self._has_work.wait()
 
     async def _save(self, root: bytes) -> None:

@@ -119,7 +119,7 @@ def world(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[World]:
         made.found_network(tmp_path / "staging")
         yield made
         for child in family.children.values():
-            print(f"--- {child.name}\n{child.tail(12)}")
+            print(f"--- {child.name}\n{child.tail(6)}")
     shutil.rmtree(tmp_path / "disk")  # gigabytes
 
 

@@ -28,12 +28,13 @@ class Files:
     """A file system that can fail, and that must not be called from the event loop."""
 
     def __init__(self) -> None:
-        self._files, self.is_down = fsspec.filesystem("file", auto_mkdir=True), False
+        self._files = fsspec.filesystem("file", auto_mkdir=True)
+        self.is_down = self.is_full = False
 
     def __getattr__(self, name: str) -> Any:
         def call(*arguments: Any, **options: Any) -> Any:
             assert threading.current_thread() is not threading.main_thread()
-            if self.is_down:
+            if self.is_down or (self.is_full and name == "put_file"):
                 raise ConnectionError("no route")
             return getattr(self._files, name)(*arguments, **options)
 
@@ -100,6 +101,16 @@ async def test_an_outage_loses_nothing_even_across_a_restart(files: Files, tmp_p
 
 
 @pytest.mark.trio
+async def test_a_full_bucket_is_still_read(files: Files, tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    async with running(files, tmp_path) as store:
+        before, files.is_full = await save(store, content(2)), True
+        put(store, content(3))
+        await until(lambda: bool(store.failure))
+        assert await read(store, before) == content(2)
+    assert "new blobs stay on disk" in caplog.text
+
+
+@pytest.mark.trio
 async def test_a_new_disk_learns_the_bucket_and_a_blob_that_it_lost_is_dropped(files: Files, tmp_path: Path) -> None:
     async with running(files, tmp_path) as store:
         kept, lost = await save(store, content(2)), await save(store, b"")
@@ -124,6 +135,7 @@ async def test_peers_get_blobs_from_the_bucket_and_an_outage_is_not_damage(files
         with pytest.raises(BlobUnavailable):
             await asker.get(root)
         files.is_down = False
+        await until(lambda: store.is_settled)
         assert await asker.get(root, UNIT_BYTES) == content(9)[UNIT_BYTES:]
 
 
