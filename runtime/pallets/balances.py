@@ -361,7 +361,7 @@ def move_held(ctx: Context, who: bytes, reason: bytes, to: bytes, amount: int) -
     """Pay held units of ``who`` to the free balance of ``to``."""
     if amount == 0:
         return
-    _take_held(ctx.state, who, reason, amount, is_lost=to != who)
+    _take_held(ctx.state, who, reason, amount, is_lost=True)
     _note_loss(ctx, who)
     credit(ctx, to, amount)
     ctx.deposit(HeldMoved(who, reason, to, amount))

@@ -67,6 +67,21 @@ def test_a_dispute_between_proxies_is_told_as_one_between_their_accounts(tmp_pat
         view.indexes.close()
 
 
+@pytest.mark.extended
+def test_a_workers_standing_names_the_cap_that_keeps_it_from_a_task(tmp_path: Path) -> None:
+    market = AllProxied(tmp_path, chain=LedgerChain(rules=newest_version()))
+    market.chain.skip(2)
+    market.solver("//Solver1")
+    assert market.chain.submit("//Solver1", proxy.AddProxy(account("//Solver1//key"), caps.WORKER, 10**8)).ok
+    market.submit(tiny_task())
+    market.chain.skip(3)
+    view = View(market.chain, tmp_path)
+    try:
+        assert "left of the proxy's cap" in str(ask(view, "workers_standing", to_ss58(account("//Solver1"))))
+    finally:
+        view.indexes.close()
+
+
 def test_each_event_of_a_batch_leads_to_its_own_call() -> None:
     chain = LedgerChain(rules=newest_version())
     chain.skip(2)

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from solvent.bench.weights.weighing import give_held
 from solvent.runtime import registry
 from solvent.runtime.block import Call
 from solvent.runtime.codec import Record
 from solvent.runtime.executive import validate_extrinsic
 from solvent.runtime.pallet import EventRecord
-from solvent.runtime.pallets import balances, caps, nonces, proofs, proxy, system, tasks, utility, workers
+from solvent.runtime.pallets import balances, caps, disputes, nonces, proofs, proxy, system, tasks, utility, workers
 from solvent.runtime.weights import CALLS
 from tests.market.market import SOLVERS, SUBMITTER, TOKEN, Market, submission, with_salt
 from tests.support.chain import account, build_call
@@ -187,6 +188,14 @@ def test_a_submitter_key_spends_its_cap_once_and_touches_only_its_own_tasks(mark
     receipts = market.author(*((KEY, carried(call, SUBMITTER)) for call in calls))
     assert [one.error.code for one in receipts] == ["NotPermitted", "CapExceeded", "", "CapExceeded"]
     market.submit(SUBMITTER, submission(second))
+
+
+def test_a_dispute_bond_from_before_the_upgrade_counts_against_a_worker_key(market: Market) -> None:
+    state, worker = market.state, caps.Proxy(account(KEY), caps.WORKER, CAP, 0)
+    give_held(state, account(SOLVER), TOKEN, {disputes.bond_reason(7): 5, b"group:a": 100})
+    for _ in range(2):
+        proxy.count_contested(state)
+    assert caps.at_risk(state, account(SOLVER), worker) == 5
 
 
 def test_a_batch_makes_all_of_its_calls_or_none(market: Market) -> None:

@@ -52,7 +52,7 @@ class Theft:
         market.tip = chance.choice([0] * 12 + [CAP // 200, 2 * CAP])
         calls = [draw_call(chance, market, market.proxy.kind, CAP) for _ in range(chance.choice([0, 0, 1, 3]))]
         if chance.random() < 0.12:
-            fee, verifiers = chance.choice([1, 2, 4, 30]) * TOKEN, chance.randint(1, 2)
+            fee, verifiers = chance.choice([1, 2, 4, 8, 300]) * TOKEN, chance.randint(1, 2)
             plan = TaskPlan(segments=3, interval=2, verifiers=verifiers, fee=fee, salt=market.number, training_blocks=8)
             market.submit(OWNER if self.role == "submitter" else SUBMITTER, plan)
         if self.role != "submitter" and chance.random() < 0.05:
@@ -83,10 +83,13 @@ class Theft:
                     self.losses.update(fee=event.fee - event.tip, tip=event.tip)
 
     def play(self) -> None:
-        """Steal, revoke, and let every deadline pass while more tasks arrive."""
+        """Steal, tip away what is left of the cap, revoke, and let every deadline pass while more tasks arrive."""
         market = self.market
         for _ in range(BLOCKS):
             self.step(self.draw_acts())
+        for halvings in range(12):
+            market.tip = CAP >> halvings
+            self.step([(OWNER, draw_call(self.chance, market, market.proxy.kind, CAP)) for _ in range(3)])
         market.own(proxy.RemoveProxy(account(KEY)))
         market.players.pop(OWNER, None)
         for block in range(10 * BLOCKS):
@@ -115,7 +118,7 @@ def test_a_thief_with_accomplices_takes_at_most_the_cap() -> None:
     thefts = [steal(number) for number in range(len(ROLES))]
     losses = sum((theft.losses for theft in thefts), Counter[str]())
     assert losses.keys() >= {"fee", "tip", "bond", "dispute", "task"}, "the games must lose money in these ways"
-    assert max(theft.worst for theft in thefts) > CAP * 3 // 4, "the games must come near the cap"
+    assert max(theft.worst for theft in thefts) > CAP * 99 // 100, "the games must come near the cap"
 
 
 @pytest.mark.slow

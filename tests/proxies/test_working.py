@@ -62,6 +62,17 @@ def test_at_its_cap_a_worker_takes_no_job_and_still_wins_the_dispute_at_hand(rol
         market.check()
 
 
+def test_a_worker_warns_once_when_most_of_its_cap_is_spent() -> None:
+    with open_market("solver") as market:
+        market.tip = CAP * 4 // 5
+        market.step([(OWNER, workers.SetAsk("solver", 2, 1))])
+        market.tip = 0
+        for _ in range(3):
+            market.wake(OWNER)
+            market.step()
+        assert market.log().count("cap near") == 1
+
+
 @pytest.mark.parametrize("is_shared", [True, False])
 def test_a_proxy_trains_a_private_task_that_is_shared_with_it_and_declines_another(
     is_shared: bool, monkeypatch: pytest.MonkeyPatch
