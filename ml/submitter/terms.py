@@ -225,7 +225,7 @@ def _window_for(client: Client, bundle: Bundle, spec: TaskSpec, wanted: int | st
     usual, network = price(client, bundle, spec, plain), client.read(system.PARAMETERS)
     if isinstance(wanted, str):
         start = sum(kind.bytes for _, _, kind in check_bytes(bundle.record.init or bundle.record.train).start_state)
-        fetching = data_blocks(spec, start, tasks.carried_bytes(network.block))
+        fetching = network.market.acceptance_blocks + data_blocks(spec, start, tasks.carried_bytes(network.block))
         wanted = min(usual.challenge_blocks + fetching + usual.training_blocks, network.market.maximum_training_blocks)
     return wanted if wanted > usual.challenge_blocks else 0
 

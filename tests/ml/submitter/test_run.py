@@ -219,6 +219,21 @@ def test_a_run_demands_a_withheld_model_if_its_budget_allows(
     assert count_gone(client) <= run.journal.limit
 
 
+def test_a_window_for_a_replay_outlasts_a_slow_training_and_is_in_the_quote(compiled: Compile, tmp_path: Path) -> None:
+    client = open_market(tmp_path)
+    usual, patient, brief = (
+        Run.create(seed(SUBMITTER), client, compiled, Single(), replace(SEEDED, challenge_blocks=blocks), "digits")
+        for blocks in (None, "replay", 1)
+    )
+    assert brief.quote.total == usual.quote.total < patient.quote.total
+    patient.start(patient.quote.total)
+    priced = client.read(tasks.TASKS, patient.submit_round()[0]).estimate
+    assert priced == patient.quote.rounds[0][0].offer.estimate
+    assert priced.challenge_blocks > priced.training_blocks + usual.quote.rounds[0][0].offer.estimate.challenge_blocks
+    with pytest.raises(WrongRequest, match="1 or more, or 'replay'"):
+        replace(SEEDED, challenge_blocks="soon")
+
+
 def test_a_shard_that_cannot_be_fetched_is_replaced(
     compiled: Compile, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -1,0 +1,78 @@
+"""`solvent task verify`, and a withheld model, against a node and dishonest workers as processes."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from solvent.cli.processes import Child, Family, free_port
+from solvent.client import Client
+from solvent.runtime.codec import encode
+from solvent.runtime.crypto import derive_seed
+from solvent.runtime.pallets import disputes, system, tasks
+from tests.scenarios.test_processes import answers, start_node, wait
+from tests.scenarios.tiny import program_bytes, tiny_task
+
+pytestmark = pytest.mark.story
+
+
+class Stage:
+    """A node with a verifier that replays nothing, and a task that waits for a solver. Mutable."""
+
+    def __init__(self, family: Family, client: Client, folder: Path) -> None:
+        self.family, self.client, self.folder = family, client, folder
+        tiny, seed = tiny_task(), derive_seed("//Submitter")
+        self.task = tasks.task_id(tiny.spec)
+        for blob in (tiny.data_blob, tiny.scalars_blob):
+            client.put_blob(blob, seed)
+        plain = tasks.Submit(encode(tiny.spec), program_bytes(tiny.program), program_bytes(tiny.init_program), ())
+        counted = tasks.SubmitCounted(plain, tasks.count_distinct(plain, client.read(system.PARAMETERS).market))
+        call = tasks.SubmitWithOptions(counted, tasks.Options(challenge_blocks=50))
+        assert client.submit_and_wait(seed, "tasks", call).ok
+        self.work("verifier", "rubber-stamp")
+
+    def work(self, role: str, strategy: str) -> None:
+        options = ("--strategy", strategy, "--url", self.client.url, "--work-dir", str(self.folder / "workers"))
+        self.family.start(role, "worker", role, "--suri", f"//{role.title()}", *options)
+
+    def command(self, name: str, *options: str) -> Child:
+        return self.family.start(name, "task", name, f"0x{self.task.hex()}", "--url", self.client.url, *options)
+
+    @property
+    def record(self) -> tasks.Task:
+        found: tasks.Task = self.client.read(tasks.TASKS, self.task)
+        return found
+
+
+@pytest.fixture
+def stage(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Stage]:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
+    port = free_port()
+    with Family(tmp_path / "logs") as family, Client(f"http://127.0.0.1:{port}", patience=0.5) as client:
+        start_node(family, tmp_path, port, "--block-time", "0.2")
+        wait(lambda: answers(client) and client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE)
+        yield Stage(family, client, tmp_path)
+
+
+def test_verify_gets_a_solver_slashed_that_skipped_a_segment(stage: Stage) -> None:
+    verify = stage.command("verify", "--json")
+    wait(lambda: "no proof yet" in verify.tail(), log=verify.tail)
+    stage.work("solver", "skip")
+    wait(lambda: not verify.running, 180, verify.tail)
+    printed, stake = verify.tail(1_000), stage.record.estimate.solver_lock
+    document = json.loads(printed[printed.index("{") :])
+    assert (document["outcome"], document["slashed"], document["reward"]) == ("refuted", str(stake), str(stake // 2))
+    assert f"Opened the dispute about segment {document['false_segment']}." in printed
+
+
+def test_watch_demands_a_withheld_model_which_stops_the_settlement(stage: Stage) -> None:
+    watch = stage.command("watch", "--suri", "//Submitter")
+    wait(lambda: "waiting for a solver" in watch.tail(), log=watch.tail)
+    stage.work("solver", "withhold")
+    wait(lambda: "Demanded the model" in watch.tail(), 120, watch.tail)
+    record = stage.record
+    demand = stage.client.read(disputes.DEMANDS, disputes.DemandKey(stage.task, tasks.segment_count(record.spec)))
+    assert (record.status, demand.demander, demand.open) == ("disputed", record.submitter, True)
