@@ -28,6 +28,7 @@ from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import replay
 from solvent.ml.workers.audit.challenging import commit_challenge, has_challenges, require_bond
 from solvent.ml.workers.audit.withheld import StateMissing
+from solvent.ml.workers.common.closed import find_readers
 from solvent.ml.workers.common.jobs import ThreadedJobs
 from solvent.ml.workers.common.journal import Field, Journal
 from solvent.ml.workers.common.session import CallFailed, Session, claim_folder
@@ -42,6 +43,10 @@ from solvent.runtime.trees import hash_tagged
 
 Say = Callable[[str], object]
 CERTIFIED = "`solvent task result --folder DIR` and `solvent verify DIR --replay all`"
+OWN_AUDIT = (
+    "No verifier has passed it yet. If none comes, its submitter is drawn, provided that it runs `solvent worker "
+    "verifier` with its own account."
+)
 ATTEMPT, CHALLENGED = "attempt", "challenged"
 """Notes: the attempt and solver whose proof is being checked, and that this account has challenged it."""
 
@@ -354,6 +359,8 @@ class Verification(Whistleblower):
         if obstacle := self._find_obstacle(task, board):
             return self._end(task, Outcome.INCOMPLETE, f"{scope} {obstacle}")
         yield from self._once(scope)
+        if board.phase == SEARCHING and proofs.is_unaudited(board) and find_readers(self.session, self.name):
+            yield from self._once(OWN_AUDIT)
         if board.phase == WINDOW and not self._has_checked(self.name, task):
             self._check(self.name, task, board, proof)
         if has_challenges(self.session, self.name):
