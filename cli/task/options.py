@@ -255,6 +255,11 @@ task_options = combine(
         help="Ask for a longer challenge window, and pay the workers for the wait. replay: long enough for `task "
         "verify` to replay every segment on one slow core.",
     ),
+    option(
+        "--min-speed", type=float, metavar="GFLOPS",
+        help="Draw only workers that promise this many GFLOP/s; deadlines and the challenge window shrink with it. "
+        "Default: none, or the least that a large task needs.",
+    ),
     option("--seed", type=click.IntRange(0, 2**64 - 1), help="Seed for weights and sample order. Default: random."),
     NODE_URL,
     JSON,

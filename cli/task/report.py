@@ -125,6 +125,8 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
     if needs.rules > system.FIRST_RULES:
         able = f"solvers: {needs.solvers}, verifiers: {needs.verifiers}"
         say(f"It needs workers that support runtime version {needs.rules}. This network has {able}.")
+    if needs.min_speed:
+        say(f"Its deadlines assume {needs.min_speed:,g} GFLOP/s, which its workers must promise (--min-speed).")
     for line in filter(None, (describe_price(offer), needs.obstacle, lacking)):
         say(line)
     audits = (
@@ -182,6 +184,7 @@ def estimate_document(offer: Offer, chosen: Chosen | None) -> dict[str, Any]:
             "deterred": str(offer.assurance.deterred),
             "text": offer.assurance.text,
         },
+        "min_speed": needs.min_speed,
         "obstacle": needs.obstacle,
         "readers": describe_readers(chosen, stays_at_home(bundle)),
     }

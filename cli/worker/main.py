@@ -49,6 +49,7 @@ def command() -> None:
     """
 
 
+SPEED = click.FloatRange(0, 1e9)
 _password_file = click.option(
     "--password-file",
     type=click.Path(dir_okay=False, path_type=Path),
@@ -84,6 +85,13 @@ _options = combine(
         type=click.IntRange(1, 256),
         help="Run at most this many trainings or replays at once; others wait for up to a quarter of their time. "
         "Default: cores / --threads.",
+    ),
+    click.option(
+        "--speed",
+        type=SPEED,
+        metavar="GFLOPS",
+        help="Promise this speed on each job, in GFLOP/s. Large tasks name a minimum speed, and their deadlines assume "
+        "it; 0 takes none of them. Default: a quarter of the measured speed, less if jobs share cores.",
     ),
     click.option(
         "--max-memory",
@@ -178,7 +186,24 @@ _offer_options = combine(
 def _read_offer(options: dict[str, Any]) -> Offer:
     from solvent.ml.workers.registration import Offer
 
-    return Offer(*(options[name] for name in ("price", "bond", "capacity", "max_stake", "private_tasks", "max_window")))
+    names = ("price", "bond", "capacity", "max_stake", "private_tasks", "max_window")
+    return Offer(*(options[name] for name in names), speed=_choose_speed(options))
+
+
+def _count_jobs(options: dict[str, Any]) -> int:
+    return int(options["jobs"] or max(1, (os.cpu_count() or 1) // options["threads"]))
+
+
+def _choose_speed(options: dict[str, Any]) -> int:
+    """Return the operations per second to promise. At worst, all of a worker's tasks share its cores."""
+    from solvent.ml.exact.devices import open_backend
+    from solvent.ml.exact.speed import measure_speed, promise_speed
+
+    if options["speed"] is not None:
+        return round(options["speed"] * 10**9)
+    slots = _count_jobs(options) if options["device"] == "cpu" else 1
+    share = min(slots / max(options.get("capacity", 1), 1), 1)
+    return promise_speed(share * measure_speed(open_backend(options["device"], options["threads"])))
 
 
 class WorkerCommand(click.Command):
@@ -238,8 +263,8 @@ def solver(states_url: str, corrupt_step: int | None, corrupt_value: int | None,
     from solvent.ml.adversaries.cheats import solver_strategy
     from solvent.ml.workers.solver import Solver
 
-    offer, strategy = _read_offer(options), solver_strategy(options["strategy"], corrupt_step, corrupt_value)
-    _serve("solver", options, lambda session: Solver(session, offer, strategy, states_url))
+    strategy = solver_strategy(options["strategy"], corrupt_step, corrupt_value)
+    _serve("solver", options, lambda session: Solver(session, _read_offer(options), strategy, states_url))
 
 
 @command.command(cls=WorkerCommand)
@@ -259,8 +284,8 @@ def verifier(friend: bytes | None, **options: Any) -> None:
 
     if (options["strategy"] == "accomplice") != (friend is not None):
         raise click.UsageError("--strategy accomplice and --friend must be used together")
-    offer, strategy = _read_offer(options), verifier_strategy(options["strategy"], friend or b"")
-    _serve("verifier", options, lambda session: Verifier(session, offer, strategy))
+    strategy = verifier_strategy(options["strategy"], friend or b"")
+    _serve("verifier", options, lambda session: Verifier(session, _read_offer(options), strategy))
 
 
 @command.command(cls=WorkerCommand)
@@ -295,10 +320,8 @@ def whistleblower(extra_segments: int, price: int, private_tasks: bool, **option
     from solvent.ml.adversaries.whistleblowers import whistleblower_strategy
     from solvent.ml.workers.whistleblower import Whistleblower
 
-    strategy = whistleblower_strategy(options["strategy"])
-    _serve(
-        "whistleblower", options, lambda session: Whistleblower(session, extra_segments, price, strategy, private_tasks)
-    )
+    terms = extra_segments, price, whistleblower_strategy(options["strategy"]), private_tasks
+    _serve("whistleblower", options, lambda session: Whistleblower(session, *terms, _choose_speed(options)))
 
 
 @command.command()
@@ -406,7 +429,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
         folder = (options["work_dir"] or default_work_dir()) / role / account
         folder.mkdir(parents=True, exist_ok=True)
         threads, waking = options["threads"], Waking()
-        jobs = ThreadedJobs(options["jobs"] or max(1, (os.cpu_count() or 1) // threads), journal, waking)
+        jobs = ThreadedJobs(_count_jobs(options), journal, waking)
         limits = Limits(options["max_memory"] or _usable_memory(), usable_disk(folder, options["max_disk"]))
         hold_memory(limits.memory)
         with claim_folder(folder):

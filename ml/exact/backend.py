@@ -8,12 +8,15 @@ program with its memory, ready to run. `solvent.ml.exact.executor` uses only the
 
 from __future__ import annotations
 
+import mmap
+import tempfile
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 import numpy as np
 
+from solvent.ml.exact.spilling import SPILL_FOLDER
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.operator_base import Application
 from solvent.runtime.vm.schedule import aligned
@@ -109,7 +112,11 @@ class Backend(Protocol):
 
 def allocate(size: int) -> Array:
     """Return ``size`` zero bytes. Arenas, copies of states and a dispute's hashes all come from here."""
-    return np.zeros(size, np.uint8)
+    if (folder := SPILL_FOLDER.get()) is None or not size:
+        return np.zeros(size, np.uint8)
+    with tempfile.TemporaryFile(dir=folder) as file:
+        file.truncate(size)
+        return np.frombuffer(mmap.mmap(file.fileno(), size), np.uint8)
 
 
 def copy_array(array: Array, room: Array | None) -> Array:

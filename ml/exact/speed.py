@@ -39,3 +39,10 @@ def measure_speed(backend: Backend) -> float:
         executor.advance(job, 0, {}, ())
         steps += 1
     return step_time(program) * steps / spent
+
+
+def promise_speed(measured: float) -> int:
+    """Return the operations per second that a worker can safely promise: a quarter of those measured, since real steps
+    are less efficient. It is rounded down to a power of two of GFLOP/s, so that it seldom changes with a restart."""
+    whole = int(measured / 4e9)
+    return 10**9 << whole.bit_length() - 1 if whole else 0

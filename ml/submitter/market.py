@@ -20,6 +20,7 @@ from solvent.runtime.pallets.tasks.needs import list_programs
 from solvent.runtime.pallets.tasks.pricing import largest_value
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.reserves import NO_RESERVES, Reserves, compute_reservation, compute_reserves
+from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.stakes import covered_by
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
@@ -63,6 +64,8 @@ class Needs(NamedTuple):
     going: int | None = None
     options: Options = NO_OPTIONS
     assurance: Assurance | None = None
+    min_speed: float = 0.0
+    """In GFLOP/s."""
 
 
 def needs_of(
@@ -74,8 +77,10 @@ def needs_of(
     solvers = len(find_knowing(client, workers.SOLVER, optional))
     verifiers = len(find_knowing(client, workers.VERIFIER, optional if options.full_audit else rules))
     obstacle = find_obstacle(client, spec, estimate, reserves_for(client, bundle, spec, estimate, options), footprint)
+    obstacle = obstacle or _find_too_slow(client, spec, options.minimum_speed)
     assurance = tasks.assurance_of(spec, estimate, client.read(system.PARAMETERS).market, options)
-    return Needs(optional, solvers, verifiers, obstacle, going_price(client), options, assurance)
+    speed = speed_in_operations(options.minimum_speed, client.read(system.PARAMETERS).block) / 1e9
+    return Needs(optional, solvers, verifiers, obstacle, going_price(client), options, assurance, speed)
 
 
 def wants_recomputation(client: Client, bundle: Bundle, spec: TaskSpec) -> bool:
@@ -162,6 +167,21 @@ def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate, reserves: 
             return (
                 f"{waits}: it needs {memory:,} MiB of memory and {disk:,} MiB of disk, and {able} allow that much. "
                 "Smaller batches take less memory, fewer checkpoints less disk."
+            )
+    return ""
+
+
+def _find_too_slow(client: Client, spec: TaskSpec, speed: int) -> str:
+    """Explain that too few workers promise a task's minimum speed. Empty if enough do."""
+    terms = list(client.items(workers.TERMS)) if speed else []
+    for role, wanted in ((workers.SOLVER, 1), (workers.VERIFIER, spec.verifiers)) if speed else ():
+        promised = sorted([0] * wanted + [one.speed for (_, where), one in terms if where == role])[-wanted]
+        if promised < speed:
+            block = client.read(system.PARAMETERS).block
+            needed, there = (speed_in_operations(one, block) / 1e9 for one in (speed, promised))
+            return (
+                f"It would wait for a {role}: it needs {needed:,g} GFLOP/s, and they promise {there:,g}. "
+                "Fewer steps per task need less (`task train` divides a training into parts)."
             )
     return ""
 

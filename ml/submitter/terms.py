@@ -17,6 +17,7 @@ from solvent.ml.submitter.continuing import FRESH, Part, Start, choose_part, cho
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.files import UPLOADED, Hosting
 from solvent.ml.submitter.market import Needs, needs_of, require_room, reserves_for, usual_limit, wants_recomputation
+from solvent.ml.submitter.pace import MOST_GFLOPS, choose_pace, count_training_blocks
 from solvent.ml.submitter.private import find_chosen
 from solvent.ml.submitter.results import MODEL
 from solvent.ml.submitter.sizing import choose_cheapest, divide_audit, list_alternatives
@@ -88,8 +89,13 @@ class Request:
     """``sampled`` (the default) replays a few segments; ``full`` replays all, divided among the ``verifiers``."""
     value: float | str | None = None
     """What tampering with the model might be worth, in SOLV. Stake and audits are sized so that it loses on average."""
+    min_speed: float | None = None
+    """Draw only workers that promise this many GFLOP/s, and set the deadlines by it. By default there is none, unless
+    the training would not fit the network's longest deadline; then it is the lowest power of two that does."""
 
     def __post_init__(self) -> None:
+        if self.min_speed is not None and not 0 < self.min_speed <= MOST_GFLOPS:
+            raise WrongRequest(f"`min_speed` is {self.min_speed}; it must be above 0 and at most {MOST_GFLOPS:,}")
         if self.mode not in (tasks.EXACT, tasks.TOLERANT):
             raise WrongRequest(f"`mode` is {self.mode!r}; it must be {tasks.EXACT} or {tasks.TOLERANT}")
         if self.mode == tasks.EXACT and (self.precision or self.tau_max):
@@ -191,15 +197,13 @@ def spec_of(client: Client, bundle: Bundle, request: Request, part: Part | None 
     """Build a task's spec, by default with a deadline that a slow solver meets. ``part`` overrides the start."""
     with stage("hashing the task"):
         spec = bundle.spec(terms_of(client, bundle, request, part or choose_part(client, bundle, request.start)))
-    return spec if request.training_blocks else allow_time(client, bundle, spec)
+    return spec if request.training_blocks else allow_time(client, bundle, spec, request)
 
 
-def allow_time(client: Client, bundle: Bundle, spec: TaskSpec) -> TaskSpec:
+def allow_time(client: Client, bundle: Bundle, spec: TaskSpec, request: Request = USUAL) -> TaskSpec:
     """Return the spec with at least three times the shortest training deadline that the chain accepts."""
     market = market_of(client)
-    init = check_bytes(bundle.record.init) if bundle.record.init else None
-    options = Options(recompute=wants_recomputation(client, bundle, spec))
-    least = tasks.minimum_training_blocks(spec, check_bytes(bundle.record.train), init, market, options)
+    least = count_training_blocks(client, bundle, spec, choose_pace(client, bundle, spec, request.min_speed))
     blocks = max(spec.training_blocks, 3 * least)
     return replace(spec, training_blocks=min(blocks, market.maximum_training_blocks))
 
@@ -212,16 +216,15 @@ def options_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request
             f"{'`assurance=full`' if is_full else '`value`'} needs runtime version {tasks.OPTIONS_SINCE}, and this "
             f"network runs version {rules}. Until its upgrade, raise `audits` or `verifiers`"
         )
-    window = _window_for(client, bundle, spec, request.challenge_blocks)
-    recompute = wants_recomputation(client, bundle, spec)
-    return Options(full_audit=is_full, challenge_blocks=window, recompute=recompute, deterred=request.deterred)
+    paced = choose_pace(client, bundle, spec, request.min_speed)
+    window = _window_for(client, bundle, spec, paced, request.challenge_blocks)
+    return replace(paced, full_audit=is_full, challenge_blocks=window, deterred=request.deterred)
 
 
-def _window_for(client: Client, bundle: Bundle, spec: TaskSpec, wanted: int | str | None) -> int:
-    """Return the challenge window to ask for, in blocks; 0 if the default is long enough."""
+def _window_for(client: Client, bundle: Bundle, spec: TaskSpec, plain: Options, wanted: int | str | None) -> int:
+    """Return the challenge window to ask for, in blocks; 0 if that of the ``plain`` options is long enough."""
     if wanted is None:
         return 0
-    plain = Options(recompute=wants_recomputation(client, bundle, spec))
     usual, network = price(client, bundle, spec, plain), client.read(system.PARAMETERS)
     if isinstance(wanted, str):
         start = sum(kind.bytes for _, _, kind in check_bytes(bundle.record.init or bundle.record.train).start_state)

@@ -15,6 +15,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
+from solvent.runtime.pallets.tasks.speed import speed_in_gas
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.storage import Worker
 from solvent.runtime.releases.versions import worker_version
@@ -32,7 +33,8 @@ class OfferNotPossible(SolventError):
 class Offer:
     """What a worker asks for and stakes: price for a unit of gas, bond in units of balance, jobs held at once, or 0 to
     finish those at hand. It stakes at most ``max_stake`` units on one job, and takes ``private`` tasks that name it.
-    It takes no task that asks for a challenge window of more than ``max_window`` blocks."""
+    It takes no task that asks for a challenge window of more than ``max_window`` blocks, or for more than its
+    ``speed``, in scalar operations per second."""
 
     price: int
     bond: int
@@ -40,6 +42,7 @@ class Offer:
     max_stake: int | None = None
     private: bool = True
     max_window: int | None = None
+    speed: int = 0
 
 
 def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
@@ -48,7 +51,8 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     known: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
     most = consent.ANY_STAKE if offer.max_stake is None else min(offer.max_stake, consent.ANY_STAKE)
     window = consent.ANY_WINDOW if offer.max_window is None else min(offer.max_window, consent.ANY_WINDOW)
-    terms = session.figures.terms = workers.SetTerms(role, most, offer.private, window)
+    speed = speed_in_gas(offer.speed, session.chain.read(system.PARAMETERS).block)
+    terms = session.figures.terms = workers.SetTerms(role, most, offer.private, window, speed)
     is_paused = _is_paused(session, known)
     if _is_leaving(session, None if is_paused else known, offer):
         if known is None or not known.jobs:
@@ -114,7 +118,7 @@ def _state_terms(session: Session, terms: workers.SetTerms) -> None:
         return
     stated: workers.Terms | None = session.chain.read(workers.TERMS, (session.account, terms.role))
     if stated is None or terms != workers.SetTerms(
-        terms.role, stated.maximum_stake, stated.private, stated.longest_window
+        terms.role, stated.maximum_stake, stated.private, stated.longest_window, stated.speed
     ):
         session.call("workers", terms)
         most = None if terms.maximum_stake == consent.ANY_STAKE else terms.maximum_stake

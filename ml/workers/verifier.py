@@ -62,6 +62,7 @@ class Verifier(HasStrategy):
         self.profiling = Auditor(session)
         """Measures tolerant tasks before they are trained."""
         self.strategy = strategy
+        session.room.unload = self._unload
 
     def turn(self) -> bool:
         """Begin what is due for each of this worker's audits and profiles."""
@@ -105,13 +106,25 @@ class Verifier(HasStrategy):
         return job is None or task is None or self.session.may_queue(job.deadline, task.estimate.verdict_blocks)
 
     def _profile(self, name: bytes, stage: str) -> bool:
-        return continue_profile(self.profiling, name, stage)
+        with self.session.room.working(name):
+            return continue_profile(self.profiling, name, stage)
+
+    def _unload(self, name: bytes) -> bool:
+        """Free a task's arrays, unless that would cost a dispute its replay."""
+        auditors = self.auditor, self.profiling
+        if any(auditor.is_playing(name) for auditor in auditors):
+            return False
+        for auditor in auditors:
+            auditor.forget(self.session.room.held - {name})
+        self.session.journal.event("spilled", task=name.hex(), reason="an audit with a larger stake needs its memory")
+        return True
 
     def _work(self, name: bytes, status: str) -> bool:
         """Do what an audit asks of its verifier, unless the job before this one just did it."""
         task: Task | None = self.session.chain.read(tasks.TASKS, name)
         audit = self._audit(name)
-        return task is not None and audit is not None and audit.status == status and self._act(name, task, audit)
+        with self.session.room.working(name):
+            return task is not None and audit is not None and audit.status == status and self._act(name, task, audit)
 
     def leave(self) -> None:
         """Take no new audits. The current ones resume when the worker restarts."""

@@ -35,6 +35,7 @@ from solvent.runtime.pallets.proofs.board import LIVE_STATUSES, is_unaudited
 from solvent.runtime.pallets.proofs.rewards import spoils_share
 from solvent.runtime.pallets.proofs.storage import PASSED, WINDOW
 from solvent.runtime.pallets.tasks import Task, first_segment, segment_count
+from solvent.runtime.pallets.tasks.speed import speed_in_gas
 from solvent.runtime.pallets.tasks.storage import LIVE, PROFILING
 from solvent.runtime.trees import hash_tagged
 
@@ -49,6 +50,7 @@ class Whistleblower(HasStrategy):
         price: int = 1,
         strategy: Strategy | None = None,
         private: bool = True,
+        speed: int = 0,
     ) -> None:
         self.session = session
         self.extra_segments = extra_segments
@@ -56,6 +58,8 @@ class Whistleblower(HasStrategy):
         """What a unit of gas costs this worker: it checks what is expected to bring more."""
         self.private = private
         """Whether it checks other accounts' private tasks that name it."""
+        self.speed = speed
+        """Scalar operations per second. It skips tasks that ask for more, whose disputes would be too fast."""
         self._is_in: bool | None = None
         self._records = Records()
         self._history = History(session.chain)
@@ -139,6 +143,9 @@ class Whistleblower(HasStrategy):
 
     def _has_agreed(self, name: bytes, task: Task) -> bool:
         """Return whether this worker's terms let it begin a check. It finishes its disputes in any case."""
+        needed = read_options(self.session, name).minimum_speed
+        if needed and needed > speed_in_gas(self.speed, self.session.chain.read(system.PARAMETERS).block):
+            return False
         return self.private or task.submitter == self.session.account or find_readers(self.session, name) is None
 
     def _has_checked(self, name: bytes, task: Task) -> bool:

@@ -72,7 +72,7 @@ def test_a_solver_serves_its_checkpoints_itself_and_uploads_the_model_alone(tmp_
         market.run_until(name, "proved")
         stored = len(market.chain.blobs)
         assert market.run_until(name, "settled", "failed", "expired").status == "settled"
-        assert stored == 4, "samples, scalars, the manifest and the last state"
+        assert stored == 5, "samples, scalars, the losses, the manifest and the last state"
         assert len(site.seen) == 1, "the start of the audited segment"
 
 
@@ -86,7 +86,7 @@ def test_a_state_leaves_its_solver_once_somebody_needs_it(tmp_path: Path) -> Non
     name = market.submit(SPARSE)
     market.run_until(name, "proved")
     stored = len(market.chain.blobs)
-    assert stored == 4, "samples, scalars, the manifest and the last state"
+    assert stored == 5, "samples, scalars, the losses, the manifest and the last state"
     assert market.run_until(name, "settled", "failed", "expired").status == "settled"
     brought = solver.session.journal.names().count("state_brought")
     assert brought == len(market.chain.blobs) - stored == 1, "the start of the segment that was drawn"

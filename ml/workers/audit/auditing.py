@@ -49,6 +49,10 @@ class Auditor(Replayer):
             return True
         return play_disputes(self.session, name, partial(self.player, name, spec, proof))
 
+    def is_playing(self, name: bytes) -> bool:
+        """Return whether a dispute about the task has begun here."""
+        return any(key[0] == name for key in list(self._players))
+
     def forget(self, names: set[bytes]) -> None:
         """Drop the cached data of all tasks except these."""
         super().forget(names)

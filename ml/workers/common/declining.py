@@ -47,6 +47,8 @@ def _require_terms(session: Session, task: bytes) -> None:
         return
     if not terms.private and session.chain.read(groups.READERS, task) is not None:
         raise NotAgreed("the task is private, and this worker runs with --no-private-tasks")
+    if (session.chain.read(tasks.OPTIONS, task) or tasks.NO_OPTIONS).minimum_speed > terms.speed:
+        raise NotAgreed("the task's minimum speed is above this worker's --speed")
     lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task))
     if lock is not None and lock.amount > terms.maximum_stake:
         most = format_amount(terms.maximum_stake)

@@ -3,6 +3,10 @@
 A task's *needs* follow from its spec and programs, before anything is downloaded. A worker holds a reservation for
 every task from acceptance until the task ends, so their sum never exceeds the limits. If the disk is full, the files of
 ended tasks are deleted, oldest first.
+
+Otherwise one cheap task could take all of a verifier's memory until it settles, and keep it from auditing others. So an
+audit that stakes more than the idle ones together has them *spilled*: from then on their arrays are files on disk. They
+can still be disputed, and are slower only while the system has to page them.
 """
 
 from __future__ import annotations
@@ -10,10 +14,13 @@ from __future__ import annotations
 import resource
 import shutil
 import threading
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 
+from solvent.ml.exact.spilling import SPILL_FOLDER
+from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.blobs import Item
@@ -25,6 +32,8 @@ PROGRAM_BYTES = GIB
 """What the worker itself may take besides its tasks: Python, NumPy, the stacks of its threads."""
 BLOBS = "blobs"
 """The folder of downloads, beside one folder for each task."""
+SPILLED = "spilled"
+"""The file in a task's folder by which a restarted worker knows that it was spilled."""
 
 
 class TaskRefused(SolventError):
@@ -62,6 +71,12 @@ class Need:
     blobs: tuple[bytes, ...] = ()
     states: int = 0
     """The part of ``disk`` that is for the checkpoints which an auditor keeps."""
+    stake: int = 0
+    """What the worker can lose by the task, in units."""
+
+    def spilled(self) -> Need:
+        """Return the need with its memory on disk."""
+        return replace(self, memory=0, disk=self.disk + self.memory)
 
 
 def data_layout(spec: TaskSpec) -> dict[str, tuple[str, tuple[int, ...]]]:
@@ -95,6 +110,9 @@ class Room:
     limits: Limits
     held: set[bytes] = field(default_factory=set)
     """Tasks whose files must stay, whether or not anything is reserved for them."""
+    unload: Callable[[bytes], bool] = lambda task: False
+    """Frees a task's arrays, unless a dispute needs them, and returns whether it did."""
+    _working: set[bytes] = field(default_factory=set)
     _needs: dict[bytes, Need] = field(default_factory=dict)
     _lock: threading.RLock = field(default_factory=threading.RLock)
 
@@ -112,13 +130,43 @@ class Room:
         with self._lock:
             if task in self._needs:
                 return
+            if self._is_spilled(task):
+                need, is_taken = need.spilled(), True
             if not is_taken:
+                self._spill_for(need)
                 taken = self.reserved_memory()
                 if taken + need.memory > self.limits.memory:
                     raise NoRoom("memory", need.memory, taken, self.limits.memory, len(self._needs))
                 self._make_room(need)
             self._needs[task] = need
             self.held.add(task)
+
+    @contextmanager
+    def working(self, task: bytes) -> Iterator[None]:
+        """Run a task's job. It is not spilled meanwhile; if it was before, its arrays are allocated on disk."""
+        with self._lock:
+            self._working.add(task)
+            token = SPILL_FOLDER.set(self.folder / task.hex() if self._is_spilled(task) else None)
+        try:
+            yield
+        finally:
+            SPILL_FOLDER.reset(token)
+            self._working.discard(task)
+
+    def _is_spilled(self, task: bytes) -> bool:
+        return (self.folder / task.hex() / SPILLED).exists()
+
+    def _spill_for(self, need: Need) -> None:
+        """Spill idle tasks, the cheapest first, until ``need`` fits. Together they must stake less than it does."""
+        idle = [(one.stake, task) for task, one in self._needs.items() if one.memory and task not in self._working]
+        left = need.stake if need.memory <= self.limits.memory else 0
+        for stake, task in sorted(idle):
+            if stake >= left or self.reserved_memory() + need.memory <= self.limits.memory:
+                return
+            self._make_room(replace(need, disk=need.disk + self._needs[task].memory))
+            if self.unload(task):
+                write_atomically(self.folder / task.hex() / SPILLED, b"")
+                self._needs[task], left = self._needs[task].spilled(), left - stake
 
     def keep(self, task: bytes, states: int, is_taken: bool = False) -> None:
         """Reserve at least ``states`` bytes of disk for the checkpoints that an auditor keeps of an admitted task.

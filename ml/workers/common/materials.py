@@ -35,7 +35,7 @@ from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.starts import StartState, fetch_cached
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
-from solvent.runtime.pallets import system, tasks
+from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.reports.claims import count_replays
 from solvent.runtime.pallets.tasks import TaskSpec, segment_job
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes
@@ -187,7 +187,8 @@ def fetch_materials(
     need = compute_need(spec, [program, *filter(None, (init, *programs))], trains, items, recompute)
     start = StartState(session, spec, items, init or program) if items else None
     sealed = tuple(item.root for item in start.sealed) if start else ()
-    session.room.admit(task, replace(need, blobs=(*need.blobs, *sealed)), is_taken)
+    lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task))
+    session.room.admit(task, replace(need, blobs=(*need.blobs, *sealed), stake=lock.amount if lock else 0), is_taken)
     inputs = fetch_inputs(blobs_of(session, task, hosted), spec, session.folder / BLOBS)
     threads = max(1, min(session.threads, os.cpu_count() or 1))
     folder = session.folder / task.hex()

@@ -379,9 +379,10 @@ export interface CallTypes {
   "blobs.post_chunk": { placement: Bytes; item: Integer; chunk: Integer; data: Bytes; path: Array<Bytes> };
   /**
    * Be drawn in `role` only for jobs that stake at most `maximum_stake`, for private tasks if `private`, and for tasks
-   * that ask for a challenge window of at most `longest_window` blocks.
+   * that ask for a challenge window of at most `longest_window` blocks and a minimum speed of at most `speed` gas per
+   * block.
    */
-  "workers.set_terms": { role: string; maximum_stake: Integer; private: boolean; longest_window: Integer };
+  "workers.set_terms": { role: string; maximum_stake: Integer; private: boolean; longest_window: Integer; speed: Integer };
   /** Offer to work in `role` with a bond; `price` is for a unit of gas, `capacity` the jobs held at once. */
   "workers.register": { role: string; bond: Integer; price: Integer; capacity: Integer };
   /** Ask for another price or capacity. A capacity of 0 pauses. */

@@ -21,11 +21,11 @@ from solvent.runtime.state import State
 from solvent.runtime.vm.gas import gas_units
 
 
-def replay_blocks(ctx: Context, game: Game) -> int:
-    """Return the number of blocks allowed for the replay that the due move needs."""
+def replay_blocks(ctx: Context, game: Game, speed: int = 0) -> int:
+    """Return the number of blocks allowed for the replay that the due move needs, at a task's minimum ``speed``."""
     root = game.claim.job.program
     time = gas_units(replay_time(tasks.checked_program(ctx, root), game, RECOMPUTATION.get(ctx.state, root)))
-    return -(-time // parameters(ctx.state).gas_per_block)
+    return -(-time // max(parameters(ctx.state).gas_per_block, speed))
 
 
 def due_gas(ctx: Context, game: Game) -> int:
@@ -53,9 +53,10 @@ def start_clock(ctx: Context, dispute: Dispute, game: Game, before: Game | None 
 
     The defender gets replay time for a root that is due, and the challenger for one that was posted.
     """
-    _owe_replay(ctx, dispute.defender, game)
+    speed = tasks.options_of(ctx.state, dispute.task).minimum_speed
+    _owe_replay(ctx, dispute.defender, game, speed)
     if before is not None:
-        _owe_replay(ctx, dispute.challenger, before)
+        _owe_replay(ctx, dispute.challenger, before, speed)
     who, left = dispute.challenger, dispute.challenger_blocks
     if (mover := turn(game)) is Party.DEFENDER:
         who, left = dispute.defender, dispute.defender_blocks
@@ -68,9 +69,9 @@ def _free_from(ctx: Context, who: bytes) -> int:
     return max(REPLAYS.get(ctx.state, who) or 0, ctx.clock)
 
 
-def _owe_replay(ctx: Context, who: bytes, game: Game) -> None:
+def _owe_replay(ctx: Context, who: bytes, game: Game, speed: int) -> None:
     """Queue the replay for a root behind those that the party already owes."""
-    if blocks := replay_blocks(ctx, game):
+    if blocks := replay_blocks(ctx, game, speed):
         REPLAYS.put(ctx.state, who, _free_from(ctx, who) + blocks)
 
 

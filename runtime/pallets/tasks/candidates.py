@@ -44,7 +44,7 @@ class Candidates:
         self._rules, self._footprint = needed_rules(state, name), FOOTPRINTS.get(state, name)
         if role == workers.SOLVER and OPTIONS.contains(state, name):  # earlier releases cannot limit their stake
             self._rules = max(self._rules, consent.CONSENT_SINCE)
-        self._window = options_of(state, name).challenge_blocks
+        self._options = options_of(state, name)
         allowed = groups.allowlist(ctx, name)
         ctx.consume(CALLS["sortition.candidate"] * len(allowed or ()))
         self._is_private = allowed is not None
@@ -76,7 +76,8 @@ class Candidates:
         if (spare := self.spare(account)) < self._least:
             return False
         stake = min(self._stake, spare)
-        has_agreed = consent.accepts(state, account, role, stake, self._is_private, since, self._window)
+        asked = self._options.challenge_blocks, self._options.minimum_speed
+        has_agreed = consent.accepts(state, account, role, stake, self._is_private, since, asked)
         return has_agreed and has_room(state, self._footprint, account, role)
 
     def spare(self, account: bytes) -> int:

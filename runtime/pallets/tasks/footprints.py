@@ -11,8 +11,14 @@ from collections.abc import Sequence
 from solvent.runtime.codec import U63, Hash, Record
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.blobs import Item
-from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT, field_bytes, scalar_bytes, state_bytes
-from solvent.runtime.pallets.tasks.spec import TaskSpec, segment_count
+from solvent.runtime.pallets.tasks.pricing import (
+    MAXIMUM_AMOUNT,
+    checkpoint_bytes,
+    field_bytes,
+    scalar_bytes,
+    state_bytes,
+)
+from solvent.runtime.pallets.tasks.spec import Options, TaskSpec, segment_count
 from solvent.runtime.pallets.tasks.storage import PALLET
 from solvent.runtime.state import Map, State
 from solvent.runtime.vm.check import CheckedProgram
@@ -60,7 +66,9 @@ def compute_footprint(
     else:
         memory = 2 * (table + max(states)) + STEP_COPIES * max(program.value_bytes for program in programs)
     disk = sum(field_bytes(spec)) + FILE_HEADER + table + sum(item.size for item in start)
-    return Footprint(*(min(size, MAXIMUM_AMOUNT) for size in (memory, disk, segment_count(spec) * states[0])))
+    init = programs[1] if recompute and len(programs) > 1 else None
+    checkpoint = checkpoint_bytes(programs[0], init, Options(recompute=recompute)) + FILE_HEADER
+    return Footprint(*(min(size, MAXIMUM_AMOUNT) for size in (memory, disk, segment_count(spec) * checkpoint)))
 
 
 def _measure_scheduled(programs: Sequence[CheckedProgram]) -> int:

@@ -33,6 +33,7 @@ BROUGHT = Part(2, "a start from uploaded weights")
 FORMS: tuple[Form, ...] = (Form(BROUGHT, lambda spec: not spec.base and spec.start != EMPTY_STATE_ROOT),)
 """What specs can ask for since a later runtime version than the first."""
 RECOMPUTE = Part(4, "the recomputation of activations")
+SPEED = Part(4, "a minimum speed")
 
 
 def newest_part(
@@ -42,6 +43,7 @@ def newest_part(
     """Return the task's feature that requires the latest runtime version."""
     parts: list[Part] = [one.newest for one in list_programs(program, init, derived)]
     parts += [RECOMPUTE] if options.recompute else []
+    parts += [SPEED] if options.minimum_speed else []
     return max(parts + [form.part for form in FORMS if form.is_used(spec)])
 
 

@@ -27,6 +27,7 @@ from solvent.runtime.pallets.tasks.spec import (
     segment_count,
     segment_steps,
 )
+from solvent.runtime.pallets.tasks.speed import at_speed
 from solvent.runtime.pallets.tasks.stakes import covering_stake, deterred_gain, deterring_stake, solver_stake
 from solvent.runtime.pallets.tasks.window import price_window
 from solvent.runtime.parameters import BlockParameters
@@ -149,7 +150,8 @@ def minimum_training_blocks(
     time = gas_units(
         (step_time(init, options.recompute) if init else 0) + step_time(program, options.recompute) * spec.steps
     )
-    return parameters.minimum_training_blocks + -(-time // parameters.training_gas_per_block)
+    speed = at_speed(parameters, options.minimum_speed).training_gas_per_block
+    return parameters.minimum_training_blocks + -(-time // speed)
 
 
 def _compute_times(  # noqa: PLR0913 - a task, and the network that it is for
@@ -159,7 +161,8 @@ def _compute_times(  # noqa: PLR0913 - a task, and the network that it is for
     """Return the blocks that slow workers need to train the task, audit ``audited`` segments, or challenge one. Raises
     `SpecError` if the spec allows less, or an audit would take too long."""
     computing, state = minimum_training_blocks(spec, program, init, parameters, options), state_bytes(program)
-    publishing = segment_count(spec) * state // carried
+    parameters, checkpoint = at_speed(parameters, options.minimum_speed), checkpoint_bytes(program, init, options)
+    publishing = (segment_count(spec) * checkpoint + state - checkpoint) // carried
     replaying = (step_time(program, options.recompute) + work.noise_time) * segment_steps(spec, 1) + work.distance_time
     first, later = gas_units(step_time(init, options.recompute)) if init else 0, gas_units(replaying)
     states = audited * (2 if spec.mode == TOLERANT else 1)
@@ -173,7 +176,7 @@ def _compute_times(  # noqa: PLR0913 - a task, and the network that it is for
         raise SpecError(f"{spec.training_blocks} training blocks: so much work needs at least {computing}")
     if publishing > parameters.maximum_training_blocks:
         raise SpecError(
-            f"{segment_count(spec)} checkpoints of {state} bytes would take {publishing} blocks to move, and "
+            f"{segment_count(spec)} checkpoints of {checkpoint} bytes would take {publishing} blocks to move, and "
             f"{parameters.maximum_training_blocks} are allowed: make longer segments"
         )
     return Times(computing + publishing, verdict, challenge, profile)
@@ -182,6 +185,17 @@ def _compute_times(  # noqa: PLR0913 - a task, and the network that it is for
 def state_bytes(program: CheckedProgram) -> int:
     """Return the bytes of a state of the training."""
     return sum(kind.bytes for _, _, kind in program.state)
+
+
+def checkpoint_bytes(program: CheckedProgram, init: CheckedProgram | None, options: Options) -> int:
+    """Return the bytes of a checkpoint's tensors. The workers of a task with a schedule or a minimum speed leave out
+    the frozen ones that it starts with. Older workers may not."""
+    if not options.recompute and not options.minimum_speed:
+        return state_bytes(program)
+    first = init or program
+    given = {name for name, value, _ in first.state if value < len(first.program.inputs)}
+    pairs = zip(program.start_state, program.state, strict=True)
+    return sum(kind.bytes for (name, old, kind), (_, new, _) in pairs if old != new or name not in given)
 
 
 def field_bytes(spec: TaskSpec) -> list[int]:

@@ -92,7 +92,7 @@ class Options(Record):
     solver's stake grows to cover it, and a slashed solver pays it (`money.end_refuted`). It comes from that stake
     alone, so a solver and a submitter that collude only lose. ``full_audit`` has every segment replayed
     (`proofs.shares`), and the stake is raised until tampering that is worth ``deterred`` loses on average (`stakes`).
-    ``challenge_blocks`` is a longer challenge window, 0 for the default. ``minimum_speed`` is 0 for none.
+    ``challenge_blocks`` is a longer challenge window, and ``minimum_speed`` shortens deadlines (`speed`).
 
     With ``recompute``, the footprint and the deadlines assume the programs' schedules (`solvent.runtime.vm.schedule`).
     """
@@ -119,9 +119,6 @@ def validate_options(spec: TaskSpec, options: Options) -> None:
         raise SpecError(f"the option {name} needs exact mode: no audit detects tampering within the tolerance")
     if options.full_audit and spec.verifiers > (segments := segment_count(spec) - 1):
         raise SpecError(f"a full audit cannot divide {segments} segments among {spec.verifiers} verifiers")
-    for name in ("minimum_speed",):
-        if getattr(options, name):
-            raise SpecError(f"this runtime does not support the option {name}")
 
 
 def task_id(spec: TaskSpec) -> bytes:

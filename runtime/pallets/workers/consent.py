@@ -5,6 +5,7 @@ A draw locks a stake and starts a deadline without asking the worker, so a worke
 
 - A worker may state the largest stake that one job can lock. A submitter chooses the fee, and fines follow from it.
 - It states the longest challenge window that a submitter may ask for, since it must stay online that long.
+- It states the speed that it can keep up, since a task with a minimum speed has shorter deadlines.
 - A private task names its workers, so its submitter can pick one that is offline. A worker opts in to such tasks, and
   is not fined before it has accepted one (`tasks.money`).
 - A missed acceptance pauses the ask (`tasks.money`), so an outage costs only the jobs assigned before it is noticed.
@@ -29,23 +30,26 @@ ANY_WINDOW = 2**63 - 1
 
 
 class Terms(Record):
-    """What a worker agreed to in block ``since``: the largest stake on one job, whether it takes private tasks, and the
-    longest challenge window that a submitter may ask for, in blocks."""
+    """What a worker agreed to in block ``since``: the largest stake on one job, whether it takes private tasks, the
+    longest challenge window that a submitter may ask for, in blocks, and its ``speed`` on a job, in gas per block."""
 
     maximum_stake: U63
     private: bool
     since: U63
     longest_window: U63 = 0
+    speed: U63 = 0
 
 
 class SetTerms(Record):
     """Be drawn in ``role`` only for jobs that stake at most ``maximum_stake``, for private tasks if ``private``,
-    and for tasks that ask for a challenge window of at most ``longest_window`` blocks."""
+    and for tasks that ask for a challenge window of at most ``longest_window`` blocks and a minimum speed of at most
+    ``speed`` gas per block."""
 
     role: str
     maximum_stake: U63
     private: bool
     longest_window: U63 = 0
+    speed: U63 = 0
 
 
 TERMS: Map[tuple[bytes, str], Terms] = PALLET.map("terms", tuple[AccountId, str], Terms)
@@ -58,19 +62,20 @@ DOWNGRADED: Map[tuple[bytes, str], int] = PALLET.map("downgraded", tuple[Account
 
 @PALLET.call(weight=CALLS["workers.set_terms"])
 def set_terms(ctx: Context, origin: AccountId, args: SetTerms) -> None:
-    """State the largest stake, the longest window, and whether to take private tasks. Jobs at hand are not affected."""
+    """State the largest stake, the longest window, the speed, and whether to take private tasks, for later jobs."""
     if not WORKERS.contains(ctx.state, (origin, args.role)):
         raise NotRegistered(f"this account is not registered as {args.role!r}")
-    TERMS.put(ctx.state, (origin, args.role), Terms(args.maximum_stake, args.private, ctx.number, args.longest_window))
+    terms = Terms(args.maximum_stake, args.private, ctx.number, args.longest_window, args.speed)
+    TERMS.put(ctx.state, (origin, args.role), terms)
 
 
 def accepts(
-    state: State, account: bytes, role: str, stake: int, is_private: bool, before: int, window: int = 0
+    state: State, account: bytes, role: str, stake: int, is_private: bool, before: int, asked: tuple[int, int] = (0, 0)
 ) -> bool:
-    """Return whether a worker had agreed by block ``before`` to a job with this stake and this requested ``window``. A
-    later change of its terms keeps it out, so nobody can join a draw whose beacon it has seen."""
-    terms = TERMS.get(state, (account, role))
-    if window > (terms.longest_window if terms is not None else 0):
+    """Return whether a worker had agreed by block ``before`` to a job with this stake, which has ``asked`` for a
+    window and a speed. A later change of its terms keeps it out, so nobody can join a draw whose beacon it has seen."""
+    terms, (window, speed) = TERMS.get(state, (account, role)), asked
+    if window > (terms.longest_window if terms else 0) or speed > (terms.speed if terms else 0):
         return False
     if terms is not None:
         return terms.since <= before and stake <= terms.maximum_stake and (terms.private or not is_private)
