@@ -122,11 +122,9 @@ def allocate(size: int) -> Array:
 def copy_array(array: Array, room: Array | None) -> Array:
     """Copy an array, into ``room`` if given."""
     if room is None:
-        room = (
-            allocate(array.nbytes).view(array.dtype).reshape(array.shape)
-            if array.nbytes >> 16
-            else np.empty_like(array)
-        )
+        if array.nbytes < 1 << 16:
+            return array.copy()
+        room = allocate(array.nbytes).view(array.dtype).reshape(array.shape)
     np.copyto(room, array)
     return room
 

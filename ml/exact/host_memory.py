@@ -21,6 +21,7 @@ class HostMemory:
         self._block = block[-block.ctypes.data % ALIGNMENT :]
         self._outside: dict[int, Array] = {}
         """The bytes of each read-only input, by its offset."""
+        self._views: dict[int, Array] = {}
 
     def place(self, value: int) -> Array:
         """Return the bytes from the start of a buffer on."""
@@ -57,5 +58,10 @@ class HostMemory:
         self.place(value)[start : start + len(data)] = np.frombuffer(data, np.uint8)
 
     def _view(self, value: int) -> Array:
-        kind = self._types[value]
-        return self.place(value)[: kind.bytes].view(DTYPES[kind.dtype]).reshape(kind.shape)
+        view = self._views.get(value)
+        if view is None:
+            kind = self._types[value]
+            view = self.place(value)[: kind.bytes].view(DTYPES[kind.dtype]).reshape(kind.shape)
+            if self._placement.offset[value] >= self._placement.read_only:
+                self._views[value] = view
+        return view

@@ -31,6 +31,7 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.wages import least_limit
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.releases.quotes import NoOptions, price_as_of
+from solvent.runtime.vm.check import MAX_STEP_BYTES, UNBOUNDED_STEP
 from solvent.runtime.vm.tolerance import PRECISIONS
 
 if TYPE_CHECKING:
@@ -241,6 +242,12 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_
         raise WrongRequest(
             f"this file uploads initial weights ({own[0]}{' and others' if own[1:] else ''}), which needs runtime "
             f"version {BROUGHT.since}; this network runs {rules}. Wait for its upgrade, or initialize them with INITIAL"
+        )
+    if (size := check_bytes(bundle.record.train).value_bytes) > MAX_STEP_BYTES and rules < UNBOUNDED_STEP.since:
+        raise WrongRequest(
+            f"a step's values have {size >> 30:,} GiB together, which needs runtime version {UNBOUNDED_STEP.since}; "
+            f"this network runs {rules} and allows {MAX_STEP_BYTES >> 30} GiB. Wait for its upgrade, or divide the "
+            f"batch size or the sequence length by {-(-size // MAX_STEP_BYTES)} or more"
         )
     programs = bundle.record.train, bundle.record.init
     tasks.require_keepable(spec, check_bytes(bundle.record.train), network.blobs)

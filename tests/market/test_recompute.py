@@ -7,6 +7,8 @@ import pytest
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.bench.weights.large_programs import of_activations
 from solvent.ml.dispute.recomputed import RecomputedValues
+from solvent.ml.workers.common.activations import KEEP_VARIABLE, choose_schedule
+from solvent.ml.workers.common.limits import Need
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import system, tasks, workers
@@ -46,6 +48,15 @@ def test_footprint_and_deadline_follow_the_schedule() -> None:
         tasks.minimum_training_blocks(spec, program, None, DEV.market, one) for one in (tasks.NO_OPTIONS, RECOMPUTE)
     )
     assert short < long
+
+
+def test_a_worker_keeps_activations_on_request_if_they_fit(monkeypatch: pytest.MonkeyPatch) -> None:
+    program, need = check_program(of_activations()), Need(1 << 28, 0)
+    assert choose_schedule(program, need, 1 << 40) == (require_schedule(program), need)
+    monkeypatch.setenv(KEEP_VARIABLE, "1")
+    keeping, more = choose_schedule(program, need, 1 << 40)
+    assert (keeping.gas, more.memory - need.memory) == (program.gas, keeping.size - require_schedule(program).size)
+    assert choose_schedule(program, need, more.memory - 1) == (require_schedule(program), need)
 
 
 def test_a_program_that_would_repeat_unpaid_work_has_no_schedule() -> None:

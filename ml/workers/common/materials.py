@@ -28,6 +28,7 @@ from solvent.ml.training.replay import Inputs, Runner, StepRunner
 from solvent.ml.training.start_weights import find_sources, find_untouched
 from solvent.ml.training.tensor_files import file_limit, map_tensors
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
+from solvent.ml.workers.common.activations import choose_schedule
 from solvent.ml.workers.common.closed import blobs_of
 from solvent.ml.workers.common.hosted import HostedBlobs
 from solvent.ml.workers.common.limits import BLOBS, TaskRefused, compute_need, data_layout
@@ -43,6 +44,7 @@ from solvent.runtime.releases.versions import worker_version
 from solvent.runtime.trees import PADDING
 from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
 from solvent.runtime.vm.job import Job
+from solvent.runtime.vm.schedule import Schedule
 
 
 @dataclass(frozen=True)
@@ -52,8 +54,8 @@ class Materials:
     ``folder`` is where its checkpoints go, and ``replays`` is the number of noisy replays in a tolerant audit. It has a
     ``start_state`` if it continues another task or has uploaded weights. A continued task may have no init program;
     then only its solver is sure to need the start. Its checkpoints can be partial (``may_be_lean``) at least if no
-    worker of release 0.1.0 can be drawn for it. ``recompute`` is the task's option: without it, a dispute's clocks
-    leave no time to compute values again, so they are kept.
+    worker of release 0.1.0 can be drawn for it. It has a ``schedule`` only with the option ``recompute``: otherwise a
+    dispute's clocks leave no time to compute values again, so they are kept.
     """
 
     task: bytes
@@ -67,7 +69,7 @@ class Materials:
     replays: int = 0
     start_state: StartState | None = None
     may_be_lean: bool = False
-    recompute: bool = False
+    schedule: Schedule | None = None
 
     def start(self) -> Tensors:
         """Return the state that the task starts from; no tensors, if there is none."""
@@ -123,7 +125,8 @@ class Materials:
         return self.trainer if segment else self.initializer
 
     def _runner(self, program: CheckedProgram, segment: int, threads: int) -> StepRunner:
-        executor = Executor(program, backend=open_backend(self.device, threads), recompute=self.recompute)
+        recompute = self.schedule if segment and self.schedule else self.schedule is not None
+        executor = Executor(program, backend=open_backend(self.device, threads), recompute=recompute)
         return StepRunner(program, self._job(segment), self.inputs, executor=executor)
 
     def _job(self, segment: int) -> Job:
@@ -185,6 +188,7 @@ def fetch_materials(
         needed >= tasks.OPTIONS_SINCE and (session.chain.read(tasks.OPTIONS, task) or tasks.NO_OPTIONS).recompute
     )
     need = compute_need(spec, [program, *filter(None, (init, *programs))], trains, items, recompute)
+    schedule, need = choose_schedule(program, need, session.room.limits.memory) if recompute else (None, need)
     start = StartState(session, spec, items, init or program) if items else None
     sealed = tuple(item.root for item in start.sealed) if start else ()
     lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task))
@@ -197,7 +201,7 @@ def fetch_materials(
         start.read()  # nobody should promise to go on from what cannot be had
     is_newer = needed > system.FIRST_RULES
     return Materials(
-        task, spec, program, init, inputs, folder, threads, session.device, replays, start, is_newer, recompute
+        task, spec, program, init, inputs, folder, threads, session.device, replays, start, is_newer, schedule
     )
 
 
