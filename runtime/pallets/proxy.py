@@ -13,7 +13,7 @@ from solvent.runtime.block import Call
 from solvent.runtime.codec import U63, AccountId, Record, replace
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import CallDefinition, Context, InvariantBroken
-from solvent.runtime.pallets import balances, caps, nonces, tasks, utility, workers
+from solvent.runtime.pallets import balances, caps, disputes, nonces, tasks, utility, workers
 from solvent.runtime.pallets.caps import KEYS, KINDS, PALLET, PROXIES, SUBMITTER, WORKER, CapExceeded, Proxy
 from solvent.runtime.pallets.workers.bonds import fee_reserve, put_worker
 from solvent.runtime.parameters import TOKEN
@@ -42,7 +42,9 @@ PERMITTED = {
         ),
         "proofs": ("trace_start",),
         "groups": ("change_keys",),
-        "disputes": ("demand_state", "reject_state"),
+        "disputes": ("demand_state", "reject_state", "commit", "reveal", "play"),
+        "jackpot": ("contest_pass",),
+        **dict.fromkeys(("reports", "magnitudes"), ("reveal",)),
         "blobs": ("challenge_chunk",),
     },
 }  # fmt: skip
@@ -206,11 +208,23 @@ def proxy(ctx: Context, origin: AccountId, args: Proxied) -> None:
 
 
 def _dispatch(ctx: Context, real: bytes, signing: Proxy, definition: CallDefinition, args: Record) -> None:
-    """Run a call. A submitter key could spoil any task that it may touch, so these must count against its cap."""
+    """Run a call. A key could spoil any task or dispute that it may touch, so these must count against its cap."""
     task = getattr(args, "task", None) if signing.kind == SUBMITTER else None
     if task is not None and caps.BUDGETS.get(ctx.state, (real, tasks.escrow_reason(task))) != signing.key:
         raise NotPermitted(f"task {task.hex()} is over, or was not submitted with this proxy")
+    if (reason := _bond_at_stake(args)) is not None:
+        budget = caps.BUDGETS.get(ctx.state, (real, reason)) or caps.WORK
+        if budget != caps.budget_of(signing):
+            raise NotPermitted(f"this dispute does not count against the {signing.kind} proxy's cap")
     utility.dispatch(ctx, real, definition, args)
+
+
+def _bond_at_stake(args: Record) -> bytes | None:
+    """Return the reason of the bond of the dispute or commitment that a call names, if it names one."""
+    if (dispute := getattr(args, "dispute", None)) is not None:
+        return disputes.bond_reason(dispute)
+    number = getattr(args, "number", None)
+    return None if number is None else disputes.commitment_reason(number)
 
 
 # --- functions for the executive

@@ -8,6 +8,7 @@ from solvent.bench.weights.weighing import give_held
 from solvent.runtime import registry
 from solvent.runtime.block import Call
 from solvent.runtime.codec import Record
+from solvent.runtime.dispute.moves import Select
 from solvent.runtime.executive import validate_extrinsic
 from solvent.runtime.pallet import EventRecord
 from solvent.runtime.pallets import balances, caps, disputes, nonces, proofs, proxy, system, tasks, utility, workers
@@ -188,6 +189,26 @@ def test_a_submitter_key_spends_its_cap_once_and_touches_only_its_own_tasks(mark
     receipts = market.author(*((KEY, carried(call, SUBMITTER)) for call in calls))
     assert [one.error.code for one in receipts] == ["NotPermitted", "CapExceeded", "", "CapExceeded"]
     market.submit(SUBMITTER, submission(second))
+
+
+def test_a_key_plays_only_the_disputes_that_count_against_its_cap(market: Market) -> None:
+    add(market, SUBMITTER, caps.SUBMITTER, 500 * TOKEN).submit(KEY, carried(market.submission(), SUBMITTER))
+    market.submit(SUBMITTER, proxy.AddProxy(account("//Worker"), caps.WORKER, CAP))
+    market.to_window()
+    commitment = disputes.commitment_of(market.task, 1, bytes(32), account(SUBMITTER))
+    market.submit(KEY, carried(disputes.Commit(market.task, commitment), SUBMITTER))
+    market.to_exposed()
+
+    def codes(args: Record) -> list[str]:
+        return [
+            one.error.code for one in market.author(*((key, carried(args, SUBMITTER)) for key in ("//Worker", KEY)))
+        ]
+
+    assert codes(disputes.Reveal(0, 1, bytes(32))) == ["NotPermitted", ""]
+    assert caps.BUDGETS.get(market.state, (account(SUBMITTER), disputes.bond_reason(0))) == account(KEY)
+    own, other = (codes(disputes.Play(number, 0, Select(0))) for number in (0, 1))
+    assert own[0] == other[1] == "NotPermitted"
+    assert "NotPermitted" not in (own[1], other[0])
 
 
 def test_a_dispute_bond_from_before_the_upgrade_counts_against_a_worker_key(market: Market) -> None:
