@@ -70,6 +70,7 @@ def test_a_verifier_that_a_cheap_task_fills_still_catches_a_cheat() -> None:
         build = partial(Verifier, offer=Offer(10_000, 100_000 * TOKEN, 4))
         verifier = market.enrol("//Verifier", "verifier", build, limits=limits)
         market.solver("//DustSolver", price=1, bond=1_000 * TOKEN)
+        market.run(lambda: market.number > 5)
         dust = market.submit("//Dust", TaskPlan(segments=1, interval=2, audits=1, price_limit=10_000, salt=1))
         market.run(lambda: (board := proofs.AUDITS.get(market.state, dust)) is not None and board.phase == "window")
         market.solver("//Cheat", "corrupt", price=20_000, step=1)
