@@ -146,9 +146,9 @@ def test_every_environment_variable_is_documented() -> None:
 
 
 def test_every_target_in_the_pages_exists() -> None:
-    targets = set(re.findall(r"^([a-z-]+):", (ROOT / "Makefile").read_text(encoding="utf-8"), flags=re.MULTILINE))
+    targets = set(re.findall(r"^([a-z0-9-]+):", (ROOT / "Makefile").read_text(encoding="utf-8"), flags=re.MULTILINE))
     for page in PAGES:
         named = re.findall(
-            r"(?:`|^    )(?:make|\./run) ([a-z-]+)", page.read_text(encoding="utf-8"), flags=re.MULTILINE
+            r"(?:`|^    )(?:make|\./run) ([a-z0-9-]+)", page.read_text(encoding="utf-8"), flags=re.MULTILINE
         )
         assert set(named) <= targets, f"{page.name} names {sorted(set(named) - targets)}"
