@@ -38,7 +38,7 @@ from solvent.runtime.pallets import system, tasks
 from solvent.runtime.parameters import PRESETS, TOKEN
 
 QUICK_GAMES = 40
-SKIPPING_GAMES = 12
+SKIPPING_GAMES = 24
 """Of each way to skip replays. A quick run plays a quarter of them."""
 SWEEP, MUTATION = "sweep", "mutation"
 SHARES = {SWEEP: 5, MUTATION: 2, **TACTICS}

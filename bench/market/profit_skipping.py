@@ -24,11 +24,11 @@ class Skipping(NamedTuple):
     gains: tuple[int, ...]
 
 
-def play_skipping(rules: Rules, seed: int, games: int) -> list[Skipping]:
+def play_skipping(rules: Rules, seed: int, games: int, setting: Setting = SETTING) -> list[Skipping]:
     """Play each way of skipping replays ``games`` times."""
 
     def gain(cheat: str, number: int) -> int:
-        return Game(rules, Strategy(seed + number, SETTING, (Tactic("cheat", how=cheat),))).play().gain
+        return Game(rules, Strategy(seed + number, setting, (Tactic("cheat", how=cheat),))).play().gain
 
     return [Skipping(cheat, tuple(gain(cheat, number) for number in range(games))) for cheat in SKIPPING]
 

@@ -65,6 +65,8 @@ class Setting(NamedTuple):
     """Tokens that the coalition states as the value of each of its tasks."""
     full_audit: bool = False
     """Whether every segment of the exact tasks is replayed."""
+    sample: int = 1
+    """Segments on which each verifier of a full audit is checked."""
     deterred: int = 0
     """Tokens that a false segment in an exact task brings the coalition. The task's submitter states them."""
 

@@ -135,7 +135,7 @@ class World:
         if plan.mode == "exact":
             setting = self.setting
             plan = plan._replace(full_audit=setting.full_audit, deterred=setting.deterred * TOKEN)
-            plan = plan._replace(audits=1) if setting.full_audit else plan
+            plan = plan._replace(audits=setting.sample) if setting.full_audit else plan
         if kind == "shard" and not plan.value and self.rules.version >= OPTIONS_SINCE:
             return plan._replace(value=price_successor(self.rules, self.market.state, plan))
         return plan

@@ -21,7 +21,7 @@ from solvent.bench.market.profit_draws import Draw, evidence, warranted_chance
 from solvent.bench.market.profit_evidence import confirm, suspect
 from solvent.bench.market.profit_game import Game
 from solvent.bench.market.profit_judge import CRASH, DRAWN, POORER, RICHER, SEATED, Fault, Outcome
-from solvent.bench.market.profit_skipping import play_skipping
+from solvent.bench.market.profit_skipping import SETTING, play_skipping
 from solvent.bench.market.profit_strategies import CHEATS, KINDS, ROLES, Setting, Strategy, Tactic, parse_strategy
 from solvent.bench.report import silent
 from solvent.cli.bench import command
@@ -255,7 +255,8 @@ def test_honest_tasks_cost_at_most_a_twentieth_more_on_the_draft() -> None:
 
 @pytest.mark.extended
 def test_skipping_replays_of_a_full_audit_loses() -> None:
-    for cheat, gains in play_skipping(Rules.of(RULES_VERSION), seed=1, games=2):
+    """The samples are whole shares here, so that the result does not depend on the draw."""
+    for cheat, gains in play_skipping(Rules.of(RULES_VERSION), 1, 1, SETTING._replace(sample=4, percent=99)):
         assert sum(gains) < -100 * TOKEN, cheat
 
 
