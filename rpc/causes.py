@@ -16,7 +16,7 @@ def unwrap(call: Call) -> tuple[bytes | None, Call]:
     """Return the account that a proxy acts for, and the call that it carries; for any other call, None and itself."""
     if (call.pallet, call.name) == utility.PROXY:
         with suppress(CodecError):
-            carried = decode(call.arguments, proxy.Proxied)
+            carried: proxy.Proxied = decode(call.arguments, proxy.Proxied)
             return carried.real, carried.call
     return None, call
 

@@ -86,8 +86,8 @@ def add(
         return
     adding = proxy.AddProxy(key or _open_key(Path(out or ""), sending), kind, cap)
     what = f"the {kind} proxy {to_ss58(adding.key)} with a cap of {show_amount(cap)}"
-    call = ("utility", batch_all(*bonding, ("proxy", adding))) if bonding else ("proxy", adding)
-    if sending.send(*call, what) is not None:
+    call = batch_all(*bonding, ("proxy", adding)) if bonding else adding
+    if sending.send("utility" if bonding else "proxy", call, what) is not None:
         secret = f"@{out}" if out else f"{PROXY_PREFIX}{to_ss58(sending.account)}:SECRET"
         say(f"It signs for {to_ss58(sending.account)} with --suri {secret}")
 

@@ -6,6 +6,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable
+from dataclasses import replace
 from pathlib import Path
 from types import FrameType
 from typing import TYPE_CHECKING, Any
@@ -187,7 +188,7 @@ def _read_offer(options: dict[str, Any]) -> Offer:
     from solvent.ml.workers.registration import Offer
 
     names = ("price", "bond", "capacity", "max_stake", "private_tasks", "max_window")
-    return Offer(*(options[name] for name in names), speed=_choose_speed(options))
+    return replace(Offer(*(options[name] for name in names)), speed=_choose_speed(options))
 
 
 def _count_jobs(options: dict[str, Any]) -> int:
@@ -200,7 +201,7 @@ def _choose_speed(options: dict[str, Any]) -> int:
     from solvent.ml.exact.speed import measure_speed, promise_speed
 
     if options["speed"] is not None:
-        return round(options["speed"] * 10**9)
+        return int(options["speed"] * 10**9)
     slots = _count_jobs(options) if options["device"] == "cpu" else 1
     share = min(slots / max(options.get("capacity", 1), 1), 1)
     return promise_speed(share * measure_speed(open_backend(options["device"], options["threads"])))

@@ -84,11 +84,11 @@ def build_copy(size: int, source: int, target: int) -> Instruction:
 
 
 class _Block(NamedTuple):
-    """``count`` rows from ``row`` on, of one of a loop's matrices."""
+    """``height`` rows from ``row`` on, of one of a loop's matrices."""
 
     matrix: int
     row: int
-    count: int
+    height: int
 
 
 class _LoopWriter:
@@ -134,7 +134,7 @@ class _LoopWriter:
             for value in self.checked.outputs(node):
                 line = self.checked.values[value].bytes // (prod(lead) * self.loop.rows)
                 start = (self._own_matrix(lead, block) * self.loop.rows + block.row) * line
-                yield Piece(len(self.done), value, self.buffers[value], start, block.count * line)
+                yield Piece(len(self.done), value, self.buffers[value], start, block.height * line)
 
     def _own_matrix(self, lead: Sequence[int], block: _Block) -> int:
         """Return which matrix of a node a block needs; the node may have fewer than the loop, as a mask does."""
@@ -152,12 +152,12 @@ class _LoopWriter:
         values = (*record.inputs, *self.checked.outputs(node))
         cut = self._cut_broadcast if record.op in ELEMENTWISE else self._cut_rows
         shapes, starts = zip(*(cut(self.checked.values[value].shape, shape, block) for value in values), strict=True)
-        if (node, block.count) not in self._kernels:
+        if (node, block.height) not in self._kernels:
             kinds = [TensorType(self.checked.values[v].dtype, part) for v, part in zip(values, shapes, strict=True)]
             inputs, outputs = tuple(kinds[: len(record.inputs)]), tuple(kinds[len(record.inputs) :])
             applied = replace(self.checked.application(node), inputs=inputs, outputs=outputs)
-            self._kernels[node, block.count] = build_applied(record.op, applied)
-        kernel = self._kernels[node, block.count]
+            self._kernels[node, block.height] = build_applied(record.op, applied)
+        kernel = self._kernels[node, block.height]
         if record.op == "softmax" and record.attributes[1]:
             kernel = replace(kernel, sizes=(*kernel.sizes[:2], self.loop.rows), offsets=(block.row,))
         return _placed(kernel, [self._at(*pair) for pair in zip(values, starts, strict=True)], len(record.inputs))
@@ -166,7 +166,7 @@ class _LoopWriter:
         """Return the shape and the first element of what a block uses of an element-wise operand."""
         rows, columns = (1, 1, *own)[-2:]
         start = broadcast_element(self._own_matrix(wide[:-2], block), wide[:-2], own[:-2]) * rows * columns
-        return ((block.count, columns), start + block.row * columns) if rows > 1 else ((1, columns), start)
+        return ((block.height, columns), start + block.row * columns) if rows > 1 else ((1, columns), start)
 
     def _cut_rows(self, own: tuple[int, ...], wide: tuple[int, ...], block: _Block) -> tuple[tuple[int, ...], int]:
         """Return the same for a scalar, or for a tensor with one row or one number for each row of ``wide``."""
@@ -174,7 +174,7 @@ class _LoopWriter:
             return (), 0
         row = self._own_matrix(wide[:-2], block) * self.loop.rows + block.row
         columns = prod(own) // prod(wide[:-1])
-        return (block.count,) if own == wide[:-1] else (block.count, columns), row * columns
+        return (block.height,) if own == wide[:-1] else (block.height, columns), row * columns
 
     # -- Matmuls and sums -------------------------------------------------------------------------------------------
 
@@ -189,11 +189,11 @@ class _LoopWriter:
         target = self._at(result, matrix * size + (0 if is_sum else block.row * size // self.loop.rows))
         if record.op in MATMULS and describe_matmul(self.checked, node).joins_heads:
             target = self.scratch[node] + 1, target[1]
-        if not is_sum or block.count == self.loop.rows:
+        if not is_sum or block.height == self.loop.rows:
             yield self._part(node, block._replace(matrix=matrix), 0, is_sum, target)
             return
-        for within in range(0, block.count, BLOCK):
-            part = _Block(matrix, block.row + within, min(BLOCK, block.count - within))
+        for within in range(0, block.height, BLOCK):
+            part = _Block(matrix, block.row + within, min(BLOCK, block.height - within))
             yield self._part(node, part, within, True, (self.scratch[node], 0) if part.row else target)
             if part.row:
                 add = Instruction("add", (size,), (), (), strides=((1,), (1,)), work=size // 3)
@@ -204,11 +204,11 @@ class _LoopWriter:
         record = self.checked.program.nodes[node]
         if record.op == "col_sum":
             columns = self.checked.values[record.inputs[0]].shape[1]
-            total = Instruction("col_sum", (part.count, columns), (), (), work=part.count * columns // 5)
+            total = Instruction("col_sum", (part.height, columns), (), (), work=part.height * columns // 5)
             return _placed(total, [(self.buffers[record.inputs[0]], 4 * within * columns), target], 1)
         matmul = describe_matmul(self.checked, node)
         _, second, rows, columns, inner = matmul.sizes
-        sizes = (1, 1, rows, columns, part.count) if is_sum else (1, 1, part.count, columns, inner)
+        sizes = (1, 1, rows, columns, part.height) if is_sum else (1, 1, part.height, columns, inner)
         steps = (matmul.views[0][4], matmul.views[1][3]) if is_sum else (matmul.views[0][3], 0)
         outer, batch = divmod(part.matrix, second)
         offsets = tuple(

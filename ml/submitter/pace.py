@@ -32,7 +32,7 @@ def choose_pace(client: Client, bundle: Bundle, spec: TaskSpec, gflops: float | 
     """
     network, has_speeds = client.read(system.PARAMETERS), client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE
     plain = Options(recompute=wants_recomputation(client, bundle, spec))
-    longest = network.market.maximum_training_blocks
+    longest: int = network.market.maximum_training_blocks
 
     def at(speed: float) -> Options:
         return replace(plain, minimum_speed=speed_in_gas(round(speed * 10**9), network.block))

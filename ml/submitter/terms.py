@@ -29,7 +29,7 @@ from solvent.runtime.pallets.tasks.needs import BROUGHT
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT, data_blocks
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.wages import least_limit
-from solvent.runtime.parameters import TOKEN
+from solvent.runtime.parameters import TOKEN, Parameters
 from solvent.runtime.releases.quotes import NoOptions, price_as_of
 from solvent.runtime.vm.check import MAX_STEP_BYTES, UNBOUNDED_STEP
 from solvent.runtime.vm.tolerance import PRECISIONS
@@ -226,7 +226,7 @@ def _window_for(client: Client, bundle: Bundle, spec: TaskSpec, plain: Options, 
     """Return the challenge window to ask for, in blocks; 0 if that of the ``plain`` options is long enough."""
     if wanted is None:
         return 0
-    usual, network = price(client, bundle, spec, plain), client.read(system.PARAMETERS)
+    usual, network = price(client, bundle, spec, plain), cast(Parameters, client.read(system.PARAMETERS))
     if isinstance(wanted, str):
         start = sum(kind.bytes for _, _, kind in check_bytes(bundle.record.init or bundle.record.train).start_state)
         fetching = network.market.acceptance_blocks + data_blocks(spec, start, tasks.carried_bytes(network.block))

@@ -96,7 +96,7 @@ def _render_arguments(pallet: str, name: str, data: bytes) -> Any:
     if definition is None:
         return hex_of(data)
     try:
-        arguments = decode(data, definition.arguments)
+        arguments: Record = decode(data, definition.arguments)
     except SolventError:
         return hex_of(data)
     if not isinstance(arguments, utility.BatchAll):

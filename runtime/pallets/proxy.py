@@ -14,7 +14,8 @@ from solvent.runtime.codec import U63, AccountId, Record, replace
 from solvent.runtime.errors import DispatchError
 from solvent.runtime.pallet import CallDefinition, Context, InvariantBroken
 from solvent.runtime.pallets import balances, caps, disputes, nonces, tasks, utility, workers
-from solvent.runtime.pallets.caps import KEYS, KINDS, PALLET, PROXIES, SUBMITTER, WORKER, CapExceeded, Proxy
+from solvent.runtime.pallets.caps import KEYS, KINDS, PROXIES, SUBMITTER, WORKER, CapExceeded, Proxy
+from solvent.runtime.pallets.caps import PALLET as PALLET
 from solvent.runtime.pallets.workers.bonds import fee_reserve, put_worker
 from solvent.runtime.parameters import TOKEN
 from solvent.runtime.state import State

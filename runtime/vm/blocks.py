@@ -77,8 +77,8 @@ def find_blocked(checked: CheckedProgram, block_elements: int) -> set[int]:
     if not seeds:
         return set()
     readers: list[list[int]] = [[] for _ in checked.values]
-    for index, node in enumerate(nodes):
-        for value in node.inputs:
+    for index, record in enumerate(nodes):
+        for value in record.inputs:
             readers[value].append(index)
     region = _spread(checked, seeds, readers)
     leaving = {entry.value for entry in (*checked.program.state, *checked.program.metrics)}
