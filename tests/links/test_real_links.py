@@ -133,7 +133,7 @@ def test_a_large_task_settles_over_real_links_when_a_node_dies_and_nobody_is_fin
         world.run("submitter", "task", "submit", "task.py", "--checkpoint-interval", "2", *paying)
         ((name, _),) = until(lambda: list(chain.items(tasks.TASKS)))
 
-        world.wait("the solver has accepted", lambda: chain.read(tasks.TASKS, name).status == tasks.TRAINING)
+        world.wait("the solver has accepted", lambda: chain.read(tasks.TASKS, name).status == "training")
         victim = world.family.children.pop("public-1-node")
         victim.signal(signal.SIGKILL)
         victim.process.wait()
