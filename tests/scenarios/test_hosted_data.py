@@ -8,13 +8,15 @@ from pathlib import Path
 
 import pytest
 
-from solvent.errors import FetchFailed
+from solvent.errors import BlobFailed, FetchFailed
+from solvent.ml.workers.common.materials import fetch_materials
 from solvent.reach import Reach
 from solvent.runtime.codec import encode
 from solvent.runtime.codec import replace as changed
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import task_id
 from tests.scenarios.market import SUBMITTER, Market
+from tests.scenarios.test_closed import submit_for
 from tests.scenarios.tiny import program_bytes, tiny_task
 from tests.support.web import reply, serve_files, serving
 
@@ -44,6 +46,25 @@ def test_data_behind_a_url_are_trained_on_and_outlive_their_server(tmp_path: Pat
         files.clear()
         assert market.run_until(name, "settled", "failed", "expired").status == "settled"
         assert [path for path, _ in site.seen] == ["/data", "/scalars"], "the verifier had the solver's copies"
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize("is_private", [False, True])
+def test_data_that_the_nodes_have_lost_come_back_from_the_solver(
+    is_private: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
+    market = Market(tmp_path)
+    solver, verifier = market.solver("//Solver1"), market.verifier("//Verifier1")
+    name = submit_for(market, TINY) if is_private else market.submit(TINY)
+    spec = market.run_until(name, "proved").spec
+    for root in (spec.data_blob, spec.scalars_blob):
+        del market.chain.blobs[root]
+    for _ in range(2):
+        with pytest.raises(BlobFailed):
+            fetch_materials(verifier.session, name, spec)
+        solver.turn()
+    assert market.run_until(name, "settled", "failed", "expired").status == "settled"
 
 
 def test_a_solver_follows_no_url_into_its_own_machine(tmp_path: Path) -> None:

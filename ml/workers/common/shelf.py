@@ -5,6 +5,9 @@ last is uploaded unasked. The solver's node records requests for the others, by 
 solver, which uploads them. A solver that is offline then gets a demand on chain, and must answer in time or pay
 (`solvent.ml.workers.audit.withheld`). A private task's states are named by their encrypted blobs, and are encrypted
 again for upload.
+
+The task's data and start state are uploaded on request too. The submitter gave them to one node, which may be gone, and
+then the solver has the only copy that a verifier can get.
 """
 
 from __future__ import annotations
@@ -21,12 +24,13 @@ from solvent.ml.training.full_checkpoints import put_whole
 from solvent.ml.training.partial_checkpoints import Elsewhere
 from solvent.ml.training.proof import checkpoint_steps, find_lean, read_manifest
 from solvent.ml.training.tensors import ArtifactError, Tensors
-from solvent.ml.workers.common.closed import blobs_of
+from solvent.ml.workers.common.closed import blobs_of, find_readers
+from solvent.ml.workers.common.limits import BLOBS
 from solvent.ml.workers.common.materials import Materials
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import proofs, system
+from solvent.runtime.pallets import proofs, system, tasks
 from solvent.runtime.pallets.proofs import Proof
 
 AT_ONCE = 16 * 1024 * 1024
@@ -38,11 +42,13 @@ class NotBrought(SolventError):
 
 
 class Kept(NamedTuple):
-    """The file behind a blob of a task. A partial checkpoint ``is_made_whole`` for programs of release 0.1.0."""
+    """The file behind a blob of a task. A partial checkpoint ``is_made_whole`` for programs of release 0.1.0. A file
+    that ``is_verbatim`` is the blob itself, even in a private task."""
 
     task: bytes
     path: Path
     is_made_whole: bool
+    is_verbatim: bool = False
 
 
 class Shelf:
@@ -94,7 +100,7 @@ class Shelf:
             return []
 
     def _find(self, name: bytes) -> dict[bytes, Kept] | None:
-        """Return the files of a proof's states, by the roots in its manifests."""
+        """Return the files of a proof's states, by the roots in its manifests, and those of the task's inputs."""
         proof: Proof | None = self._session.chain.read(proofs.PROOFS, name)
         if proof is None:
             return None
@@ -104,11 +110,20 @@ class Shelf:
             on_disk = find_lean(blobs, named)
         except (BlobFailed, BadAnswer, ArtifactError):  # looked for again in the next turn, which has other duties, too
             return None
-        return {
+        return self._find_inputs(name) | {
             state.blob: Kept(name, self._path(name, state), manifest is not on_disk)
             for manifest in (named, on_disk)
             for state in manifest.states
         }
+
+    def _find_inputs(self, name: bytes) -> dict[bytes, Kept]:
+        """Return the downloads of a task's data, step scalars and start state, by their blobs."""
+        chain, readers = self._session.chain, find_readers(self._session, name)
+        spec = chain.read(tasks.TASKS, name).spec
+        start = readers.start if readers is not None else chain.read(tasks.STARTS, name) or ()
+        verbatim = {spec.data_blob: False, spec.scalars_blob: True} | {item.root: True for item in start}
+        paths = {root: self._session.folder / BLOBS / root.hex() for root in verbatim}
+        return {root: Kept(name, path, False, verbatim[root]) for root, path in paths.items() if path.exists()}
 
     def _path(self, name: bytes, state: StoredState) -> Path:
         return self._session.folder / name.hex() / checkpoint_name(state.step, state.root)
@@ -117,13 +132,14 @@ class Shelf:
         try:
             size = self._put(root, kept)
         except (BlobFailed, ArtifactError, OSError) as error:
-            raise NotBrought(f"cannot upload the requested checkpoint {kept.path} to the node: {error}") from None
+            raise NotBrought(f"cannot upload the requested file {kept.path} to the node: {error}") from None
         self._session.journal.event("state_brought", file=kept.path.name, bytes=size)
         return True
 
     def _put(self, root: bytes, kept: Kept) -> int:
         """Upload a blob to the node, and return its file's size in bytes."""
-        blobs, seed = blobs_of(self._session, kept.task), self._session.seed
+        blobs = self._session.chain if kept.is_verbatim else blobs_of(self._session, kept.task)
+        seed = self._session.seed
         if kept.is_made_whole:
             return put_whole(blobs, seed, kept.path, partial(self._find_frozen, kept.task), root)
         (blobs.bring if isinstance(blobs, SealedBlobs) else blobs.put_blob)(kept.path, seed, root)
