@@ -44,7 +44,7 @@ Patch = Callable[[int, Array], None]
 Watch = Callable[[int, int, Array], None]
 """watch(value number, first byte, bytes): called with the parts of a value in order, each once. The bytes are valid
 only during the call."""
-PART_BYTES = 1 << 24
+PART_BYTES = 1 << 22
 """The most that a `Watch` gets at once, so that a GPU's values need little memory on the host."""
 
 

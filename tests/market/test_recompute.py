@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+import tracemalloc
+
+import numpy as np
 import pytest
 
 from solvent.bench.market.harness.tasks import TaskPlan
 from solvent.bench.weights.large_programs import of_activations
 from solvent.ml.dispute.recomputed import RecomputedValues
+from solvent.ml.exact.executor import Executor, Step
 from solvent.ml.workers.common.activations import KEEP_VARIABLE, choose_schedule
 from solvent.ml.workers.common.limits import Need
 from solvent.runtime.codec import replace
@@ -18,8 +22,9 @@ from solvent.runtime.parameters import DEV
 from solvent.runtime.vm.check import check_program
 from solvent.runtime.vm.gas import step_time
 from solvent.runtime.vm.program import Input, Named, Node, Program
-from solvent.runtime.vm.schedule import require_schedule
+from solvent.runtime.vm.schedule import compute_schedule, require_schedule
 from tests.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market
+from tests.ml.exact.kernel_cases import job_of
 from tests.ml.workers import test_under_attack as shipped
 
 RECOMPUTE = tasks.Options(recompute=True)
@@ -48,6 +53,20 @@ def test_footprint_and_deadline_follow_the_schedule() -> None:
         tasks.minimum_training_blocks(spec, program, None, DEV.market, one) for one in (tasks.NO_OPTIONS, RECOMPUTE)
     )
     assert short < long
+
+
+@pytest.mark.extended
+def test_the_footprint_is_a_little_more_than_a_dispute_allocates() -> None:
+    tracemalloc.start()
+    try:
+        program = check_program(of_activations())
+        state = {name: np.zeros(kind.shape, np.float32) for name, _, kind in program.start_state}
+        executor = Executor(program, recompute=compute_schedule(program))
+        RecomputedValues(executor, Step(state, job_of(program), 0, {}, ())).build_tree(9)
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak <= tasks.compute_footprint(SPEC, [program], recompute=True).memory <= 1.3 * peak
 
 
 def test_a_worker_keeps_activations_on_request_if_they_fit(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -33,8 +33,8 @@ STATE_COPIES = 3
 step, and one that is being hashed or saved. Frozen weights need one fewer, or none if they are uploaded."""
 TREE_SHARE = 64
 """A dispute holds the hashes of two values' chunks, each 1/128 of its bytes."""
-LAUNCH_BYTES, NODE_BYTES, BUFFER_BYTES = 2048, 4096, 32 * 1024 * 1024
-"""A worker's bookkeeping for each kernel call and each node, and its buffers for hashing and for the kernels."""
+LAUNCH_BYTES, NODE_BYTES, BUFFER_BYTES = 2048, 3072, 8 * 1024 * 1024
+"""A worker's bookkeeping for each kernel call and each node, and its buffers for hashing."""
 
 
 class Footprint(Record):
