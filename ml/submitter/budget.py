@@ -22,7 +22,6 @@ from solvent.runtime.pallets.tasks.keeping import sealed_sizes
 from solvent.runtime.pallets.tasks.pricing import scalar_bytes, state_bytes
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.transaction_payment import MULTIPLIER, fee_at
-from solvent.runtime.vm.schedule import prefers_recomputation
 from solvent.runtime.weights import CALLS, compute_extrinsic_weight
 
 if TYPE_CHECKING:
@@ -124,8 +123,9 @@ def price_demand(client: Client, name: bytes) -> int:
 
 
 def estimate_fees(
-    client: Client, request: Request, bundle: Bundle, init: bytes, shards: int = 1, more: Sequence[tuple[int, int]] = ()
-) -> int:
+    client: Client, request: Request, bundle: Bundle, init: bytes, shards: int = 1,
+    more: Sequence[tuple[int, int]] = (), options: tasks.Options = tasks.NO_OPTIONS,
+) -> int:  # fmt: skip
     """Return the maximum transaction and holder fees for submitting a bundle with an ``init`` program, on the samples
     of one of ``shards`` shards. ``more`` has the bytes and weight of the task's other calls."""
     from solvent.ml.privacy.sealing import sealed_size
@@ -136,8 +136,8 @@ def estimate_fees(
     start = [kind.bytes for _, _, kind in check_bytes(init or train).start_state]
     submission = tasks.Submit(bytes(SPEC_BYTES), train, init, (bytes(32),) * len(start))
     weight = tasks.weigh_submission(submission, sum(check_bytes(one).distinct_nodes for one in (train, init) if one))
-    if client.read(system.RUNTIME_VERSION) >= tasks.OPTIONS_SINCE and prefers_recomputation(check_bytes(train)):
-        weight += tasks.weigh_options(submission, tasks.Options(recompute=True))
+    if options != tasks.NO_OPTIONS:
+        weight += tasks.weigh_options(submission, options)
     calls = [*more, (len(encode(submission)) + READER_BYTES * readers, weight + CALLS["groups.key"] * readers)]
     pot = 0
     if network.blobs.receipts:

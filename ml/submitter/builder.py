@@ -127,7 +127,8 @@ class Builder:
                 spec = spec_of(self.client, bare, self.request, part)
                 self._offers[kind] = offer_for(self.client, bare, spec, self.request)
             offer = self._offers[kind]
-        return offer, estimate_fees(self.client, self.request, offer.bundle, offer.bundle.record.init)
+        init = offer.bundle.record.init
+        return offer, estimate_fees(self.client, self.request, offer.bundle, init, options=offer.options)
 
     def quote(self, done: Sequence[Round] = (), plan: Plan | None = None) -> Quote:
         """Price a dry run of the plan, in which no model is good enough and the most expensive tasks score best."""

@@ -155,8 +155,9 @@ class ShardBuilder(Builder):
                     weight = CALLS["proofs.trace_start"] + CALLS["proofs.trace_start.tensor"] * len(call.tensors)
                     traces.append((len(codec.encode(call)), weight))
             shards = 1 if self.course.scheme.is_start(len(done)) else self.course.scheme.shards
-            fees = estimate_fees(self.client, request, self.bundle, init, shards, traces)
-            self._prices[kind] = make_offer(self.client, bundle, request), fees
+            offer = make_offer(self.client, bundle, request)
+            fees = estimate_fees(self.client, request, self.bundle, init, shards, traces, offer.options)
+            self._prices[kind] = offer, fees
         return self._prices[kind]
 
     def _download(self, task: bytes, end: End) -> Base:
