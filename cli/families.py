@@ -30,6 +30,7 @@ FAMILIES = {
     "validator": ("client.validator", "Manage a validator's stake, session keys and candidacy."),
     "task": ("task.main", "Estimate, submit and follow training tasks."),
     "verify": ("verify", "Verify a trained model's certificate, offline."),
+    "cache": ("cache", "List and prune cached weights and downloads."),
     "worker": ("worker.main", "Run a solver, verifier or whistleblower."),
     "group": ("client.group", "Manage worker allowlists for private tasks."),
     "proxy": ("client.proxy", "Manage keys that sign for an account within a cap."),

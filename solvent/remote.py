@@ -109,6 +109,26 @@ def save_blob(urls: Sequence[str], root: bytes, path: Path, max_bytes: int, reac
     _first_of(urls, lambda url: save_url(url, path, max_bytes, reach, check))
 
 
+def save_checked(urls: Sequence[str], path: Path, max_bytes: int, reach: Reach, check: Callable[[Path], None]) -> None:
+    """Download to a file from the first URL whose content passes a check, without holding it in memory.
+
+    :param urls: The URLs to try, in order.
+    :param path: The file to write.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :param check: Called with a temporary file. If it raises `SolventError`, the next URL is tried.
+    :raises FetchFailed: No URL passed. The message gives the reason for each.
+    """
+
+    def check_part(part: Path) -> None:
+        try:
+            check(part)
+        except SolventError as error:
+            raise FetchFailed(f"{part.stat().st_size} bytes: {error}") from error
+
+    _first_of(urls, lambda url: save_url(url, path, max_bytes, reach, check_part))
+
+
 def _first_of(urls: Sequence[str], fetch: Callable[[str], T]) -> T:
     reasons = []
     for url in urls:

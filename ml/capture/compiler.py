@@ -4,39 +4,43 @@ from __future__ import annotations
 
 import traceback
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 from torch import nn
 
 from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.config import CustomStep, Supervised, TrainingConfig
+from solvent.ml.capture.half_weights import Halves, build_start, choose_halves, formats_of
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.passes.features import keep_at_home
 from solvent.ml.capture.passes.local_layers import Rest
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.secret_map import map_samples, require_fresh
-from solvent.ml.capture.task import CapturedTask, capture_task
+from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.threads import leaving_room
 from solvent.ml.capture.trace.custom_step import capture_loop
 from solvent.ml.capture.trace.eager import Trainable, Training, putting_back
 from solvent.ml.capture.trace.eager_step import Loop, as_loop
-from solvent.ml.capture.trace.objective import find_objective
+from solvent.ml.capture.trace.float32_models import as_float32
+from solvent.ml.capture.trace.objective import ObjectiveError, find_objective
 from solvent.ml.capture.trace.step_arguments import find_parts
-from solvent.ml.capture.trace.wrappers import seeing_through, unwrap, widen
+from solvent.ml.capture.trace.wrappers import seeing_through, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
-from solvent.ml.capture.validate.comparison import compare_training, comparing_once
+from solvent.ml.capture.validate.comparison import Compared, compare_training, comparing_once
 from solvent.ml.capture.validate.model_checks import find_surprises, validate_built
 from solvent.ml.capture.validate.samples import check_samples
+from solvent.ml.capture.validate.short_batches import describe_shorter, list_shorter
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import (
     Bundle,
     BundleRecord,
     ModelTensor,
+    narrow_record,
     save_bundle,
     save_comparison,
     save_data_note,
@@ -46,8 +50,11 @@ from solvent.ml.training.data import Dataset, data_root_of
 from solvent.ml.training.tensors import Tensors
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import SolventError
+from solvent.runtime.vm.check import check_program
 
 NOT_COMPARED = "The program was not compared with PyTorch, because a cache outside the model holds traced tensors."
+ON_META = "The model is on the meta device: it was not compared with PyTorch, and all its weights count as uploaded."
+STAY_HALF = "Frozen weights stay as they are stored, in exact mode on networks with runtime version 4."
 
 Captured = tuple[Trainable, CapturedTask, Dataset, Dataset]
 """A training in PyTorch, its programs, and the fields of the training and the test data that it uses."""
@@ -56,16 +63,20 @@ Captured = tuple[Trainable, CapturedTask, Dataset, Dataset]
 def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundle:
     """Compile a training into ``folder``, optionally as one of several ``shards`` that split each batch.
 
-    The user's objects keep their state, but half-precision weights become float32. Raises `SolventError`.
+    The user's objects keep their state and dtypes. A model on the meta device gives a bundle that can only be priced.
+    Raises `SolventError`.
     """
     batch_size = -(-config.batch_size // shards)
     evaluation_batch = config.evaluation_batch or min(batch_size, len(config.test) or batch_size)
-    capture, trainer = _Capture(config, batch_size, evaluation_batch), config.trainer
+    trainer = config.trainer
     with ExitStack() as stack:
         if isinstance(trainer, Supervised):
             stack.enter_context(on_cpu(trainer.model, trainer.loss))
         seen = stack.enter_context(seeing_through())
         stack.enter_context(leaving_room())
+        objects = trainer.parts if isinstance(trainer, CustomStep) else (trainer.model, trainer.optimizer)
+        has_weights = stack.enter_context(as_float32(objects, seen))
+        capture = _Capture(config, batch_size, evaluation_batch if has_weights else NO_EVALUATION, has_weights)
         stack.callback(capture.put_back)
         training, captured, train, test = (
             capture.supervised(trainer) if isinstance(trainer, Supervised) else capture.custom_step(trainer)
@@ -74,29 +85,35 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             captured = with_quick_gelu(captured) if config.quick_gelu else captured
             _, init, _ = captured.check()
             require_fresh(init, capture.home)
+            halves = choose_halves(captured, training.tensors, seen.halves)
         record = build_record(captured, train, test, batch_size, config.steps, evaluation_batch)
-        scalars, compared = captured.scalars.astype("<f4").tobytes(), 0
-        if config.compare:
-            compare = partial(compare_training, captured, training, train)
-            compared = comparing_once(record, scalars, captured.brought, config.source_file, compare)
-        notes = [*find_surprises(training, train), NOT_COMPARED if config.compare and not compared else ""]
-    notes += [seen.note, *(rest.note for rest in capture.local[-1:])]
+        record, scalars = narrow_record(record, formats_of(halves)), captured.scalars.astype("<f4").tobytes()
+        start = build_start(captured, training.tensors, halves) if has_weights else {}
+        compared = Compared(0, "" if has_weights else ON_META)
+        if config.compare and has_weights:
+            compare = partial(capture.compare, captured, training, train, halves)
+            compared = comparing_once(record, scalars, start, config.source_file, compare)
+        notes = [*find_surprises(training, train), compared.note]
+    notes += [seen.note, STAY_HALF if halves else "", *(rest.note for rest in capture.local[-1:])]
     with stage("writing the compiled task"):
-        save_bundle(folder, record, train.fields, test.fields, scalars, captured.brought)
+        save_bundle(folder, record, train.fields, test.fields, scalars, start)
         if capture.local:
             save_home(folder, capture.home)
-        save_comparison(folder, compared, " ".join(filter(None, notes)))
+        save_comparison(folder, compared.steps, " ".join(filter(None, notes)))
         save_data_note(folder, config.train.note)
     return Bundle(folder, record)
 
 
-@dataclass(frozen=True)
+@dataclass
 class _Capture:
-    """One capture of a training, with the batch sizes of its programs."""
+    """One capture of a training, with the batch sizes of its programs. Mutable."""
 
     config: TrainingConfig
     batch_size: int
     evaluation_batch: int
+    has_weights: bool = True
+    takes_samples: bool = False
+    """Whether PyTorch has accepted some whole samples."""
     local: list[Rest] = field(default_factory=list)
     """Mutable: one entry for each part of the model that was taken out to run locally."""
 
@@ -114,7 +131,6 @@ class _Capture:
         """Capture the standard step."""
         config, model, loss, optimizer = self.config, unwrap(trainer.model), trainer.loss, trainer.optimizer
         validate_built((model, loss, optimizer))
-        widen(model)
 
         def begin(data: Dataset) -> Training:
             objective = find_objective(model, loss, list(data.fields), config.preprocess, types_of(data))
@@ -125,7 +141,7 @@ class _Capture:
             training = begin(train)
             objective = training.objective
             train, test = train.select(objective.fields), test.select(objective.fields)
-            check_samples(training, train, self.batch_size)
+            self.takes_samples = self.has_weights and check_samples(training, train, self.batch_size)
         if config.features is not None:
             self.local.append(keep_at_home(model, loss, objective, (train, test), config.features))
             objective, train, test = self.local[-1].objective, self.local[-1].train, self.local[-1].test
@@ -190,9 +206,26 @@ class _Capture:
                     f"step({', '.join(parts.describe_arguments())}) raised an error:\n"
                     + describe_error(error, Path(step.__code__.co_filename))
                 ) from error
-            check_samples(loop, train, self.batch_size)
+            self.takes_samples = self.has_weights and check_samples(loop, train, self.batch_size)
         with stage("tracing"):
             return loop, self._trace_loop(loop, train), train, test
+
+    def compare(self, captured: CapturedTask, training: Trainable, train: Dataset, halves: Halves) -> Compared:
+        """Compare the program with PyTorch, or the same model's program for a shorter batch if memory requires it."""
+        shorter = list_shorter(check_program(captured.train), train, self.batch_size) if self.takes_samples else ()
+        note = ""
+        for rows, short in shorter:
+            again = _Capture(self.config, rows, NO_EVALUATION)
+            with suppress(UnsupportedOperator, ObjectiveError), stage("tracing a shorter batch"):  # or it needs all
+                if isinstance(training, Training):
+                    training, captured, _, _ = again._trace(training, short, short)
+                else:
+                    captured = again._trace_loop(cast(Loop, training), short)
+                captured = with_quick_gelu(captured) if self.config.quick_gelu else captured
+                note, train = describe_shorter(rows, short, self.batch_size, train), short
+                break
+        steps = compare_training(captured, training, train, halves)
+        return Compared(steps, note if steps else NOT_COMPARED)
 
     def _trace_loop(self, loop: Loop, train: Dataset) -> CapturedTask:
         with putting_back(loop):
@@ -241,7 +274,7 @@ def on_cpu(*modules: Any) -> Iterator[None]:
     """Move the tensors of these modules from a GPU to the CPU, where they are captured, and back afterwards."""
     layers = [module for module in modules if isinstance(module, nn.Module)]
     tensors = [tensor for layer in layers for tensor in (*layer.parameters(), *layer.buffers())]
-    before = [(tensor, tensor.device) for tensor in tensors if tensor.device.type != "cpu"]
+    before = [(tensor, tensor.device) for tensor in tensors if tensor.device.type not in ("cpu", "meta")]
     try:
         for tensor, _ in before:
             tensor.data = tensor.data.cpu()

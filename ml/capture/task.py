@@ -26,6 +26,10 @@ from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
 from solvent.ml.capture.init.initializers import UnsupportedInitialiser, find_beginning
 from solvent.ml.capture.optim.optimizers import Momenta, Optimizer, Rates, read_optimizer
 from solvent.ml.capture.trace.functional_call import holding, with_tensors
+from solvent.ml.capture.trace.lazy_weights import (
+    as_state_array,
+    find_stored,
+)
 from solvent.ml.capture.trace.masks import find_use
 from solvent.ml.capture.trace.objective import Loss as Loss
 from solvent.ml.capture.trace.objective import Objective, find_logits, find_objective, own_loss
@@ -42,6 +46,9 @@ from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.job import Field
 from solvent.runtime.vm.program import Input, Program
 
+NO_EVALUATION = -1
+"""The ``evaluation_batch`` of a capture that is never scored, and so need not trace the model again."""
+
 
 @dataclass(frozen=True, slots=True)
 class CapturedTask:
@@ -55,7 +62,8 @@ class CapturedTask:
     """f32 table of shape (steps, len(scalar_names))."""
     model_tensors: dict[str, str]
     brought: dict[str, np.ndarray] = field(default_factory=dict)
-    """The uploaded weights that ``init`` reads, by state name. Some share memory with the model."""
+    """The uploaded weights that ``init`` reads, by state name. Some share memory with the model, and a lazy
+    weight in half precision is given as its bytes (`solvent.ml.capture.half_weights.build_start`)."""
 
     def check(self) -> tuple[CheckedProgram, CheckedProgram, CheckedProgram]:
         """(train, init, evaluation) as the chain sees them."""
@@ -100,10 +108,13 @@ def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
     tensors = {**dict(model.named_parameters()), **dict(model.named_buffers())}
     train = _train_program(model, objective, fields, batch_size, settings, tensors)
     init, brought = init_program(model, settings, tensors, as_draws(initial))
+    evaluation = no_evaluation()
+    if evaluation_batch != NO_EVALUATION:
+        evaluation = _evaluation_program(model, objective, fields, evaluation_batch or batch_size, tensors)
     return CapturedTask(
         train=train,
         init=init,
-        evaluation=_evaluation_program(model, objective, fields, evaluation_batch or batch_size, tensors),
+        evaluation=evaluation,
         scalar_names=tuple(settings.columns),
         scalars=settings.table(),
         model_tensors={f"model.{name}": name for name in sorted(tensors)},
@@ -233,6 +244,12 @@ def _named(batch: Sequence[Input], values: Sequence[Tensor]) -> dict[str, Tensor
     return {source.name: value for source, value in zip(batch, values, strict=True)}
 
 
+def no_evaluation() -> Program:
+    """Build the evaluation program of a model that predicts nothing."""
+    builder = Builder([])
+    return builder.program({}, {"outputs": builder.constant(0.0).value})
+
+
 def _evaluation_program(
     model: nn.Module, objective: Objective, fields: Sequence[Field], batch_size: int, tensors: Mapping[str, Tensor]
 ) -> Program:
@@ -284,6 +301,8 @@ def init_program(
 
 def _as_kept(name: str, tensor: Tensor) -> np.ndarray:
     """Convert a tensor to its dtype in the state. Raises `UnsupportedInitialiser` if integers overflow."""
+    if (stored := find_stored(tensor)) is not None:
+        return as_state_array(stored)
     kept = tensor.detach().to(TORCH_DTYPES[STATE_DTYPES[tensor.dtype]])
     if tensor.dtype == torch.int64 and not torch.equal(kept.long(), tensor):
         raise UnsupportedInitialiser(

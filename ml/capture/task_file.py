@@ -137,7 +137,9 @@ def build_parts(build: Callable[[], Any]) -> tuple[Any, ...]:
     """
     built = run_build(build)
     validate_built(built)
-    return split_parts(built)
+    parts = split_parts(built)
+    widen(parts[0])
+    return parts
 
 
 def split_parts(built: Any) -> tuple[Any, ...]:
@@ -152,7 +154,6 @@ def split_parts(built: Any) -> tuple[Any, ...]:
     has_loss = is_one and len(parts) >= 3 and (parts[1] is None or callable(parts[1]))
     if not has_loss or not isinstance(parts[0], torch.nn.Module):
         raise TaskFileError(_describe_parts(parts))
-    widen(parts[0])
     return parts
 
 

@@ -16,7 +16,7 @@ from solvent.ml.submitter.files import open_task
 from solvent.ml.submitter.results import SCORED
 from solvent.ml.training.bundle import Bundle, stays_at_home
 from solvent.ml.training.data import data_root_of
-from solvent.ml.training.tensor_files import map_tensors, parse_tensors
+from solvent.ml.training.tensor_files import map_file, map_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
@@ -38,9 +38,10 @@ def list_parts(certified: Certified) -> list[SettledTask]:
 def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
     """Open a compiled folder, or run a task file with the certified task's steps and batch size."""
     last = verified.certified.last
-    if source.is_dir() or last.origins:
-        return open_task(source, scratch)
-    return open_task(source, scratch, last.spec.scalar_rows, last.spec.data.batch_size)
+    sizes = (None, None) if source.is_dir() or last.origins else (last.spec.scalar_rows, last.spec.data.batch_size)
+    model = map_file(verified.folder / MODEL_FILE)
+    state = {name: model[own] for own, name in verified.weights.certified.items()}
+    return open_task(source, scratch, *sizes).matching(state)
 
 
 def load_samples(path: Path, data: DataSource) -> Tensors:
@@ -67,7 +68,7 @@ def confirm_inputs(verified: Verified, bundle: Bundle, source: Path) -> dict[byt
     if not first.origins:
         load_samples(bundle.data_file, first.spec.data)
         findings.established.append("The task file's training data has the certified root.")
-    elif source.is_file() and (shards := rebuild_shards(certified, source, bundle.folder / "shards")):
+    elif source.is_file() and (shards := rebuild_shards(certified, source, bundle.folder / "shards", bundle.halves)):
         findings.established.append("The task file gives the certified program, data and merge of every shard.")
     else:
         findings.warnings.append(
@@ -132,7 +133,7 @@ def _confirm_program(verified: Verified, bundle: Bundle, first: SettledTask) -> 
 
 def score_model(verified: Verified, bundle: Bundle, threads: int) -> dict[str, float]:
     """Compute the model's ``accuracy`` on the task file's test set, or else its ``loss``, as a further finding."""
-    findings, tensors = verified.findings, parse_tensors((verified.folder / MODEL_FILE).read_bytes())
+    findings, tensors = verified.findings, map_file(verified.folder / MODEL_FILE)
     model, state = {source: tensors[name] for name, source in verified.weights.certified.items()}, bundle.blank_state()
     if layout_of(model) != layout_of({one.state: state[one.state] for one in bundle.record.model_tensors}):
         findings.warnings.append("Cannot score the model: the task file's tensors are not exactly the certified ones.")

@@ -20,8 +20,8 @@ from solvent.ml.progress import stage
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.replay import Inputs, StepRunner, replay
-from solvent.ml.training.tensor_files import parse_tensors
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.weight_cache import read_shared
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import tasks
@@ -46,7 +46,7 @@ def retrain(
     parts = list_parts(verified.certified)
     if parts[0].origins:
         raise CannotReplay("a training in shards is replayed from its task file: pass one that gives them as --task")
-    state = parse_tensors(base.read_bytes()) if base else bundle.start if bundle and not parts[0].spec.base else {}
+    state = read_shared(base) if base else bundle.start if bundle and not parts[0].spec.base else {}
     if (start := compute_state_root(state)) in (starts := [one.spec.start for one in parts]):
         parts = parts[starts.index(start) :]
     elif base is None:

@@ -8,15 +8,16 @@ from solvent.certificates.records import Certified, SettledTask, hash_program
 from solvent.ml.submitter.errors import CaptureFailed, WrongRequest
 from solvent.ml.submitter.files import capture
 from solvent.ml.training.bundle import Bundle
+from solvent.ml.training.half_programs import Formats
 from solvent.ml.workloads.course import MEAN, MOMENTUM, Course, plan_course
 from solvent.ml.workloads.merging import merge_program
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
 
 
-def rebuild_shards(certified: Certified, file: Path, scratch: Path) -> dict[bytes, Bundle]:
+def rebuild_shards(certified: Certified, file: Path, scratch: Path, halves: Formats) -> dict[bytes, Bundle]:
     """Return the bundle of every shard and merge by task, in training order, if the task file gives all their programs,
-    samples and learning rates. Otherwise return none.
+    samples and learning rates. Otherwise return none. ``halves`` are the certified model's half-precision weights.
 
     The plan is inferred from the lineage. That fails for a training that stopped early, so failure proves nothing.
     """
@@ -27,7 +28,7 @@ def rebuild_shards(certified: Certified, file: Path, scratch: Path) -> dict[byte
     steps, batch = sum(tasks[0].spec.steps for tasks in rounds[:-1]), rounds[-2][0].spec.data.batch_size * shards
     try:
         course = plan_course(
-            lambda folder, count: capture(file, folder, steps, batch, shards=count),
+            lambda folder, count: capture(file, folder, steps, batch, shards=count).with_halves(halves),
             scratch, shards, len(rounds) - 1 - is_alone, MOMENTUM if is_alone else MEAN,
         )  # fmt: skip
         return _match_rounds(course, rounds)

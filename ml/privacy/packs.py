@@ -9,13 +9,19 @@ may read.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from hashlib import blake2b
+from pathlib import Path
+from tempfile import TemporaryDirectory
+
+import numpy as np
 
 from solvent.client import BlobFailed
-from solvent.ml.privacy.blobs import PlainBlobs
+from solvent.ml.privacy.blobs import PlainBlobs, SealedBlobs
 from solvent.ml.privacy.sealing import seal, sealed_size, unseal
-from solvent.ml.training.hashing import hash_tensors, tensor_content
+from solvent.ml.training.atomic_files import write_pieces
+from solvent.ml.training.hashing import hash_tensors, view_content
+from solvent.ml.training.large_arrays import page_out
 from solvent.ml.training.partial_checkpoints import Elsewhere, cut_tensor, note_roots, pack_listing
 from solvent.ml.training.start_weights import find_sources, find_untouched
 from solvent.ml.training.tensor_files import encode_tensors
@@ -60,11 +66,16 @@ def store_start(
     return (first, *(Item(*blob) for blob in dict.fromkeys((one.blob, one.size) for one in left_out)))
 
 
-def open_blob(data: bytes, key: bytes) -> bytes:
-    """Return the plain content of a blob of tensors. Raises `ArtifactError`."""
+def open_blob(data: bytes | Path, key: bytes) -> bytes | bytearray:
+    """Return the plain content of a blob of tensors, or of its file. Raises `ArtifactError`."""
     if len(key) not in (0, KEY_BYTES):
         raise ArtifactError(f"a pack's key must have {KEY_BYTES} bytes, got {len(key)}")
-    return b"".join(unseal((key,), data)) if key else data
+    if not key:
+        return data.read_bytes() if isinstance(data, Path) else data
+    content = bytearray()
+    for piece in unseal((key,), data):
+        content += piece
+    return content
 
 
 def fetch_elsewhere(
@@ -100,12 +111,20 @@ def _store_pack(blobs: PlainBlobs, seed: bytes, tensors: Tensors) -> list[Elsewh
     arrays = {roots[name]: tensors[name] for name in sorted(tensors, key=roots.__getitem__)}
     key = blake2b(b"".join(arrays), key=seed, digest_size=KEY_BYTES, person=b"solvent:pack").digest()
     if key not in _SEALED or not _is_there(blobs, _SEALED[key]):
-        _SEALED[key] = blobs.put_blob(b"".join(seal(key, b"".join(map(tensor_content, arrays.values())))), seed)
+        with TemporaryDirectory(prefix="solvent-") as folder:  # a base model may not fit in memory twice
+            write_pieces(plain := Path(folder) / "pack", _contents(arrays.values()))
+            _SEALED[key] = SealedBlobs(blobs, lambda: (key,)).put_blob(plain, seed)
     offsets, end = dict[bytes, int](), 0
     for root, array in arrays.items():
         offsets[root], end = end, end + array.nbytes
     blob, size = _SEALED[key], sealed_size(end)
     return [Elsewhere(name, *layout[name], root, blob, size, offsets[root], key) for name, root in roots.items()]
+
+
+def _contents(arrays: Iterable[np.ndarray]) -> Iterator[memoryview]:
+    for array in arrays:
+        yield view_content(array)
+        page_out(array)
 
 
 def _is_there(blobs: PlainBlobs, root: bytes) -> bool:

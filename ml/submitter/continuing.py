@@ -12,6 +12,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple
 
 from solvent.client import BlobFailed, Client
+from solvent.half_names import find_halves
 from solvent.ml import training
 from solvent.ml.submitter.errors import DoesNotFit, StartMissing, WrongRequest
 from solvent.ml.submitter.files import UPLOADED, Hosting, kept_bundle
@@ -106,6 +107,7 @@ def _maps_of(bundle: Bundle | None) -> dict[str, bytes]:
 
 def _start_from(bundle: Bundle, start: Start, theirs: Layout, whose: str) -> Bundle:
     """Return the bundle with an init program that starts from a state with the layout ``theirs``."""
+    bundle = bundle.with_halves(find_halves(theirs))
     if start.continues is not None:
         require_fit(bundle, theirs, whose)
         return with_init(bundle, b"")
@@ -164,7 +166,7 @@ def choose_course(url: str, bundle: Bundle, start: Start) -> tuple[Bundle, Cours
     if before is None:
         return bundle, training.local.Course(*steps, bundle.start)
     try:
-        state = training.tensor_files.parse_tensors(before.read_bytes())
+        state = training.weight_cache.read_shared(before)
     except training.tensors.ArtifactError as error:
         raise training.tensors.ArtifactError(f"{before} holds no state: {error}") from None
     return _start_from(
@@ -175,6 +177,8 @@ def choose_course(url: str, bundle: Bundle, start: Start) -> tuple[Bundle, Cours
 def is_same_course(bundle: Bundle, before: TaskSpec) -> bool:
     """Return whether a bundle defines every step as the previous task did."""
     record = bundle.record
+    if check_bytes(record.train).root != before.program:
+        record = bundle.with_halves({}).record
     ours = (check_bytes(record.train).root, record.data_root, record.batch_size)
     theirs = (before.program, before.data.root, before.data.batch_size)
     return ours == theirs and tensor_root(bundle.scalars) == before.scalars_root
@@ -276,5 +280,6 @@ def trace_lineage(client: Client, name: bytes) -> list[tuple[bytes, Task]]:
 def drawn_anew(bundle: Bundle) -> list[str]:
     """Return the PyTorch names of the weights that the init program initializes at random."""
     init = check_bytes(bundle.record.init).program
-    drawn = {entry.name for entry in init.state if entry.value >= len(init.inputs)}
+    inherited = len(init.inputs) + sum(node.op.startswith("widen_") for node in init.nodes)  # these nodes come first
+    drawn = {entry.name for entry in init.state if entry.value >= inherited}
     return [tensor.name for tensor in bundle.record.model_tensors if tensor.state in drawn]

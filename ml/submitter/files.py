@@ -85,7 +85,7 @@ def locate(hosting: Hosting, bundle: Bundle, spec: TaskSpec) -> tuple[Location, 
 
     files = training.bundle
     hosted = [(spec.data_blob, files.DATA_FILE), (spec.scalars_blob, files.SCALARS_FILE)] if hosting.folder else []
-    if hosting.folder and not spec.base and bundle.start_layout:
+    if hosting.folder and not spec.base and bundle.start_layout and bundle.is_start_as_stored:
         hosted.append((spec.start, files.START_FILE))
     with TemporaryDirectory() as folder:
         for url in hosting.data_urls:
@@ -168,6 +168,15 @@ def compile_into(
         _copy_bundle(bundle, folder, "note.json", "fingerprint.json")
         write_atomically(folder / training.bundle.RECORD_FILE, encode(bundle.record))
     return training.bundle.Bundle.open(folder)
+
+
+def settle_folder(compiled: Bundle, chosen: Bundle) -> None:
+    """Move the large weights in a run's ``compiled`` folder into the cache, and store the ``chosen`` programs."""
+    files = training.bundle
+    if compiled.start_layout and compiled.is_start_as_stored:
+        training.weight_cache.share_tensors(compiled.folder / files.START_FILE, compiled.start_roots)
+    if chosen.record != compiled.record:
+        write_atomically(compiled.folder / files.RECORD_FILE, encode(chosen.record))
 
 
 def open_compiled(folder: Path, *_: object) -> Bundle:

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import hashlib
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from dataclasses import dataclass
 from functools import cache
 from pathlib import Path
@@ -20,10 +21,12 @@ from solvent.ml.capture.frontends.objects import WrongLength, from_objects
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.task import keeping_modes
 from solvent.ml.capture.trace.eager import Training, putting_back
+from solvent.ml.capture.trace.float32_models import as_float32
 from solvent.ml.capture.trace.objective import find_logits, find_objective
 from solvent.ml.capture.trace.operation_digest import bytes_of, digest_operations
-from solvent.ml.capture.trace.wrappers import seeing_through, unwrap
+from solvent.ml.capture.trace.wrappers import Seen, seeing_through, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
+from solvent.ml.capture.validate.short_batches import list_shorter
 from solvent.ml.progress import stage
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import ROOT
@@ -32,6 +35,7 @@ from solvent.ml.submitter.terms import Request
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.data import Dataset
 from solvent.moved import forward
+from solvent.runtime.pallets.tasks.programs import check_bytes
 
 __getattr__ = forward(__name__)
 
@@ -85,21 +89,31 @@ class Setup:
         objective = find_objective(model, trainer.loss, list(data.fields), self.config.preprocess, types_of(data))
         return Training(model, objective, trainer.optimizer)
 
+    @contextmanager
+    def _as_captured(self) -> Iterator[None]:
+        """Make the model act as float32 on the CPU in this block."""
+        trainer = self.trainer
+        with on_cpu(trainer.model, trainer.loss), seeing_through() as seen, as_float32(trainer.model, seen):
+            yield
+
     def take_fingerprint(self, account: bytes, request: Request, given: Bundle, initial: Any) -> Fingerprint:
         """Return the digests of this training, which compiled to ``given``. ``initial`` is the user's keyword."""
         config, model = self.config, self.trainer.model
         with stage("fingerprinting the training"):
-            with on_cpu(model, self.trainer.loss), seeing_through():
+            with self._as_captured():
                 train, _ = fit_data(self._begin, config.train, config.test, config.batch_size)
                 training = self._begin(train)
-                operations = digest_operations(training, train.take(slice(config.batch_size)).fields)
-                settings = self._describe(training)
+                program = check_bytes(given.record.train)
+                shorter = () if config.features or config.mapped else list_shorter(program, train, config.batch_size)
+                rows, samples = next(iter(shorter), (config.batch_size, train))
+                operations = digest_operations(training, samples.take(slice(rows)).fields)
+                settings, weights = self._describe(training), digest_of(model)
             if "FEATURES" in settings:  # made by weights that stay local
                 settings["features"] = given.record.data_root.hex()
             return Fingerprint(
                 settings=_digest([account.hex(), describe_terms(request), settings]),
                 operations=operations,
-                weights=_digest([digest_of(model), repr(sorted(dict(initial or {}).items()))]),
+                weights=_digest([weights, repr(sorted(dict(initial or {}).items()))]),
                 tracer=digest_sources(*TRACER),
                 compiler=digest_sources(*COMPILER),
                 compiled=digest_compiled(account, request, given),
@@ -126,12 +140,12 @@ class Setup:
         config, model = self.config, self.trainer.model
         if not metrics or not len(config.test):
             return {}
-        with on_cpu(model, self.trainer.loss):
+        with self._as_captured():
             train, test = fit_data(self._begin, config.train, config.test, config.batch_size)
         objective = self._begin(train).objective
         targets = [name for name in train.fields if name in objective.fields - objective.evidence]
         device, outputs = next(model.parameters()).device, list[Tensor]()
-        with keeping_modes(model), torch.no_grad():
+        with as_float32(model, Seen()), keeping_modes(model), torch.no_grad():
             model.eval()
             for first in range(0, len(config.test), SCORED_AT_ONCE):
                 rows = test.take(np.arange(first, min(first + SCORED_AT_ONCE, len(config.test)))).fields

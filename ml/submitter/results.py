@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from solvent.client import Client
+from solvent.half_names import split_name
 from solvent.ml import training
 from solvent.ml.progress import transferring
 from solvent.ml.submitter.errors import DoesNotFit, NoResult
@@ -24,6 +25,7 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.pallets.tasks.storage import AUDITING, DISPUTED, PROVED, SETTLED
 
 if TYPE_CHECKING:
+    import numpy as np
     import torch
 
     from solvent.ml.training.bundle import Bundle
@@ -47,21 +49,28 @@ class Trained:
     bundle: Bundle | None
 
     def model(self) -> dict[str, torch.Tensor]:
-        """Return the model's parameters and buffers by their PyTorch names."""
-        import torch
+        """Return the model's parameters and buffers by their PyTorch names. Frozen ones keep their dtype."""
+        return {name: _to_torch(*found) for name, found in self._stored().items()}
 
+    def _stored(self) -> dict[str, tuple[np.ndarray, str]]:
+        """Return each of the model's tensors as the state has it, with its half-precision format, if any."""
         trained = {name.removeprefix(MODEL): array for name, array in self.state.items() if name.startswith(MODEL)}
         whole = self.bundle.complete(trained) if self.bundle else trained
-        return {name: torch.tensor(array) for name, array in whole.items()}
+        names = {name: split_name(name, *kind) for name, kind in training.tensors.layout_of(whole).items()}
+        return {plain: (whole[name], suffix) for name, (plain, suffix) in names.items()}
 
     def load_into(self, module: Module) -> Module:
-        """Copy the trained weights into ``module`` and return it. Raises `DoesNotFit` if names or shapes differ."""
+        """Copy the trained weights into ``module``, which keeps its dtypes, and return it.
+
+        :raises DoesNotFit: if names or shapes differ.
+        """
         import torch
 
         own = {**dict(module.named_parameters()), **dict(module.named_buffers())}
-        trained = self.model()
+        trained = self._stored()
+        shapes = {name: array.shape[:-1] if suffix else array.shape for name, (array, suffix) in trained.items()}
         for name in sorted({*own, *trained}):
-            here, there = (tuple(found[name].shape) if name in found else None for found in (own, trained))
+            here, there = tuple(own[name].shape) if name in own else None, shapes.get(name)
             if here != there:
                 raise DoesNotFit(
                     f"{name!r} is {_describe(here)} in this {type(module).__name__}, and {_describe(there)} in the "
@@ -69,14 +78,14 @@ class Trained:
                 )
         with torch.no_grad():
             for name, tensor in own.items():
-                tensor.copy_(trained[name])
+                tensor.copy_(_to_torch(*trained[name]))
         return module
 
     def save(self, path: Path | str) -> int:
         """Write the model to a safetensors file, and return its number of tensors."""
         state = self.state
-        model = self.bundle.export(state) if self.bundle else {x: state[x] for x in state if x.startswith(MODEL)}
-        training.tensor_files.write_tensors(Path(path), model)
+        model = self.bundle.export_stored(state) if self.bundle else {x: state[x] for x in state if x.startswith(MODEL)}
+        training.tensor_files.write_model(Path(path), model)
         return len(model)
 
     def certify(self, folder: Path | str, client: Client) -> int:
@@ -86,6 +95,14 @@ class Trained:
     def accuracy(self, threads: int = 1) -> float | None:
         """Return the test accuracy, from 0 to 1; None if this machine has no test set with class labels."""
         return self.bundle.accuracy(self.state, threads) if self.bundle else None
+
+
+def _to_torch(array: np.ndarray, suffix: str) -> torch.Tensor:
+    import torch
+
+    tensor = torch.tensor(array)
+    training.large_arrays.page_out(array)
+    return tensor.view({"bf16": torch.bfloat16, "f16": torch.float16}[suffix]).squeeze(-1) if suffix else tensor
 
 
 def _describe(shape: tuple[int, ...] | None) -> str:

@@ -92,8 +92,8 @@ def _find_chosen(options: Any) -> dict[str, Any]:
 
 
 def digest_compiled(account: bytes, request: Request, bundle: Bundle) -> str:
-    """Return the digest of a compiled training without its initial weights, as in `Note.training`."""
-    record, digest = bundle.record, hashlib.blake2b(account, digest_size=32)
+    """Return the digest of a compiled training without its initial weights and their format, as in `Note.training`."""
+    record, digest = bundle.with_halves({}).record, hashlib.blake2b(account, digest_size=32)
     terms = str((record.batch_size, record.steps, describe_terms(request))).encode()
     for part in (record.train, record.data_root, terms, bundle.scalars):
         digest.update(hashlib.blake2b(part).digest())

@@ -32,10 +32,19 @@ from solvent.keys import account_of, seed_of
 from solvent.ml.progress import stage
 from solvent.ml.submitter.budget import Budget
 from solvent.ml.submitter.builder import Compile, Quote, make_builder
+from solvent.ml.submitter.caches import prune_weights, read_limit
 from solvent.ml.submitter.continuing import Start
 from solvent.ml.submitter.errors import NoResult, PartFailed, TooDear, WrongRequest
 from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
-from solvent.ml.submitter.files import Hosting, compile_into, is_url, keep_bundle, kept_bundle, open_compiled
+from solvent.ml.submitter.files import (
+    Hosting,
+    compile_into,
+    is_url,
+    keep_bundle,
+    kept_bundle,
+    open_compiled,
+    settle_folder,
+)
 from solvent.ml.submitter.journal import JOURNAL_FILE, Entry, Journal, list_runs, locked
 from solvent.ml.submitter.market import find_value
 from solvent.ml.submitter.names import Note, free_name, suggest_name, write_note
@@ -44,7 +53,7 @@ from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
 from solvent.ml.submitter.results import PROVEN, End, Trained, find_end, forget_end
 from solvent.ml.submitter.snapshots import Snapshot, Watcher, look, take_snapshot
 from solvent.ml.submitter.submission import require_accepted, require_kept_private, seal_samples, submit_bundle
-from solvent.ml.submitter.terms import USUAL, Request, paid_for, parse_solv, with_limit
+from solvent.ml.submitter.terms import USUAL, Request, choose_halves, paid_for, parse_solv, with_limit
 from solvent.ml.submitter.waiting import Waiting, is_transient, log, patiently, repeat
 from solvent.places import data_path
 from solvent.runtime import codec
@@ -58,6 +67,7 @@ from solvent.sending import send_all, send_and_wait
 if TYPE_CHECKING:
     from solvent.ml.capture.config import TrainingConfig
     from solvent.ml.submitter.files import Source
+    from solvent.ml.training.bundle import Bundle
 
 URL_VARIABLE, USUAL_URL = "SOLVENT_URL", "http://127.0.0.1:9944"
 DEVELOPMENT_ACCOUNT = "//Submitter"
@@ -154,6 +164,7 @@ class Run:
         )  # fmt: skip
         reach = request.hosting.reach
         compile_for = source if callable(source) else partial(compile_into, source, reach, steps, batch_size)
+        compile_for = partial(_compile_for_network, client, request, compile_for)
         data_path("runs").mkdir(parents=True, exist_ok=True)
         folder = Path(tempfile.mkdtemp(prefix="", dir=data_path("runs")))
         try:
@@ -481,6 +492,19 @@ class Run:
         if last and self.plan.is_scored and not any(math.isfinite(one.loss or 0) for one in last):
             spec = take_snapshot(self.client, last[0].task).task.spec
             raise PartFailed("the training diverged (the loss is not finite): lower the learning rate", spec)
+
+
+def _compile_for_network(
+    client: Client, request: Request, compile_for: Compile, folder: Path, shards: int, overrides: Sequence[str]
+) -> Bundle:
+    """Compile a bundle of a new run, fix the format of its weights for all rounds, and move them into the cache."""
+    limit, given = read_limit(), compile_for(folder, shards, overrides)
+    given.require_weights()
+    bundle = patiently(client, partial(choose_halves, client, given, request))
+    if given.folder == folder:
+        settle_folder(given, bundle)
+        prune_weights(limit)
+    return bundle
 
 
 def _discard_unless_started(folder: Path) -> None:

@@ -131,6 +131,7 @@ def _upload(
                 hashing.get_root(array) if spec.base else bundle.start_roots.get(name),
             )
             start.append((root or tensor_root(data)) if spec.start in hosted else client.put_blob(data, seed, root))
+            training.large_arrays.page_out(array)
         roots = hashing.list_roots(state) if chosen else tuple(start)
         submission = tasks.Submit(encode(spec), record.train, record.init, roots)
         if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:

@@ -32,6 +32,7 @@ from solvent.runtime.pallets.tasks.wages import least_limit
 from solvent.runtime.parameters import TOKEN, Parameters
 from solvent.runtime.releases.quotes import NoOptions, price_as_of
 from solvent.runtime.vm.check import MAX_STEP_BYTES, UNBOUNDED_STEP
+from solvent.runtime.vm.operators_widening import WIDENING_SINCE
 from solvent.runtime.vm.tolerance import PRECISIONS
 
 if TYPE_CHECKING:
@@ -172,7 +173,7 @@ def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Te
     if request.assurance == tasks.FULL:
         enough, verifiers = divide_audit(segments, verifiers)
     return training.bundle.Terms(
-        salt=secrets.token_bytes(32),
+        salt=(training.proof.READS_PARTIAL + secrets.token_bytes(24)) if part.base else secrets.token_bytes(32),
         base=part.base,
         start=part.start,
         first_step=part.first_step,
@@ -294,9 +295,15 @@ class Offer(NamedTuple):
         return cast(tasks.Assurance, self.needs.assurance)
 
 
+def choose_halves(client: Client, bundle: Bundle, request: Request) -> Bundle:
+    """Return the bundle with float32 weights in tolerant mode, or if the network cannot widen half precision yet."""
+    can_widen = request.mode == tasks.EXACT and client.read(system.RUNTIME_VERSION) >= WIDENING_SINCE
+    return bundle if can_widen else bundle.with_halves({})
+
+
 def make_offer(client: Client, given: Bundle, request: Request = USUAL) -> Offer:
     """Price a request. Raises `SolventError` if the bundle does not fit its base or a block."""
-    bundle = choose_start(client, given, request.start)
+    bundle = choose_start(client, choose_halves(client, given, request), request.start)
     spec = spec_of(client, bundle, request)
     submission = tasks.Submit(encode(spec), bundle.record.train, bundle.record.init, ())
     require_room(client, submission, Options(recompute=wants_recomputation(client, bundle, spec)))

@@ -9,9 +9,23 @@ from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
-    from solvent.ml.training import bundle, hashing, local, model_folder, proof, start_weights, tensor_files, tensors
+    from solvent.ml.training import (
+        bundle,
+        hashing,
+        large_arrays,
+        local,
+        model_folder,
+        proof,
+        start_weights,
+        tensor_files,
+        tensors,
+        weight_cache,
+    )
 
-    __all__ = ["bundle", "hashing", "local", "model_folder", "proof", "start_weights", "tensor_files", "tensors"]
+    __all__ = [
+        "bundle", "hashing", "large_arrays", "local", "model_folder", "proof", "start_weights", "tensor_files",
+        "tensors", "weight_cache",
+    ]  # fmt: skip
 else:
 
     def __getattr__(name: str) -> object:

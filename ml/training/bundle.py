@@ -8,6 +8,7 @@ a subprocess, and the command line reads them without PyTorch.
 
 from __future__ import annotations
 
+import dataclasses
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
@@ -18,18 +19,32 @@ from typing import Any
 import numpy as np
 
 from solvent.blobs import root_of_file
+from solvent.half_names import find_halves, join_name, split_name
 from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.executor import Executor
+from solvent.ml.exact.halves import widen_halves
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import PRIVATE, write_atomically
-from solvent.ml.training.hashing import hash_tensors, join_roots
+from solvent.ml.training.half_programs import Formats, narrow_init, narrow_program, widen_program
+from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.job import standalone_job
-from solvent.ml.training.tensor_files import decode_tensors, encode_tensors, map_tensors, parse_tensors, write_tensors
-from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
-from solvent.runtime.codec import U32, U63, U64, Hash, Record, decode, encode
-from solvent.runtime.commitments import tensor_root
+from solvent.ml.training.large_arrays import page_out
+from solvent.ml.training.proof import state_layout
+from solvent.ml.training.start_weights import find_untouched
+from solvent.ml.training.tensor_files import (
+    encode_tensors,
+    map_file,
+    map_tensors,
+    parse_tensors,
+    write_tensors,
+)
+from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, layout_of, require_layout, widen_tensor
+from solvent.ml.training.weight_cache import list_shared, read_shared
+from solvent.runtime.codec import U32, U63, U64, Hash, Record, decode, encode, replace
+from solvent.runtime.commitments import state_tree, tensor_root
 from solvent.runtime.errors import CodecError
 from solvent.runtime.pallets.tasks import TaskSpec
+from solvent.runtime.pallets.tasks.programs import check_bytes
 from solvent.runtime.vm.check import CheckedProgram, check_program, decode_program
 from solvent.runtime.vm.job import DataSource, Field
 
@@ -131,24 +146,69 @@ class Bundle:
         """Return the layout of the uploaded weights, which the init program reads."""
         if not self.record.init:
             return {}
-        start = check_program(decode_program(self.record.init)).start_state
+        start = check_bytes(self.record.init).start_state
         return {name: (kind.dtype, kind.shape) for name, _, kind in start}
 
     @property
     def start(self) -> Tensors:
-        """Return the weights to upload."""
-        layout = self.start_layout
-        return decode_tensors(self.read(START_FILE), layout) if layout else {}
+        """Return the weights to upload, memory-mapped and read-only. Raises `ArtifactError`."""
+        if not (layout := self.start_layout):
+            return {}
+        self.require_weights()
+        stored = read_shared(self.folder / START_FILE)
+        for plain, suffix in find_halves(layout_of(stored)).items() - find_halves(layout).items():
+            array = stored.pop(join_name(plain, suffix))
+            stored |= {plain: widen_halves(array, suffix)} if plain in layout else {}
+            page_out(array)
+        return require_layout(dict(sorted(stored.items())), layout)
+
+    @cached_property
+    def has_weights(self) -> bool:
+        """Whether the weights to upload are known. Those of a model on the meta device are not."""
+        path = self.folder / START_FILE
+        return not path.is_file() or bool(map_file(path)) or not self.start_layout
+
+    def require_weights(self) -> None:
+        """Raise `ArtifactError` if the model was built on the meta device."""
+        if not self.has_weights:
+            raise ArtifactError(
+                "the model is on the meta device, which is enough for `solvent task estimate`, but training needs its "
+                "weights: build it on the CPU"
+            )
+
+    @property
+    def is_start_as_stored(self) -> bool:
+        """Whether the start file holds the state with `start_root`, and not its weights in half precision."""
+        path = self.folder / START_FILE
+        return path.is_file() and {*map_file(path), *(one.name for one in list_shared(path))} >= set(self.start_layout)
 
     @cached_property
     def start_roots(self) -> dict[str, bytes]:
         """Return the root of each tensor to upload."""
-        return hash_weights(self.start)
+        return hash_weights(self.start) if self.has_weights else dict.fromkeys(self.start_layout, bytes(32))
 
     @cached_property
     def start_root(self) -> bytes:
         """Return the state root of the weights to upload."""
-        return join_roots(self.start, self.start_roots)
+        return state_tree((name, *kind, self.start_roots[name]) for name, kind in self.start_layout.items()).root
+
+    @cached_property
+    def halves(self) -> dict[str, str]:
+        """The formats of the weights that stay in half precision, by their plain names in the state."""
+        return find_halves(state_layout(check_bytes(self.record.train)))
+
+    def with_halves(self, formats: Formats) -> Bundle:
+        """Return the bundle in which those of these weights that are frozen stay in half precision, and no others."""
+        if formats == self.halves:
+            return self
+        wide = widen_record(self.record) if self.halves else self.record
+        frozen = find_untouched(check_bytes(wide.train))
+        record = narrow_record(wide, {name: suffix for name, suffix in formats.items() if name in frozen})
+        return self if record == self.record else dataclasses.replace(self, record=record)
+
+    def matching(self, state: Mapping[str, np.ndarray]) -> Bundle:
+        """Return the bundle that keeps the same weights in half precision as a state does."""
+        return self.with_halves(find_halves(layout_of(state)))
 
     @property
     def compared_steps(self) -> int:
@@ -203,8 +263,18 @@ class Bundle:
         )
 
     def export(self, state: Mapping[str, np.ndarray]) -> Tensors:
-        """Return the model's tensors under their ``state_dict`` names, including those that stayed local."""
-        return self.complete({tensor.name: state[tensor.state] for tensor in self.record.model_tensors})
+        """Return the model's tensors under their ``state_dict`` names, including those that stayed local.
+
+        Half-precision weights become float32, since NumPy has no bfloat16.
+        """
+        return dict(widen_tensor(name, array) for name, array in self.export_stored(state).items())
+
+    def export_stored(self, state: Mapping[str, np.ndarray]) -> Tensors:
+        """Return what `export` does, but with half-precision weights as a state has them, for `write_model`."""
+        bundle = self.matching(state)
+        suffixes = {join_name(name, suffix): suffix for name, suffix in bundle.halves.items()}
+        tensors = bundle.record.model_tensors
+        return self.complete({join_name(one.name, suffixes.get(one.state, "")): state[one.state] for one in tensors})
 
     @property
     def home(self) -> Tensors:
@@ -238,9 +308,9 @@ class Bundle:
 
         Negative labels are ignored. Returns None without a test set, or if the targets are not classes.
         """
-        record = self.record
-        if record.test_samples == 0:
+        if self.record.test_samples == 0:
             return None
+        record = self.matching(state).record
         test, evaluation = self._test_fields(), check_program(decode_program(record.evaluation))
         given = {one.name: test[one.name] for one in evaluation.program.inputs if one.kind == "batch"}
         others = [test[field.name] for field in record.fields if field.name not in given]
@@ -269,9 +339,9 @@ class Bundle:
 
         Only full batches count. Returns None if there is none.
         """
-        record, size = self.record, self.record.batch_size
-        if record.test_samples < size:
+        if self.record.test_samples < (size := self.record.batch_size):
             return None
+        record = self.matching(state).record
         test, train = self._test_fields(), check_program(decode_program(record.train))
         executor, job = Executor(train, threads), standalone_job(train, record.scalar_names)
         scalars = np.frombuffer(self.scalars, "<f4", len(record.scalar_names))  # of the update, which is thrown away
@@ -292,12 +362,32 @@ class Bundle:
         return map_tensors(self.folder / TEST_FILE, layout)
 
 
+def narrow_record(record: BundleRecord, formats: Formats) -> BundleRecord:
+    """Return a float32 record whose programs keep these frozen weights in half precision."""
+    if not formats:
+        return record
+    init = encode(narrow_init(check_bytes(record.init), formats)) if record.init else b""
+    train, evaluation = (encode(narrow_program(check_bytes(one), formats)) for one in (record.train, record.evaluation))
+    tensors = (ModelTensor(join_name(one.state, formats.get(one.state, "")), one.name) for one in record.model_tensors)
+    return replace(record, train=train, init=init, evaluation=evaluation, model_tensors=tuple(tensors))
+
+
+def widen_record(record: BundleRecord) -> BundleRecord:
+    """Undo `narrow_record`."""
+    programs = record.train, record.init, record.evaluation
+    train, init, evaluation = (one and encode(widen_program(check_bytes(one))) for one in programs)
+    layout = state_layout(check_bytes(record.train))
+    tensors = (ModelTensor(split_name(one.state, *layout[one.state])[0], one.name) for one in record.model_tensors)
+    return replace(record, train=train, init=init, evaluation=evaluation, model_tensors=tuple(tensors))
+
+
 def hash_weights(weights: Mapping[str, np.ndarray]) -> dict[str, bytes]:
     """Compute the root of each tensor, as a stage that reports its progress."""
     roots = dict[str, bytes]()
     with stage("hashing the weights", len(weights), "tensors") as advance:
         for name, tensor in weights.items():
             roots |= hash_tensors({name: tensor})
+            page_out(tensor)
             advance(len(roots))
     return roots
 
@@ -339,7 +429,7 @@ def save_bundle(
     write_tensors(folder / DATA_FILE, data)
     write_tensors(folder / TEST_FILE, test)
     write_atomically(folder / SCALARS_FILE, scalars)
-    write_atomically(folder / START_FILE, encode_tensors(start or {}))
+    write_tensors(folder / START_FILE, start or {})
     write_atomically(folder / RECORD_FILE, encode(record))
 
 

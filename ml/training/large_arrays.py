@@ -24,6 +24,15 @@ def room_for(shape: tuple[int, ...], dtype: np.typing.DTypeLike) -> np.ndarray:
         return np.frombuffer(mmap.mmap(file.fileno(), size), dtype).reshape(shape)
 
 
+def page_out(array: np.ndarray) -> None:
+    """Drop the pages of a read-only, memory-mapped file from this process. They come back when they are read."""
+    owner: Any = array
+    while isinstance(owner, np.ndarray | memoryview):
+        owner = owner.base if isinstance(owner, np.ndarray) else owner.obj
+    if isinstance(owner, mmap.mmap) and memoryview(owner).readonly:
+        owner.madvise(mmap.MADV_DONTNEED)
+
+
 class GrowingArray:
     """An array that grows in a temporary file. Mutable; a context manager, after which `whole` stays valid."""
 

@@ -84,7 +84,7 @@ def outline(bundle: Bundle) -> Outline:
     for node in train.program.nodes:
         operators[node.op] = operators.get(node.op, 0) + 1
     instructions = [build_instruction(train, node) for node in range(len(train.program.nodes))]
-    timed = step_time(train) / OPERATIONS_PER_SECOND < LONGEST_STEP
+    timed = bundle.has_weights and step_time(train) / OPERATIONS_PER_SECOND < LONGEST_STEP
     step = time_step(bundle, train, init) if timed else step_time(train) / OPERATIONS_PER_SECOND
     return Outline(
         operators=dict(sorted(operators.items(), key=lambda entry: (-entry[1], entry[0]))),

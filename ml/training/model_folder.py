@@ -15,7 +15,7 @@ from solvent.client import Client
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle, hash_weights
-from solvent.ml.training.tensor_files import write_tensors
+from solvent.ml.training.tensor_files import write_model
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.runtime.commitments import tensor_root
 
@@ -35,7 +35,7 @@ def write_model_folder(client: Client, name: bytes, state: Tensors, bundle: Bund
     model = {key: state[source] for key, source in name_model(state).items()}
     model = bundle.complete(model) if bundle else model
     try:
-        write_tensors(folder / MODEL_FILE, model, build_metadata(certified, leaves))
+        write_model(folder / MODEL_FILE, model, build_metadata(certified, leaves))
         findings = describe_training(certified, verify_weights(folder / MODEL_FILE, certified))
         files = {CARD_FILE: render_card(certified, findings)}
         if bundle and bundle.scalars and not last.is_private and tensor_root(bundle.scalars) == last.spec.scalars_root:

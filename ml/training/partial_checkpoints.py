@@ -7,6 +7,7 @@ and so are proofs, demands and disputes. `solvent.ml.training.full_checkpoints` 
 
 from __future__ import annotations
 
+import mmap
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
@@ -108,7 +109,7 @@ def read_state(data: bytes, root: bytes, find: Find, layout: Layout) -> Tensors:
     return read_hashed(data, root, find, layout)[0]
 
 
-def cut_tensor(content: bytes, one: Elsewhere, is_checked: bool = False) -> np.ndarray:
+def cut_tensor(content: bytes | bytearray | mmap.mmap, one: Elsewhere, is_checked: bool = False) -> np.ndarray:
     """Slice a read-only tensor from its blob's plain ``content``.
 
     Its root is checked unless ``is_checked``. Raises `ArtifactError`.

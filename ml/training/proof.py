@@ -41,6 +41,8 @@ LEAN = "lean:"
 """In a manifest's ``url``, the prefix of the root of a second manifest, which lists partial checkpoints."""
 INTERIM = b"interim:"
 """The salt prefix of an intermediate task. Only its submitter continues from it, and reads partial checkpoints."""
+READS_PARTIAL = b"partial:"
+"""The salt prefix of a task whose submitter reads partial checkpoints, so that its result needs no full file."""
 Name = Callable[[Path, bytes | None], bytes]
 """name(a file, its root if that is known): the root of the blob that it would be."""
 

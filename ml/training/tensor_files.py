@@ -15,12 +15,15 @@ import numpy as np
 import safetensors
 import safetensors.numpy
 
+from solvent.half_names import join_name, split_name
 from solvent.ml.training.atomic_files import write_pieces
 from solvent.ml.training.hashing import check_state
+from solvent.ml.training.large_arrays import page_out
 from solvent.ml.training.tensors import DTYPES, ArtifactError, Layout, Tensors, layout_of, require_layout
 from solvent.runtime.commitments import element_count, tensor_bytes
+from solvent.runtime.vm.operators_widening import HALF_FORMATS
 
-FILE_ORDER = ("f32", "u32", "i32", "u8")
+FILE_ORDER = ("f32", "u32", "i32", "bf16", "f16", "u8")
 """The order in which safetensors stores tensors of these dtypes."""
 LENGTH_BYTES = 8
 """The size of the length prefix of a safetensors header."""
@@ -41,7 +44,7 @@ def encode_header(layout: Layout, alignment: int = 8, metadata: Mapping[str, str
     header: dict[str, object] = {"__metadata__": dict(metadata)} if metadata else {}
     end = 0
     for name, (dtype, shape) in layout.items():
-        begin, end = end, end + tensor_bytes(dtype, shape)
+        begin, end = end, end + (2 * element_count(shape) if dtype in HALF_FORMATS else tensor_bytes(dtype, shape))
         header[name] = {"dtype": dtype.upper(), "shape": list(shape), "data_offsets": [begin, end]}
     text = json.dumps(header, separators=(",", ":"), ensure_ascii=False).encode()
     text += b" " * (-(LENGTH_BYTES + len(text)) % alignment)
@@ -50,7 +53,19 @@ def encode_header(layout: Layout, alignment: int = 8, metadata: Mapping[str, str
 
 def write_tensors(path: Path, tensors: Mapping[str, np.ndarray], metadata: Mapping[str, str] | None = None) -> None:
     """Write what `encode_tensors` gives, but piece by piece: the tensors may be larger than the memory."""
-    layout = layout_of(tensors)
+    _write(path, tensors, layout_of(tensors), metadata)
+
+
+def write_model(path: Path, tensors: Mapping[str, np.ndarray], metadata: Mapping[str, str] | None = None) -> None:
+    """Write a model's tensors, those in half precision (`solvent.half_names`) under their own name and dtype."""
+    arrays, layout = Tensors(), dict[str, tuple[str, tuple[int, ...]]]()
+    for name, (dtype, shape) in layout_of(tensors).items():
+        plain, suffix = split_name(name, dtype, shape)
+        arrays[plain], layout[plain] = tensors[name], (suffix, shape[:-1]) if suffix else (dtype, shape)
+    _write(path, arrays, layout, metadata)
+
+
+def _write(path: Path, tensors: Mapping[str, np.ndarray], layout: Layout, metadata: Mapping[str, str] | None) -> None:
     order = sorted(layout, key=lambda name: (FILE_ORDER.index(layout[name][0]), name))
 
     def pieces() -> Iterator[bytes | memoryview]:
@@ -58,6 +73,7 @@ def write_tensors(path: Path, tensors: Mapping[str, np.ndarray], metadata: Mappi
         for name in order:
             content = np.ascontiguousarray(tensors[name]).reshape(-1).view("u1")
             yield from (content[at : at + PIECE_BYTES].data for at in range(0, len(content), PIECE_BYTES))
+            page_out(content)
 
     write_pieces(path, pieces())
 
@@ -67,31 +83,36 @@ def map_tensors(path: Path, layout: Layout) -> Tensors:
     size = path.stat().st_size
     if size > file_limit(layout):
         raise ArtifactError(f"the file has {size} bytes, but the expected tensors take at most {file_limit(layout)}")
+    return require_layout(map_file(path), layout)
+
+
+def map_file(path: Path) -> Tensors:
+    """Memory-map all tensors of a safetensors file, read-only and sorted by name. Raises `ArtifactError`.
+
+    Half-precision tensors get their names and types in a state (`solvent.half_names`).
+    """
     try:
         with safetensors.safe_open(path, framework="np") as file:  # checks all that the header says of places
-            names = set(file.keys())
+            names = sorted(file.keys())
     except (safetensors.SafetensorError, OSError, ValueError) as error:
         raise ArtifactError(f"not a safetensors file: {error}") from None
-    if names != set(layout):
-        raise ArtifactError(f"tensors {sorted(names ^ set(layout))} are missing or unexpected")
     with path.open("rb") as opened:
-        (length,) = struct.unpack("<Q", opened.read(8))
+        (length,) = struct.unpack("<Q", opened.read(LENGTH_BYTES))
         header = json.loads(opened.read(length))
         content = mmap.mmap(opened.fileno(), 0, access=mmap.ACCESS_READ)
     found = {}
-    for name in sorted(layout):
-        dtype, shape = layout[name]
-        entry = header[name]
-        if entry["dtype"] != dtype.upper() or tuple(entry["shape"]) != tuple(shape):
-            raise ArtifactError(
-                f"tensor {name} is {entry['dtype'].lower()}{entry['shape']}, expected {dtype}{list(shape)}"
-            )
-        if tensor_bytes(dtype, shape):
-            flat = np.frombuffer(content, DTYPES[dtype], element_count(shape), 8 + length + entry["data_offsets"][0])
-            found[name] = flat.reshape(shape)
-        else:
-            found[name] = np.empty(shape, DTYPES[dtype])
-    return found
+    for name in names:
+        dtype, shape, key = header[name]["dtype"].lower(), tuple(header[name]["shape"]), name
+        if dtype in HALF_FORMATS:
+            dtype, shape, key = "u8", (*shape, 2), join_name(name, dtype)
+        if dtype not in DTYPES:
+            raise ArtifactError(f"tensor {name} is {dtype}{list(shape)}, expected one of {', '.join(DTYPES)}")
+        begin = LENGTH_BYTES + length + header[name]["data_offsets"][0]
+        try:
+            found[key] = np.frombuffer(content, DTYPES[dtype], element_count(shape), begin).reshape(shape)
+        except ValueError as error:  # more dimensions, or larger ones, than NumPy has
+            raise ArtifactError(f"tensor {name} has an invalid shape: {error}") from None
+    return dict(sorted(found.items()))
 
 
 def file_limit(layout: Layout) -> int:

@@ -7,6 +7,8 @@ from typing import Any
 
 import numpy as np
 
+from solvent.half_names import split_name
+from solvent.ml.exact.halves import widen_halves
 from solvent.runtime.errors import SolventError
 
 Layout = Mapping[str, tuple[str, tuple[int, ...]]]
@@ -36,6 +38,12 @@ def dtype_name(array: np.ndarray) -> str:
 def layout_of(tensors: Mapping[str, np.ndarray]) -> dict[str, tuple[str, tuple[int, ...]]]:
     """Return the layout that these tensors have."""
     return {name: (dtype_name(array), tuple(array.shape)) for name, array in sorted(tensors.items())}
+
+
+def widen_tensor(name: str, array: np.ndarray) -> tuple[str, np.ndarray]:
+    """Return a half-precision tensor's plain name and float32 values; any other tensor as it is."""
+    plain, suffix = split_name(name, dtype_name(array), array.shape)
+    return plain, widen_halves(array, suffix) if suffix else array
 
 
 def require_layout(found: Tensors, layout: Layout) -> Tensors:

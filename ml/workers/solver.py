@@ -24,7 +24,7 @@ from solvent.ml.training.checkpoints import Manifest
 from solvent.ml.training.full_checkpoints import list_whole, put_whole
 from solvent.ml.training.loss_log import LOSS_FILE
 from solvent.ml.training.partial_checkpoints import Elsewhere
-from solvent.ml.training.proof import INTERIM, Blobs, checkpoint_steps, upload_manifest, upload_proof
+from solvent.ml.training.proof import INTERIM, READS_PARTIAL, Blobs, checkpoint_steps, upload_manifest, upload_proof
 from solvent.ml.training.replay import State, StepRunner
 from solvent.ml.training.tensors import Tensors
 from solvent.ml.workers.audit.answering import answer_reports
@@ -323,13 +323,14 @@ class Solver(HasStrategy):
 
     def _list_whole(self, materials: Materials, lean: Manifest, root: bytes) -> bytes:
         """Store what programs of release 0.1.0 expect of a task that they can read: a manifest of whole files, whose
-        root is returned, and the last of these if it is a result, which outlives the task."""
+        root is returned, and the last of these if that release may have submitted the task: a result outlives it."""
         shared, seed = self._shared(materials.task), self.session.seed
         whole = list_whole(lean, root, materials.folder, materials.find)
         if whole.states == lean.states:
             return root
         last = whole.states[-1]
-        if last != lean.states[-1] and not materials.spec.salt.startswith(INTERIM):
+        is_newer = self.session.chain.read(tasks.NEEDS, materials.task) is not None
+        if last != lean.states[-1] and not is_newer and not materials.spec.salt.startswith((INTERIM, READS_PARTIAL)):
             put_whole(shared, seed, materials.store.path(last.step, last.root), materials.find, last.blob)
         return upload_manifest(shared, seed, whole)
 

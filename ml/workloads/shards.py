@@ -7,6 +7,7 @@ each task was made of.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from pathlib import Path
@@ -25,6 +26,7 @@ from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.hashing import note_root
 from solvent.ml.training.partial_checkpoints import note_roots
 from solvent.ml.training.proof import INTERIM
+from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workloads.course import MEAN, MOMENTUM, Course, Merging, layout_of_state, make_scheme, plan_course
 from solvent.ml.workloads.merging import merge_program, trace_ends
 from solvent.ml.workloads.storage import KeptEnds, make_room
@@ -91,7 +93,10 @@ class ShardBuilder(Builder):
 
     @cached_property
     def _kept(self) -> KeptEnds:
-        return KeptEnds(self.folder / "ends", self.course.frozen)
+        brought = Tensors()
+        with suppress(ArtifactError):  # pruned from the cache after the run; nodes may still have them
+            brought = self.course.brought
+        return KeptEnds(self.folder / "ends", self.course.frozen, brought)
 
     @cached_property
     def _blank(self) -> Base:
@@ -162,7 +167,7 @@ class ShardBuilder(Builder):
 
     def _download(self, task: bytes, end: End) -> Base:
         if (base := self._kept.read(task, end.root.hex())) is None:
-            state, roots = fetch_end(self.client, task, end, self._kept.common or self.course.brought)
+            state, roots = fetch_end(self.client, task, end, self._kept.common)
             base = Base(task, {name: note_root(array, roots[name]) for name, array in state.items()}, roots)
             self._kept.keep(base, end.root.hex())
         return base

@@ -123,15 +123,19 @@ FROZEN_FILE = "frozen"
 
 
 class KeptEnds:
-    """A folder of states, named by their roots in hex. ``frozen`` names the tensors that never change. Mutable."""
+    """A folder of states, named by their roots in hex. Mutable.
 
-    def __init__(self, folder: Path, frozen: Collection[str]) -> None:
+    ``frozen`` names the tensors that never change. Those that the task file ``brought`` are not stored again.
+    """
+
+    def __init__(self, folder: Path, frozen: Collection[str], brought: Tensors | None = None) -> None:
         self.folder, self._frozen = folder, frozen
+        self._brought = {name: array for name, array in (brought or {}).items() if name in frozen}
 
     @cached_property
     def common(self) -> Tensors:
         """The frozen tensors of the first stored state, which all files omit."""
-        return self._read(FROZEN_FILE)
+        return self._brought | self._read(FROZEN_FILE)
 
     def _read(self, name: str) -> Tensors:
         try:
@@ -147,9 +151,9 @@ class KeptEnds:
 
     def keep(self, base: Base, root: str) -> None:
         """Store a task's final state."""
-        if self._frozen and not self.common:
-            self.common.update({name: array for name, array in base.end.items() if name in self._frozen})
-            write_tensors(self.folder / FROZEN_FILE, self.common)
+        if new := {name: array for name, array in base.end.items() if name in self._frozen and name not in self.common}:
+            self.common.update(new)
+            write_tensors(self.folder / FROZEN_FILE, {x: y for x, y in self.common.items() if x not in self._brought})
         there = hash_tensors(self.common)
         own = {name: array for name, array in base.end.items() if there.get(name) != base.roots[name]}
         write_tensors(self.folder / root, own)

@@ -16,6 +16,7 @@ from solvent.runtime.vm.types import CANONICAL_NAN_F32, TensorType, f32, i32
 Types = tuple[TensorType, ...]
 HALF_FORMATS = {"bf16": Opcode.BF16_TO_F32, "f16": Opcode.F16_TO_F32}
 """The suffix of each format's operators, and the operation that widens one of its numbers."""
+WIDENING_SINCE = Opcode.BF16_TO_F32.operation.since
 
 
 def _require_pairs(tensor: TensorType) -> None:
@@ -63,7 +64,7 @@ def _take_rows_recipe(opcode: Opcode, node: Application, output: int, element: i
 
 
 OPERATORS = tuple(
-    Operator(f"{name}_{suffix}", shapes, partial(recipe, opcode), given, since=opcode.operation.since)
+    Operator(f"{name}_{suffix}", shapes, partial(recipe, opcode), given, since=WIDENING_SINCE)
     for name, shapes, recipe, given in (
         ("widen", _widen_shapes, _widen_recipe, example("u8[3, 5, 2]")),
         ("take_rows", _take_rows_shapes, _take_rows_recipe, example("u8[3, 5, 2]", "i32[4]")),

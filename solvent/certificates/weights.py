@@ -16,7 +16,9 @@ from typing import Any, NamedTuple
 from solvent.certificates.evidence import InvalidCertificate, require, show_hash
 from solvent.certificates.records import Certified
 from solvent.certificates.statement import MODEL_FILE, parse_object
+from solvent.half_names import join_name, split_name
 from solvent.runtime.commitments import state_tree, tensor_bytes, tensor_root
+from solvent.runtime.vm.operators_widening import HALF_FORMATS
 
 MODEL_PREFIX, METADATA, STATE_KEY = "model.", "__metadata__", "solvent.state"
 LENGTH_BYTES, MAX_HEADER_BYTES = 8, 100_000_000
@@ -98,10 +100,14 @@ def _hash_file(path: Path) -> tuple[dict[str, Any], dict[str, Leaf]]:
         content = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))[LENGTH_BYTES + length :]
     metadata, leaves, end = header.pop(METADATA, {}), {}, 0
     for name, entry in sorted(header.items(), key=lambda item: item[1]["data_offsets"]):
-        dtype, shape = entry["dtype"].lower(), tuple(entry["shape"])
+        key, dtype, shape = name, entry["dtype"].lower(), tuple(entry["shape"])
         require(all(type(size) is int and size >= 0 for size in shape), f"tensor {name!r:.80} has an invalid shape")
+        require(not split_name(name, dtype, shape)[1], f"tensor {name!r:.80} must be stored as bfloat16 or float16")
+        if dtype in HALF_FORMATS:
+            key, dtype, shape = join_name(name, dtype), "u8", (*shape, 2)
+        require(key not in leaves, f"{MODEL_FILE} has tensor {key!r:.80} twice")
         begin, end = end, end + tensor_bytes(dtype, shape)
         require(entry["data_offsets"] == [begin, end], f"tensor {name!r:.80} has wrong offsets in {MODEL_FILE}")
-        leaves[name] = Leaf(dtype, shape, tensor_root(content[begin:end]))
+        leaves[key] = Leaf(dtype, shape, tensor_root(content[begin:end]))
     require(end == len(content), f"{MODEL_FILE} is truncated, or has bytes after its last tensor")
     return metadata, leaves

@@ -129,8 +129,7 @@ def test_frozen_weights_go_to_the_node_once_and_to_each_worker_once_in_a_whole_w
 
     workers = [path for path in (market.folder / "people").iterdir() if (path / DOWNLOADS).exists()]
     opened = len(workers) if readers else 0  # what comes in the open is checked as a blob
-    result = 0 if readers else 1  # the last merge in a whole file, which release 0.1.0 can fetch
-    assert moved == {"sent": 1 + result, "fetched": len(workers), "hashed": 1 + opened}
+    assert moved == {"sent": 1, "fetched": len(workers), "hashed": 1 + opened}
     assert max(path.stat().st_size for path in market.folder.rglob("step-*")) < FROZEN_BYTES / 8
     assert sum(path.stat().st_size for path in (workload.folder / "ends").iterdir()) < 1.5 * FROZEN_BYTES
     assert (
@@ -247,7 +246,8 @@ def test_who_reads_whole_files_only_gets_every_state_of_a_task_that_goes_on_with
     market.run_until(first, "settled")
     solver.shelf.at_once = at_once
     offer, _, state = prepare(client, bundle, replace(REQUEST, start=Start(continues=first)))
-    name = submit_bundle(client, seed(SUBMITTER), offer.bundle, offer.spec, (), state)
+    spec = codec.replace(offer.spec, salt=bytes(32))  # as that release submits it
+    name = submit_bundle(client, seed(SUBMITTER), offer.bundle, spec, (), state)
     materials = solver.materials(name, market.run_until(name, "proved"))
     assert (client.read(tasks.NEEDS, name), bool(materials.left_out)) == (None, at_once == 0)
 
@@ -260,6 +260,17 @@ def test_who_reads_whole_files_only_gets_every_state_of_a_task_that_goes_on_with
     task = market.run_until(name, "settled")
     del market.chain.blobs[bundle.start_roots[FROZEN]]
     assert compute_state_root(fetch_final_state(client, name)) == task.final_root, "from the whole file"
+
+
+@pytest.mark.extended
+def test_a_continued_task_leaves_no_whole_file_on_the_node(bundle: Bundle, market: Market) -> None:
+    solver, client = market.solver("//Solver1"), cast(Client, market.chain)
+    market.verifier("//Verifier1").demander.grace = 60.0
+    market.run_until(first := submit(market, bundle), "settled")
+    solver.shelf.at_once = 0
+    offer, _, state = prepare(client, bundle, replace(REQUEST, start=Start(continues=first)))
+    market.run_until(submit_bundle(client, seed(SUBMITTER), offer.bundle, offer.spec, (), state), "proved")
+    assert sum(len(blob) >= FROZEN_BYTES for blob in market.chain.blobs.values()) == 1
 
 
 @pytest.mark.extended

@@ -26,6 +26,9 @@ from solvent.ml.capture.init.distributions import Uniform as Uniform
 from solvent.ml.capture.init.distributions import normal_of as normal_of
 from solvent.ml.capture.init.provenance import Origin, origin_of, was_zeroed
 from solvent.ml.capture.init.rng_replay import Wanted, find_replayed
+from solvent.ml.capture.trace.lazy_weights import (
+    is_unknown,
+)
 from solvent.runtime.commitments import element_count
 from solvent.runtime.errors import SolventError
 
@@ -52,8 +55,13 @@ class Beginning:
 
 
 def find_beginning(model: nn.Module, tensors: Mapping[str, Tensor], given: Mapping[str, Draw]) -> Beginning:
-    """Decide how each parameter and buffer is initialised. ``given`` has explicit distributions by name."""
+    """Decide how each parameter and buffer is initialised. ``given`` has explicit distributions by name.
+
+    Tensors whose values are unknown, from the meta device, count as uploaded.
+    """
     made = {name: _emitter(draw, tensors[name]) for name, draw in given.items() if name in tensors}
+    unknown = {name for name, tensor in tensors.items() if is_unknown(tensor)} - made.keys()
+    tensors = {name: tensor for name, tensor in tensors.items() if name not in unknown}
     for name, tensor in tensors.items():
         pattern = None if name in made else _find_pattern(tensor)
         if pattern is not None:
@@ -61,9 +69,9 @@ def find_beginning(model: nn.Module, tensors: Mapping[str, Tensor], given: Mappi
     rest = {name: tensors[name] for name in sorted(tensors.keys() - made.keys())}
     made |= _draw_anew(rest, _find_origins(model, rest))
     kept = {name: tensor for name, tensor in rest.items() if name not in made}
-    if _is_short(kept.values()):
+    if not unknown and _is_short(kept.values()):
         return Beginning(made | {name: _lister(tensor) for name, tensor in kept.items()}, ())
-    return Beginning(made, tuple(kept))
+    return Beginning(made, tuple(sorted({*kept, *unknown})))
 
 
 def _is_short(kept: Collection[Tensor]) -> bool:
@@ -220,6 +228,10 @@ def list_numbers(builder: Builder, tensor: Tensor) -> Ref:
 def _find_pattern(tensor: Tensor) -> Emit | None:
     """Recognise tensors that a few nodes can write: a constant, an integer range, or a triangle of ones."""
     shape, flat = tuple(tensor.shape), tensor.detach().reshape(-1)
+    if (
+        tensor.dtype == torch.float32 and len(set(flat[:64].tolist())) > 2
+    ):  # as most weights, which are not read further
+        return None
     if tensor.dtype == torch.float32 and bool((flat == flat[0]).all()):
         number = float(flat[0])
         return lambda builder: builder.constant(number, shape)

@@ -76,7 +76,7 @@ class _Noting(TorchDispatchMode):  # type: ignore[no-untyped-call]
         read = given[1:] if name in OVERWRITES else given
         known = [origin for origin in map(origin_of, read) if origin is not None]
         result = func(*args, **kwargs)
-        written = list(_written(func, name, args, kwargs)) if name != "set_" else []  # a tensor gets another storage
+        written = list(find_written(func, args, kwargs)) if name != "set_" else []  # a tensor gets another storage
         origin = _find_origin(name, args, known)
         for tensor in written:
             before = origin_of(tensor)
@@ -124,9 +124,10 @@ def _note(tensor: Tensor, origin: Origin) -> None:
     _NOTED[storage._cdata] = (StorageWeakRef(storage), origin)  # type: ignore[no-untyped-call]
 
 
-def _written(func: Any, name: str, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Iterator[Tensor]:
+def find_written(func: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Iterator[Tensor]:
     """Return the tensors that an operation writes to."""
-    yield from (args[place] for place in SILENT_WRITES.get(name, ()) if isinstance(args[place], Tensor))
+    silent = SILENT_WRITES.get(func._schema.name.removeprefix("aten::"), ())
+    yield from (args[place] for place in silent if isinstance(args[place], Tensor))
     if func._schema.is_mutable:
         for place, argument in enumerate(func._schema.arguments):
             if argument.alias_info is not None and argument.alias_info.is_write:

@@ -8,17 +8,22 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
+from solvent.half_names import find_halves, join_name
 from solvent.ml.training.proof import state_layout
 from solvent.ml.training.tensors import Layout
 from solvent.runtime.codec import replace
 from solvent.runtime.vm.check import CheckedProgram
-from solvent.runtime.vm.program import Input, Named, Program
+from solvent.runtime.vm.program import Input, Named, Node, Program
 
 
 def find_common(init: CheckedProgram, before: Layout, names: Collection[str]) -> frozenset[str]:
-    """Return those of the tensors ``names`` that another state has with the same name, dtype and shape."""
-    made = state_layout(init)
-    return frozenset(name for name in names if name in before and before[name] == made[name])
+    """Return those of the tensors ``names`` that another state has with the same name, dtype and shape.
+
+    A half-precision tensor there also matches a float32 one here.
+    """
+    made, halves = state_layout(init), find_halves(before).items()
+    there = {**before, **{name: ("f32", before[join_name(name, suffix)][1][:-1]) for name, suffix in halves}}
+    return frozenset(name for name in names if there.get(name) == made[name])
 
 
 def inherit(init: CheckedProgram, before: Layout, taken: Collection[str]) -> Program:
@@ -31,7 +36,11 @@ def inherit(init: CheckedProgram, before: Layout, taken: Collection[str]) -> Pro
     state = tuple(Input("state", name, dtype, tuple(shape)) for name, (dtype, shape) in sorted(before.items()))
     read = {source.name: len(own) + place for place, source in enumerate(state)}
     numbers = {value: place for place, value in enumerate(own)}
-    following, nodes = len(own) + len(state), []
+    following, nodes = len(own) + len(state), list[Node]()
+    for name, suffix in find_halves(before).items():
+        if name in taken:
+            nodes.append(Node(f"widen_{suffix}", (), (read[join_name(name, suffix)],)))
+            read[name], following = following, following + 1
     ends = (*init.node_starts[1:], len(init.values))
     needed = _needed_nodes(init, {entry.value for entry in program.state if entry.name not in taken}, ends)
     for index in needed:
@@ -40,7 +49,7 @@ def inherit(init: CheckedProgram, before: Layout, taken: Collection[str]) -> Pro
             numbers[value], following = following, following + 1
     left = (Named(one.name, read[one.name] if one.name in taken else numbers[one.value]) for one in program.state)
     inputs = (*(program.inputs[value] for value in own), *state)
-    return replace(program, inputs=inputs, nodes=tuple(nodes), state=tuple(left))
+    return replace(program, inputs=inputs, nodes=tuple(nodes), state=tuple(left), metrics=())
 
 
 def _needed_nodes(init: CheckedProgram, wanted: set[int], ends: tuple[int, ...]) -> list[int]:

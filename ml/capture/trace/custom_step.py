@@ -22,11 +22,13 @@ from solvent.ml.capture.optim.optimizers import Optimizer, join_optimizers, read
 from solvent.ml.capture.optim.updates import Columns, Group
 from solvent.ml.capture.task import (
     KEY,
+    NO_EVALUATION,
     CapturedTask,
     as_draws,
     batch_input,
     init_program,
     keeping_modes,
+    no_evaluation,
     state_inputs,
     training_mode,
 )
@@ -249,14 +251,13 @@ def _giving(optimizers: Sequence[torch.optim.Optimizer], traced: Mapping[int, Te
 def _evaluation_program(loop: Loop, fields: Sequence[Field], batch_size: int) -> Program:
     """Build the evaluation program from the first trained model, if it accepts the data."""
     trained = {id(one) for optimizer in loop.optimizers for group in optimizer.param_groups for one in group["params"]}
-    for model in loop.parts.models:
+    for model in loop.parts.models if batch_size != NO_EVALUATION else ():
         if any(id(parameter) in trained for parameter in model.parameters()):
             try:
                 return _predictions(loop, model, fields, batch_size)
             except (ObjectiveError, UnsupportedOperator):
                 break
-    builder = Builder([])
-    return builder.program({}, {"outputs": builder.constant(0.0).value})
+    return no_evaluation()
 
 
 def _predictions(loop: Loop, model: nn.Module, fields: Sequence[Field], batch_size: int) -> Program:

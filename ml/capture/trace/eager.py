@@ -22,13 +22,16 @@ from solvent.ml.capture.init.distributions import normal_of
 from solvent.ml.capture.optim.optimizers import Momenta, Rates
 from solvent.ml.capture.optim.updates import nadam_momenta, with_momentum
 from solvent.ml.capture.trace.gamma import gamma_of, shares_of
+from solvent.ml.capture.trace.lazy_weights import (
+    ROUNDING,
+    perturb_reads,
+)
 from solvent.ml.capture.trace.objective import Objective
 from solvent.ml.capture.trace.python_state import PythonState
 
 Batch = Mapping[str, np.ndarray]
 Draws = Sequence[np.ndarray]
 """A step's random numbers: what each `uniform` node of the program gives, in the order in which PyTorch draws."""
-ROUNDING = 2.0**-23
 KEPT = {
     "momentum_buffer": "momentum",
     "exp_avg": "mean", "grad_avg": "mean",
@@ -165,11 +168,15 @@ def as_tensors(batch: Batch) -> dict[str, Tensor]:
 
 
 def nudge(model: nn.Module, roundings: int, seed: int) -> list[tuple[Tensor, Tensor]]:
-    """Perturb every weight by at most ``roundings`` rounding errors. Returns each weight with its old values."""
+    """Perturb every weight by at most ``roundings`` rounding errors. Returns each weight with its old values.
+
+    Frozen lazy weights are not written, and so not returned.
+    """
+    others = perturb_reads(model.parameters(), roundings)
     if roundings == 0:
         return []
     generator = torch.Generator().manual_seed(seed)
-    before: list[tuple[Tensor, Tensor]] = [(one, one.detach().clone()) for one in model.parameters()]
+    before: list[tuple[Tensor, Tensor]] = [(one, one.detach().clone()) for one in others]
     with torch.no_grad():
         for parameter, _ in before:
             noise = torch.rand(parameter.shape, generator=generator).mul_(2).sub_(1)  # in place: weights may be large

@@ -17,6 +17,9 @@ from torch.utils._python_dispatch import TorchDispatchMode
 
 from solvent.ml.capture.task import training_mode
 from solvent.ml.capture.trace.eager import Batch, Training, as_tensors, putting_back
+from solvent.ml.capture.trace.lazy_weights import (
+    LazyWeight,
+)
 
 PLAIN = (bool, int, float, complex, str, type(None), torch.dtype, torch.device, torch.layout, torch.memory_format)
 """Arguments that their ``repr`` describes."""
@@ -84,8 +87,10 @@ def bytes_of(tensor: Tensor) -> memoryview:
     return tensor.detach().cpu().contiguous().view(-1).view(torch.uint8).numpy().data
 
 
-def _storage_of(tensor: Tensor) -> StorageWeakRef:
+def _storage_of(tensor: Tensor) -> object:
     """Return a reference to a tensor's storage, which keeps its address from being reused."""
+    if isinstance(tensor, LazyWeight):
+        return tensor.numbers
     return StorageWeakRef(tensor.untyped_storage())  # type: ignore[no-untyped-call]
 
 

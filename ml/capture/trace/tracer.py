@@ -154,8 +154,11 @@ def _flatten(function: Callable[..., list[Tensor]], tensors: Mapping[str, Tensor
 
 
 def _example(tensor: Tensor) -> Tensor:
-    """A tensor as the state holds it."""
-    return tensor.detach().to(TORCH_DTYPES[STATE_DTYPES[tensor.dtype]], copy=True)
+    """Return a tensor of the type that the state holds. The trace reads no values, so it takes no memory."""
+    if tensor.layout != torch.strided:
+        return tensor.detach().to(TORCH_DTYPES[STATE_DTYPES[tensor.dtype]], copy=True)
+    strides = torch.empty_strided(tensor.shape, tensor.stride(), device="meta")
+    return torch.empty_like(strides, dtype=TORCH_DTYPES[STATE_DTYPES[tensor.dtype]], device="cpu")
 
 
 def _trace(

@@ -1,14 +1,16 @@
 """Performance wrappers (``torch.compile``, checkpointing, mixed precision), which the capture disables.
 
 They do not change what is learned. `seeing_through` makes ``torch.compile``, activation checkpointing and loss scaling
-no-ops, and promotes bfloat16 and float16 (autocast, ``half()``, Muon) to float32.
+no-ops, and promotes bfloat16 and float16 (autocast, ``half()``, Muon) to float32. Weights that are loaded in half
+precision only act as float32 (`solvent.ml.capture.trace.lazy_weights`).
 """
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import Any
 from unittest import mock
 
@@ -20,9 +22,15 @@ from torch.overrides import TorchFunctionMode
 from torch.utils import checkpoint
 
 from solvent.ml.capture.init.provenance import noting_origins
+from solvent.ml.capture.trace.lazy_weights import (
+    LazyWeight,
+)
 
 NARROW = {torch.bfloat16, torch.float16}
-NARROWING = {Tensor.bfloat16, Tensor.half}
+NARROWING = {Tensor.bfloat16: torch.bfloat16, Tensor.half: torch.float16}
+SET_DATA = torch._C.TensorBase.data.__set__  # type: ignore[attr-defined]
+LOADS_IN_THIS_THREAD = "HF_DEACTIVATE_ASYNC_LOAD"
+"""The environment variable without which transformers casts weights in other threads, where no mode is active."""
 RECOMPUTATION = "_checkpoint_without_reentrant_generator" + ("_impl" if torch.__version__ >= "2.14.0.dev0" else "")
 """The generator in ``torch.utils.checkpoint`` that sets up non-reentrant checkpointing."""
 
@@ -32,6 +40,21 @@ class Seen:
     """The wrappers that were found. Mutable."""
 
     is_widened: bool = False
+    is_building: bool = True
+    """Whether the user's code is still building and loading its model."""
+    halves: list[torch.dtype] = field(default_factory=list)
+    """The half-precision dtypes that it asked for meanwhile, the latest last."""
+
+    def ask(self, dtype: torch.dtype) -> None:
+        """Record that the user's code asked for a half-precision dtype, and got float32."""
+        self.is_widened = True
+        if self.is_building:
+            self.halves = [*(one for one in self.halves if one != dtype), dtype]
+
+    def is_loaded(self, tensor: Any) -> bool:
+        """Return whether a tensor is in a half-precision dtype that the model is being built in."""
+        is_plain = type(tensor) is Tensor and tensor.is_cpu and tensor.layout == torch.strided
+        return self.is_building and is_plain and tensor.dtype in self.halves and not tensor.requires_grad
 
     @property
     def note(self) -> str:
@@ -48,15 +71,29 @@ class _Wider(TorchFunctionMode):
 
     def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         kwargs = kwargs or {}
+        if _reads_bytes(func, args):
+            return func(*args, **kwargs)
         if func in NARROWING:
-            func, args = Tensor.to, (args[0], torch.float16)
-        if any(isinstance(one, torch.dtype) and one in NARROW for one in (*args, *kwargs.values())):
-            self.seen.is_widened = True
+            func, args = Tensor.to, (args[0], NARROWING[func])
+        dtypes = [one for one in (*args, *kwargs.values()) if isinstance(one, torch.dtype)]
+        for dtype in NARROW.intersection(dtypes):
+            self.seen.ask(dtype)
+        if func is Tensor.to and dtypes and self.seen.is_loaded(args[0]):
+            args = (LazyWeight.of(args[0]), *args[1:])
+        elif func == SET_DATA and isinstance(args[1], LazyWeight):
+            args = args[0], args[1].as_plain()
+        if NARROW.intersection(dtypes):
             args = tuple(_widen(one) for one in args)
             kwargs = {name: _widen(one) for name, one in kwargs.items()}
             result = func(*args, **kwargs)
             return result.clone() if func is Tensor.to and result is args[0] else result  # as a cast would give
         return func(*args, **kwargs)
+
+
+def _reads_bytes(func: Any, args: Any) -> bool:
+    """Return whether a call's dtype says what stored bytes mean, as when safetensors or ``torch.load`` read a file."""
+    is_view = func is Tensor.view and not args[0].is_floating_point()
+    return is_view or func is torch.frombuffer or (func is torch.empty and args == ((0,),))
 
 
 def _widen(one: Any) -> Any:
@@ -84,7 +121,11 @@ def seeing_through() -> Iterator[Seen]:
     set_default = torch.set_default_dtype
 
     def set_wider_default(kind: torch.dtype) -> None:  # as `from_pretrained` does for a checkpoint in half precision
-        seen.is_widened |= kind in NARROW
+        if kind in NARROW:
+            seen.ask(kind)
+            if LOADS_IN_THIS_THREAD not in os.environ:
+                os.environ[LOADS_IN_THIS_THREAD] = "1"
+                stack.callback(os.environ.pop, LOADS_IN_THIS_THREAD, None)
         set_default(_widen(kind))
 
     own = [

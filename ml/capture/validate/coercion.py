@@ -17,6 +17,9 @@ from torch import nn
 from solvent.ml.capture.trace.eager import Training
 from solvent.ml.capture.trace.objective import OF_FRACTIONS, TARGETS, is_of_classes
 from solvent.ml.capture.validate.samples import is_taken
+from solvent.ml.capture.validate.short_batches import (
+    count_trial_rows,
+)
 from solvent.ml.training.data import Dataset
 from solvent.ml.training.dtypes import narrow
 
@@ -30,7 +33,9 @@ FUNCTIONS = tuple(
 
 def fit_data(begin: Callable[[Dataset], Training], train: Dataset, test: Dataset, size: int) -> tuple[Dataset, Dataset]:
     """Return (train, test) with the fewest changes that let the training from ``begin`` take a batch of ``size``."""
-    fits, first = list(_find_fits(begin(train), train)), train.take(slice(size))
+    training = begin(train)
+    size = min(size, max(2, count_trial_rows(training.model, train, size)))
+    fits, first = list(_find_fits(training, train)), train.take(slice(size))
     for count in range(len(fits) + 1 if fits else 0):
         for chosen in combinations(fits, count):
             tried = _apply(chosen, first)

@@ -20,7 +20,7 @@ import math
 import os
 import sys
 import warnings
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
 from itertools import islice
@@ -31,8 +31,14 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from solvent.half_names import join_name
+from solvent.ml.capture.half_weights import Halves, formats_of
 from solvent.ml.capture.task import KEY, CapturedTask, training_mode
 from solvent.ml.capture.trace.eager import Batch, Draws, Trainable, putting_back
+from solvent.ml.capture.trace.lazy_weights import (
+    as_state_array,
+    find_stored,
+)
 from solvent.ml.capture.trace.tracer import TORCH_DTYPES
 from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
 from solvent.ml.exact.executor import Executor
@@ -40,9 +46,12 @@ from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import BundleRecord, hash_weights
 from solvent.ml.training.data import Dataset
+from solvent.ml.training.half_programs import narrow_program
 from solvent.ml.training.hashing import join_roots
 from solvent.ml.training.job import standalone_job
 from solvent.ml.training.large_arrays import room_for
+from solvent.ml.training.start_weights import find_untouched
+from solvent.ml.training.tensors import widen_tensor
 from solvent.places import data_path
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import SolventError
@@ -121,22 +130,26 @@ def _largest_element(tensor: Tensor) -> float:
     return max(-float(least), float(most))
 
 
-def compare_training(captured: CapturedTask, training: Trainable, data: Dataset) -> int:
-    """Compare the program with PyTorch, and return the number of matching steps. Raises `DifferentTraining`."""
+def compare_training(captured: CapturedTask, training: Trainable, data: Dataset, halves: Halves | None = None) -> int:
+    """Compare the program with PyTorch, and return the number of matching steps. Raises `DifferentTraining`.
+
+    The program reads the weights ``halves`` in half precision, as it will on the network.
+    """
     with stage("comparing with PyTorch"):
-        return _compare(captured, training, _plan(captured, training, data))
+        return _compare(captured, training, _plan(captured, training, data), halves or {})
 
 
-def _compare(captured: CapturedTask, training: Trainable, course: Course) -> int:
+def _compare(captured: CapturedTask, training: Trainable, course: Course, halves: Halves) -> int:
     try:
-        reference = _record(training, course)
+        reference = _record(training, course, find_untouched(check_program(captured.train)))
     except LeftByTheCapture:
         return 0
     first = course.batches[0], course.draws[0]
     frozen = find_frozen(training, *first)
     if frozen is not None:
         raise DifferentTraining(f"{OTHERWISE}: {frozen}")
-    ours, drift = reference.measure(_by_program(captured, training, course), "the program"), list[dict[str, float]]()
+    ours = reference.measure(_by_program(captured, training, course, halves, reference.states[-1]), "the program")
+    drift = list[dict[str, float]]()
     difference, enough = Difference("", 0.0), 0.0
     for roundings in LOOKS:
         if roundings < enough:
@@ -156,13 +169,17 @@ class LeftByTheCapture(Exception):
     """Something outside of the model, such as a cache, holds tensors of the capture, so that PyTorch cannot run."""
 
 
-def _record(training: Trainable, course: Course) -> Reference:
-    """PyTorch's own training. Raises `DifferentTraining` where it fails, or warns of a target of another shape."""
+def _record(training: Trainable, course: Course, frozen: Collection[str]) -> Reference:
+    """PyTorch's own training. Raises `DifferentTraining` where it fails, or warns of a target of another shape.
+
+    A lazy weight that is ``frozen`` in the program, and that PyTorch has not written either, needs no comparison.
+    """
     reference = Reference()
     with stage("running PyTorch for comparison", len(course.steps), "steps") as advance, _running(training) as warned:
         try:
             for state in _by_pytorch(training, course):
-                reference.states.append(_copy(state))
+                changed = {name: one for name, one in state.items() if name not in frozen or find_stored(one) is None}
+                reference.states.append(_copy(changed))
                 advance(len(reference.states))
         except Exception as error:  # whatever the user's code or PyTorch raises
             if "FakeTensor" in str(error):
@@ -238,21 +255,28 @@ def _by_pytorch(training: Trainable, course: Course, roundings: int = 0) -> Iter
         yield {"loss": torch.tensor(loss), **training.state()}
 
 
-def _by_program(captured: CapturedTask, training: Trainable, course: Course) -> Iterator[dict[str, Tensor]]:
-    """Run the same steps with the captured program and the exact kernels."""
-    checked = check_program(captured.train)
+def _by_program(
+    captured: CapturedTask, training: Trainable, course: Course, halves: Halves, wanted: Collection[str]
+) -> Iterator[dict[str, Tensor]]:
+    """Run the same steps with the captured program and the exact kernels, and yield the ``wanted`` tensors."""
+    formats = formats_of(halves)
+    checked = check_program(narrow_program(check_program(captured.train), formats) if formats else captured.train)
     executor, job = Executor(checked), standalone_job(checked, captured.scalar_names)
+    start = {join_name(name, formats[name]): as_state_array(half) for name, half in halves.items()}
     tensors = training.state()
-    executor.load(
-        {
-            name: tensors[name].to(TORCH_DTYPES[kind.dtype]).numpy() if name in tensors else np.zeros(kind.shape, "<f4")
-            for name, _, kind in checked.start_state
-        }
-    )
+    for name, _, kind in checked.start_state:
+        if name in tensors:
+            stored = find_stored(tensors[name])
+            start[name] = as_state_array((tensors[name] if stored is None else stored).to(TORCH_DTYPES[kind.dtype]))
+        elif name not in start:
+            start[name] = np.zeros(kind.shape, "<f4")
+    executor.load(start)
+    plain = {name.partition(":")[0] for name in wanted}
     read = [source.name for source in captured.train.inputs if source.kind == "batch"]
     for step, batch in zip(course.steps, course.batches, strict=True):
         metrics = executor.advance(job, step, {name: batch[name] for name in read}, captured.scalars[step])
-        state = {name: torch.from_numpy(array) for name, array in executor.state().items()}
+        found = (widen_tensor(*one) for one in executor.state().items() if one[0].partition(":")[0] in plain)
+        state = {name: torch.from_numpy(np.require(array, requirements="W")) for name, array in found}
         yield {"loss": torch.from_numpy(metrics["loss"]), **state}
 
 
@@ -309,9 +333,17 @@ def _draw(train: Program, steps: Sequence[int]) -> list[Draws]:
     return [[metrics[name] for name in sorted(metrics)] for metrics in drawn]
 
 
+class Compared(NamedTuple):
+    """The number of steps that match PyTorch, and a note if something else than the task's batches was compared."""
+
+    steps: int
+    note: str = ""
+
+
 def comparing_once(
-    record: BundleRecord, scalars: bytes, start: Mapping[str, np.ndarray], file: str | None, compare: Callable[[], int]
-) -> int:
+    record: BundleRecord, scalars: bytes, start: Mapping[str, np.ndarray], file: str | None,
+    compare: Callable[[], Compared],
+) -> Compared:  # fmt: skip
     """Return the result of ``compare``, cached for the user's ``file``. Notebook code is compared every time."""
     if file is None:
         return compare()
@@ -320,12 +352,12 @@ def comparing_once(
         digest.update(hashlib.blake2b(part).digest())
     latest = data_path("compared") / hashlib.blake2b(os.fsencode(Path(file).resolve()), digest_size=16).hexdigest()
     with suppress(OSError, ValueError):
-        known, steps = latest.read_text("ascii").split()
+        known, steps, note = latest.read_text("utf-8").split(" ", 2)
         if known == digest.hexdigest():
-            return int(steps)
+            return Compared(int(steps), note)
     found = compare()
     with suppress(OSError):
-        write_atomically(latest, f"{digest.hexdigest()} {found}".encode())
+        write_atomically(latest, f"{digest.hexdigest()} {found.steps} {found.note}".encode())
     return found
 
 

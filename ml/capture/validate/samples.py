@@ -17,6 +17,9 @@ import torch
 
 from solvent.ml.capture.task import keeping_modes
 from solvent.ml.capture.trace.eager import Trainable, Training, putting_back
+from solvent.ml.capture.validate.short_batches import (
+    count_trial_rows,
+)
 from solvent.ml.training.data import DataMalformed, Dataset
 from solvent.ml.training.dtypes import describe
 
@@ -30,21 +33,29 @@ ORDINARY = 16
 """How many of the first samples are tried to find a valid baseline for the rare values."""
 
 
-def check_samples(training: Trainable, data: Dataset, batch_size: int) -> None:
-    """Raise `DataMalformed` for the first value that the model or the loss rejects while accepting others."""
+def check_samples(training: Trainable, data: Dataset, batch_size: int) -> bool:
+    """Raise `DataMalformed` for the first value that the model or the loss rejects while accepting others.
+
+    :returns: whether they accept any samples at all.
+    """
     _refuse_improbable(training, data)
+    rows = count_trial_rows(training.model, data, batch_size)
+    return any(_check_in_batches(training, data, size) for size in dict.fromkeys((rows, batch_size)))
+
+
+def _check_in_batches(training: Trainable, data: Dataset, batch_size: int) -> bool:
     with _evaluating(training):
-        if all(_trouble(training, samples, batch_size) is None for samples in _extremes(data)):
-            return
+        if all(_trouble(training, samples, batch_size) is None for samples in _extremes(data, batch_size)):
+            return True
         places = [(name, place) for name, array in data.fields.items() for place in _rare_places(array)]
         rows = sorted({place[0] for _, place in places})
         groups = [rows[first : first + batch_size] for first in range(0, len(rows), batch_size)]
-        if all(_trouble(training, _samples(data, group), batch_size) is None for group in groups):
-            return
+        if all(_trouble(training, _samples(data, group), batch_size) is None for group in groups) and groups:
+            return True
         singly = (_samples(data, [row]) for row in (*range(min(ORDINARY, len(data))), *rows))
         fine = next((sample for sample in singly if _trouble(training, sample, batch_size) is None), None)
         if fine is None:
-            return  # no matter of single numbers: the capture says more
+            return False  # no matter of single numbers: the capture says more
         for name, place in places:
             pair = {field: np.repeat(array, 2, axis=0) for field, array in fine.items()}
             pair[name][(0, *place[1:])] = data.fields[name][place]
@@ -53,6 +64,7 @@ def check_samples(training: Trainable, data: Dataset, batch_size: int) -> None:
                 advice = FROM_ZERO if "IndexError" in trouble else "fix or remove such samples"
                 what = describe(name, data.fields[name], place)
                 raise DataMalformed(f"{what}, for which {trouble.rstrip('.')}; {advice}")
+    return True
 
 
 def is_taken(training: Trainable, batch: Dataset) -> bool:
@@ -83,12 +95,12 @@ def _samples(data: Dataset, rows: Sequence[int]) -> dict[str, np.ndarray]:
     return {name: array[rows] for name, array in data.fields.items()}
 
 
-def _extremes(data: Dataset) -> Iterator[dict[str, np.ndarray]]:
+def _extremes(data: Dataset, batch_size: int) -> Iterator[dict[str, np.ndarray]]:
     """Samples with the largest and the smallest number of each column, and real ones with negative integers: a sample
     full of -100 has no label at all."""
-    rows = {place[0] for array in data.fields.values() for place in _negative_places(array)}
-    if rows:
-        yield _samples(data, sorted(rows))
+    rows = sorted({place[0] for array in data.fields.values() for place in _negative_places(array)})
+    for first in range(0, len(rows), batch_size):
+        yield _samples(data, rows[first : first + batch_size])
     for end in (np.max, np.min):
         yield {
             name: (np.max if array.dtype == np.int32 and array.min() < 0 else end)(array, axis=0, keepdims=True)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import math
 import secrets
 import time
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 
@@ -345,7 +345,7 @@ def deliver(session: Session, shared: Blobs, name: bytes, task: Task, store: Che
             continue
         step = checkpoint_steps(task.spec)[key.segment - 1]
         state = store.load(step, store.roots()[step])
-        contents, roots = [tensor_content(state[tensor]) for tensor in sorted(state)], list_roots(state)
+        contents, roots = (tensor_content(state[tensor]) for tensor in sorted(state)), list_roots(state)
         session.call("disputes", _hand_over(session, shared, key, demand.placement, contents, roots))
         session.journal.event("state_placed", task=name.hex(), segment=key.segment, tensors=len(roots))
         done = True
@@ -357,7 +357,7 @@ def _hand_over(
     shared: Blobs,
     key: disputes.DemandKey,
     placement: bytes,
-    contents: Sequence[bytes],
+    contents: Iterable[bytes],
     roots: tuple[bytes, ...],
 ) -> disputes.PlaceState | disputes.PlaceSealed:
     """Upload a state's tensors to the node, and return the answer for the chain."""

@@ -6,15 +6,16 @@ end with its submitter's server, and a submitter cannot have a solver work for n
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import threading
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
 
 from solvent.client import MAX_BLOB_BYTES, BlobFailed, ClientError
-from solvent.ml.training.hashing import tensor_content
-from solvent.ml.training.tensor_files import decode_state, file_limit
-from solvent.ml.training.tensors import Layout, Tensors
+from solvent.ml.training.atomic_files import write_pieces
+from solvent.ml.training.hashing import check_state, view_content
+from solvent.ml.training.tensor_files import file_limit, map_tensors
+from solvent.ml.training.tensors import Layout
 from solvent.ml.workers.common.session import Session
 from solvent.reach import PUBLIC_ONLY
 from solvent.runtime.pallets.tasks import Location
@@ -56,14 +57,21 @@ class HostedBlobs:
             remote.save_blob(self.urls(root), root, path, max_bytes, self.session.reach or PUBLIC_ONLY)
             self._share(root, [path])
 
-    def get_state(self, root: bytes, layout: Layout) -> Tensors:
-        """Download the state with this root: one file from a URL, or a blob per tensor. Raises `FetchFailed`."""
-        from solvent.remote import fetch_checked
+    def save_state(self, root: bytes, layout: Layout, paths: Mapping[str, Path]) -> None:
+        """Download the state with this root, as one file from a URL, to a file per tensor. Raises `FetchFailed`."""
+        from solvent.remote import save_checked
 
-        check = partial(decode_state, layout=layout, root=root)
-        state = fetch_checked(self.urls(root), file_limit(layout), self.session.reach or PUBLIC_ONLY, check)
-        self._share(root, [tensor_content(state[name]) for name in sorted(state)])
-        return state
+        whole = next(iter(paths.values())).with_name(f".{root.hex()}.{threading.get_native_id()}")
+
+        def split(part: Path) -> None:
+            for name, array in check_state(map_tensors(part, layout), root).items():
+                write_pieces(paths[name], [view_content(array)])
+
+        try:
+            save_checked(self.urls(root), whole, file_limit(layout), self.session.reach or PUBLIC_ONLY, split)
+        finally:
+            whole.unlink(missing_ok=True)
+        self._share(root, [paths[name] for name in sorted(paths)])
 
     def urls(self, root: bytes) -> list[str]:
         """Return the URLs of a blob or state; none for a worker that follows no URLs."""

@@ -2,20 +2,22 @@
 
 The tensors are in blobs that other tasks may share: one per tensor, or packs for a private task
 (`solvent.ml.privacy.packs`). A worker keeps these blobs among its downloads, with packs still encrypted, and hashes
-each tensor once per process. Checkpoints refer to the frozen tensors instead of containing them.
+each tensor once per process. Checkpoints refer to the frozen tensors instead of containing them. Plain tensors are
+memory-mapped, and all jobs share them.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from functools import cached_property, lru_cache
+from functools import cached_property
 from pathlib import Path
 
 from solvent.client import BlobFailed
 from solvent.ml.privacy.packs import open_blob
 from solvent.ml.privacy.sealing import sealed_size, unseal
 from solvent.ml.training.atomic_files import write_atomically
-from solvent.ml.training.hashing import check_state, tensor_content
+from solvent.ml.training.hashing import check_state
+from solvent.ml.training.mapped_blobs import checked_in, describe_check, map_blob
 from solvent.ml.training.partial_checkpoints import Elsewhere, cut_tensor, split_listing
 from solvent.ml.training.proof import Blobs
 from solvent.ml.training.tensor_files import file_limit, parse_tensors
@@ -30,9 +32,6 @@ from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.blobs import Item
 from solvent.runtime.pallets.tasks import TaskSpec, task_id
 from solvent.runtime.vm.check import CheckedProgram
-
-REMEMBERED = 2**16
-"""Downloads of which a worker remembers that it has checked them."""
 
 
 class StartState:
@@ -108,7 +107,7 @@ class StartState:
         except (FileNotFoundError, ArtifactError):
             self._download(first, path)
         if not first.key:  # the blob is the tensor, and was checked on its way
-            _checked_in(path).add(_spot(first))
+            checked_in(path).add(describe_check(first))
         return _cut(path, tensors)
 
     def _download(self, one: Elsewhere, path: Path) -> None:
@@ -119,9 +118,7 @@ class StartState:
             hosted = HostedBlobs(self._session, self._session.chain.read(tasks.LOCATIONS, task_id(self._spec)) or ())
             if self.sealed or not hosted.urls(self._spec.start):
                 raise
-            state = hosted.get_state(self._spec.start, self._layout)
-            for place in self.places:
-                write_atomically(self._path(place.blob), tensor_content(state[place.name]))
+            hosted.save_state(self._spec.start, self._layout, {one.name: self._path(one.blob) for one in self.places})
 
 
 def fetch_cached(blobs: Blobs, root: bytes, limit: int, cache: Path) -> bytes:
@@ -139,28 +136,13 @@ def fetch_cached(blobs: Blobs, root: bytes, limit: int, cache: Path) -> bytes:
 
 
 def _cut(path: Path, tensors: Sequence[Elsewhere]) -> Tensors:
-    checked = _checked_in(path)
-    content = open_blob(path.read_bytes(), tensors[0].key)
-    found = {one.name: cut_tensor(content, one, _spot(one) in checked) for one in tensors}
-    checked.update(map(_spot, tensors))
+    if not tensors[0].key:
+        return {one.name: map_blob(path, one) for one in tensors}
+    checked, content = checked_in(path), open_blob(path, tensors[0].key)
+    found = {one.name: cut_tensor(content, one, describe_check(one) in checked) for one in tensors}
+    checked.update(map(describe_check, tensors))
     return found
 
 
 def _identity(one: Elsewhere) -> tuple[bytes, str, tuple[int, ...]]:
     return one.root, one.dtype, one.shape
-
-
-def _spot(one: Elsewhere) -> tuple[object, ...]:
-    """What a check of a tensor in its blob has shown."""
-    return *_identity(one), one.offset, one.key
-
-
-def _checked_in(path: Path) -> set[tuple[object, ...]]:
-    """What has been checked of a file since it was written last; the caller adds to it."""
-    status = path.stat()
-    return _remember(path, status.st_ino, status.st_size, status.st_ctime_ns)
-
-
-@lru_cache(maxsize=REMEMBERED)
-def _remember(*_: object) -> set[tuple[object, ...]]:
-    return set()

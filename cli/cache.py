@@ -1,0 +1,114 @@
+"""``solvent cache``: list and prune the submitter's cached weights and the workers' downloads."""
+
+from __future__ import annotations
+
+import fcntl
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import click
+from rich.markup import escape
+
+from solvent.cli.options import parse_size
+from solvent.cli.output import print_json, print_table, say
+from solvent.ml import training
+from solvent.ml.submitter.caches import list_weights, prune_weights, read_limit
+from solvent.ml.workers.common.limits import BLOBS
+from solvent.places import data_path
+
+JSON = click.option("--json", "as_json", is_flag=True, help="Print JSON.")
+WORK_DIR = click.option(
+    "--work-dir", type=click.Path(file_okay=False, path_type=Path),
+    help="Look for workers' downloads in this folder. Default: that of `solvent worker`.",
+)  # fmt: skip
+
+
+@click.group(name="cache")
+def command() -> None:
+    """List and prune cached weights and downloads.
+
+    Tasks that you submit share one copy of their uploaded weights, up to SOLVENT_CACHE_GIB. Each worker keeps its
+    downloads for later tasks, up to its --max-disk.
+    """
+
+
+@command.command("list")
+@WORK_DIR
+@JSON
+def list_caches(work_dir: Path | None, as_json: bool) -> None:
+    """Show each cache's size, and how much of it unfinished runs or a running worker need."""
+    cached = list_weights()
+    sizes, needed = [one.size for one in cached], sum(one.size for one in cached if one.is_needed)
+    caches = [_describe("weights", training.weight_cache.cache_folder(), sizes, needed, read_limit())]
+    for folder in _find_downloads(work_dir):
+        with _locking(folder) as is_stopped:
+            sizes = [path.stat().st_size for path in folder.glob("[0-9a-f]*")]
+        caches.append(_describe("downloads", folder, sizes, 0 if is_stopped else sum(sizes), None))
+    if as_json:
+        print_json({"caches": caches})
+        return
+    rows = [
+        [
+            one["kind"], f"{one['files']:,}", _show(one["bytes"]), _show(one["needed"]),
+            "--max-disk" if one["limit"] is None else _show(one["limit"]), escape(one["folder"]),
+        ]
+        for one in caches
+    ]  # fmt: skip
+    print_table("", ["cache", ">files", ">size", ">in use", ">limit", "folder"], rows)
+
+
+@command.command()
+@click.option("--keep", default="0MiB", metavar="SIZE", help="Keep this much of the latest weights, such as 5GiB.")
+@click.option("--workers", is_flag=True, help="Also delete the downloads of workers that are not running.")
+@WORK_DIR
+@JSON
+def prune(keep: str, workers: bool, work_dir: Path | None, as_json: bool) -> None:
+    """Delete the cached weights that no unfinished run needs.
+
+    The frozen weights of a result are then downloaded from the node, for as long as it has them.
+    """
+    freed = prune_weights(parse_size(keep))
+    for folder in _find_downloads(work_dir) if workers else ():
+        with _locking(folder) as is_stopped:
+            for path in folder.iterdir() if is_stopped else ():
+                freed += path.stat().st_size
+                path.unlink()
+    if as_json:
+        print_json({"freed": freed})
+    else:
+        say(f"Freed {_show(freed)}.")
+
+
+def _describe(kind: str, folder: Path, sizes: list[int], needed: int, limit: int | None) -> dict[str, Any]:
+    return {
+        "kind": kind,
+        "folder": str(folder),
+        "files": len(sizes),
+        "bytes": sum(sizes),
+        "needed": needed,
+        "limit": limit,
+    }
+
+
+def _find_downloads(work_dir: Path | None) -> list[Path]:
+    """Return each worker's folder of downloads: ``ROLE/ACCOUNT/blobs``, beside the worker's lock."""
+    found = (work_dir or data_path("workers")).glob(f"*/*/{BLOBS}")
+    return sorted(folder for folder in found if folder.with_name("lock").is_file())
+
+
+@contextmanager
+def _locking(downloads: Path) -> Iterator[bool]:
+    """Keep a worker from starting in this block, and yield whether it is stopped."""
+    with downloads.with_name("lock").open() as lock:
+        try:
+            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            yield False
+        else:
+            yield True
+
+
+def _show(size: int) -> str:
+    return f"{size / 2**30:,.1f} GiB" if size >= 2**30 else f"{size / 2**20:,.1f} MiB"

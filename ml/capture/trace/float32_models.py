@@ -1,0 +1,78 @@
+"""The user's models as the capture sees them: float32, whatever their dtype, and even without weights."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor, nn
+
+from solvent.ml.capture.trace.lazy_weights import SUFFIXES, LazyWeight
+from solvent.ml.capture.trace.step_arguments import find_all
+from solvent.ml.capture.trace.wrappers import Seen
+
+LEAST_LAZY = 1 << 18
+"""The number of elements from which a frozen float32 parameter is lazy too, so that trials do not copy it."""
+
+
+@contextmanager
+def as_float32(objects: Any, seen: Seen) -> Iterator[bool]:
+    """Make the models among some objects act as float32 in this block, and give them their own tensors back afterwards.
+
+    Frozen parameters become lazy weights. So do tensors on the meta device, with zeros for their values. Yields
+    whether all weights are known, which those are not.
+    """
+    layers = dict.fromkeys(layer for model in find_all(objects, nn.Module) for layer in model.modules())
+    holders: list[dict[str, Any]] = [held for layer in layers for held in (layer._parameters, layer._buffers)]
+    tensors = {id(one): one for held in holders for one in held.values() if one is not None}
+    tensors = {key: one for key, one in tensors.items() if not nn.parameter.is_lazy(one)}  # `validate_built` says why
+    has_halves = any(one.dtype in SUFFIXES for one in tensors.values())
+    seen.is_widened |= has_halves
+    seen.is_building = False
+    stand_ins = _make_stand_ins(tensors.values(), seen)
+    groups = [group["params"] for one in find_all(objects, torch.optim.Optimizer) for group in one.param_groups]
+    with ExitStack() as stack:
+        for held in (*holders, *groups):
+            for key, own in list(held.items() if isinstance(held, dict) else enumerate(held)):
+                if id(own) in stand_ins:
+                    held[key] = stand_ins[id(own)]
+                    stack.callback(held.__setitem__, key, own)
+        for key, own in tensors.items():
+            if isinstance(own, LazyWeight) and own.requires_grad:
+                own.numbers.make_writable()
+            elif has_halves and key not in stand_ins and own.is_floating_point() and own.dtype != torch.float32:
+                stack.callback(_put_back, own, own.data, own.grad)
+                own.grad, own.data = None, own.data.float()
+        yield not any(one.is_meta for one in tensors.values())
+
+
+def _put_back(tensor: Tensor, data: Tensor, gradient: Tensor | None) -> None:
+    tensor.grad, tensor.data = None, data
+    tensor.grad = gradient
+
+
+def _make_stand_ins(tensors: Iterable[Tensor], seen: Seen) -> dict[int, Tensor]:
+    """Return what replaces some of the tensors, by their identity."""
+    tensors, found = list(tensors), {}
+    unknown = max((one.numel() * 8 for one in tensors if one.is_meta), default=0)
+    zeros = torch.from_numpy(np.zeros(unknown, np.uint8))  # never written, so it takes no memory
+    for own in tensors:
+        is_frozen = isinstance(own, nn.Parameter) and not own.requires_grad
+        if own.is_meta:
+            asked = seen.halves[-1] if seen.halves and is_frozen and own.dtype == torch.float32 else own.dtype
+            with torch._C.DisableTorchFunction():
+                values = zeros.view(asked)[: own.numel()].view(own.shape)
+            new: Tensor = LazyWeight.of(values, is_known=False) if own.is_floating_point() else values.clone()
+        elif is_frozen and type(own) is nn.Parameter and own.layout == torch.strided and _is_worth_wrapping(own):
+            new = LazyWeight.of(own)
+        else:
+            continue
+        found[id(own)] = nn.Parameter(new, own.requires_grad) if isinstance(own, nn.Parameter) else new
+    return found
+
+
+def _is_worth_wrapping(frozen: Tensor) -> bool:
+    return frozen.dtype in SUFFIXES or (frozen.dtype == torch.float32 and frozen.numel() >= LEAST_LAZY)

@@ -1,0 +1,62 @@
+"""Tensors in files that are named by their roots: memory-mapped, checked once per process, and shared by all jobs."""
+
+from __future__ import annotations
+
+import mmap
+from contextlib import suppress
+from functools import lru_cache
+from pathlib import Path
+from weakref import WeakValueDictionary
+
+import numpy as np
+
+from solvent.ml.training.large_arrays import page_out
+from solvent.ml.training.partial_checkpoints import Elsewhere, cut_tensor
+
+REMEMBERED = 2**16
+"""Files of which a process remembers that it has checked them."""
+LEAST_MAPPED = 1024 * 1024
+"""The size in bytes from which a file is mapped and not read: each mapping holds a file descriptor."""
+_LIVE = WeakValueDictionary[tuple[object, ...], np.ndarray]()
+"""The tensors that some job uses now."""
+
+
+def map_blob(path: Path, one: Elsewhere, is_checked: bool = False) -> np.ndarray:
+    """Return the read-only tensor that fills a file. Raises `ArtifactError` or `OSError`.
+
+    :param is_checked: whether the caller has just checked the file against the tensor's root.
+    """
+    checked, key = checked_in(path), (*_version_of(path), *describe_check(one))
+    if (array := _LIVE.get(key)) is None:
+        array = _LIVE[key] = cut_tensor(_read(path), one, is_checked or describe_check(one) in checked)
+        checked.add(describe_check(one))
+        page_out(array)
+    return array
+
+
+def describe_check(one: Elsewhere) -> tuple[object, ...]:
+    """Return what a check of a tensor in its blob shows."""
+    return one.root, one.dtype, one.shape, one.offset, one.key
+
+
+def checked_in(path: Path) -> set[tuple[object, ...]]:
+    """Return the checks of a file since it was last written. The caller adds to them."""
+    return _remember(*_version_of(path))
+
+
+def _version_of(path: Path) -> tuple[object, ...]:
+    status = path.stat()
+    return path, status.st_ino, status.st_size, status.st_ctime_ns
+
+
+@lru_cache(maxsize=REMEMBERED)
+def _remember(*_: object) -> set[tuple[object, ...]]:
+    return set()
+
+
+def _read(path: Path) -> bytes | mmap.mmap:
+    with path.open("rb") as file:
+        if path.stat().st_size >= LEAST_MAPPED:
+            with suppress(OSError):  # out of descriptors, or a file system that cannot map
+                return mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+        return file.read()

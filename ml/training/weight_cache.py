@@ -1,0 +1,66 @@
+"""The submitter's cache of uploaded weights: one file per tensor, named by its root, for all tasks on this machine.
+
+The start file of a submitted task is a partial one (`solvent.ml.training.partial_checkpoints`) that lists its large
+tensors. So a hundred adapters on one base model keep one copy of it. `solvent.ml.submitter.caches` prunes the cache.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping
+from pathlib import Path
+
+from solvent.ml.training.atomic_files import PRIVATE, write_pieces
+from solvent.ml.training.hashing import view_content
+from solvent.ml.training.large_arrays import page_out
+from solvent.ml.training.mapped_blobs import map_blob
+from solvent.ml.training.partial_checkpoints import Elsewhere, pack_listing, split_listing
+from solvent.ml.training.tensor_files import map_file, write_tensors
+from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
+from solvent.places import data_path
+
+LEAST_SHARED = 64 * 1024
+"""The size in bytes from which a tensor goes into the cache."""
+
+
+def cache_folder() -> Path:
+    """Return the folder of the cached tensors."""
+    return data_path("weights")
+
+
+def share_tensors(path: Path, roots: Mapping[str, bytes]) -> None:
+    """Move a state file's large tensors, of which ``roots`` are known, into the cache, and list them in their place."""
+    own, listed = split_listing(map_file(path))
+    large = [
+        Elsewhere(name, *kind, roots[name], roots[name], own[name].nbytes, 0, b"")
+        for name, kind in layout_of(own).items()
+        if own[name].nbytes >= LEAST_SHARED and name in roots
+    ]
+    for one in large:
+        array, target = own.pop(one.name), cache_folder() / one.root.hex()
+        try:
+            os.utime(target)  # it is pruned last
+            map_blob(target, one)
+        except (OSError, ArtifactError):
+            write_pieces(target, [view_content(array)], PRIVATE)
+            map_blob(target, one, is_checked=True)
+            page_out(array)
+    if large:
+        write_tensors(path, own | pack_listing([*listed, *large]))
+
+
+def read_shared(path: Path) -> Tensors:
+    """Memory-map a state file, and the cached tensors that it lists. Raises `ArtifactError` or `OSError`."""
+    own, listed = split_listing(map_file(path))
+    try:
+        shared = {one.name: map_blob(cache_folder() / one.root.hex(), one) for one in listed}
+    except FileNotFoundError:
+        raise ArtifactError(
+            f"the weights that {path} lists are no longer in {cache_folder()}: submit the task file again"
+        ) from None
+    return dict(sorted((own | shared).items()))
+
+
+def list_shared(path: Path) -> tuple[Elsewhere, ...]:
+    """Return the cached tensors that a state file lists."""
+    return split_listing(map_file(path))[1]
