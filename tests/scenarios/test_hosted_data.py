@@ -60,10 +60,9 @@ def test_data_that_the_nodes_have_lost_come_back_from_the_solver(
     spec = market.run_until(name, "proved").spec
     for root in (spec.data_blob, spec.scalars_blob):
         del market.chain.blobs[root]
-    for _ in range(2):
-        with pytest.raises(BlobFailed):
-            fetch_materials(verifier.session, name, spec)
-        solver.turn()
+    with pytest.raises(BlobFailed):
+        fetch_materials(verifier.session, name, spec)
+    solver.turn()
     assert market.run_until(name, "settled", "failed", "expired").status == "settled"
 
 

@@ -12,7 +12,7 @@ then the solver has the only copy that a verifier can get.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import NamedTuple
@@ -49,6 +49,8 @@ class Kept(NamedTuple):
     path: Path
     is_made_whole: bool
     is_verbatim: bool = False
+    is_input: bool = False
+    """Whether the submitter supplied it."""
 
 
 class Shelf:
@@ -90,7 +92,12 @@ class Shelf:
         if self._session.news is not None:
             self._session.news.keep(places)
         for root in self._find_wanted(places):
-            self._session.jobs.run(root, partial(self._hand_over, root, places[root]))
+            name = places[root].task
+            if places[root].is_input:  # all of them: a verifier would find out about one for each attempt
+                inputs = {one: kept for one, kept in (self._kept[name] or {}).items() if kept.is_input}
+                self._session.jobs.run(name + b"inputs", partial(self._hand_over, inputs))
+            else:
+                self._session.jobs.run(root, partial(self._hand_over, {root: places[root]}))
 
     def _find_wanted(self, roots: Collection[bytes]) -> list[bytes]:
         try:
@@ -123,17 +130,22 @@ class Shelf:
         start = readers.start if readers is not None else chain.read(tasks.STARTS, name) or ()
         verbatim = {spec.data_blob: False, spec.scalars_blob: True} | {item.root: True for item in start}
         paths = {root: self._session.folder / BLOBS / root.hex() for root in verbatim}
-        return {root: Kept(name, path, False, verbatim[root]) for root, path in paths.items() if path.exists()}
+        return {
+            root: Kept(name, path, False, verbatim[root], is_input=True)
+            for root, path in paths.items()
+            if path.exists()
+        }
 
     def _path(self, name: bytes, state: StoredState) -> Path:
         return self._session.folder / name.hex() / checkpoint_name(state.step, state.root)
 
-    def _hand_over(self, root: bytes, kept: Kept) -> bool:
-        try:
-            size = self._put(root, kept)
-        except (BlobFailed, ArtifactError, OSError) as error:
-            raise NotBrought(f"cannot upload the requested file {kept.path} to the node: {error}") from None
-        self._session.journal.event("state_brought", file=kept.path.name, bytes=size)
+    def _hand_over(self, files: Mapping[bytes, Kept]) -> bool:
+        for root, kept in files.items():
+            try:
+                size = self._put(root, kept)
+            except (BlobFailed, ArtifactError, OSError) as error:
+                raise NotBrought(f"cannot upload the requested file {kept.path} to the node: {error}") from None
+            self._session.journal.event("state_brought", file=kept.path.name, bytes=size)
         return True
 
     def _put(self, root: bytes, kept: Kept) -> int:
