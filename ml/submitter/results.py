@@ -11,7 +11,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
 from solvent.client import Client
-from solvent.half_names import split_name
 from solvent.ml import training
 from solvent.ml.progress import transferring
 from solvent.ml.submitter.errors import DoesNotFit, NoResult
@@ -56,7 +55,7 @@ class Trained:
         """Return each of the model's tensors as the state has it, with its half-precision format, if any."""
         trained = {name.removeprefix(MODEL): array for name, array in self.state.items() if name.startswith(MODEL)}
         whole = self.bundle.complete(trained) if self.bundle else trained
-        names = {name: split_name(name, *kind) for name, kind in training.tensors.layout_of(whole).items()}
+        names = {name: training.tensors.split_tensor_name(name, array) for name, array in whole.items()}
         return {plain: (whole[name], suffix) for name, (plain, suffix) in names.items()}
 
     def load_into(self, module: Module) -> Module:

@@ -40,9 +40,14 @@ def layout_of(tensors: Mapping[str, np.ndarray]) -> dict[str, tuple[str, tuple[i
     return {name: (dtype_name(array), tuple(array.shape)) for name, array in sorted(tensors.items())}
 
 
+def split_tensor_name(name: str, array: np.ndarray) -> tuple[str, str]:
+    """Return a tensor's plain name and half-precision format, if any. A local tensor may have any dtype."""
+    return split_name(name, "u8", array.shape) if array.dtype == DTYPES["u8"] else (name, "")
+
+
 def widen_tensor(name: str, array: np.ndarray) -> tuple[str, np.ndarray]:
     """Return a half-precision tensor's plain name and float32 values; any other tensor as it is."""
-    plain, suffix = split_name(name, dtype_name(array), array.shape)
+    plain, suffix = split_tensor_name(name, array)
     return plain, widen_halves(array, suffix) if suffix else array
 
 
