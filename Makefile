@@ -74,7 +74,7 @@ test-deploy: $(STAMP)  ## deploy/nginx.conf in a real nginx, and the systemd uni
 	@PATH=$$PATH:/usr/sbin command -v nginx >/dev/null && command -v systemd-analyze >/dev/null || { echo "No nginx or systemd, so nothing was tested: apt-get install nginx openssl systemd"; exit 1; }
 	$(BIN)/python -m pytest -m "not slow" tests/deploy
 
-test-join: $(STAMP)  ## With Docker: found a network, join it, earn a fee and author a block (15 minutes)
+test-join: $(STAMP)  ## With Docker: found a network, join it, earn a fee and author a block (20 minutes)
 	@docker compose version >/dev/null && docker info >/dev/null || { echo "No Docker engine with Compose, so nothing was tested."; exit 1; }
 	$(BIN)/python -m pytest tests/deploy/test_joining.py
 
