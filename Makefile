@@ -83,7 +83,7 @@ test-s3: $(STAMP)  ## A node's --blob-store in a real MinIO, which is installed 
 		{ echo "No minio, so nothing was tested: put it on the PATH, or install micromamba or conda."; exit 1; }
 	PATH="$$PATH:$(CURDIR)/build/minio/bin" $(BIN)/python -m pytest tests/s3
 
-test-links: $(STAMP)  ## As root: a 300 MB task on machines with NAT, delay and rate limits, while a node dies (20 minutes, 6 GB)
+test-links: $(STAMP)  ## As root: a 300 MB task on machines with NAT, delay and rate limits, while a node dies (30 minutes, 6 GB)
 	@$(BIN)/python -c 'from tests.support.internet import is_possible; exit(not is_possible())' || \
 		{ echo "Nothing was tested: it needs root, /dev/net/tun, and apt-get install iproute2 nftables"; exit 1; }
 	$(BIN)/python -m pytest --capture=no tests/links

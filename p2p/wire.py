@@ -4,7 +4,7 @@ py-libp2p takes a lock and makes a system call for each length and each packet, 
 That costs three times as much CPU time as the encryption and hashing of a blob. The bytes on the wire are the same.
 
 The kernel queues megabytes for a busy socket, and a vote would wait behind all of them. So both that queue
-(``TCP_NOTSENT_LOWAT``) and the size of one write are limited to a *burst*: what the link takes in about 10 ms.
+(``TCP_NOTSENT_LOWAT``) and the size of one write are limited to a *burst*: what the link takes in at most 25 ms.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ _RECEIVE_BYTES = 256 * 1024
 _READS_PER_TURN = 32
 """Reads after which other tasks get a turn, so that a flood of tiny frames cannot keep the thread."""
 _SMALLEST_BURST, _LARGEST_BURST = 32 * 1024, 320 * 1024
-_PERIOD_SECONDS, _BURSTS_PER_PERIOD = 0.1, 10
+_PERIOD_SECONDS, _BURSTS_PER_PERIOD = 0.1, 4
 _SOCKET_ERRORS = (trio.BrokenResourceError, trio.ClosedResourceError)
 
 

@@ -37,7 +37,8 @@ pytestmark = [
 ]
 
 ROUND_TRIP, CALLS_PER_MINUTE, PORT, RPC_PORT = 0.1, "300", 30333, 9944
-STAGE_SECONDS = 900.0
+STAGE_SECONDS = 1800.0
+"""The challenge window of a state of this size alone lasts ten minutes."""
 MODEL_BYTES = 300_000_000
 WORKERS = {"solver": "//Solver", "verifier": "//Verifier"}
 TASK = f"""
