@@ -136,6 +136,11 @@ def _hide_progress(context: click.Context, _: click.Parameter, as_json: bool) ->
     return as_json
 
 
+def _write_solv(context: click.Context, parameter: click.Parameter, units: int | None) -> str | None:
+    """Return an amount as `Request` reads it: in SOLV, without commas."""
+    return None if units is None else format_amount(units).replace(",", "")
+
+
 def if_given(context: click.Context, parameter: click.Parameter, value: Value) -> Value | None:
     """Return an option's value, or None if it is only the default."""
     return None if context.get_parameter_source(str(parameter.name)) is ParameterSource.DEFAULT else value
@@ -241,7 +246,7 @@ task_options = combine(
         "twice the training's fee. Default: sampled, unless --value is cheaper with full.",
     ),
     option(
-        "--value", type=AMOUNT, callback=lambda _, __, units: None if units is None else format_amount(units),
+        "--value", type=AMOUNT, callback=_write_solv,
         help="What tampering with the model might be worth, in SOLV. The solver's stake and the audits are sized so "
         "that it loses on average.",
     ),

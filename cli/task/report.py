@@ -129,9 +129,8 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
         say(f"Its deadlines assume {needs.min_speed:,g} GFLOP/s, which its workers must promise (--min-speed).")
     for line in filter(None, (describe_price(offer), needs.obstacle, lacking)):
         say(line)
-    audits = (
-        f"{spec.verifiers} audit{'s' * (spec.verifiers > 1)} of {spec.audits} segment{'s' * (spec.audits > 1)} each"
-    )
+    segments = f"{spec.audits} segment{'s' * (spec.audits > 1)}"
+    audits = f"{spec.verifiers} audits of {segments} each" if spec.verifiers > 1 else f"1 audit of {segments}"
     if offer.options.full_audit:
         audits = f"a replay of every segment, by {spec.verifiers} verifier{'s' * (spec.verifiers > 1)}"
     audits += f", also replayed with {spec.precision} noise" if spec.mode == TOLERANT else ""

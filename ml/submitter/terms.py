@@ -172,6 +172,8 @@ def terms_of(client: Client, bundle: Bundle, request: Request, part: Part) -> Te
     enough = max(USUAL_AUDITS, tasks.enough_audits(segments, verifiers, market))
     if request.assurance == tasks.FULL:
         enough, verifiers = divide_audit(segments, verifiers)
+        if verifiers > market.maximum_verifiers:
+            raise WrongRequest(f"`verifiers` is {request.verifiers}; it must be at most {market.maximum_verifiers}")
     return training.bundle.Terms(
         salt=(training.proof.READS_PARTIAL + secrets.token_bytes(24)) if part.base else secrets.token_bytes(32),
         base=part.base,

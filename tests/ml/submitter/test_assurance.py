@@ -93,6 +93,21 @@ def test_a_value_that_nobody_could_stake_for_is_refused_with_what_works(
 
 
 @pytest.mark.story
+@pytest.mark.parametrize(
+    ("options", "words"),
+    [
+        (("--value", "100000"), "--value 100,000 SOLV needs a stake of"),
+        (("--assurance", "full", "--verifiers", "500"), "--verifiers is 500; it must be at most 8"),
+    ],
+    ids=["value", "verifiers"],
+)
+def test_a_large_number_is_refused_for_its_true_cause(
+    me: Submitter, url: str, bundle: Bundle, options: tuple[str, ...], words: str
+) -> None:
+    assert words in " ".join(run(url, "task", "estimate", bundle.folder, *options).output.split())
+
+
+@pytest.mark.story
 def test_an_earlier_runtime_is_named_and_still_gives_its_assurance(
     me: Submitter, bundle: Bundle, monkeypatch: pytest.MonkeyPatch
 ) -> None:
