@@ -12,8 +12,8 @@ export function assurancePanel({ assurance }) {
     isFull ? "every segment is replayed" : "sampled audits",
     p.facts(
       [
-        ["one false segment is caught", h("span", { class: "num" }, f.percent(assurance.detection, PARTS))],
-        ["the solver then loses", p.amount(assurance.loss, { rounding: "down" })],
+        ["detection", h("span", { class: "num" }, f.percent(assurance.detection, PARTS))],
+        ["solver's stake", p.amount(assurance.loss, { rounding: "down" })],
       ],
       "columns",
     ),
@@ -21,7 +21,11 @@ export function assurancePanel({ assurance }) {
   );
 }
 
-const command = (text, what) => h("p", {}, h("code", { class: "mono wrap" }, text), p.copyButton(text, what));
+/** A command to copy. Its lines break between words, not after an option's hyphens. */
+function command(text, what) {
+  const words = text.split(" ").map((word, place) => [place ? " " : "", h("span", {}, word)]);
+  return h("p", { class: "command" }, h("code", { class: "mono" }, words), p.copyButton(text, what));
+}
 
 export function certificatePanel(task) {
   if (task.status !== "settled") return null;

@@ -37,10 +37,11 @@ class Refused(Exception):
 
 
 class RecordedNode:
-    """Serves the explorer and its recording on a free port. Mutable: `answers` may be changed by a test."""
+    """Serves the explorer and its recording on a free port. Mutable: a test may change `answers` and `blobs`."""
 
     def __init__(self) -> None:
         self.answers: dict[str, Answer] = copy.deepcopy(json.loads(RECORDING.read_text("utf-8")))
+        self.blobs: dict[str, bytes] = {}
         self.is_indexed = True
         self.server = ThreadingHTTPServer(("127.0.0.1", 0), self._handler())
         self.thread = threading.Thread(target=self.server.serve_forever, daemon=True)
@@ -82,7 +83,9 @@ class RecordedNode:
             def do_GET(self) -> None:
                 name = self.path.lstrip("/") or "index.html"
                 match = NAME.fullmatch(name)
-                if self.headers.get("Upgrade") or match is None or not (FOLDER / name).is_file():
+                if (blob := node.blobs.get(name.removeprefix("blobs/"))) is not None:
+                    self.reply(200, blob, "application/octet-stream")
+                elif self.headers.get("Upgrade") or match is None or not (FOLDER / name).is_file():
                     self.reply(404, b"", "text/plain")
                 else:
                     self.reply(200, (FOLDER / name).read_bytes(), TYPES[match.group(1)])

@@ -1,0 +1,61 @@
+"""A task's page shows its assurance, offers its certificate, and draws the loss of every step."""
+
+from __future__ import annotations
+
+import struct
+
+import pytest
+
+from tests.explorer.browser import DESKTOP, NO_SOCKET, PHONE, Browser
+from tests.explorer.recorded import RecordedNode
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
+
+SENTENCE = "A single false segment is caught with probability 30%; the solver then loses its fee and a stake."
+ASSURANCE = {"level": "sampled", "detection": "300000000", "loss": "72438560", "deterred": "8692627", "text": SENTENCE}
+LOSSES = "0x" + "ab" * 32
+BROKEN = """return [...document.querySelectorAll('.command span, .columns dt')]
+  .filter((one) => /^(--|detection|solver's)/.test(one.textContent))
+  .map((one) => {
+    const range = document.createRange();
+    range.selectNodeContents(one);
+    return range.getClientRects().length > 1;
+  })"""
+"""For each option and label, whether it takes several lines."""
+
+
+@pytest.mark.parametrize("size", [DESKTOP, PHONE], ids=["desktop", "phone"])
+def test_assurance_and_certificate_fit_the_screen(
+    recorded: RecordedNode, window: Browser, size: tuple[int, int]
+) -> None:
+    task = recorded.answers["tasks_get"]
+    task["assurance"] = ASSURANCE
+    window.resize(size)
+    window.open("task/0x00")
+    window.wait_for("sampled audits", "30.0", "0.07243", SENTENCE)
+    assert [one.text for one in window.all(".command code")] == [
+        f"solvent task result {task['task']} --folder model --url {recorded.url}",
+        "solvent verify model --genesis HASH",
+    ]
+    assert window.script(BROKEN) == [False] * 5
+    assert window.overflow() <= 0
+    assert window.errors(NO_SOCKET) == []
+
+
+def test_a_task_that_has_not_settled_offers_no_certificate(recorded: RecordedNode, window: Browser) -> None:
+    recorded.answers["tasks_get"].update(status="training", assurance={**ASSURANCE, "level": "full"})
+    window.open("task/0x00")
+    window.wait_for("every segment is replayed")
+    assert window.all(".command") == []
+
+
+@pytest.mark.parametrize(("steps", "drawn"), [(40, 40), (41, 2)], ids=["complete", "wrong size"])
+def test_the_curve_has_every_step_or_else_the_heartbeats(
+    recorded: RecordedNode, window: Browser, steps: int, drawn: int
+) -> None:
+    recorded.answers["tasks_get"]["losses"] = LOSSES
+    recorded.blobs[LOSSES] = struct.pack(f"<{steps}f", *(1 / step for step in range(1, steps + 1)))
+    window.open("task/0x00")
+    earlier, last = window.wait(lambda: [str(one.get_attribute("d")) for one in window.all("#loss-curve .line")])
+    assert (earlier.count("L") + 1, last.count("L") + 1) == (2, drawn)
+    assert window.errors(NO_SOCKET) == []
