@@ -193,7 +193,7 @@ def test_a_state_that_no_node_has_any_more_comes_from_a_url_past_servers_that_li
     files: dict[str, bytes] = {}
     with serving(serve_files(files)) as site:
         market = Market(tmp_path, reach=Reach(allowed=(site.url,)))
-        market.solver("//Solver1")
+        solver = market.solver("//Solver1")
         market.verifier("//Verifier1")
         base = settle_first(market)
         state = market.final_state(base)
@@ -215,6 +215,7 @@ def test_a_state_that_no_node_has_any_more_comes_from_a_url_past_servers_that_li
         assert roots[0] in market.chain.blobs, "the solver left copies with its node"
         market.run_until(name, "proved")
         manifest = decode_manifest(market.chain.blobs[market.chain.read(proofs.PROOFS, name).manifest])
+        solver.shelf.bring = lambda names: None  # as a solver that uploads nothing on request
         for root in (*roots, manifest.states[0].blob):
             market.chain.blobs.pop(root, None)
         task = market.run_until(name, "settled", "failed", "expired")
