@@ -74,7 +74,7 @@ def test_a_small_disk_fails_only_a_blob_capacity_that_was_asked_for(
     ("options", "said"),
     [
         (("--public-addr", "/ip4/0.0.0.0/tcp/30333"), "cannot be dialled"),
-        (("--public-addr", "example.org:30333"), "is not a multiaddress"),
+        (("--public-addr", "example.org"), "is not a multiaddress"),
         (("--rpc-host", "localhost"), "is not an IP address"),
         (("--rpc-host", "::1", "--rpc-external"), "use one of them"),
     ],
