@@ -6,6 +6,7 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import trio
@@ -14,6 +15,7 @@ from libp2p.exceptions import BaseLibp2pError
 from libp2p.pubsub.pb import rpc_pb2
 from libp2p.utils.varint import encode_varint_prefixed
 
+from solvent.p2p.containment import _Inspector, _ThriftyStream
 from solvent.p2p.host import Contacts, SocketHost
 from solvent.p2p.interface import Limits, PeerConnected, PeerDisconnected, PeerId, RequestFailed
 from tests.support.growth import measure
@@ -187,7 +189,7 @@ async def corrupted_packet(attacker: Attacker) -> None:
 @pytest.mark.trio
 @pytest.mark.parametrize(
     "attack",
-    [syn_flood, stream_hoard, window_violation, oversized_frame, unknown_frame, many_full_windows, corrupted_packet],
+    [syn_flood, stream_hoard, window_violation, oversized_frame, unknown_frame, corrupted_packet],
 )
 async def test_an_abuse_of_the_multiplexer_ends_the_connection(attack: Callable[[Attacker], Awaitable[None]]) -> None:
     """Bug 6: the library took 64 MB past the window, and thousands of streams."""
@@ -195,6 +197,20 @@ async def test_an_abuse_of_the_multiplexer_ends_the_connection(attack: Callable[
         with contextlib.suppress(Exception):
             await attack(attacker)
         await attacker.closed()
+
+
+@pytest.mark.trio
+async def test_too_much_unread_data_ends_the_connection(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The victim's handlers are slow here; otherwise they reset these streams, which drops their data."""
+    async with victim() as host, attacking(host) as attacker:
+        with monkeypatch.context() as patch:
+            refusals = Mock(wraps=_Inspector._refuse)
+            patch.setattr(_Inspector, "_refuse", lambda *arguments: refusals(*arguments))
+            patch.setattr(_ThriftyStream, "read", lambda *_: trio.sleep_forever())
+            with contextlib.suppress(Exception):
+                await many_full_windows(attacker)
+            await attacker.closed()
+        assert refusals.call_args.args[1] == "too much unread data"
 
 
 def published(**fields: object) -> bytes:

@@ -36,7 +36,7 @@ def as_float32(objects: Any, seen: Seen) -> Iterator[bool]:
     groups = [group["params"] for one in find_all(objects, torch.optim.Optimizer) for group in one.param_groups]
     with ExitStack() as stack:
         for held in (*holders, *groups):
-            for key, own in list(held.items() if isinstance(held, dict) else enumerate(held)):
+            for key, own in list(enumerate(held) if isinstance(held, list) else held.items()):
                 if id(own) in stand_ins:
                     held[key] = stand_ins[id(own)]
                     stack.callback(held.__setitem__, key, own)

@@ -30,6 +30,7 @@ from solvent.runtime.pallets import balances, groups, tasks
 from tests.scenarios.market import SUBMITTER, Market
 from tests.support.chain import account
 
+LOOK = snapshots.look
 SOURCE = """
 import numpy as np
 from torch import nn, optim
@@ -78,9 +79,9 @@ def wait_by(monkeypatch: pytest.MonkeyPatch, market: Market, wait: Callable[[byt
     def look(client: Client, name: bytes) -> Snapshot | None:
         if market.task(name).status not in tasks.OVER:
             wait(name)
-        return snapshots.look(client, name)
+        return LOOK(client, name)
 
-    monkeypatch.setattr(run, "look", look)
+    monkeypatch.setattr(snapshots, "look", look)
 
 
 def train(bundle: Bundle, *arguments: object) -> Result:

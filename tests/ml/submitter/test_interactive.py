@@ -18,7 +18,7 @@ from torch.utils.data import DataLoader, TensorDataset
 import solvent
 from solvent.cli.task.main import command
 from solvent.errors import NodeUnreachable
-from solvent.ml.submitter import Request, Submitter, run
+from solvent.ml.submitter import Request, Submitter, run, snapshots
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.names import find_task
 from solvent.runtime.crypto import to_ss58
@@ -85,7 +85,7 @@ def test_an_interrupted_call_is_taken_up_again_and_a_trained_model_trains_on(
     before, chosen = len(me.tasks()), [to_ss58(account(who)) for who in ("//Solver", "//Verifier")]
     request = Request(readers=tuple(chosen))
     model, loss, optimizer = setup()
-    for module, function in ((run, "submit_bundle"), (run, "look")):  # before anything is sent, and after
+    for module, function in ((run, "submit_bundle"), (snapshots, "look")):  # before anything is sent, and after
         with monkeypatch.context() as patches:
             patches.setattr(module, function, interrupt)
             with pytest.raises(KeyboardInterrupt) as caught:
@@ -113,7 +113,7 @@ def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
 
     before = len(me.tasks())
     with monkeypatch.context() as patches:
-        patches.setattr(run, "look", Mock(side_effect=KeyboardInterrupt))
+        patches.setattr(snapshots, "look", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             call()
     call(call())
