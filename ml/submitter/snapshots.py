@@ -12,13 +12,13 @@ from solvent.errors import UnknownTask
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.private import KeyWatch
 from solvent.ml.submitter.waiting import Waiting, log, repeat
-from solvent.runtime.pallets import profiles, proofs, system, tasks
+from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles import Finding
 from solvent.runtime.pallets.proofs import Board
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.storage import ASSIGNED, EXPIRED, FAILED, LIVE, POOLED, PROFILING, TRAINING
 
-AUDIT_STAGES = {"opened": "replaying", "sealed": "committed", "called": "revealing"}
+AUDIT_STAGES = {"opened": "replaying", "sealed": "committed", "called": "revealing", "confirmed": "refuted the proof"}
 """Plain words for the statuses of audits that need them."""
 
 
@@ -34,11 +34,13 @@ class Snapshot:
     rules: int = system.FIRST_RULES
     """The runtime version that its workers must support."""
     seconds_left: int | None = None
-    """Seconds left in the challenge window, at the chain's nominal block time."""
+    """Seconds left in the challenge window, or to answer a demand for the model, at the chain's nominal block time."""
+    is_demanded: bool = False
+    """Whether a demand for the model is open."""
 
     @property
     def time_left(self) -> str:
-        """The rest of the challenge window, as text to append to `stage`."""
+        """The `seconds_left`, as text to append to `stage`."""
         return "" if self.seconds_left is None else ", up to {}:{:02} left".format(*divmod(self.seconds_left, 60))
 
     @property
@@ -67,6 +69,8 @@ class Snapshot:
     def stage(self) -> str:
         """The current stage, in a few words."""
         status = self.task.status
+        if self.is_demanded:
+            return "waiting for the demanded model"
         if status in ("proved", "auditing") and self.board is not None:
             live = [audit for audit in self.board.audits if audit.status != "replaced"]
             verdicts = ", ".join(f"audit {AUDIT_STAGES.get(audit.status, audit.status)}" for audit in live)
@@ -101,12 +105,18 @@ def take_snapshot(client: Client, name: bytes, at: bytes | None = None) -> Snaps
     verifier = client.read(profiles.LATEST, name, at) if task.spec.mode == tasks.TOLERANT else None
     found = client.read(profiles.FINDINGS, profiles.ProfileKey(name, verifier), at) if verifier else None
     rules = client.read(tasks.NEEDS, name, at) or system.FIRST_RULES
+    deadline = board.window if board is not None and board.phase == "window" and task.status in LIVE else None
+    last = disputes.DemandKey(name, tasks.segment_count(task.spec))
+    demand: disputes.Demand | None = client.read(disputes.DEMANDS, last, at) if task.status == "disputed" else None
+    is_demanded = demand is not None and demand.open and demand.attempt == task.attempt
+    if demand is not None and is_demanded:
+        deadline = None if demand.answered else demand.deadline
     left = None
-    if board is not None and board.phase == "window" and task.status in LIVE:
-        blocks = max(0, board.window - client.read(system.CLOCK, at=at))
+    if deadline is not None:
+        blocks = max(0, deadline - client.read(system.CLOCK, at=at))
         left = blocks * client.read(system.PARAMETERS).block.slot_milliseconds // 1000
     loss = struct.unpack("<f", struct.pack("<I", progress.loss_bits))[0] if progress else None
-    return Snapshot(task, progress.step if progress else 0, loss, board, found, rules, left)
+    return Snapshot(task, progress.step if progress else 0, loss, board, found, rules, left, is_demanded)
 
 
 def look(client: Client, name: bytes) -> Snapshot | None:

@@ -278,7 +278,8 @@ class Verification(Whistleblower):
             for done, segment in enumerate(left, len(chosen) - len(left)):
                 if self._false is not None or self._is_doomed():
                     return
-                advance(done, take_snapshot(self._client, self.name).time_left.replace(", up to", "challenge window:"))
+                now = take_snapshot(self._client, self.name)
+                advance(done, "" if now.is_demanded else now.time_left.replace(", up to", "challenge window:"))
                 try:
                     self._replay(task, proof, segment, is_chained)
                 except StateMissing as missing:

@@ -76,3 +76,4 @@ def test_watch_demands_a_withheld_model_which_stops_the_settlement(stage: Stage)
     record = stage.record
     demand = stage.client.read(disputes.DEMANDS, disputes.DemandKey(stage.task, tasks.segment_count(record.spec)))
     assert (record.status, demand.demander, demand.open) == ("disputed", record.submitter, True)
+    wait(lambda: "waiting for the demanded model, up to" in watch.tail(), log=watch.tail)
