@@ -14,10 +14,11 @@ from solvent.node.keystore import PASSWORD_VARIABLE, open_key
 from solvent.runtime.crypto import KeyFormatError, derive_seed
 from solvent.runtime.errors import SolventError
 
-SURI_HELP = (
+OWN_SURI_HELP = (
     "//Alice, a quoted mnemonic or 0x<seed>, each with an optional //path; @FILE to read it from a file; or the "
-    "address of a key in the keystore. For a proxy, proxy:ACCOUNT:SECRET"
+    "address of a key in the keystore"
 )
+SURI_HELP = f"{OWN_SURI_HELP}. For a proxy, proxy:ACCOUNT:SECRET"
 
 
 class UnreadableSecret(SolventError):

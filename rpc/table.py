@@ -111,7 +111,8 @@ class MethodTable:
             close = difflib.get_close_matches(name[:80], self.methods, 1)
             raise MethodNotFound(name, close[0] if close else None)
         if method.unsafe and not allows_unsafe:
-            raise RpcError(METHOD_NOT_FOUND, f"{name} is unsafe and disabled on this node; see --rpc-methods")
+            where = "on this node, or for requests through a reverse proxy"
+            raise RpcError(METHOD_NOT_FOUND, f"{name} is unsafe and disabled {where}; see --rpc-methods")
         arguments = _bind(method, params)
         if method.sees_caller:
             return method.handler(node, *arguments, caller=caller)

@@ -20,7 +20,7 @@ from urllib.parse import urlsplit
 import click
 
 from solvent.cli.output import warn
-from solvent.client import Client, ClientError, RpcFailed
+from solvent.client import Client, ClientError, NodeUnreachable, RpcFailed
 from solvent.node.config import has_one_author
 from solvent.node.keystore import write_private
 from solvent.node.networks import compute_genesis_hash, read_bootnodes
@@ -94,6 +94,9 @@ def fetch_genesis(invitation: Invitation, patience: float = FIRST_PATIENCE_SECON
     with Client(invitation.url, timeout=10.0, patience=patience) as client:
         try:
             served = client.call("chain_getSpec")
+        except NodeUnreachable as error:
+            outage = str(error).partition("; ")[0]  # its advice is to start a development chain
+            raise NodeUnreachable(f"{outage}; check the URL, and that the node runs and its RPC port is open") from None
         except RpcFailed as error:
             if error.code != METHOD_NOT_FOUND:
                 raise

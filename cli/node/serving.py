@@ -13,7 +13,8 @@ import click
 
 from solvent.cli.options import IP_ADDRESS, SizeType, combine
 from solvent.cli.output import AMOUNT
-from solvent.cli.suri import SURI_HELP, read_secret
+from solvent.cli.suri import OWN_SURI_HELP, SURI_HELP, read_secret
+from solvent.keys import ProxySeed
 from solvent.node.blobs.bucket import Bucket, BucketInvalid, open_bucket
 from solvent.node.config import BLOB_CACHE, FAUCET_AMOUNT, FAUCET_GRANTS, FaucetConfig, NodeConfig
 from solvent.node.keystore import SeedSigner
@@ -86,7 +87,10 @@ class Serving:
     def _faucet(self) -> FaucetConfig | None:
         if self.faucet is None:
             return None
-        return FaucetConfig(SeedSigner(read_secret(self.faucet)), self.faucet_amount, self.faucet_per_address)
+        seed = read_secret(self.faucet)
+        if isinstance(seed, ProxySeed):
+            raise click.UsageError("a proxy cannot transfer tokens; give the account's own secret as --faucet")
+        return FaucetConfig(SeedSigner(seed), self.faucet_amount, self.faucet_per_address)
 
     def _settings(self) -> RpcSettings:
         """Return the RPC server's settings. ``auto`` serves unsafe methods only to direct, local requests."""
@@ -158,8 +162,8 @@ _OPTIONS = combine(
     click.option(
         "--faucet",
         metavar="SECRET",
-        help=f"Give test tokens to whoever asks, from this account: {SURI_HELP}. Refused on canary and mainnet. "
-        "Default: //Ferdie on development chains, otherwise off.",
+        help=f"Give test tokens to whoever asks, from this account: {OWN_SURI_HELP}. Refused on canary and "
+        "mainnet. Default: //Ferdie on development chains, otherwise off.",
     ),
     click.option(
         "--faucet-amount",

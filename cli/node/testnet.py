@@ -261,6 +261,11 @@ def command(
         raise click.UsageError("specify how many validators, as in: solvent testnet 4 --run")
     if not is_there and len(hosts) not in (0, 1, (validators or 0) + 1):
         raise click.UsageError(f"give --host once, or once for each of the {(validators or 0) + 1} nodes")
+    last = 65535 - (validators or 0)
+    for name, port in first.items():
+        if not 1 <= port <= last:
+            hint = f"--{name.replace('_', '-')}"
+            raise click.BadParameter(f"{port} is not from 1 to {last}; validators use the next ports", param_hint=hint)
     if is_there and not start:
         made = f", or add --run to start {out} again" if out and (out / "commands.sh").exists() else ""
         fail(f"{out} is not empty; choose a new folder{made}")
@@ -270,7 +275,7 @@ def command(
             if is_there:
                 members = _take_up(folder, validators)
             else:
-                say(f"Generating keys for {validators} validators ...")
+                say(f"Generating keys for {validators} validator{'' if validators == 1 else 's'} ...")
                 count = (validators or 0) + 1
                 places = [str(host) for host in hosts] * (count if len(hosts) == 1 else 1)
                 order = _number_ports(places or [LOOPBACK] * count)

@@ -19,7 +19,7 @@ from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.url_options import take_reach, url_options
 from solvent.cli.worker.check import build_check
 from solvent.cli.worker.config import read_config
-from solvent.keys import account_of
+from solvent.keys import ProxySeed, account_of
 from solvent.ml.adversaries.strategies import HONEST, SENTENCES, SILENT, STAGES
 from solvent.places import data_path
 
@@ -394,6 +394,8 @@ def leave(suri: str, password_file: Path | None, url: str) -> None:
     from solvent.client import Client
 
     seed = read_secret(suri, password_file)
+    if isinstance(seed, ProxySeed):
+        raise click.UsageError("a proxy cannot unbond or withdraw; give the account's own secret as --suri")
     with Client(url) as client:
         steps = 0
         for step in take_out(client, seed, account_of(seed)):

@@ -9,9 +9,11 @@ from contextlib import suppress
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from solvent.cli.client.proxy import command as proxy
 from solvent.cli.client.tx import command as tx
+from solvent.cli.families import solvent
 from solvent.cli.suri import read_secret
 from solvent.cli.task.main import command as task
 from solvent.errors import BadArgument
@@ -45,6 +47,14 @@ def test_a_malformed_proxy_secret_is_refused_without_being_quoted() -> None:
     with pytest.raises(KeyFormatError, match="proxy:ACCOUNT:SECRET") as caught:
         seed_of("proxy:hunter2")
     assert "hunter2" not in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    "words", ["worker leave --url http://127.0.0.1:1 --suri", "node --dev --rpc-port 0 --no-prometheus --faucet"]
+)
+def test_what_a_proxy_cannot_finish_is_not_begun(words: str) -> None:
+    done = CliRunner().invoke(solvent, [*words.split(), f"proxy:{ALICE}://Key"])
+    assert f"give the account's own secret as {words.split()[-1]}" in done.stderr
 
 
 @pytest.mark.extended

@@ -123,6 +123,12 @@ def test_another_or_no_genesis_is_refused(founder: Founder, tmp_path: Path, answ
     assert not list(tmp_path.iterdir())
 
 
+def test_a_dead_join_url_is_not_answered_with_a_development_chain(founder: Founder) -> None:
+    founder.answer = NodeUnreachable("no node answers (refused); check the URL, or start a node with `solvent dev`")
+    with pytest.raises(NodeUnreachable, match=r"\(refused\); check the URL, and .* RPC port is open$"):
+        load_invited(INVITED, None)
+
+
 def test_a_development_chain_cannot_be_joined(founder: Founder) -> None:
     founder.answer = development_genesis()
     with pytest.raises(JoinFailed, match="development chain"):
@@ -188,3 +194,10 @@ def test_a_network_with_fresh_keys_funds_its_own_faucet_and_workers(tmp_path: Pa
     faucet, solver = (int(genesis["balances"][to_ss58(public_key(read_secret(one)))]) for one in secrets)
     assert 0 < 2 * faucet < int(genesis["authorities"][0]["stake"]) < solver
     assert {path.stat().st_mode & 0o777 for path in (tmp_path / "accounts").iterdir()} == {0o600}
+
+
+@pytest.mark.parametrize("option", ["--port=70000", "--rpc-port=0", "--prometheus-port=65535"])
+def test_a_network_is_not_written_with_ports_that_its_nodes_cannot_use(tmp_path: Path, option: str) -> None:
+    done = CliRunner().invoke(solvent, ["testnet", "1", "--out", str(tmp_path), option])
+    assert "is not from 1 to 65534" in done.stderr
+    assert not list(tmp_path.iterdir())

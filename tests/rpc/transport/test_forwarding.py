@@ -44,6 +44,11 @@ def test_a_forwarded_request_gets_safe_methods_only(url: str, header: str) -> No
     assert error_code(url, "system_name", {header: ""}) is None
 
 
+def test_the_refusal_of_a_forwarded_request_names_the_reverse_proxy(url: str) -> None:
+    answer = httpx.post(url, json={"jsonrpc": "2.0", "id": 1, "method": "system_peers"}, headers={"Via": "nginx"})
+    assert "through a reverse proxy" in answer.json()["error"]["message"]
+
+
 def test_the_operator_can_serve_unsafe_methods_to_forwarded_requests(tmp_path: Path) -> None:
     with running_node(tmp_path, rpc=RpcSettings(allows_forwarded_unsafe=True)) as (_, client):
         assert error_code(client.url, "system_peers", {"X-Forwarded-For": "192.0.2.1"}) is None
