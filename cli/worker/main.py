@@ -363,7 +363,7 @@ def status(account: bytes, url: str, as_json: bool, work_dir: Path | None = None
     """
     from solvent.cli.worker.status import print_status, status_document
     from solvent.cli.worker.troubles import print_processes, read_processes
-    from solvent.client import Client, ClientError
+    from solvent.client import Client
 
     processes = read_processes(work_dir or default_work_dir(), account)
     try:
@@ -411,7 +411,7 @@ command.add_command(build_check((solver, verifier, whistleblower), default_work_
 def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     """Run a worker until it is stopped. Logs the error and exits with 1 if it cannot continue."""
     from solvent.caching import CachingClient
-    from solvent.client import Client, NodeUnreachable
+    from solvent.client import Client
     from solvent.ml.adversaries.silence import with_silence
     from solvent.ml.exact.devices import open_backend
     from solvent.ml.workers.common.jobs import ThreadedJobs
@@ -456,7 +456,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
                 run(worker, options["patience"])
             try:
                 worker.leave()
-            except NodeUnreachable as error:
+            except SolventError as error:  # the node is away, or the proxy key was revoked
                 journal.warn("left_unannounced", error=str(error))
     except (SolventError, OSError) as error:
         journal.warn("failed", error=f"{type(error).__name__}: {error}")

@@ -51,7 +51,7 @@ class LazyWeight(Tensor):
     @staticmethod
     def __new__(cls, numbers: Numbers, view: Tensor, offset: int) -> LazyWeight:
         dtype = torch.float32 if view.dtype in SUFFIXES else view.dtype
-        weight: LazyWeight = Tensor._make_wrapper_subclass(  # type: ignore[assignment]
+        weight: LazyWeight = Tensor._make_wrapper_subclass(
             cls, view.shape, view.stride(), offset, dtype=dtype, device=view.device
         )
         weight.numbers = numbers
@@ -105,7 +105,7 @@ class LazyWeight(Tensor):
         numbers, stored = self.numbers, self.stored
         if func.is_view and func is not aten.view.dtype:
             views = func(stored, *others, **kwargs)
-            if all(torch._C._is_alias_of(one, stored) for one in tree_leaves(views)):
+            if all(torch._C._is_alias_of(one, stored) for one in tree_leaves(views)):  # type: ignore[attr-defined]
                 return tree_map_only(Tensor, self._view_as, views)
         if (
             func is aten.clone.default
@@ -123,7 +123,7 @@ class LazyWeight(Tensor):
         return None
 
     def _view_as(self, view: Tensor) -> LazyWeight:
-        return LazyWeight(self.numbers, view, view.storage_offset() - self.numbers.values.storage_offset())
+        return LazyWeight(self.numbers, view, int(view.storage_offset() - self.numbers.values.storage_offset()))
 
     # -- What PyTorch does without an operator
 
