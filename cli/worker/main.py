@@ -363,7 +363,7 @@ def status(account: bytes, url: str, as_json: bool, work_dir: Path | None = None
     """
     from solvent.cli.worker.status import print_status, status_document
     from solvent.cli.worker.troubles import print_processes, read_processes
-    from solvent.client import Client
+    from solvent.client import Client, ClientError
 
     processes = read_processes(work_dir or default_work_dir(), account)
     try:

@@ -81,6 +81,7 @@ def parameters(story: Story) -> dict[str, list[list[Any]]]:
         "payment_queryInfo": [[raw]],
         "proofs_get": [[story.task], [nothing]],
         "proofs_reports": [[story.task]],
+        "proxy_list": [[people[0]]],
         "state_call": [["Core_version", "0x"]],
         "state_getKeysPaged": [["0x", 5]],
         "state_getReadProof": [[[key]]],
