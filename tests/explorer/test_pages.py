@@ -183,8 +183,9 @@ def test_search_finds_each_kind_of_thing(chain: Chain, window: Browser, dispute:
 
 def test_the_recording_has_the_shapes_of_a_real_node(chain: Chain) -> None:
     recorded = json.loads(RECORDING.read_text("utf-8"))
-    for method, answer in record(chain.result).items():
-        assert shape(answer) == shape(recorded[method]), f"{method}: run python -m tests.explorer.recorded URL"
+    shapes = {method: (shape(answer), shape(recorded[method])) for method, answer in record(chain.result).items()}
+    differing = {method: pair for method, pair in shapes.items() if pair[0] != pair[1]}
+    assert not differing, f"run python -m tests.explorer.recorded URL: {differing}"
 
 
 def shape(value: Any) -> Any:
