@@ -16,10 +16,10 @@ from solvent.ml.workers.audit.auditing import Auditor
 from solvent.ml.workers.audit.challenging import commit_challenge, reveal_challenges
 from solvent.ml.workers.audit.vetting import continue_profile, profile_stage
 from solvent.ml.workers.audit.withheld import Demander, StateMissing, ask_for_all
-from solvent.ml.workers.audit.witnessing import ShareWitness, Witness, forcing_secret, read_options
+from solvent.ml.workers.audit.witnessing import ShareWitness, Witness, forcing_secret
 from solvent.ml.workers.common.declining import downloading_before, prepare_or_decline
 from solvent.ml.workers.common.limits import TaskRefused
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.registration import Offer, attend, pause
 from solvent.pacing import due_at

@@ -19,11 +19,10 @@ from solvent.ml.workers.audit.betting import Bettor
 from solvent.ml.workers.audit.challenging import commit_challenge, commit_report_challenge, reveal_challenges
 from solvent.ml.workers.audit.vetting import question_profile
 from solvent.ml.workers.audit.withheld import Demander, StateForged, StateMissing
-from solvent.ml.workers.audit.witnessing import read_options
 from solvent.ml.workers.common.closed import can_read, find_readers
 from solvent.ml.workers.common.declining import downloading_before
 from solvent.ml.workers.common.notebook import Notebook, finished_note
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.strategy import HasStrategy, Strategy
 from solvent.ml.workers.income import History, Records, estimate_income
 from solvent.ml.workers.registration import report_end

@@ -6,8 +6,8 @@ from collections.abc import Sequence
 
 from solvent.ml.workers.audit.auditing import Auditor
 from solvent.ml.workers.audit.challenging import require_bond
-from solvent.ml.workers.audit.witnessing import read_options, secret_of
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.audit.witnessing import secret_of
+from solvent.ml.workers.common.session import Session, read_options
 from solvent.runtime.pallets import jackpot, proofs, system
 from solvent.runtime.pallets.jackpot import ROUNDS, Round, RoundKey
 from solvent.runtime.pallets.jackpot.calls import compute_fee

@@ -10,10 +10,9 @@ from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import StepRunner, replay_roots
 from solvent.ml.training.tensors import ArtifactError, Tensors
 from solvent.ml.workers.audit.withheld import fetch_start
-from solvent.ml.workers.audit.witnessing import read_options
 from solvent.ml.workers.common.materials import Materials, fetch_materials
 from solvent.ml.workers.common.notebook import Notebook
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.common.session import Session, read_options
 from solvent.moved import forward
 from solvent.runtime.commitments import tensor_bytes
 from solvent.runtime.pallets import proofs, system, tasks

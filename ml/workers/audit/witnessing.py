@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from itertools import islice
 
 from solvent.ml.workers.common.session import Session
-from solvent.runtime.pallets import jackpot, proofs, system, tasks
+from solvent.runtime.pallets import jackpot, proofs, system
 from solvent.runtime.pallets.proofs import Audit
 from solvent.runtime.pallets.proofs.witness import witness_leaves
-from solvent.runtime.pallets.tasks import Options, TaskSpec
+from solvent.runtime.pallets.tasks import TaskSpec
 from solvent.runtime.trees import Tree, hash_tagged
 
 
@@ -115,8 +115,3 @@ def forcing_secret(session: Session, task: bytes, attempt: int, segments: int = 
     """Return the secret that decides, with a beacon, about a forced error. A verifier that takes over a share needs a
     new one, and gives the number of ``segments`` that it then has."""
     return secret_of(session, task, attempt, b"forcing" + (segments.to_bytes(4, "big") if segments else b""))
-
-
-def read_options(session: Session, task: bytes) -> Options:
-    """Return a task's options."""
-    return session.chain.read(tasks.OPTIONS, task) or tasks.NO_OPTIONS

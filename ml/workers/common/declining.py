@@ -15,7 +15,7 @@ from solvent.amounts import format_amount
 from solvent.blobs import limit_downloads
 from solvent.client import NodeUnreachable
 from solvent.ml.workers.common.limits import NoRoom
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.common.session import Session, read_options
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import groups, profiles, proofs, system, tasks, workers
 from solvent.runtime.pallets.tasks import Duty
@@ -47,7 +47,7 @@ def _require_terms(session: Session, task: bytes) -> None:
         return
     if not terms.private and session.chain.read(groups.READERS, task) is not None:
         raise NotAgreed("the task is private, and this worker runs with --no-private-tasks")
-    if (session.chain.read(tasks.OPTIONS, task) or tasks.NO_OPTIONS).minimum_speed > terms.speed:
+    if read_options(session, task).minimum_speed > terms.speed:
         raise NotAgreed("the task's minimum speed is above this worker's --speed")
     lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task))
     if lock is not None and lock.amount > terms.maximum_stake:

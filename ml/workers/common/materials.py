@@ -32,7 +32,7 @@ from solvent.ml.workers.common.activations import choose_schedule
 from solvent.ml.workers.common.closed import blobs_of
 from solvent.ml.workers.common.hosted import HostedBlobs
 from solvent.ml.workers.common.limits import BLOBS, TaskRefused, compute_need, data_layout
-from solvent.ml.workers.common.session import Session
+from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.starts import StartState, fetch_cached
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
@@ -184,9 +184,7 @@ def fetch_materials(
         programs = [_read_program(session, root) for root in (derived.perturbed, derived.distance)]
     items = session.chain.read(tasks.STARTS, task) or ()
     hosted = HostedBlobs(session, session.chain.read(tasks.LOCATIONS, task) or ())
-    recompute = (
-        needed >= tasks.OPTIONS_SINCE and (session.chain.read(tasks.OPTIONS, task) or tasks.NO_OPTIONS).recompute
-    )
+    recompute = needed >= tasks.OPTIONS_SINCE and read_options(session, task).recompute
     need = compute_need(spec, [program, *filter(None, (init, *programs))], trains, items, recompute)
     schedule, need = choose_schedule(program, need, session.room.limits.memory) if recompute else (None, need)
     start = StartState(session, spec, items, init or program) if items else None

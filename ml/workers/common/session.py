@@ -34,7 +34,7 @@ from solvent.runtime.codec import Record
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.executive import Failure
-from solvent.runtime.pallets import disputes, system
+from solvent.runtime.pallets import disputes, system, tasks
 from solvent.sending import send
 
 __getattr__ = forward(__name__)
@@ -205,6 +205,11 @@ class Session:
                     self.figures.unseen.append(one)
             except ExtrinsicExpired:
                 continue
+
+
+def read_options(session: Session, task: bytes) -> tasks.Options:
+    """Return a task's options."""
+    return session.chain.read(tasks.OPTIONS, task) or tasks.NO_OPTIONS
 
 
 class FolderInUse(SolventError):
