@@ -10,7 +10,7 @@ KERNEL_SOURCES := $(wildcard ml/exact/csrc/* runtime/blake2b.*)
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-stories test-join test-s3 test-links test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
+.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-finetuning test-stories test-join test-s3 test-links test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
 
 help:  ## List the targets
 	@./run
@@ -61,6 +61,10 @@ test-newest-torch: $(STAMP)  ## The capture tests against the newest PyTorch, in
 
 test-stories: $(STAMP)  ## Nodes, workers and people as processes of their own: some minutes
 	$(BIN)/python -m pytest -m story
+
+test-finetuning: $(STAMP)  ## Scripts for Transformers, TRL, Sentence Transformers and Lightning, which it installs
+	@$(INSTALL) --quiet --editable '.[huggingface]' sentence-transformers lightning
+	$(BIN)/python -m pytest -n 2 --dist loadfile -m "not slow" tests/finetuning
 
 test-browser: $(STAMP)  ## The explorer in a real Chromium
 	@command -v chromium >/dev/null && command -v chromedriver >/dev/null || { echo "No browser, so nothing was tested: apt-get install chromium chromium-driver"; exit 1; }
