@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import tempfile
 from collections.abc import Iterator
 from dataclasses import replace
@@ -30,6 +29,7 @@ from solvent.node.config import (
 from solvent.node.keystore import development_signer
 from solvent.node.service import BlockReport, Node, run_node
 from solvent.node.upgrades import describe_rules
+from solvent.resources import count_cores
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
 
@@ -86,6 +86,11 @@ def print_welcome(node: Node, base_path: Path) -> None:
 )
 @serving_options
 @click.option("--workers", is_flag=True, help="Also run a solver, a verifier and a whistleblower.")
+@click.option(
+    "--threads",
+    type=click.IntRange(1, 256),
+    help="With --workers: let each worker use this many CPU cores per job. Default: all that this process may use.",
+)
 @click.option("--quiet", is_flag=True, help="Do not print a line per block. Implied by --workers.")
 @click.option(
     "--block-time",
@@ -95,7 +100,7 @@ def print_welcome(node: Node, base_path: Path) -> None:
     help="Make an empty block after this many idle seconds. Less shortens waits, and also workers' deadlines.",
 )
 def command(
-    base_path: Path | None, temporary: bool, chain: str, workers: bool, quiet: bool, block_time: float, serving: Serving
+    base_path: Path | None, temporary: bool, chain: str, workers: bool, quiet: bool, serving: Serving, **options: Any
 ) -> None:
     """Run a single-node development chain.
 
@@ -109,12 +114,15 @@ def command(
 
     Without --base-path the chain is kept in $XDG_DATA_HOME/solvent/dev (~/.local/share/solvent/dev).
     """
-    run_development(load_chain(chain), base_path, temporary, quiet, serving, block_time, workers)
+    if options["threads"] and not workers:
+        raise click.UsageError("--threads is for the workers: add --workers")
+    threads = (options["threads"] or min(count_cores(), 256)) if workers else 0
+    run_development(load_chain(chain), base_path, temporary, quiet, serving, options["block_time"], threads)
 
 
-def start_workers(family: Family, folder: Path, url: str, log_format: str) -> None:
-    """Start one worker of each role. They work one after another, so each may use all cores."""
-    shared = ["--threads", str(min(os.cpu_count() or 1, 256)), "--log-format", log_format]
+def start_workers(family: Family, folder: Path, url: str, log_format: str, threads: int) -> None:
+    """Start one worker of each role. They work one after another, so each may use all ``threads``."""
+    shared = ["--threads", str(threads), "--log-format", log_format]
     for role in WORKERS:
         family.start(role, *worker_arguments(folder, role, url), *shared)
 
@@ -126,10 +134,10 @@ def run_development(
     quiet: bool,
     serving: Serving,
     block_time: float = BLOCK_SECONDS,
-    workers: bool = False,
+    threads: int = 0,
 ) -> None:
-    """Run the one node of a development chain until it is told to stop, and its ``workers`` if it has some."""
-    if workers:
+    """Run the one node of a development chain until it is told to stop, and workers if they get ``threads``."""
+    if workers := threads > 0:
         require_workers()
     if serving.faucet is None and genesis.get("preset") == "dev":
         serving = replace(serving, faucet=DEVELOPMENT_SECRETS["faucet"])
@@ -144,7 +152,8 @@ def run_development(
             def start() -> None:
                 print_welcome(node, folder)
                 if workers:
-                    start_workers(family, folder, local_url(serving.rpc_interface, node.rpc_port), serving.log_format)
+                    url = local_url(serving.rpc_interface, node.rpc_port)
+                    start_workers(family, folder, url, serving.log_format, threads)
 
             run_node(node, start, family.stop_all)
         except (SolventError, OSError) as error:

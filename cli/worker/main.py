@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import sys
 from collections.abc import Callable
@@ -22,6 +21,7 @@ from solvent.cli.worker.config import read_config
 from solvent.keys import ProxySeed, account_of
 from solvent.ml.adversaries.strategies import HONEST, SENTENCES, SILENT, STAGES
 from solvent.places import data_path
+from solvent.resources import count_cores
 
 if TYPE_CHECKING:
     from solvent.ml.workers.registration import Offer
@@ -85,7 +85,7 @@ _options = combine(
         "--jobs",
         type=click.IntRange(1, 256),
         help="Run at most this many trainings or replays at once; others wait for up to a quarter of their time. "
-        "Default: cores / --threads.",
+        "Default: cores / --threads, counting only the cores that CPU affinity and cgroups allow.",
     ),
     click.option(
         "--speed",
@@ -98,7 +98,7 @@ _options = combine(
         "--max-memory",
         type=SizeType(),
         help="Use at most this much memory for all tasks together, such as 12GiB. The worker is not drawn for a task "
-        "that may need more. Default: three quarters of the machine's memory.",
+        "that may need more. Default: three quarters of the machine's memory, or of the container's limit.",
     ),
     click.option(
         "--max-disk",
@@ -192,7 +192,7 @@ def _read_offer(options: dict[str, Any]) -> Offer:
 
 
 def _count_jobs(options: dict[str, Any]) -> int:
-    return int(options["jobs"] or max(1, (os.cpu_count() or 1) // options["threads"]))
+    return int(options["jobs"] or max(1, count_cores() // options["threads"]))
 
 
 def _choose_speed(options: dict[str, Any]) -> int:
@@ -416,7 +416,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.ml.exact.devices import open_backend
     from solvent.ml.workers.common.jobs import ThreadedJobs
     from solvent.ml.workers.common.journal import Journal
-    from solvent.ml.workers.common.limits import Limits, hold_memory, usable_disk
+    from solvent.ml.workers.common.limits import Limits, default_memory, hold_memory, usable_disk
     from solvent.ml.workers.common.monitor import Monitor
     from solvent.ml.workers.common.session import Session, claim_folder, run
     from solvent.ml.workers.common.waking import News, Waking
@@ -433,7 +433,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
         folder.mkdir(parents=True, exist_ok=True)
         threads, waking = options["threads"], Waking()
         jobs = ThreadedJobs(_count_jobs(options), journal, waking)
-        limits = Limits(options["max_memory"] or _usable_memory(), usable_disk(folder, options["max_disk"]))
+        limits = Limits(options["max_memory"] or default_memory(), usable_disk(folder, options["max_disk"]))
         hold_memory(limits.memory)
         with claim_folder(folder):
             client = CachingClient(Client(options["url"]))
@@ -474,8 +474,3 @@ def _heed_signals() -> Callable[[], bool]:
     signal.signal(signal.SIGTERM, stop)
     signal.signal(signal.SIGINT, stop)
     return lambda: bool(told)
-
-
-def _usable_memory() -> int:
-    """Three quarters of the machine's memory."""
-    return os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") // 4 * 3

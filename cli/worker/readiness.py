@@ -21,6 +21,7 @@ from solvent.keys import account_of
 from solvent.means import require_means
 from solvent.node.keystore import PASSWORD_VARIABLE, Keystore
 from solvent.proxies import find_proxy
+from solvent.resources import available_memory
 from solvent.runtime.crypto import from_ss58, to_ss58
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import caps, system, timestamp, workers
@@ -201,24 +202,15 @@ def _check_disk(folder: Path, limit: int) -> Check:
 
 def _check_memory(limit: int | None) -> Check:
     """Compare free memory with the limit, which defaults to three quarters of the total."""
-    free = _available_memory()
-    wanted = limit or os.sysconf("SC_PAGE_SIZE") * os.sysconf("SC_PHYS_PAGES") // 4 * 3
+    from solvent.ml.workers.common.limits import default_memory
+
+    free = available_memory()
+    wanted = limit or default_memory()
     found = f"{free / GIB:,.1f} GiB are free, and the worker may use {wanted / GIB:,.1f} GiB"
     least = f"--max-memory {max(free * 3 // 4 // 2**20, 1)}MiB"
     if limit is None and LEAST_MEMORY <= free < wanted:  # other programs always take some
         return Check("memory", f"{found}; if other programs keep the rest, set {least}", is_known=False)
     return Check("memory", found, "" if free >= wanted else f"set {least}, so that it declines tasks that do not fit")
-
-
-def _available_memory() -> int:
-    """Return the bytes of available memory: the system's, or what is left to this container."""
-    with Path("/proc/meminfo").open(encoding="ascii") as lines:
-        free = next(int(line.split()[1]) * 1024 for line in lines if line.startswith("MemAvailable"))
-    with suppress(OSError, ValueError):
-        group = Path("/sys/fs/cgroup")
-        most, taken = ((group / f"memory.{name}").read_text().strip() for name in ("max", "current"))
-        free = min(free, int(most) - int(taken))
-    return free
 
 
 def _check_computing(device: str, threads: int, gas_per_second: float) -> Iterator[Check]:

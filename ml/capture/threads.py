@@ -8,6 +8,8 @@ from contextlib import contextmanager
 
 import torch
 
+from solvent.resources import count_cores
+
 
 @contextmanager
 def leaving_room() -> Iterator[None]:
@@ -15,7 +17,7 @@ def leaving_room() -> Iterator[None]:
 
     Its threads spin while they wait for each other: on shared cores, two take three times as long as one.
     """
-    before, free = torch.get_num_threads(), (os.cpu_count() or 1) - os.getloadavg()[0]
+    before, free = torch.get_num_threads(), min(count_cores(), (os.cpu_count() or 1) - os.getloadavg()[0])
     torch.set_num_threads(max(1, min(before, round(free))))
     try:
         yield

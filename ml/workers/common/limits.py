@@ -21,6 +21,7 @@ from pathlib import Path
 
 from solvent.ml.exact.spilling import SPILL_FOLDER
 from solvent.ml.training.atomic_files import write_atomically
+from solvent.resources import total_memory
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import workers
 from solvent.runtime.pallets.blobs import Item
@@ -92,6 +93,11 @@ def compute_need(
     """Return a task's maximum needs, from the footprint that the chain's draws use (`tasks.compute_footprint`)."""
     needed = compute_footprint(spec, programs, start, recompute).of(workers.SOLVER if trains else workers.VERIFIER)
     return Need(needed.memory, needed.disk, (spec.data_blob, spec.scalars_blob, *(item.root for item in start)))
+
+
+def default_memory() -> int:
+    """Return the memory limit of a worker that is given none: three quarters of what its process may use."""
+    return total_memory() // 4 * 3
 
 
 def usable_disk(folder: Path, limit: int) -> int:

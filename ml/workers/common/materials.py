@@ -8,7 +8,6 @@ first byte is read; `solvent.ml.workers.common.limits` counts what they take.
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -34,6 +33,7 @@ from solvent.ml.workers.common.hosted import HostedBlobs
 from solvent.ml.workers.common.limits import BLOBS, TaskRefused, compute_need, data_layout
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.starts import StartState, fetch_cached
+from solvent.resources import count_cores
 from solvent.runtime import codec
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.pallets import system, tasks, workers
@@ -192,7 +192,7 @@ def fetch_materials(
     lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task))
     session.room.admit(task, replace(need, blobs=(*need.blobs, *sealed), stake=lock.amount if lock else 0), is_taken)
     inputs = fetch_inputs(blobs_of(session, task, hosted), spec, session.folder / BLOBS)
-    threads = max(1, min(session.threads, os.cpu_count() or 1))
+    threads = max(1, min(session.threads, count_cores()))
     folder = session.folder / task.hex()
     replays = count_replays(program, programs[1]) if programs else 0
     if start and not is_taken and (trains or init is not None):
