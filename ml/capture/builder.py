@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import struct
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass
 from functools import reduce
 
@@ -262,13 +262,16 @@ class Builder:
             return self.reshape(self.constant(number), shape)
         return self._apply("fill", (), (float_bits(number), *shape))[-1]
 
-    def program(self, state: dict[str, int], metrics: dict[str, int]) -> Program:
-        """Build the program: keep the nodes that the next state and the metrics need, fuse and renumber them."""
+    def program(self, state: dict[str, int], metrics: dict[str, int], optional: Container[str] = ()) -> Program:
+        """Build the program: keep the nodes that the next state and the metrics need, fuse and renumber them.
+
+        The key, and the state inputs with ``optional`` names, are left out if nothing reads them.
+        """
         draft = Draft(len(self.inputs), self.nodes, self.types, self._first_outputs)
         draft.keep_only(set(state.values()) | set(metrics.values()))
         fuse(draft)
-        keys = {value for value, source in enumerate(self.inputs) if source.kind == "key"}
-        nodes, number = draft.renumbered(keys)
+        spare = (one.kind == "key" or (one.kind == "state" and one.name in optional) for one in self.inputs)
+        nodes, number = draft.renumbered({value for value, is_spare in enumerate(spare) if is_spare})
         return Program(
             version=1,
             inputs=tuple(source for value, source in enumerate(self.inputs) if value in number),

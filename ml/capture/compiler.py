@@ -12,6 +12,7 @@ from typing import Any, cast
 
 from torch import nn
 
+from solvent.ml.capture.batches.arrangement import BatchObjective
 from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.config import CustomStep, Supervised, TrainingConfig
 from solvent.ml.capture.half_weights import Halves, build_start, choose_halves, formats_of
@@ -48,6 +49,7 @@ from solvent.ml.training.bundle import (
 )
 from solvent.ml.training.data import Dataset, data_root_of
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.updates import WEIGHT
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import check_program
@@ -55,6 +57,10 @@ from solvent.runtime.vm.check import check_program
 NOT_COMPARED = "The program was not compared with PyTorch, because a cache outside the model holds traced tensors."
 ON_META = "The model is on the meta device: it was not compared with PyTorch, and all its weights count as uploaded."
 STAY_HALF = "Frozen weights stay as they are stored, in exact mode on networks with runtime version 4."
+NO_SHARDS = (
+    "shards draw their own batches, so they cannot train on those of a loader or a trainer in order: pass the dataset, "
+    "or a DataLoader with shuffle=True and no collate_fn"
+)
 
 Captured = tuple[Trainable, CapturedTask, Dataset, Dataset]
 """A training in PyTorch, its programs, and the fields of the training and the test data that it uses."""
@@ -69,6 +75,8 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
     batch_size = -(-config.batch_size // shards)
     evaluation_batch = config.evaluation_batch or min(batch_size, len(config.test) or batch_size)
     trainer = config.trainer
+    if config.arrangement and shards > 1:
+        raise TaskFileError(NO_SHARDS)
     with ExitStack() as stack:
         if isinstance(trainer, Supervised):
             stack.enter_context(on_cpu(trainer.model, trainer.loss))
@@ -86,11 +94,11 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             _, init, _ = captured.check()
             require_fresh(init, capture.home)
             halves = choose_halves(captured, training.tensors, seen.halves)
-        record = build_record(captured, train, test, batch_size, config.steps, evaluation_batch)
+        record = build_record(captured, train, test, batch_size, len(captured.scalars), evaluation_batch)
         record, scalars = narrow_record(record, formats_of(halves)), captured.scalars.astype("<f4").tobytes()
         start = build_start(captured, training.tensors, halves) if has_weights else {}
         compared = Compared(0, "" if has_weights else ON_META)
-        if config.compare and has_weights:
+        if config.compare and has_weights and WEIGHT not in captured.scalar_names:
             compare = partial(capture.compare, captured, training, train, halves)
             compared = comparing_once(record, scalars, start, config.source_file, compare)
         notes = [*find_surprises(training, train), compared.note]
@@ -150,7 +158,7 @@ class _Capture:
                 self.local.append(map_samples(model, loss, objective, (train, test)))
             objective, train, test = self.local[-1].objective, self.local[-1].train, self.local[-1].test
         with stage("reading the schedule"):
-            rates, momenta = learning_rates(config.learning_rates, config.steps), None
+            rates, momenta = learning_rates(config.learning_rates, config.steps), config.momenta
             if trainer.schedulers:
                 with putting_back(training):
                     rates, momenta = read_schedule(trainer.schedulers, optimizer, config.steps, config.interval)
@@ -165,18 +173,17 @@ class _Capture:
             try:
                 captured = capture_task(
                     training.model,
-                    objective.loss,
+                    objective,
                     optimizer,
                     train.layout,
                     batch_size=self.batch_size,
                     steps=self.config.steps,
                     learning_rates=training.rates,
-                    preprocess=objective.prepare,
                     initial=self.config.initial,
-                    evaluation_batch=self.evaluation_batch,
+                    evaluation_batch=NO_EVALUATION if isinstance(objective, BatchObjective) else self.evaluation_batch,
                     clip_norm=training.clip_norm,
-                    types=objective.types,
                     momenta=training.momenta,
+                    micro_steps=self.config.arrangement and self.config.arrangement.steps,
                 )
             except WrittenParameter as error:  # which a step may do
                 written = error

@@ -10,9 +10,11 @@ import torch
 from torch import nn
 from torch.optim.lr_scheduler import LRScheduler
 
+from solvent.ml.capture.batches.arrangement import Arrangement
 from solvent.ml.capture.init.distributions import Draw
+from solvent.ml.capture.optim.optimizers import Momenta
 from solvent.ml.capture.optim.schedules import EVERY_STEP, Interval
-from solvent.ml.capture.trace.objective import Loss, Preprocess
+from solvent.ml.capture.trace.objective import Loss, Objective, Preprocess
 from solvent.ml.capture.trace.step_arguments import Step
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.data import Dataset
@@ -37,7 +39,7 @@ class Supervised:
     """The standard step: ``loss(model(x), y)``, backward, update. Without a ``loss``, the model returns its own."""
 
     model: nn.Module
-    loss: Loss | None
+    loss: Loss | Objective | None
     optimizer: torch.optim.Optimizer
     schedulers: tuple[LRScheduler, ...] = ()
 
@@ -62,6 +64,7 @@ class TrainingConfig:
     test: Dataset
     """Held out to score the model; may be empty."""
     steps: int
+    """The number of optimizer updates."""
     batch_size: int
     evaluation_batch: int | None = None
     """The batch size of the evaluation program; by default that of training, or all test samples if they are fewer."""
@@ -69,6 +72,10 @@ class TrainingConfig:
     """How often schedulers step."""
     learning_rates: Sequence[Rate] | Callable[[int], Rate] | None = None
     """The rate of each step; by default the optimizer's or its schedulers'."""
+    momenta: Momenta | None = None
+    """Each step's momentum or beta1 by parameter group, if they change without a scheduler."""
+    arrangement: Arrangement | None = None
+    """If ``train`` holds recorded batches: which steps read them."""
     clip_norm: float | None = None
     """The limit of the global gradient norm."""
     preprocess: Preprocess | None = None

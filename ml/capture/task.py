@@ -8,7 +8,8 @@ three programs: initialisation, one training step, and evaluation (logits of a b
 State names: ``model.<name>`` for parameters and buffers, ``momentum.<name>`` for the momentum of SGD and RMSprop,
 ``mean.<name>`` and ``square.<name>`` for running means of gradients and of their squares, ``largest.<name>`` for
 AMSGrad's largest mean of squares and Adamax's largest gradient, ``sum.<name>`` for Adagrad's sum of squares,
-``rows.<name>`` and ``columns.<name>`` for what Adafactor keeps of a matrix.
+``rows.<name>`` and ``columns.<name>`` for what Adafactor keeps of a matrix, ``accumulated.<name>`` for the sum of
+an update's gradients so far.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from torch import Tensor, nn
 from solvent.ml.capture.builder import Builder, Ref, Shape, UnsupportedOperator
 from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
 from solvent.ml.capture.init.initializers import UnsupportedInitialiser, find_beginning
+from solvent.ml.capture.optim.accumulation import MicroSteps, emit_update, list_accumulators
 from solvent.ml.capture.optim.optimizers import Momenta, Optimizer, Rates, read_optimizer
 from solvent.ml.capture.trace.functional_call import holding, with_tensors
 from solvent.ml.capture.trace.lazy_weights import (
@@ -42,6 +44,7 @@ from solvent.ml.capture.trace.tracer import STATE_DTYPES, lower_function
 from solvent.ml.capture.trace.tracer import TORCH_DTYPES as TORCH_DTYPES
 from solvent.ml.capture.trace.tracer import WHY as WHY
 from solvent.ml.torch_version import warn_if_torch_is_untested
+from solvent.ml.training.updates import ACCUMULATED, ENDS
 from solvent.runtime.vm.check import CheckedProgram, check_program
 from solvent.runtime.vm.job import Field
 from solvent.runtime.vm.program import Input, Program
@@ -72,7 +75,7 @@ class CapturedTask:
 
 def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
     model: nn.Module,
-    loss: Loss | None,
+    loss: Loss | Objective | None,
     optimizer: torch.optim.Optimizer,
     fields: Sequence[Field],
     *,
@@ -85,6 +88,7 @@ def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
     clip_norm: float | None = None,
     types: Mapping[str, torch.dtype] | None = None,
     momenta: Momenta | None = None,
+    micro_steps: MicroSteps | None = None,
 ) -> CapturedTask:
     """Capture the training of ``model`` on batches of ``fields``.
 
@@ -97,6 +101,7 @@ def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
     :param clip_norm: the limit of the global gradient norm.
     :param types: the fields that the model takes in another dtype than the program's, such as int64 or bool.
     :param momenta: rows of scheduled momenta or beta1.
+    :param micro_steps: the steps of the program, if the ``steps`` updates weigh or accumulate batches.
     :raises UnsupportedOperator: with the operator and the line that calls it.
     :raises UnsupportedOptimizer: if the optimizer or one of its options is not supported.
     :raises UnsupportedInitialiser: if an initial tensor cannot be represented.
@@ -104,10 +109,13 @@ def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
     """
     warn_if_torch_is_untested()
     settings = read_optimizer(optimizer, model, clip_norm, steps, learning_rates, momenta)
+    if micro_steps is not None:
+        settings = replace(settings, columns=micro_steps.spread(settings.columns))
     objective = find_objective(model, loss, [field.name for field in fields], preprocess, types)
     tensors = {**dict(model.named_parameters()), **dict(model.named_buffers())}
     train = _train_program(model, objective, fields, batch_size, settings, tensors)
-    init, brought = init_program(model, settings, tensors, as_draws(initial))
+    sums = {one.name: one.shape for one in train.inputs if one.kind == "state" and one.name.startswith(ACCUMULATED)}
+    init, brought = init_program(model, settings, tensors, as_draws(initial), sums)
     evaluation = no_evaluation()
     if evaluation_batch != NO_EVALUATION:
         evaluation = _evaluation_program(model, objective, fields, evaluation_batch or batch_size, tensors)
@@ -216,7 +224,8 @@ def _train_program(
         ]
 
     scalars = [Input(kind="scalar", name=name, dtype="f32", shape=()) for name in settings.columns]
-    builder = Builder([*state_inputs(tensors, settings.buffers()), *batch, *scalars, KEY])
+    sums = list_accumulators(settings) if ENDS in settings.columns else {}
+    builder = Builder([*state_inputs(tensors, settings.buffers() | sums), *batch, *scalars, KEY])
     places = list(enumerate(builder.inputs))  # a field may be called as a step scalar is, or the key
     numbers = {source.name: Ref(value) for value, source in places if source.kind in ("state", "batch")}
     kept = {source.name: Ref(value) for value, source in places if source.kind in ("state", "scalar")}
@@ -232,12 +241,10 @@ def _train_program(
     results, others = results[: len(trained)], results[len(trained) :]
     for name, ref in zip(buffers, others, strict=False):
         state[f"model.{name}"] = builder.materialise(ref).value
-    updated = settings.emit(builder, kept, dict(zip(trained, results, strict=True)), untouched)
+    gradients = dict(zip(trained, results, strict=True))
     uses = dict(zip(conditional, others[len(buffers) :], strict=True))
-    for name, value in updated.items():
-        use = uses.get(name.partition(".")[2])
-        state[name] = value if use is None else builder.emit("select", [use, Ref(value), kept[name]]).value
-    return builder.program(state, {"loss": builder.materialise(loss_ref).value})
+    loss_ref, updated = emit_update(builder, settings, kept, loss_ref, gradients, untouched, uses)
+    return builder.program(state | updated, {"loss": builder.materialise(loss_ref).value}, sums)
 
 
 def _named(batch: Sequence[Input], values: Sequence[Tensor]) -> dict[str, Tensor]:
@@ -285,9 +292,13 @@ def _prediction_program(
 
 
 def init_program(
-    model: nn.Module, settings: Optimizer, tensors: Mapping[str, Tensor], initial: Mapping[str, Draw]
+    model: nn.Module,
+    settings: Optimizer,
+    tensors: Mapping[str, Tensor],
+    initial: Mapping[str, Draw],
+    zeros: Mapping[str, Shape] | None = None,
 ) -> tuple[Program, dict[str, np.ndarray]]:
-    """Build the init program. Also returns the uploaded weights that it reads."""
+    """Build the init program, which also makes ``zeros``. Also returns the uploaded weights that it reads."""
     beginning = find_beginning(model, tensors, initial)
     brought = {name: tensors[name] for name in beginning.brought}
     builder = Builder([KEY, *state_inputs(brought, {})])
@@ -296,6 +307,7 @@ def init_program(
         state[f"model.{name}"] = builder.materialise(beginning.made[name](builder)).value
     for name, shape in settings.buffers().items():
         state[name] = builder.constant(settings.start, shape).value
+    state |= {name: builder.constant(0.0, shape).value for name, shape in (zeros or {}).items()}
     return builder.program(state, {}), {f"model.{name}": _as_kept(name, tensor) for name, tensor in brought.items()}
 
 

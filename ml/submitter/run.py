@@ -55,6 +55,7 @@ from solvent.ml.submitter.snapshots import Snapshot, Watcher, look, take_snapsho
 from solvent.ml.submitter.submission import require_accepted, require_kept_private, seal_samples, submit_bundle
 from solvent.ml.submitter.terms import USUAL, Request, choose_halves, paid_for, parse_solv, with_limit
 from solvent.ml.submitter.waiting import Waiting, is_transient, log, patiently, repeat
+from solvent.ml.training.updates import choose_order
 from solvent.places import data_path
 from solvent.runtime import codec
 from solvent.runtime.crypto import public_key, to_ss58
@@ -514,7 +515,7 @@ def _discard_unless_started(folder: Path) -> None:
 
 def _seeded(spec: TaskSpec, seed: int) -> TaskSpec:
     """Return a spec whose weights, dropout and sample order follow from a seed, however often it is prepared."""
-    order = hash_tagged(b"solvent:order", seed.to_bytes(8) + spec.start)
+    order = choose_order(spec.scalar_names, hash_tagged(b"solvent:order", seed.to_bytes(8) + spec.start))
     return codec.replace(spec, seed=seed, data=codec.replace(spec.data, order_seed=order))
 
 

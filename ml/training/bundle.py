@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 import json
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
@@ -39,6 +39,7 @@ from solvent.ml.training.tensor_files import (
     write_tensors,
 )
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, layout_of, require_layout, widen_tensor
+from solvent.ml.training.updates import choose_order, find_update_ends
 from solvent.ml.training.weight_cache import list_shared, read_shared
 from solvent.runtime.codec import U32, U63, U64, Hash, Record, decode, encode, replace
 from solvent.runtime.commitments import state_tree, tensor_root
@@ -141,6 +142,11 @@ class Bundle:
     def scalars(self) -> bytes:
         return self.read(SCALARS_FILE)
 
+    @cached_property
+    def update_ends(self) -> Sequence[int]:
+        """For each optimizer update, the number of steps that are done once it is applied."""
+        return find_update_ends(self.record.scalar_names, self.scalars)
+
     @property
     def start_layout(self) -> Layout:
         """Return the layout of the uploaded weights, which the init program reads."""
@@ -234,7 +240,8 @@ class Bundle:
         """Build the task spec of a submission with these terms."""
         record = self.record
         scalars_root = tensor_root(self.scalars)
-        source = DataSource(record.data_root, record.samples, record.fields, terms.order_seed, record.batch_size)
+        order = choose_order(record.scalar_names, terms.order_seed)
+        source = DataSource(record.data_root, record.samples, record.fields, order, record.batch_size)
         with stage("hashing the data file"):
             data_blob = root_of_file(self.data_file)
         return TaskSpec(

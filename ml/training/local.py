@@ -22,6 +22,7 @@ from solvent.ml.training.job import JobInputs, compute_scalars_root, run_segment
 from solvent.ml.training.start_weights import Weights, describe_weights
 from solvent.ml.training.tensor_files import map_tensors
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.updates import choose_order
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets.tasks.needs import BROUGHT
@@ -140,7 +141,7 @@ def local_job(bundle: Bundle, train: CheckedProgram, seed: int) -> tuple[Job, Jo
     layout = {field.name: (field.dtype, (record.samples, *field.shape)) for field in record.fields}
     fields = map_tensors(bundle.data_file, layout)
     table = np.frombuffer(bundle.scalars, "<f4").reshape(record.steps, len(record.scalar_names))
-    order = hash_tagged(b"solvent:local", seed.to_bytes(8, "little"))
+    order = choose_order(record.scalar_names, hash_tagged(b"solvent:local", seed.to_bytes(8, "little")))
     source = DataSource(record.data_root, record.samples, record.fields, order, record.batch_size)
     job = Job(
         program=train.root,

@@ -187,12 +187,14 @@ def _told(model: nn.Module) -> nn.Module:
 
 def find_objective(
     model: nn.Module,
-    loss: Loss | None,
+    loss: Loss | Objective | None,
     names: Sequence[str],
     prepare: Preprocess | None = None,
     types: Mapping[str, torch.dtype] | None = None,
 ) -> Objective:
     """Assign the fields ``names`` to the model and the loss. Raises `ObjectiveError`."""
+    if isinstance(loss, Objective):
+        return loss
     if isinstance(loss, type):
         raise ObjectiveError(f"the loss is the class {loss.__name__}; pass an instance, {loss.__name__}()")
     takes = _Taker.of(_told(model).forward)

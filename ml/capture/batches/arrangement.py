@@ -1,0 +1,109 @@
+"""`Arrangement`: a recording as the steps of a program, whose batches all have one shape.
+
+A task always shuffles its samples. A recording's are stored in the inverse of the one order that its task uses, so each
+step reads the batch that was recorded for it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, field
+
+import torch
+from torch import Tensor
+
+from solvent.ml.capture.optim.accumulation import MicroSteps
+from solvent.ml.capture.trace.objective import Argument, Objective
+from solvent.ml.progress import stage
+from solvent.ml.samples.parts import Array, build_fields
+from solvent.ml.samples.recording import Recording
+from solvent.ml.training.data import Dataset
+from solvent.ml.training.job import epoch_order
+from solvent.ml.training.large_arrays import room_for
+from solvent.ml.training.updates import RECORDED_ORDER
+from solvent.runtime.vm.job import DataSource
+
+Fields = Mapping[str, Array]
+Step = tuple[float, Callable[[], Fields]]
+"""The weight of a step's loss, and a function that makes its batch: all batches at once may not fit in memory."""
+
+
+@dataclass(frozen=True)
+class Arrangement:
+    """The steps that train as a recording does. ``data`` has ``batch_size`` samples for each."""
+
+    recording: Recording
+    steps: MicroSteps
+    data: Dataset
+    batch_size: int
+    order: Array
+    """The samples in the order in which steps read them."""
+    scalars: frozenset[str] = frozenset()
+    """The fields that are one number per batch, which each of its samples repeats."""
+    is_whole: bool = False
+    """Whether a sample is a whole batch, because the fields differ in their first dimension."""
+    padding: float = 0.0
+    """The share of the stored tokens, or rows, that are padding."""
+    notes: tuple[str, ...] = ()
+    """What the user must know before paying."""
+    inexact: frozenset[int] = frozenset()
+    """The updates that differ from the recorded ones by more than rounding; ``notes`` says why."""
+
+    def batch(self, step: int) -> dict[str, Array]:
+        """Return the batch of a step, as the program reads it."""
+        rows = self.order[step * self.batch_size : (step + 1) * self.batch_size]
+        return {name: array[rows] for name, array in self.data.fields.items()}
+
+
+def store(recording: Recording, updates: Sequence[Sequence[Step]]) -> Arrangement:
+    """Store the steps of each update, whose batches have one shape. Raises `DataMalformed`."""
+    steps = MicroSteps.of([[weight for weight, _ in update] for update in updates], is_recorded=True)
+    makers = [make for update in updates for _, make in update]
+    first = makers[0]()
+    sizes = {len(array) for array in first.values() if array.ndim}
+    is_whole = len(sizes) != 1
+    size = 1 if is_whole else sizes.pop()
+    scalars = frozenset(name for name, array in first.items() if not array.ndim)
+
+    def as_samples(fields: Fields) -> Dataset:
+        rows = {name: x.repeat(size) if name in scalars else x[None] if is_whole else x for name, x in fields.items()}
+        return build_fields(rows, of_torch=True)
+
+    sample, count = as_samples(first), len(steps) * size
+    order = epoch_order(DataSource(RECORDED_ORDER, count, (), RECORDED_ORDER, size), 0)
+    stored = {name: room_for((count, *array.shape[1:]), array.dtype) for name, array in sample.fields.items()}
+    with stage("storing the batches", len(steps), "batches") as advance:
+        for step, make in enumerate(makers):
+            for name, array in as_samples(make()).fields.items():
+                stored[name][order[step * size : (step + 1) * size]] = array
+            advance(step + 1)
+    return Arrangement(recording, steps, Dataset(stored, sample.types), size, order, scalars, is_whole)
+
+
+@dataclass(frozen=True, slots=True)
+class BatchObjective(Objective):
+    """An objective whose ``loss`` takes the model and the whole batch, as it was recorded."""
+
+    scalars: frozenset[str] = frozenset()
+    is_whole: bool = False
+    constants: Mapping[str, object] = field(default_factory=dict)
+
+    @classmethod
+    def of(cls, loss: Callable[..., Tensor], arranged: Arrangement) -> BatchObjective:
+        """Return the objective of ``loss(model, batch)`` on the batches of an arrangement."""
+        names: Iterable[str] = arranged.data.fields
+        return cls(
+            loss,
+            tuple(Argument(name, name) for name in names),
+            (),
+            types={name: getattr(torch, kind) for name, kind in arranged.data.types.items()},
+            scalars=arranged.scalars,
+            is_whole=arranged.is_whole,
+            constants=arranged.recording.constants,
+        )
+
+    def compute(self, model: Callable[..., object], batch: Mapping[str, Tensor]) -> Tensor:
+        assert self.loss is not None
+        typed = {name: self._typed(name, tensor) for name, tensor in batch.items()}
+        given = {name: one[0] if self.is_whole or name in self.scalars else one for name, one in typed.items()}
+        return self.loss(model, given | dict(self.constants)).reshape(())

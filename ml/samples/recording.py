@@ -1,0 +1,161 @@
+"""Recordings: the batches of a user's training loop, update by update, exactly as its loss gets them.
+
+A front end runs the loop's data side under `seeded`, and gives what it sees to a `Recorder`. The values go to a
+temporary file, so a recording may be larger than memory.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, field
+from typing import Any
+
+import numpy as np
+import torch
+
+from solvent.ml.progress import stage
+from solvent.ml.samples.parts import Array, as_array
+from solvent.ml.training.data_errors import DataMalformed
+from solvent.ml.training.large_arrays import GrowingArray
+
+ALIGNMENT = 16
+"""The multiple of bytes at which each recorded array starts."""
+OwnLoop = Callable[[int, Callable[[float], None]], None]
+"""Trains the model for so many updates in the user's own loop, and calls the function with the loss after each."""
+
+
+@dataclass(frozen=True, slots=True)
+class MicroBatch:
+    """The fields of one forward pass, read-only, and the factor of its loss. Fields may be scalars."""
+
+    fields: Mapping[str, Array]
+    weight: float = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class Update:
+    """One optimizer update. Its loss is the weighted sum of the losses of its micro-batches."""
+
+    batches: tuple[MicroBatch, ...]
+    rates: tuple[float, ...] = ()
+    """Each parameter group's learning rate; empty if the optimizer or its schedulers decide."""
+    momenta: tuple[Any, ...] = ()
+    """Each parameter group's momentum or beta1; empty as ``rates``."""
+
+
+@dataclass(frozen=True)
+class Recording:
+    """All updates of a training, in order."""
+
+    updates: tuple[Update, ...]
+    constants: Mapping[str, Any] = field(default_factory=dict)
+    """The values of every batch that are not arrays, such as ``use_cache=False``."""
+    own_loop: OwnLoop | None = None
+
+    @property
+    def batches(self) -> list[MicroBatch]:
+        """Return the micro-batches of all updates."""
+        return [batch for update in self.updates for batch in update.batches]
+
+    def as_given(self, fields: Mapping[str, Array]) -> dict[str, Any]:
+        """Return a batch as the loss takes it: copies of the fields as tensors, and the constants."""
+        return {name: torch.from_numpy(np.array(array)) for name, array in fields.items()} | dict(self.constants)
+
+
+@dataclass(frozen=True, slots=True)
+class _Place:
+    offset: int
+    dtype: np.dtype[Any]
+    shape: tuple[int, ...]
+
+
+class Recorder:
+    """Collects a `Recording` of ``total`` updates, and shows its progress. Mutable; a context manager."""
+
+    def __init__(self, total: int | None = None) -> None:
+        self._total, self._size = total, 0
+        self._open: list[tuple[dict[str, _Place], float]] = []
+        self._updates: list[tuple[list[tuple[dict[str, _Place], float]], tuple[float, ...], tuple[Any, ...]]] = []
+        self._first: tuple[dict[str, tuple[str, int]], dict[str, Any]] | None = None
+
+    def __enter__(self) -> Recorder:
+        with ExitStack() as stack:
+            self._bytes = stack.enter_context(GrowingArray(np.dtype(np.uint8)))
+            self._advance = stack.enter_context(stage("recording the batches", self._total, "updates"))
+            self._stack = stack.pop_all()
+        return self
+
+    def __exit__(self, *error: Any) -> None:
+        self._stack.__exit__(*error)
+
+    def __len__(self) -> int:
+        return len(self._updates)
+
+    def add(self, batch: Mapping[str, Any], weight: float = 1.0) -> None:
+        """Add a micro-batch to the current update. Raises `DataMalformed` if it is unlike the first."""
+        arrays = {name: as_array(one) for name, one in batch.items() if _is_numeric(one)}
+        kinds = {name: (array.dtype.name, array.ndim) for name, array in arrays.items()}
+        constants = {name: one for name, one in batch.items() if name not in arrays}
+        self._first = self._first or (kinds, constants)
+        for ours, first in zip((kinds, constants), self._first, strict=True):
+            for name in sorted(ours.keys() | first.keys()):
+                if ours.get(name) != first.get(name):
+                    raise DataMalformed(
+                        f"the field {name} is {ours.get(name)!r:.60} in update {len(self) + 1}, but "
+                        f"{first.get(name)!r:.60} in the first: every batch needs the same fields, each a tensor of "
+                        "one dtype and number of dimensions, or a constant"
+                    )
+        self._open.append(({name: self._write(array) for name, array in arrays.items()}, float(weight)))
+
+    def _write(self, array: Array) -> _Place:
+        place = _Place(self._size, array.dtype, array.shape)
+        self._bytes.append(np.ascontiguousarray(array).reshape(-1).view(np.uint8))
+        self._bytes.append(np.zeros(-array.nbytes % ALIGNMENT, np.uint8))
+        self._size += array.nbytes + -array.nbytes % ALIGNMENT
+        return place
+
+    def end_update(self, optimizer: torch.optim.Optimizer | None = None) -> None:
+        """End the current update. If ``optimizer`` is given, its rates and momenta are those of this update."""
+        if not self._open:
+            raise DataMalformed(f"update {len(self) + 1} has no batch: the optimizer steps without a backward pass")
+        groups = optimizer.param_groups if optimizer else []
+        momenta = tuple(group["betas"][0] if "betas" in group else group.get("momentum") for group in groups)
+        self._updates.append((self._open, tuple(float(group["lr"]) for group in groups), momenta))
+        self._open = []
+        self._advance(len(self), f"{self._size / 1e6:,.1f} MB")
+
+    def finish(self, own_loop: OwnLoop | None = None) -> Recording:
+        """Return the updates that have ended. Raises `DataMalformed` if there are none."""
+        if not self._updates or self._first is None:
+            raise DataMalformed("the loader yields no batch: with drop_last=True, use a smaller batch size")
+        whole = self._bytes.whole()
+
+        def read(places: Mapping[str, _Place], weight: float) -> MicroBatch:
+            fields = {name: np.ndarray(one.shape, one.dtype, whole, one.offset) for name, one in places.items()}
+            return MicroBatch(fields, weight)
+
+        updates = (Update(tuple(read(*one) for one in batches), *rest) for batches, *rest in self._updates)
+        return Recording(tuple(updates), self._first[1], own_loop)
+
+
+def _is_numeric(value: Any) -> bool:
+    if isinstance(value, Array | np.generic):
+        return value.dtype.kind in "biufc"
+    return isinstance(value, torch.Tensor | int | float) and not isinstance(value, bool)
+
+
+@contextmanager
+def seeded(seed: int) -> Iterator[None]:
+    """Seed the random numbers of PyTorch, NumPy and Python in this block, and restore their states after it."""
+    states = torch.get_rng_state(), np.random.get_state(), random.getstate()
+    torch.default_generator.manual_seed(seed)
+    np.random.seed(seed % 2**32)
+    random.seed(seed)
+    try:
+        yield
+    finally:
+        torch.set_rng_state(states[0])
+        np.random.set_state(states[1])
+        random.setstate(states[2])
