@@ -115,8 +115,10 @@ class _LoopWriter:
             for row in range(0, loop.rows, loop.block):
                 block = _Block(matrix, row, min(loop.block, loop.rows - row))
                 for node in self.nodes:
-                    is_sum = nodes[node].op in MATMULS or nodes[node].op == "col_sum"
-                    self.done += self._multiply(node, block) if is_sum else [self._by_rows(node, block)]
+                    if nodes[node].op in MATMULS or nodes[node].op == "col_sum":
+                        self.done += self._multiply(node, block)
+                    else:
+                        self.done.append((self._draw if nodes[node].op == "uniform" else self._by_rows)(node, block))
                     pieces += self._list_pieces(node, block)
         for node, scratch in self.scratch.items():
             if nodes[node].op in MATMULS and (matmul := describe_matmul(self.checked, node)).joins_heads:
@@ -161,6 +163,15 @@ class _LoopWriter:
         if record.op == "softmax" and record.attributes[1]:
             kernel = replace(kernel, sizes=(*kernel.sizes[:2], self.loop.rows), offsets=(block.row,))
         return _placed(kernel, [self._at(*pair) for pair in zip(values, starts, strict=True)], len(record.inputs))
+
+    def _draw(self, node: int, block: _Block) -> Instruction:
+        """Return the instruction for a block's part of a stream of random numbers."""
+        (key,), result = self.checked.program.nodes[node].inputs, self.checked.node_starts[node]
+        shape = self.checked.values[result].shape
+        part, start = self._cut_rows(shape, shape, block)
+        applied = replace(self.checked.application(node), outputs=(TensorType("f32", part),))
+        kernel = replace(build_applied("uniform", applied), offsets=(start,))
+        return _placed(kernel, [self._at(key, 0), self._at(result, start)], 1)
 
     def _cut_broadcast(self, own: tuple[int, ...], wide: tuple[int, ...], block: _Block) -> tuple[tuple[int, ...], int]:
         """Return the shape and the first element of what a block uses of an element-wise operand."""

@@ -160,7 +160,10 @@ CASES: tuple[Instruction, ...] = (
     ),
 )  # fmt: skip
 
-LATER_CASES = tuple(_step(code, x, WILDER, LABELS) for code in range(COVERED, len(CODES)) for x in (WILD, TAME))
+LATER_CASES = (
+    *(_step(code, x, WILDER, LABELS) for code in range(COVERED, len(CODES)) for x in (WILD, TAME)),
+    Instruction("uniform", (ELEMENTS - 2,), (KEY,), (OUT,), (5, 0xBD124925, 0x3D124925), offsets=(2**34 + 3,)),
+)
 """Cases for the operations that the digest does not cover, for comparing machines with each other."""
 
 AWKWARD_PRODUCTS = (

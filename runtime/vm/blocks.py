@@ -1,8 +1,9 @@
 """Blocked values: the matrices around a large softmax, which a schedule computes in blocks of rows and never stores.
 
-These are attention's scores, masks and probabilities, the output layer's logits, and their gradients. A *blocked* node
-is computed again for each *sink*: a node that reads a blocked value, and whose own outputs are stored. The program and
-its bits stay the same. Rows are independent, and a sum over rows is defined in blocks of 256 that are added in order.
+These are attention's scores, masks, dropout and probabilities, the output layer's logits, and their gradients. A
+*blocked* node is computed again for each *sink*: a node that reads a blocked value, and whose own outputs are stored.
+The program and its bits stay the same. Rows are independent, and a sum over rows is defined in blocks of 256 that are
+added in order.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ ELEMENTWISE = frozenset((
     "sqrt", "exp", "log", "relu", "select", "map", "cast",
 ))  # fmt: skip
 MATMULS = frozenset(("matmul", "batch_matmul"))
-BY_ROWS = ROW_OPERATORS | ELEMENTWISE | {"reshape", "nll_backward"}
+BY_ROWS = ROW_OPERATORS | ELEMENTWISE | {"reshape", "nll_backward", "uniform"}
 VISITS_PER_SOFTMAX = 24
 """The sinks of a program may need this many nodes for each softmax in it. Masked attention needs 17."""
 

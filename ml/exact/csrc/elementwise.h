@@ -213,16 +213,17 @@ static void draw(int64_t first, uint32_t stream, uint32_t step, const uint32_t *
     }
 }
 
-/* scalar: stream, low, high. */
+/* scalar: stream, low, high. offset: the first element's place in the stream, which may be inside a counter's four. */
 static void uniform(const struct solvent_instruction *in, uint32_t step, int part, int parts) {
-    struct share mine = share_of((in->size[0] + DRAWN - 1) / DRAWN, part, parts);
+    int64_t skipped = in->offset[0] % 4, end = skipped + in->size[0];
+    struct share mine = share_of((end + DRAWN - 1) / DRAWN, part, parts);
     float low = from_bits(in->scalar[1]), high = from_bits(in->scalar[2]), width = high - low, *out = in->out[0];
     uint32_t words[DRAWN];
     for (int64_t at = mine.first * DRAWN; at < mine.last * DRAWN; at += DRAWN) {
-        int64_t n = in->size[0] - at < DRAWN ? in->size[0] - at : DRAWN;
-        draw(at, in->scalar[0], step, in->in[0], words);
+        int64_t n = end - at < DRAWN ? end - at : DRAWN;
+        draw(in->offset[0] - skipped + at, in->scalar[0], step, in->in[0], words);
         INDEPENDENT
-        for (int64_t i = 0; i < n; i++) out[at + i] = uniform_of(words[i], low, width);
+        for (int64_t i = at ? 0 : skipped; i < n; i++) out[at + i - skipped] = uniform_of(words[i], low, width);
     }
 }
 

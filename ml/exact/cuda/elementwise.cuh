@@ -93,15 +93,15 @@ OUTPUT_KERNEL(1)
 OUTPUT_KERNEL(2)
 OUTPUT_KERNEL(3)
 
-/* A thread draws the four numbers of one counter. */
+/* A thread draws the four numbers of one counter. offset: the first element's place in the stream. */
 KERNEL solvent_uniform(record in, uint32_t step) {
-    int64_t group = element();
-    if (group * 4 >= in.size[0]) return;
+    int64_t group = in.offset[0] / 4 + element(), at = group * 4 - in.offset[0];
+    if (at >= in.size[0]) return;
     float low = from_bits(in.scalar[1]), width = from_bits(in.scalar[2]) - low;
     uint32_t c[4] = {(uint32_t)group, (uint32_t)(group >> 32), in.scalar[0], step};
     philox(c, input<uint32_t>(in, 0)[0], input<uint32_t>(in, 0)[1]);
-    for (int i = 0; i < 4 && group * 4 + i < in.size[0]; i++)
-        output<float>(in, 0)[group * 4 + i] = uniform_of(c[i], low, width);
+    for (int i = 0; i < 4; i++)
+        if (at + i >= 0 && at + i < in.size[0]) output<float>(in, 0)[at + i] = uniform_of(c[i], low, width);
 }
 
 /* Likewise. The step is not part of the counter. */

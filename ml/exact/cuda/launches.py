@@ -117,6 +117,6 @@ _ELEMENTS: dict[str, tuple[str, Callable[[Instruction], int]]] = {
     **{op: (f"solvent_{op}", _first) for op in ("fill", "sgd")},
     **{op: (f"solvent_{op}", _matrix) for op in ("take_rows", "nll_backward")},
     "col_sum": ("solvent_col_sum", _second),
-    **{op: (f"solvent_{op}", lambda one: -(-one.sizes[0] // 4)) for op in ("uniform", "dither")},
+    **{op: (f"solvent_{op}", lambda one: (one.sizes[0] + 6) // 4) for op in ("uniform", "dither")},
     "concat": ("solvent_concat", lambda one: one.sizes[0] * sum(stride[0] for stride in one.strides)),
 }  # fmt: skip

@@ -147,9 +147,9 @@ def fill(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
     return (np.full(instruction.sizes, instruction.scalars[0], u32),)
 
 
-def random_words(count: int, stream: int, step: int, key: Array) -> Array:
-    """Element e has word e mod 4 of counter (e div 4, stream, step)."""
-    group = np.arange(-(-count // 4), dtype=np.uint64)
+def random_words(count: int, stream: int, step: int, key: Array, first: int = 0) -> Array:
+    """Return elements from ``first`` on. Element e has word e mod 4 of counter (e div 4, stream, step)."""
+    group = np.arange(first // 4, -(-(first + count) // 4), dtype=np.uint64)
     mask, word = np.uint64(0xFFFFFFFF), np.uint64(32)
     c0, c1 = group & mask, group >> word
     c2, c3 = np.full_like(group, stream), np.full_like(group, step & 0xFFFFFFFF)
@@ -159,12 +159,12 @@ def random_words(count: int, stream: int, step: int, key: Array) -> Array:
         k0, k1 = (np.uint64(key) for key in keys)
         c0, c1, c2, c3 = (p1 >> word) ^ c1 ^ k0, p1 & mask, (p0 >> word) ^ c3 ^ k1, p0 & mask
         keys = [key + weyl & 0xFFFFFFFF for key, weyl in zip(keys, WEYL, strict=True)]
-    return np.stack([c0, c1, c2, c3], axis=1).ravel()[:count].astype(u32)
+    return np.stack([c0, c1, c2, c3], axis=1).ravel()[first % 4 :][:count].astype(u32)
 
 
 def uniform(instruction: Instruction, inputs: Inputs, step: int) -> Outputs:
     (count,), (stream, low, high) = instruction.sizes, instruction.scalars
-    words = random_words(count, stream, step, inputs.flat(0, u32, 2))
+    words = random_words(count, stream, step, inputs.flat(0, u32, 2), sum(instruction.offsets))
     fraction = (words >> u32(8)).astype(f32) * f32(2.0**-24)
     return (canonical(scalar(low) + fraction * (scalar(high) - scalar(low))),)
 

@@ -48,8 +48,13 @@ def test_blocks_and_recomputation_change_no_bit(kind: str, block_elements: int) 
 
 @pytest.mark.parametrize("open_other", [NumpyBackend, host_backend], ids=["numpy", "cuda on the host"])
 def test_other_backends_follow_a_schedule_too(open_other: Callable[[], Backend]) -> None:
-    case = capture("causal", 260, 1, 1)
+    case = capture("dropout", 259, 1, 1)
     assert_same_bits(case, case.schedule(), open_other())
+
+
+def test_dropout_draws_the_same_numbers_in_blocks_that_begin_inside_a_counter() -> None:
+    case = capture("dropout", 259, 1, 2)
+    assert_same_bits(case, case.schedule())
 
 
 def test_infinities_and_nan_give_the_same_bits_in_blocks() -> None:
@@ -67,8 +72,9 @@ def test_no_matrix_of_attention_or_of_the_output_layer_is_stored(kind: str) -> N
     assert max(case.schedule().sizes) <= 4 * 256 * 600
 
 
-def test_memory_is_linear_in_the_length_of_a_row() -> None:
-    short, long = (capture("masked", tokens).schedule(BLOCK_ELEMENTS >> 6).size for tokens in (600, 4800))
+@pytest.mark.parametrize("kind", ["masked", "dropout"])
+def test_memory_is_linear_in_the_length_of_a_row(kind: str) -> None:
+    short, long = (capture(kind, tokens).schedule(BLOCK_ELEMENTS >> 6).size for tokens in (600, 4800))
     assert long <= 8 * short
 
 
