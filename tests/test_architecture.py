@@ -44,6 +44,7 @@ HOMES: dict[str, set[str]] = {
     "pyarrow": {"ml/samples"},
     "datasets": {"ml/samples/hugging_face.py"},
     "PIL": {"ml/samples/images.py"},
+    "transformers": {"ml/capture/frontends/trainers/hugging_face.py"},
     "trio": {"node", "p2p", "rpc"},
     "libp2p": {"p2p"},
     "multiaddr": {"p2p"},

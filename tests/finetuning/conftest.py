@@ -1,7 +1,25 @@
 """Tests that need Transformers, PEFT, TRL, Sentence Transformers or Lightning: `make test-finetuning`."""
 
 import os
+import warnings
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
 
 os.environ["HF_HUB_OFFLINE"] = "1"  # models and tokenizers are built here, tiny and random
 os.environ["HF_HUB_DISABLE_TELEMETRY"] = "1"
 os.environ["TOKENIZERS_PARALLELISM"] = "false"
+
+
+@pytest.fixture
+def library_warnings() -> Iterator[None]:
+    """The libraries warn of much that is not under test, such as pinned memory without a GPU."""
+    with warnings.catch_warnings(action="ignore"):
+        yield
+
+
+@pytest.fixture
+def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Trainers write logs and checkpoints into the working directory."""
+    monkeypatch.chdir(tmp_path)

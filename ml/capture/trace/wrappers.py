@@ -130,7 +130,7 @@ def seeing_through() -> Iterator[Seen]:
 
     own = [
         (torch, "compile", _compile),
-        (nn.parallel, "DistributedDataParallel", lambda model, **_: nn.DataParallel(model)),
+        (nn.parallel, "DistributedDataParallel", _OneProcess),
         (torch, "set_default_dtype", set_wider_default),
         (autocast, "__enter__", enter_disabled),
         (checkpoint.CheckpointFunction, "apply", lambda function, _, *given: function(*given)),
@@ -148,6 +148,13 @@ def seeing_through() -> Iterator[Seen]:
         _ACTIVE.append(seen)
         stack.callback(_ACTIVE.clear)
         yield seen
+
+
+class _OneProcess(nn.DataParallel[nn.Module]):
+    """Stands in for ``DistributedDataParallel``. It is a class, because libraries pass that to ``isinstance``."""
+
+    def __init__(self, module: nn.Module, **_: Any) -> None:
+        super().__init__(module)
 
 
 def _compile(model: Callable[..., Any] | None = None, **_: Any) -> Any:

@@ -1,0 +1,47 @@
+"""The front ends for libraries that own the training loop: Transformers, TRL, Sentence Transformers and Lightning.
+
+None of them is imported here unless the user has passed one of its objects.
+"""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
+
+LIGHTNING = ("lightning.pytorch", "pytorch_lightning")
+"""The two names under which Lightning is published."""
+
+
+def find_loop(*objects: Any, steps: int | None = None, epochs: float | None = None) -> LibraryLoop | None:
+    """Return the loop of a ``Trainer`` or a ``LightningModule``, or None if the objects are parts of a plain loop.
+
+    :param objects: a Transformers trainer alone; or Lightning's trainer, if any, its module, and what ``fit`` takes
+        after that. None is skipped.
+    :param steps: with ``epochs``, the length of training for a ``LightningModule`` without a trainer.
+    :raises UnsupportedTrainer: if something is passed that the trainer already has.
+    """
+    given = [one for one in objects if one is not None]
+    if given and _is_instance(given[0], "transformers.trainer", "Trainer"):
+        from solvent.ml.capture.frontends.trainers.hugging_face import TransformersLoop
+
+        if given[1:] or steps is not None or epochs is not None:
+            raise UnsupportedTrainer("a Trainer has its own optimizer, data and length: pass it alone")
+        return TransformersLoop(given[0])
+    for library in LIGHTNING if given else ():
+        is_module = _is_instance(given[0], library, "LightningModule") and not any(map(_is_optimizer, given))
+        if is_module or _is_instance(given[0], library, "Trainer"):
+            from solvent.ml.capture.frontends.trainers.lightning import LightningLoop
+
+            return LightningLoop.of(sys.modules[library], given, steps, epochs)
+    return None
+
+
+def _is_instance(one: Any, module: str, name: str) -> bool:
+    return isinstance(one, getattr(sys.modules.get(module), name, ()))
+
+
+def _is_optimizer(one: Any) -> bool:
+    """With an optimizer beside it, a ``LightningModule`` is a model like any other."""
+    return _is_instance(one, "torch.optim", "Optimizer")

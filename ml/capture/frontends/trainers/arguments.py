@@ -1,0 +1,94 @@
+"""What Solvent does with each training argument of Transformers, TRL and Sentence Transformers.
+
+An argument that is listed nowhere here is refused, unless it has its default value.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from typing import Any
+
+from solvent.ml.capture.frontends.trainers.loop import UnsupportedTrainer
+
+_OF_THE_LOOP = """
+    per_device_train_batch_size num_train_epochs max_steps learning_rate lr_scheduler_type lr_scheduler_kwargs
+    warmup_steps warmup_ratio optim optim_args weight_decay adam_beta1 adam_beta2 adam_epsilon learning_rate_mapping
+    gradient_accumulation_steps max_grad_norm seed data_seed accelerator_config dataloader_drop_last
+    dataloader_num_workers remove_unused_columns label_names train_sampling_strategy length_column_name batch_sampler
+    multi_dataset_batch_sampler sortish_sampler
+"""
+_OF_DATA_AND_MODEL = """
+    model_init_kwargs trust_remote_code chat_template_path dataset_text_field dataset_kwargs dataset_num_proc eos_token
+    pad_token max_length truncation_mode shuffle_dataset packing packing_strategy padding_free pad_to_multiple_of
+    eval_packing completion_only_loss assistant_only_loss disable_dropout precompute_ref_log_probs
+    precompute_ref_batch_size prompts router_mapping
+"""
+_OF_THE_LOSS = """
+    label_smoothing_factor average_tokens_across_devices loss_type loss_weights router_aux_loss_coef ld_alpha beta
+    f_divergence_type f_alpha_divergence_coef label_smoothing use_weighting discopop_tau
+"""
+_OF_THE_REPLAY = """
+    output_dir logging_strategy logging_steps logging_first_step log_on_each_node logging_nan_inf_filter log_level
+    log_level_replica include_num_input_tokens_seen disable_tqdm report_to run_name project trackio_space_id
+    trackio_bucket_id trackio_static_space_id eval_strategy eval_steps eval_delay per_device_eval_batch_size
+    prediction_loss_only eval_on_start eval_do_concat_batches eval_use_gather_object eval_accumulation_steps
+    include_for_metrics batch_eval_metrics bf16_full_eval fp16_full_eval predict_with_generate generation_max_length
+    generation_num_beams generation_config save_only_model save_strategy save_steps save_on_each_node save_total_limit
+    push_to_hub hub_token hub_private_repo hub_model_id hub_strategy hub_always_push hub_revision load_best_model_at_end
+    metric_for_best_model greater_is_better skip_memory_metrics
+"""
+HONOURED = frozenset((_OF_THE_LOOP + _OF_DATA_AND_MODEL + _OF_THE_LOSS + _OF_THE_REPLAY).split())
+"""Arguments that the library's own code applies: to what the dry run observes, to the traced loss, or in the replay."""
+
+_OF_SPEED = """
+    bf16 fp16 tf32 activation_checkpointing activation_checkpointing_kwargs gradient_checkpointing
+    gradient_checkpointing_kwargs activation_offloading torch_compile torch_compile_backend torch_compile_mode use_cache
+    torch_empty_cache_steps full_determinism use_cpu dataloader_pin_memory dataloader_persistent_workers
+    dataloader_prefetch_factor dataloader_multiprocessing_context
+"""
+_UNREAD = """
+    do_train do_eval do_predict local_rank ddp_find_unused_parameters ddp_bucket_cap_mb ddp_broadcast_buffers
+    ddp_static_graph ddp_backend ddp_timeout fsdp_config liger_kernel_config optim_target_modules ignore_data_skip
+    restore_callback_states_from_checkpoint ref_model_mixup_alpha ref_model_sync_steps
+"""
+HARMLESS = frozenset((_OF_SPEED + _UNREAD).split())
+"""Arguments of speed, memory and precision, and those that only a refused argument would make the library read."""
+
+ONE_WORKER = "one worker trains a task"
+REFUSED = {
+    "use_liger_kernel": "its kernels cannot be traced, and only save memory",
+    "neftune_noise_alpha": "its noise is added by a hook that exists only inside train()",
+    "auto_find_batch_size": "the batch size must be known before the task is priced",
+    "enable_jit_checkpoint": "the network keeps training when this process ends",
+    "dataloader_in_order": "the order of batches must be repeatable",
+    "resume_from_checkpoint": "load the checkpoint's weights into the model instead",
+    "sync_ref_model": "a callback would have to change the reference model between steps",
+    "debug": "it needs the activations, which stay on the worker",
+    **dict.fromkeys(("deepspeed", "fsdp", "parallelism_config"), ONE_WORKER),
+}
+"""Arguments that must keep their default, each with the reason."""
+UNKNOWN = "Solvent does not know what it does (if it is your own, make it an attribute of your Trainer subclass)"
+OPTIMIZERS = ("adamw_torch", "adamw_torch_fused", "sgd", "adagrad", "rmsprop")
+"""The values of ``optim`` that select one of PyTorch's own."""
+
+
+def validate_arguments(arguments: Any, has_optimizer: bool) -> None:
+    """Raise `UnsupportedTrainer` for arguments that cannot be honoured. ``has_optimizer``: ``optim`` is unread."""
+    wrong = [
+        f"{one.name}={getattr(arguments, one.name)!r:.60} is not supported: {REFUSED.get(one.name, UNKNOWN)}"
+        for one in dataclasses.fields(arguments)
+        if one.init and one.name not in HONOURED | HARMLESS and not _is_default(getattr(arguments, one.name), one)
+    ]
+    optim = getattr(arguments.optim, "value", arguments.optim)
+    if optim not in OPTIMIZERS and not has_optimizer:
+        wrong.append(f"optim={optim!r} is not supported: use one of {', '.join(OPTIMIZERS)}")
+    if max(arguments.world_size, arguments.n_gpu) > 1:
+        wrong.append(f"several GPUs or processes are not supported: {ONE_WORKER}; set use_cpu=True")
+    if wrong:
+        raise UnsupportedTrainer(f"{'; '.join(wrong)}. Change or remove this in {type(arguments).__name__}")
+
+
+def _is_default(value: Any, field: dataclasses.Field[Any]) -> bool:
+    """The library rewrites some empty defaults: None becomes [], for example."""
+    default = field.default if field.default_factory is dataclasses.MISSING else field.default_factory()
+    return bool(value == default) or (default in (None, "") and isinstance(value, list | dict) and not value)

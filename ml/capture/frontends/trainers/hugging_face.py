@@ -1,0 +1,213 @@
+"""The loop of ``transformers.Trainer``, and so of its subclasses in TRL and Sentence Transformers."""
+
+from __future__ import annotations
+
+import copy
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, contextmanager
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from transformers import EarlyStoppingCallback, TrainerCallback, TrainerControl
+
+from solvent.ml.capture.frontends.trainers.arguments import validate_arguments
+from solvent.ml.capture.frontends.trainers.loop import (
+    Counters,
+    LibraryLoop,
+    Step,
+    UnsupportedTrainer,
+    assigning,
+    list_overridden,
+)
+from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
+from solvent.ml.capture.trace.fused_heads import with_plain_heads
+from solvent.ml.capture.trace.python_state import PythonState
+from solvent.ml.capture.trace.wrappers import unwrap
+
+COUNT, ACCUMULATED = "num_items_in_batch", "current_gradient_accumulation_steps"
+LIBRARIES = ("transformers", "trl", "sentence_transformers")
+OF_THE_LOOP = ("DefaultFlowCallback", "_OptimizerZeroGradCallback")
+"""The callbacks that are part of the loop itself, and so stay in a quiet run."""
+REPORTING = ("transformers.trainer_callback", "transformers.integrations.", "transformers.utils.notebook")
+"""The modules whose callbacks only report, or stop training after an evaluation."""
+BETWEEN_PARTS = (
+    "on_init_end", "on_train_begin", "on_log", "on_epoch_end", "on_evaluate", "on_prediction_step", "on_predict",
+    "on_save", "on_push_begin", "on_train_end",
+)  # fmt: skip
+"""The events that any callback may handle."""
+BY_METRIC = ("ReduceLROnPlateau", "GreedyLR")
+"""The schedulers that follow the evaluation."""
+
+
+class TransformersLoop(LibraryLoop):
+    """The loop of ``trainer.train()``. Mutable."""
+
+    def __init__(self, trainer: Any) -> None:
+        super().__init__(_with_companions(unwrap(trainer.model), trainer))
+        self.trainer, self.seed = trainer, trainer.args.seed
+        self._state = trainer.state
+        self._own_optimizer: torch.optim.Optimizer | None = None
+
+    def validate(self) -> None:
+        trainer = self.trainer
+        validate_arguments(trainer.args, trainer.optimizer is not None or trainer.optimizer_cls_and_kwargs is not None)
+        if trainer.model_init is not None:
+            raise UnsupportedTrainer("model_init is not supported; pass model=model_init()")
+        for callback in self._list_own_callbacks():
+            if hooks := [name for name in list_overridden(callback, TrainerCallback) if name not in BETWEEN_PARTS]:
+                raise UnsupportedTrainer(
+                    f"the callback {type(callback).__name__} has {', '.join(hooks)}, but steps run on the network: "
+                    "use on_log, on_evaluate, on_save or on_epoch_end, or remove it with trainer.remove_callback"
+                )
+
+    def _list_own_callbacks(self) -> list[Any]:
+        """Return the callbacks that are not known to be harmless."""
+
+        def is_known(kind: type) -> bool:
+            is_model_card = kind.__module__.startswith("sentence_transformers.") and "ModelCard" in kind.__name__
+            return is_model_card or kind.__module__.startswith(REPORTING) or kind.__name__ in OF_THE_LOOP
+
+        return [one for one in self.trainer.callback_handler.callbacks if not is_known(type(one))]
+
+    def list_local(self) -> dict[str, bool]:
+        arguments = self.trainer.args
+        stopping = [one for one in self.trainer.callback_handler.callbacks if isinstance(one, EarlyStoppingCallback)]
+        found = {type(one).__name__: one in stopping for one in (*stopping, *self._list_own_callbacks())}
+        found |= {"load_best_model_at_end": True} if arguments.load_best_model_at_end else {}
+        found |= {"eval_strategy": False} if arguments.eval_strategy != "no" else {}
+        return found | {name: False for name in ("report_to", "push_to_hub") if getattr(arguments, name)}
+
+    def _fit(self, step: Step, is_quiet: bool) -> Any:
+        trainer, own = self.trainer, self.trainer.compute_loss
+
+        def compute_loss(model: nn.Module, inputs: Any, *others: Any, **named: Any) -> Any:
+            if not model.training:  # an evaluation
+                return own(model, inputs, *others, **named)
+            if others or named.get("return_outputs"):
+                raise UnsupportedTrainer("training_step reads the model's outputs; move that into compute_loss")
+            if type(trainer.lr_scheduler).__name__ in BY_METRIC:
+                raise UnsupportedTrainer(
+                    f"lr_scheduler_type: {type(trainer.lr_scheduler).__name__} follows the evaluation, but learning "
+                    'rates must be known in advance; use a schedule such as "cosine"'
+                )
+            self._state = trainer.state
+            return step({**inputs, COUNT: named.get(COUNT)}, lambda: own(model, inputs, **named))
+
+        with ExitStack() as stack:
+            if is_quiet:
+                stack.enter_context(self._quiet())
+            else:  # the gradients are on the worker, so their norm is not logged
+                stack.enter_context(assigning(trainer, _get_grad_norm=lambda *_, **__: None))
+                stack.enter_context(assigning(trainer, _maybe_log_save_evaluate=self._at_stops_only()))
+            if trainer.optimizer is None:
+                trainer.optimizer = self._own_optimizer = self._own_optimizer or trainer.create_optimizer()
+            optimizer = trainer.optimizer
+            while hasattr(optimizer, "optimizer"):  # Accelerate's wrapper, after an earlier call
+                optimizer = optimizer.optimizer
+            stack.enter_context(self._watching(optimizer, is_quiet))
+            stack.enter_context(assigning(trainer, compute_loss=compute_loss))
+            return trainer.train()
+
+    def _at_stops_only(self) -> Callable[..., None]:
+        """Wrap the trainer's method, so that it never evaluates or saves the weights of a later update."""
+        trainer, own = self.trainer, self.trainer._maybe_log_save_evaluate
+
+        def log_save_evaluate(*given: Any, **named: Any) -> None:
+            if (trainer.control.should_evaluate or trainer.control.should_save) and self._updates not in self.stops:
+                raise UnsupportedTrainer(
+                    f"a callback asks to evaluate or save after update {self._updates}, in the middle of a task; "
+                    "use eval_steps and save_steps"
+                )
+            own(*given, **named)
+
+        return log_save_evaluate
+
+    @contextmanager
+    def _quiet(self) -> Iterator[None]:
+        """Turn off what the loop does besides training, and mixed precision. Restore the trainer afterwards."""
+        trainer = self.trainer
+        handler, arguments = copy.copy(trainer.callback_handler), copy.copy(trainer.args)
+        handler.callbacks = [one for one in handler.callbacks if type(one).__name__ in OF_THE_LOOP]
+        handler.callbacks.append(self._watch_epochs())
+        vars(arguments).update(
+            activation_checkpointing=False, eval_on_start=False, push_to_hub=False, load_best_model_at_end=False,
+            dataloader_pin_memory=False, dataloader_persistent_workers=False, _setup_devices=torch.device("cpu"),
+        )  # fmt: skip
+        changed = [vars(trainer), vars(trainer.model), getattr(trainer.data_collator, "__dict__", None)]
+        with (
+            PythonState(changed).putting_back(),
+            assigning(trainer.accelerator, native_amp=False, scaler=None, device_placement=False),
+            assigning(trainer.accelerator, prepare_model=lambda model, *_, **__: model),
+            assigning(trainer, args=arguments, callback_handler=handler, control=TrainerControl()),
+            assigning(trainer, _maybe_log_save_evaluate=self._note_flow, log=UNLOGGED, floating_point_ops=lambda _: 0),
+        ):
+            yield
+
+    def _note_flow(self, *_: Any, **__: Any) -> None:
+        control = self.trainer.control
+        if control.should_evaluate or control.should_save:
+            self._note_read()
+        control.should_evaluate = control.should_save = control.should_log = False
+
+    def _watch_epochs(self) -> Any:
+        """Return a callback that notes the end of each epoch, if one of the user's may read the weights there."""
+        watcher = TrainerCallback()
+        if any("on_epoch_end" in list_overridden(one, TrainerCallback) for one in self._list_own_callbacks()):
+            watcher.on_epoch_end = lambda *_, **__: self._note_read()
+        return watcher
+
+    @contextmanager
+    def _observing(self) -> Iterator[None]:
+        def refuse(*_: Any) -> None:
+            raise UnsupportedTrainer(
+                f"{type(self.trainer).__name__} runs the model outside compute_loss, for example to generate samples "
+                "or in its own training_step, but the batches must be known before training"
+            )
+
+        with ExitStack() as stack:
+            stack.enter_context(assigning(self.trainer.accelerator, clip_grad_norm_=self._note_clipping))
+            for layer in self.model.modules():
+                if any(one is not None and one.requires_grad for one in layer._parameters.values()):
+                    stack.enter_context(layer.register_forward_pre_hook(refuse))
+            yield
+
+    def _stop(self) -> None:
+        self.trainer.control.should_training_stop = True
+
+    def _read_counters(self) -> Counters:
+        trainer = self.trainer
+        is_stock = type(trainer).__module__.partition(".")[0] in LIBRARIES and trainer.compute_loss_func is None
+        if is_stock and not getattr(trainer, "aux_loss_enabled", False):
+            return {}
+        size = trainer.current_gradient_accumulation_steps
+        return {"global_step": trainer.state.global_step, "epoch": trainer.state.epoch, ACCUMULATED: size}
+
+    def _compute_loss(self, batch: Any, counters: Counters) -> Tensor:
+        trainer, count = self.trainer, batch.pop(COUNT, None)
+        logs = {name: copy.copy(one) for name, one in vars(trainer).items() if type(one) in (list, dict, int, float)}
+        logs |= {"_metrics": copy.deepcopy(trainer._metrics)} if hasattr(trainer, "_metrics") else {}
+        logs |= {ACCUMULATED: counters.get(ACCUMULATED, 1), "state": self._state}
+        with (
+            assigning(trainer, **logs, log=UNLOGGED, track_loss_components=UNLOGGED),
+            assigning(self._state, **counters),
+            assigning(trainer.accelerator, gather_for_metrics=UNLOGGED),
+            with_plain_heads(),
+        ):
+            loss: Tensor = trainer.compute_loss(trainer.model, batch, num_items_in_batch=count)
+        return loss
+
+
+def _with_companions(model: nn.Module, trainer: Any) -> nn.Module:
+    """Return the model, or a view of it that also holds the trainer's other modules, such as DPO's ``ref_model``."""
+    known = {id(one) for one in (*model.parameters(), *model.buffers())}
+    others = {
+        name: one
+        for name, one in vars(trainer).items()
+        if isinstance(one, nn.Module) and any(id(own) not in known for own in (*one.parameters(), *one.buffers()))
+    }
+    if not others:
+        return model
+    view: nn.Module = object.__new__(type(model))
+    vars(view).update(vars(model), _modules={**model._modules, **{f"trainer_{key}": others[key] for key in others}})
+    return view

@@ -1,0 +1,272 @@
+"""The loop of Lightning's ``Trainer.fit``."""
+
+from __future__ import annotations
+
+import copy
+import io
+import logging
+import os
+import traceback
+import warnings
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, contextmanager, redirect_stdout
+from typing import Any
+from unittest import mock
+
+import torch
+from torch import Tensor
+
+from solvent.ml.capture.frontends.trainers.loop import (
+    Counters,
+    LibraryLoop,
+    Step,
+    UnsupportedTrainer,
+    assigning,
+    list_overridden,
+)
+from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
+from solvent.ml.capture.trace.python_state import PythonState
+from solvent.runtime.errors import SolventError
+
+OF_GRADIENTS = ("backward", "on_before_backward", "on_after_backward", "on_before_optimizer_step")
+"""The module's hooks that need the gradients, which stay on the worker."""
+OF_THE_LOOP = ("GradientAccumulationScheduler",)
+"""The callbacks that are part of the loop itself, and so stay in a quiet run."""
+REPORTING = ("ProgressBar", "ModelSummary", "LearningRateMonitor", "DeviceStatsMonitor")
+"""The classes of callbacks that never read weights."""
+DECIDING = ("ModelCheckpoint", "EarlyStopping")
+"""Those that read them, or the validation's metrics, at the end of an epoch or of a validation."""
+BETWEEN_PARTS = (
+    "on_fit_start", "on_train_start", "on_train_epoch_end", "on_train_end", "on_fit_end", "on_exception",
+    "on_validation", "on_sanity_check", "on_test", "on_predict", "on_save_checkpoint", "on_load_checkpoint",
+)  # fmt: skip
+"""The beginnings of the events that any callback may handle."""
+PRECISIONS = ("32-true", "16-mixed", "bf16-mixed")
+OF_THE_TRAINER = ("current_epoch", "global_step")
+
+
+class LightningLoop(LibraryLoop):
+    """The loop of ``trainer.fit(module, *data)``. Mutable. ``library`` is Lightning, under either of its names."""
+
+    def __init__(self, library: Any, trainer: Any, module: Any, data: Sequence[Any]) -> None:
+        super().__init__(module)
+        self.library, self.trainer, self.module, self.data = library, trainer, module, data
+        self._running, self._place = trainer, dict[str, int]()
+        self._configured: Any = None
+        self.seed = int(os.environ.get("PL_GLOBAL_SEED", 0))  # set by seed_everything
+
+    @classmethod
+    def of(cls, library: Any, given: Sequence[Any], steps: int | None, epochs: float | None) -> LightningLoop:
+        """Return the loop of ([trainer,] module, *data). Raises `UnsupportedTrainer`."""
+        if isinstance(given[0], library.Trainer):
+            if steps is not None or epochs is not None:
+                raise UnsupportedTrainer("a Trainer has its own length: set max_steps or max_epochs there")
+            if not given[1:] or not isinstance(given[1], library.LightningModule):
+                raise UnsupportedTrainer("after Lightning's Trainer, pass what fit() takes: the module and its loader")
+            return cls(library, given[0], given[1], given[2:])
+        if (steps is None) == (epochs is None) or (epochs or 0) % 1:
+            raise UnsupportedTrainer("a LightningModule without a Trainer needs either steps or whole epochs")
+        with _silencing(library):
+            trainer = library.Trainer(
+                max_steps=steps or -1, max_epochs=int(epochs or -1), accelerator="cpu", logger=False,
+                enable_checkpointing=False, enable_progress_bar=False, enable_model_summary=False,
+            )  # fmt: skip
+        return cls(library, trainer, given[0], given[1:])
+
+    def validate(self) -> None:
+        trainer, module = self.trainer, self.module
+        wrong = [
+            f"{type(module).__name__}.{name} needs the gradients, which stay on the worker"
+            for name in list_overridden(module, self.library.LightningModule, OF_GRADIENTS)
+        ]
+        if not module.automatic_optimization:
+            wrong.append("automatic_optimization=False is not supported: write the step() function of a task file")
+        if trainer.precision not in PRECISIONS:
+            wrong.append(f"precision={trainer.precision!r} is not supported: use one of {', '.join(PRECISIONS)}")
+        if type(trainer.strategy) is not self.library.strategies.SingleDeviceStrategy:
+            wrong.append(f"strategy={type(trainer.strategy).__name__} is not supported: set devices=1")
+        if not type(trainer.precision_plugin).__module__.startswith(self.library.__name__):
+            wrong.append(f"plugins={type(trainer.precision_plugin).__name__} is not supported")
+        if trainer.max_steps == -1 and trainer.max_epochs in (None, -1):
+            wrong.append("the length of training must be known in advance: set max_epochs or max_steps, not max_time")
+        if getattr(trainer, "_val_check_time_interval", None):
+            wrong.append("val_check_interval must count batches, not time")
+        wrong += filter(None, map(self._find_objection, self._list_callbacks()))
+        if wrong:
+            raise UnsupportedTrainer("; ".join(wrong))
+
+    def _list_callbacks(self) -> list[Any]:
+        own = self.module.configure_callbacks() or []
+        return [*self.trainer.callbacks, *(own if isinstance(own, Sequence) else [own])]
+
+    def _is(self, callback: Any, names: Sequence[str]) -> bool:
+        return isinstance(callback, tuple(getattr(self.library.callbacks, name) for name in names))
+
+    def _find_objection(self, callback: Any) -> str | None:
+        if self._is(callback, ["Timer"]) or getattr(callback, "_train_time_interval", None):
+            return "max_time, Timer and train_time_interval are not supported: count steps or epochs"
+        hooks = [one for one in list_overridden(callback, self.library.Callback) if not one.startswith(BETWEEN_PARTS)]
+        if not hooks or self._is(callback, (*OF_THE_LOOP, *REPORTING, *DECIDING)):
+            return None
+        return (
+            f"the callback {type(callback).__name__} has {', '.join(hooks)}, but steps run on the network: use "
+            "on_train_epoch_end or on_validation_end, or remove it"
+        )
+
+    def list_local(self) -> dict[str, bool]:
+        harmless = (*OF_THE_LOOP, *REPORTING, "ModelCheckpoint")
+        own = [one for one in self._list_callbacks() if not self._is(one, harmless) or getattr(one, "monitor", None)]
+        return {type(one).__name__: self._is(one, DECIDING) for one in own}
+
+    def _fit(self, step: Step, is_quiet: bool) -> Any:
+        module, own = self.module, self.module.training_step
+
+        def training_step(batch: Any, *index: int) -> Tensor:
+            self._place = {"batch_idx": index[0]} if index else {}
+            loss = step(batch, lambda: _loss_in(own(batch, *index)))
+            if not is_quiet:
+                module.log("train_loss", loss.detach(), prog_bar=True, batch_size=1)
+            return loss
+
+        training_step.__wrapped__ = own  # type: ignore[attr-defined]  # Lightning reads its signature
+        with ExitStack() as stack:
+            self._running = stack.enter_context(self._quiet()) if is_quiet else self.trainer
+            configure = self._configuring(stack, is_quiet)
+            stack.enter_context(assigning(module, training_step=training_step, configure_optimizers=configure))
+            return self._running.fit(module, *self.data)
+
+    def _configuring(self, stack: ExitStack, is_quiet: bool) -> Callable[[], Any]:
+        """Wrap ``configure_optimizers``, so that every run has the same optimizer, from the start of its schedule."""
+        own = self.module.configure_optimizers
+
+        def configure_optimizers() -> Any:
+            self._configured = self._configured or own()
+            parts = torch.utils._pytree.tree_leaves(self._configured)
+            optimizers = {one for one in parts if isinstance(one, torch.optim.Optimizer)}
+            if len(optimizers) != 1:
+                raise UnsupportedTrainer(f"configure_optimizers must return one optimizer, got {len(optimizers)}")
+            if any(isinstance(one, torch.optim.lr_scheduler.ReduceLROnPlateau) for one in parts):
+                raise UnsupportedTrainer(
+                    "ReduceLROnPlateau follows a metric, but learning rates must be known in advance; use a schedule "
+                    "such as CosineAnnealingLR"
+                )
+            if is_quiet:
+                stack.enter_context(PythonState([self._configured]).putting_back())
+            stack.enter_context(self._watching(optimizers.pop(), is_quiet))
+            return self._configured
+
+        return configure_optimizers
+
+    @contextmanager
+    def _quiet(self) -> Iterator[Any]:
+        """Yield a copy of the trainer that only trains, in float32 on the CPU. Restore the module afterwards."""
+        module, library, callbacks = self.module, self.library, self._list_callbacks()
+        shared = (module, *module.parameters(), *self.data, *self.trainer.callbacks, *self.trainer.loggers)
+        trainer = copy.deepcopy(self.trainer, {id(one): one for one in (*shared, self.trainer.profiler)})
+        trainer.callbacks = [*(one for one in callbacks if self._is(one, OF_THE_LOOP)), self._watch(callbacks)]
+        trainer.loggers, trainer.num_sanity_val_steps = [], 0
+        trainer.fit_loop.min_epochs = trainer.fit_loop.epoch_loop.min_steps = 0  # or it would not stop early
+        trainer.profiler = library.profilers.PassThroughProfiler()
+        trainer.strategy._root_device = torch.device("cpu")
+        trainer.strategy.accelerator = library.accelerators.CPUAccelerator()
+        trainer.strategy.precision_plugin = library.plugins.Precision()
+        trainer.fit_loop.epoch_loop.val_loop.run = self._note_read
+        generators = {getattr(one, "generator", None) for data in self.data for one in (data, _sampler_of(data))}
+        with ExitStack() as stack:
+            for generator in generators - {None}:
+                stack.callback(generator.set_state, generator.get_state())
+            stack.enter_context(PythonState([module, *map(_sampler_of, self.data)]).putting_back())
+            stack.enter_context(assigning(module, configure_callbacks=list))
+            stack.enter_context(self._without_logging())
+            stack.enter_context(_silencing(library))
+            stack.enter_context(_naming_hooks(module))
+            yield trainer
+
+    def _watch(self, callbacks: Sequence[Any]) -> Any:
+        """Return a callback that notes where the user's callbacks, or the module's hooks, may read the weights."""
+        watcher, base = self.library.Callback(), self.library.LightningModule
+        periods = [one._every_n_train_steps for one in callbacks if getattr(one, "_every_n_train_steps", 0)]
+
+        def after_batch(trainer: Any, *_: Any) -> None:
+            if any(trainer.global_step % period == 0 for period in periods):
+                self._note_read()
+
+        watcher.on_train_batch_end = after_batch
+        if any(map(self._reads_epochs, callbacks)) or list_overridden(self.module, base, "on_train_epoch_end"):
+            watcher.on_train_epoch_end = lambda *_: self._note_read()
+        return watcher
+
+    def _reads_epochs(self, callback: Any) -> bool:
+        if self._is(callback, ["ModelCheckpoint"]):  # by default it keeps only the last
+            return bool(callback.every_n_epochs) and (callback.monitor is not None or callback.save_top_k not in (0, 1))
+        is_known = self._is(callback, (*OF_THE_LOOP, *REPORTING))
+        return not is_known and bool(list_overridden(callback, self.library.Callback, "on_train_epoch_end"))
+
+    @contextmanager
+    def _without_logging(self) -> Iterator[None]:
+        """Turn off the module's ``log`` and its metrics of torchmetrics."""
+        with ExitStack() as stack:
+            stack.enter_context(assigning(self.module, log=UNLOGGED, log_dict=UNLOGGED, print=UNLOGGED))
+            stack.enter_context(mock.patch.object(type(self.module), "logger", UNLOGGED))
+            for layer in self.module.modules():
+                if any(kind.__module__.startswith("torchmetrics.") for kind in type(layer).__mro__):
+                    stack.enter_context(assigning(layer, forward=UNLOGGED, update=UNLOGGED, compute=UNLOGGED))
+            yield
+
+    def _stop(self) -> None:
+        self._running.should_stop = True
+
+    def _read_counters(self) -> Counters:
+        own = {name: one for name, one in vars(self.module).items() if type(one) in (int, float, bool)}
+        own = {name: one for name, one in own.items() if name != "training" and not name.startswith("_")}
+        return own | self._place | {name: getattr(self._running, name) for name in OF_THE_TRAINER}
+
+    def _compute_loss(self, batch: Any, counters: Counters) -> Tensor:
+        own = {name: one for name, one in counters.items() if name not in (*self._place, *OF_THE_TRAINER)}
+        with (
+            mock.patch.multiple(type(self._running), **{name: counters[name] for name in OF_THE_TRAINER}),
+            assigning(self.module, **own, _trainer=self._running),
+            self._without_logging(),
+        ):
+            return _loss_in(self.module.training_step(batch, *(counters[name] for name in self._place)))
+
+
+def _loss_in(output: Any) -> Tensor:
+    loss: Tensor | None = output.get("loss") if isinstance(output, Mapping) else output
+    if loss is None:
+        raise UnsupportedTrainer("training_step returns no loss, but a task cannot skip a step")
+    return loss
+
+
+def _sampler_of(data: Any) -> Any:
+    return getattr(data, "sampler", None)
+
+
+@contextmanager
+def _naming_hooks(module: Any) -> Iterator[None]:
+    """Name the hook of the module that fails in this block, usually for lack of what ``training_step`` collects."""
+    try:
+        yield
+    except SolventError:
+        raise
+    except Exception as error:
+        frames = (frame for frame, _ in traceback.walk_tb(error.__traceback__) if frame.f_locals.get("self") is module)
+        hook = next((frame.f_code.co_name for frame in frames), "")
+        if not hook.startswith("on_"):
+            raise
+        raise UnsupportedTrainer(
+            f"{type(module).__name__}.{hook} raised {error!r}. training_step runs on the network, so hooks get none of "
+            "its outputs: remove the hook, or compute its metrics in validation_step"
+        ) from error
+
+
+@contextmanager
+def _silencing(library: Any) -> Iterator[None]:
+    """Hide what Lightning and the module print, which the replay prints again."""
+    with ExitStack() as stack:
+        for log in map(logging.getLogger, (library.__name__, f"{library.__name__}.utilities.rank_zero")):
+            stack.callback(log.setLevel, log.level)
+            log.setLevel(logging.ERROR)
+        stack.enter_context(warnings.catch_warnings(action="ignore"))
+        stack.enter_context(redirect_stdout(io.StringIO()))
+        yield
