@@ -26,8 +26,6 @@ if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
     from solvent.ml.training.start_weights import Weights
 
-MOST_NAMED = 4
-"""How many tensors a message lists by name."""
 AMOUNTS = (
     "gas", "audit_gas", "profile_gas", "solver_fee", "verifier_fee", "profile_fee", "treasury_fee", "jackpot_fee",
     "listing_fee", "escrow", "solver_lock", "verifier_lock",
@@ -81,10 +79,11 @@ def say_compiled(compared_steps: int, comparison_note: str, weights: Weights | N
     if comparison_note:
         say(escape(comparison_note))
     if weights and weights.brought:
-        drawn, more = escape(", ".join(weights.drawn[:MOST_NAMED])) or "none", len(weights.drawn) - MOST_NAMED
-        drawn += f" and {more:,} others" if more > 0 else ""
+        drawn = escape(training.start_weights.list_names(weights.drawn))
         count = f"{weights.brought:,} tensor{'s' if weights.brought > 1 else ''}"
         say(f"Uploads {count} of initial weights, {weights.bytes / 1e6:,.1f} MB; initialized at random: {drawn}.")
+    elif weights and weights.drawn:
+        say(escape(training.start_weights.describe_drawn(weights.drawn)))
 
 
 def describe_part(bundle: Bundle, spec: TaskSpec) -> str:

@@ -32,7 +32,7 @@ from solvent.ml.capture.trace.step_arguments import find_parts
 from solvent.ml.capture.trace.wrappers import seeing_through, unwrap
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.capture.validate.comparison import Compared, compare_training, comparing_once
-from solvent.ml.capture.validate.model_checks import find_surprises, validate_built
+from solvent.ml.capture.validate.model_checks import describe_dropped, find_surprises, validate_built
 from solvent.ml.capture.validate.samples import check_samples
 from solvent.ml.capture.validate.short_batches import describe_shorter, list_shorter
 from solvent.ml.progress import stage
@@ -101,7 +101,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
         if config.compare and has_weights and WEIGHT not in captured.scalar_names:
             compare = partial(capture.compare, captured, training, train, halves)
             compared = comparing_once(record, scalars, start, config.source_file, compare)
-        notes = [*find_surprises(training, train), compared.note]
+        notes = [*find_surprises(training, train), capture.dropped, compared.note]
     notes += [seen.note, STAY_HALF if halves else "", *(rest.note for rest in capture.local[-1:])]
     with stage("writing the compiled task"):
         save_bundle(folder, record, train.fields, test.fields, scalars, start)
@@ -122,6 +122,8 @@ class _Capture:
     has_weights: bool = True
     takes_samples: bool = False
     """Whether PyTorch has accepted some whole samples."""
+    dropped: str = ""
+    """A note on the fields that the training does not use."""
     local: list[Rest] = field(default_factory=list)
     """Mutable: one entry for each part of the model that was taken out to run locally."""
 
@@ -149,6 +151,7 @@ class _Capture:
             training = begin(train)
             objective = training.objective
             train, test = train.select(objective.fields), test.select(objective.fields)
+            self.dropped = describe_dropped(config.train, objective.fields)
             self.takes_samples = self.has_weights and check_samples(training, train, self.batch_size)
         if config.features is not None:
             self.local.append(keep_at_home(model, loss, objective, (train, test), config.features))
@@ -202,6 +205,7 @@ class _Capture:
         validate_built(trainer.parts)
         parts = find_parts(trainer.parts, step, list(config.train.fields), config.preprocess, types_of(config.train))
         train, test = config.train.select(parts.fields), config.test.select(parts.fields)
+        self.dropped = describe_dropped(config.train, parts.fields)
         first = {name: array[: self.batch_size] for name, array in train.fields.items()}
         with stage("checking the samples"):
             try:

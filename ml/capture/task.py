@@ -115,7 +115,7 @@ def capture_task(  # noqa: PLR0913 - what users call keeps its arguments
     tensors = {**dict(model.named_parameters()), **dict(model.named_buffers())}
     train = _train_program(model, objective, fields, batch_size, settings, tensors)
     sums = {one.name: one.shape for one in train.inputs if one.kind == "state" and one.name.startswith(ACCUMULATED)}
-    init, brought = init_program(model, settings, tensors, as_draws(initial), sums)
+    init, brought = init_program(model, settings, tensors, as_draws(initial), sums, train)
     evaluation = no_evaluation()
     if evaluation_batch != NO_EVALUATION:
         evaluation = _evaluation_program(model, objective, fields, evaluation_batch or batch_size, tensors)
@@ -297,9 +297,15 @@ def init_program(
     tensors: Mapping[str, Tensor],
     initial: Mapping[str, Draw],
     zeros: Mapping[str, Shape] | None = None,
+    train: Program | None = None,
 ) -> tuple[Program, dict[str, np.ndarray]]:
-    """Build the init program, which also makes ``zeros``. Also returns the uploaded weights that it reads."""
-    beginning = find_beginning(model, tensors, initial)
+    """Build the init program, which also makes ``zeros``. Also returns the uploaded weights that it reads.
+
+    Tensors that the program ``train`` never changes are not redrawn.
+    """
+    same = {(source.name, value) for value, source in enumerate(train.inputs)} if train else set()
+    frozen = {one.name.removeprefix("model.") for one in train.state if (one.name, one.value) in same} if train else ()
+    beginning = find_beginning(model, tensors, initial, frozen)
     brought = {name: tensors[name] for name in beginning.brought}
     builder = Builder([KEY, *state_inputs(brought, {})])
     state = {source.name: value for value, source in enumerate(builder.inputs) if source.kind == "state"}

@@ -135,6 +135,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
             write_note(trained.name, replace(note, model=digest_of(model)))
     accuracy = trained.accuracy()
     scores = [] if accuracy is None else [f"accuracy {accuracy:.1%}"]
+    if accuracy is None and (held_out := trained.loss()) is not None:
+        scores.append(f"loss {held_out:.4g}")
     scores += [f"{one} {value:.4g}" for one, value in setup.measure(metrics or {}).items()]
     scored = f"; on {len(setup.config.test):,} held-out samples: {', '.join(scores)}" if scores else ""
     print(f"{run.name!r} is trained and loaded. It cost {show_amount(run.journal.paid)}{scored}.")

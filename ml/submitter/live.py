@@ -34,6 +34,7 @@ from solvent.ml.submitter.reuse import Fingerprint, describe_terms, digest_compi
 from solvent.ml.submitter.terms import Request
 from solvent.ml.training.bundle import Bundle
 from solvent.ml.training.data import Dataset
+from solvent.ml.training.start_weights import describe_drawn, describe_weights
 from solvent.moved import forward
 from solvent.runtime.pallets.tasks.programs import check_bytes
 
@@ -78,6 +79,9 @@ class Setup:
             print(f"{note[0].upper()}{note[1:]}.")
         print("Comparing a few steps with PyTorch ...", flush=True)
         bundle = compile_task(self.config, folder)
+        drawn = describe_weights(check_bytes(bundle.record.init)).drawn
+        if drawn := tuple(name for name in drawn if name not in (self.config.initial or {})):
+            print(describe_drawn(drawn))
         if bundle.compared_steps:
             print(f"The network would train the same as PyTorch: {bundle.compared_steps} steps agree.")
         if bundle.comparison_note:

@@ -111,7 +111,7 @@ class Rule(NamedTuple):
         if self == (None, None):
             return
         score, record = self.measure(bundle, bundle.blank_state(), threads), bundle.record
-        if self.loss is not None and score.loss is None:
+        if self.loss is not None and record.test_samples < record.batch_size:
             raise NotMeasurable(
                 f"`loss` needs a test set of at least one batch; this file has {record.test_samples} samples in "
                 f"it, and batches of {record.batch_size}"

@@ -95,6 +95,10 @@ class Trained:
         """Return the test accuracy, from 0 to 1; None if this machine has no test set with class labels."""
         return self.bundle.accuracy(self.state, threads) if self.bundle else None
 
+    def loss(self, threads: int = 1) -> float | None:
+        """Return the mean loss of the test set's first 16 batches; None if this machine has no test set."""
+        return self.bundle.held_out_loss(self.state, threads, SCORED) if self.bundle else None
+
 
 def _to_torch(array: np.ndarray, suffix: str) -> torch.Tensor:
     import torch
@@ -133,8 +137,7 @@ def fetch_result(
     count, accuracy = trained.certify(folder, client) if folder else trained.save(out), trained.accuracy(threads)
     if whole is not None:
         training.tensor_files.write_tensors(whole, trained.state)
-    loss = bundle.held_out_loss(trained.state, threads, SCORED) if bundle and accuracy is None else None
-    return Result(accuracy, loss, count)
+    return Result(accuracy, trained.loss(threads) if accuracy is None else None, count)
 
 
 def fetch_final_state(client: Client, name: bytes, have: Tensors | None = None) -> Tensors:

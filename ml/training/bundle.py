@@ -344,19 +344,21 @@ class Bundle:
     ) -> float | None:
         """Return the mean loss on the test set, or on ``batches`` of it, in training mode (with dropout).
 
-        Only full batches count. Returns None if there is none.
+        Only full batches count, and none whose loss is NaN for lack of labels. Fewer samples are repeated to fill one.
+        Returns None without a test set.
         """
-        if self.record.test_samples < (size := self.record.batch_size):
+        size, count = self.record.batch_size, self.record.test_samples
+        if count == 0:
             return None
         record = self.matching(state).record
         test, train = self._test_fields(), check_program(decode_program(record.train))
         executor, job = Executor(train, threads), standalone_job(train, record.scalar_names)
         scalars = np.frombuffer(self.scalars, "<f4", len(record.scalar_names))  # of the update, which is thrown away
         losses = []
-        for first in range(0, record.test_samples - size + 1, size)[:batches]:
-            batch = {name: array[first : first + size] for name, array in test.items()}
+        for first in range(0, max(1, count - size + 1), size)[:batches]:
+            batch = {name: array[np.arange(first, first + size) % count] for name, array in test.items()}
             losses.append(executor.run_step(state, job, 0, batch, scalars).metrics["loss"])
-        return float(np.mean(losses, dtype=np.float64))
+        return float(np.mean([one for one in losses if not np.isnan(one)] or losses, dtype=np.float64))
 
     def blank_state(self) -> Tensors:
         """Return a state of zeros, to test whether the model can be scored, which does not depend on its weights."""

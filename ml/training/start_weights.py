@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from solvent.runtime.vm.check import CheckedProgram
@@ -20,6 +20,17 @@ def describe_weights(init: CheckedProgram) -> Weights:
     """Summarise the initial weights of a task that does not start from another."""
     sizes = [kind.bytes for _, _, kind in init.start_state]
     return Weights(len(sizes), sum(sizes), tuple(name.removeprefix("model.") for name in find_drawn(init)))
+
+
+def list_names(names: Sequence[str], most: int = 4) -> str:
+    """List the first names of tensors, and count the others."""
+    more = f" and {len(names) - most:,} others" if len(names) > most else ""
+    return (", ".join(names[:most]) or "none") + more
+
+
+def describe_drawn(names: Sequence[str]) -> str:
+    """Return a note on the tensors that do not start with the user's values."""
+    return f"Initialized again at random, from the task's seed: {list_names(names)}."
 
 
 def find_sources(program: CheckedProgram) -> dict[str, str]:

@@ -1,8 +1,8 @@
 """Initial weights: decides which tensors the init program redraws, which it embeds, and which are uploaded.
 
-A tensor that holds one random draw is *drawn* again from the task's seed. `provenance` records such draws while a task
-file builds its model. For a model that was built earlier, `rng_replay` must find the exact values among those that
-PyTorch drew for linear, convolutional, recurrent and embedding layers.
+A tensor that trains and holds one random draw is *drawn* again from the task's seed. `provenance` records such draws
+while a task file builds its model. For a model that was built earlier, `rng_replay` must find the exact values among
+those that PyTorch drew for linear, convolutional, recurrent and embedding layers.
 
 All other tensors keep their values, however random they look. The program embeds constants and a few small tensors. The
 submitter uploads the rest (``brought`` in the code), and the program reads it as part of the task's start.
@@ -54,10 +54,13 @@ class Beginning:
     brought: tuple[str, ...]
 
 
-def find_beginning(model: nn.Module, tensors: Mapping[str, Tensor], given: Mapping[str, Draw]) -> Beginning:
+def find_beginning(
+    model: nn.Module, tensors: Mapping[str, Tensor], given: Mapping[str, Draw], frozen: Collection[str] = ()
+) -> Beginning:
     """Decide how each parameter and buffer is initialised. ``given`` has explicit distributions by name.
 
-    Tensors whose values are unknown, from the meta device, count as uploaded.
+    The ``frozen`` tensors keep their values. Tensors whose values are unknown, from the meta device, count as
+    uploaded.
     """
     made = {name: _emitter(draw, tensors[name]) for name, draw in given.items() if name in tensors}
     unknown = {name for name, tensor in tensors.items() if is_unknown(tensor)} - made.keys()
@@ -67,7 +70,7 @@ def find_beginning(model: nn.Module, tensors: Mapping[str, Tensor], given: Mappi
         if pattern is not None:
             made[name] = pattern
     rest = {name: tensors[name] for name in sorted(tensors.keys() - made.keys())}
-    made |= _draw_anew(rest, _find_origins(model, rest))
+    made |= _draw_anew({name: rest[name] for name in rest if name not in frozen}, _find_origins(model, rest))
     kept = {name: tensor for name, tensor in rest.items() if name not in made}
     if not unknown and _is_short(kept.values()):
         return Beginning(made | {name: _lister(tensor) for name, tensor in kept.items()}, ())
@@ -94,9 +97,9 @@ def _emitter(draw: Draw, tensor: Tensor) -> Emit:
 def _draw_anew(tensors: Mapping[str, Tensor], origins: Mapping[str, Origin]) -> dict[str, Emit]:
     """Return emitters for the tensors that hold one random draw, from which no kept tensor was derived.
 
-    Copies of one draw share it.
+    Copies of one draw share it. ``origins`` also has those of the tensors that are kept anyway.
     """
-    drawn = {name for name, origin in origins.items() if origin.draw is not None and _may_redraw(tensors[name], origin)}
+    drawn = {name for name, tensor in tensors.items() if _may_redraw(tensor, origins[name])}
     bound = {origin for name, origin in origins.items() if name not in drawn}
     bound = bound.union(*(origin.made_of for origin in origins.values()))
     emitters, found = dict[Origin, Emit](), dict[str, Emit]()

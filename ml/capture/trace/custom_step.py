@@ -115,7 +115,7 @@ def capture_loop(
     columns = updates.columns or {"lr": np.zeros(steps)}  # a table has one at least
     settings = join_optimizers(loop.model, joined, columns, loop.optimizers)
     train = _train_program(loop, fields, batch_size, updates, settings)
-    init, brought = init_program(loop.model, settings, tensors, as_draws(initial))
+    init, brought = init_program(loop.model, settings, tensors, as_draws(initial), train=train)
     return CapturedTask(
         train=train,
         init=init,

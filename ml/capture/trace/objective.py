@@ -2,7 +2,8 @@
 
 ``forward`` gets the fields that it names, and the loss gets the others. If names do not match, order decides: first the
 arguments of ``forward``, then those of the loss. Without a loss, the model returns its own, as Hugging Face models do.
-A ``forward(batch)`` that must take several fields gets them as a dictionary.
+A ``forward`` with ``**kwargs`` is offered every field that is left. A ``forward(batch)`` that must take several fields
+gets them as a dictionary.
 """
 
 from __future__ import annotations
@@ -10,11 +11,12 @@ from __future__ import annotations
 import inspect
 import warnings
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field, is_dataclass, replace
 from typing import Any
 
 import torch
 from torch import Tensor, nn
+from torch.utils._pytree import keystr, tree_leaves_with_path
 
 from solvent.runtime.errors import SolventError
 
@@ -22,6 +24,8 @@ Loss = Callable[..., Tensor]
 Preprocess = Callable[[Tensor], Tensor]
 TARGETS = ("labels", "label", "targets", "target", "y", "class")
 """Field names that are never model inputs, even if ``forward`` accepts them."""
+LABELS = TARGETS[:4]
+"""Arguments of ``forward`` that take a field of any of those names."""
 OF_FRACTIONS = (nn.MSELoss, nn.L1Loss, nn.SmoothL1Loss, nn.HuberLoss, nn.BCELoss, nn.BCEWithLogitsLoss)
 """Losses whose targets are float32, even if the data has integers."""
 KINDS = (inspect.Parameter.POSITIONAL_OR_KEYWORD, inspect.Parameter.KEYWORD_ONLY, inspect.Parameter.POSITIONAL_ONLY)
@@ -52,6 +56,8 @@ class Objective:
     """Inputs from which the model computes its own loss, and without which it predicts."""
     is_batch: bool = False
     """Whether the model gets its fields as one dictionary."""
+    offered: frozenset[str] = frozenset()
+    """Inputs that ``forward`` takes only by ``**kwargs``, and may not read."""
 
     @property
     def fields(self) -> frozenset[str]:
@@ -70,13 +76,19 @@ class Objective:
         if self.is_batch:
             return model({one.field: value for one, value in values.items()})
         places = [value for one, value in values.items() if not one.parameter]
-        return model(*places, **{one.parameter: value for one, value in values.items() if one.parameter})
+        try:
+            return model(*places, **{one.parameter: value for one, value in values.items() if one.parameter})
+        except TypeError as error:  # a wrapper passes on what the model inside does not take
+            refused = {name for name in self.offered if f"unexpected keyword argument '{name}'" in str(error)}
+            if refused.isdisjoint(batch):
+                raise
+        return self.output(model, {name: tensor for name, tensor in batch.items() if name not in refused})
 
     def compute(self, model: Callable[..., Any], batch: Mapping[str, Tensor]) -> Tensor:
         """Compute the loss of a batch."""
         output = self.output(model, batch)
         if self.loss is None:
-            return own_loss(output)
+            return own_loss(output, [one.field for one in self.inputs])
         if _is_torchs(self.loss):  # which takes a tensor, where models of Hugging Face return more
             output = getattr(output, "logits", output)
         values = {one: self._target(one.field, batch[one.field]) for one in self.targets}
@@ -130,18 +142,44 @@ def scale_bytes(batch: Tensor) -> Tensor:
     return batch.to(torch.float32) * (1 / 255) if batch.dtype == torch.uint8 else batch
 
 
-def own_loss(output: Any) -> Tensor:
-    """Return the loss in what a model returns: under that name, else the first part, else all of it."""
+def own_loss(output: Any, fields: Sequence[str] = ()) -> Tensor:
+    """Return the loss in what a model returns for ``fields``: the part of that name, else the one that is a number.
+
+    Among several numbers, those with a gradient count, and then the first part of a tuple. Raises `ObjectiveError`.
+    """
     found = output.get("loss") if isinstance(output, Mapping) else getattr(output, "loss", None)
-    if found is None:
-        found = output[0] if isinstance(output, tuple | list) else output
-    if not isinstance(found, Tensor) or found.numel() != 1:
-        shape = f"a tensor of shape {list(found.shape)}" if isinstance(found, Tensor) else type(found).__name__
+    parts = _list_parts(output if found is None else found)
+    numbers = {place: one for place, one in parts.items() if one.numel() == 1 and one.is_floating_point()}
+    numbers = {place: one for place, one in numbers.items() if one.requires_grad} or numbers
+    numbers = {place: one for place, one in numbers.items() if not one.ndim} or numbers
+    if len(numbers) > 1 and "[0]" not in numbers and any(one.requires_grad for one in numbers.values()):
         raise ObjectiveError(
-            f"no loss function was given, and the model returns {shape} instead of a loss: pass a loss function, or "
-            "add a field called labels"
+            f"the model returns several numbers that could be its loss ({', '.join(f'output{x}' for x in numbers)}): "
+            'return the loss first or under the name "loss", or pass a loss function that combines them'
         )
-    return found.reshape(())
+    if numbers:
+        return next(iter(numbers.values())).reshape(())
+    shapes = " and ".join(f"a tensor of shape {list(one.shape)}" for one in list(parts.values())[:3])
+    way = "add a field called labels"
+    if found is not None or any(name in TARGETS for name in fields):
+        way = "let forward() return its loss as a single number, such as loss.mean()"
+    raise ObjectiveError(
+        f"no loss function was given, and the model returns {shapes or type(output).__name__} instead of a loss: pass "
+        f"a loss function, or {way}"
+    )
+
+
+def _list_parts(output: Any) -> dict[str, Tensor]:
+    """Return the tensors in a model's output by their place, such as ``[1]`` or ``['total']``."""
+    if isinstance(output, Mapping):
+        output = dict(output)
+    elif isinstance(output, tuple):
+        output = tuple(output)
+    elif is_dataclass(output):
+        output = {name: getattr(output, name) for name in output.__dataclass_fields__}
+    elif not isinstance(output, Tensor):
+        output = getattr(output, "__dict__", output)
+    return {keystr(path): one for path, one in tree_leaves_with_path(output) if isinstance(one, Tensor)}
 
 
 def find_logits(output: Any) -> Tensor | None:
@@ -165,6 +203,8 @@ class _Taker:
     names: tuple[str, ...]
     needed: tuple[str, ...]
     most: float
+    passed: tuple[str, ...] = ()
+    """The arguments of the model inside, which ``**kwargs`` may reach."""
 
     @classmethod
     def of(cls, function: Callable[..., Any], skipped: int = 0) -> _Taker:
@@ -178,11 +218,23 @@ class _Taker:
         return cls(tuple(one.name for one in plain), needed, float("inf") if many else len(plain))
 
 
-def _told(model: nn.Module) -> nn.Module:
-    """Unwrap a model until ``forward`` names its arguments. Wrappers, such as `peft`'s, pass on anything."""
-    parameters = inspect.signature(model.forward).parameters.values()
-    inside = list(model.children())
-    return _told(inside[0]) if len(inside) == 1 and not any(one.kind in KINDS for one in parameters) else model
+def _takes_any(model: nn.Module) -> bool:
+    """Return whether ``forward`` has ``**kwargs``."""
+    return any(one.kind == one.VAR_KEYWORD for one in inspect.signature(model.forward).parameters.values())
+
+
+def _read_forward(model: nn.Module, fields: Sequence[str]) -> _Taker:
+    """Return what a model takes. A wrapper that names no argument, as some of `peft`'s, takes what its inside does."""
+    takes, inside = _Taker.of(model.forward), list(model.children())
+    if not takes.names and len(inside) == 1:
+        return _read_forward(inside[0], fields)
+    if not _takes_any(model):
+        return takes
+    within = [_read_forward(one, fields) for one in inside]
+    main = max(within, key=lambda one: len({*one.names, *one.passed} & {*fields}), default=_Taker((), (), 0))
+    if not takes.names and len({*main.names} & {*fields}) > 1:
+        return main
+    return replace(takes, passed=(*main.names, *main.passed))
 
 
 def find_objective(
@@ -197,14 +249,29 @@ def find_objective(
         return loss
     if isinstance(loss, type):
         raise ObjectiveError(f"the loss is the class {loss.__name__}; pass an instance, {loss.__name__}()")
-    takes = _Taker.of(_told(model).forward)
+    takes = _read_forward(model, names)
+    if _takes_any(model) and not _Taker.of(model.forward).most:  # it takes nothing by order
+        given = tuple(name for name in names if loss is None or name not in TARGETS)
+        takes = replace(takes, most=0) if {*takes.names} & {*names} else _Taker(given, (), 0)
     try:
-        return _find_objective(takes, loss, names, prepare, types)
+        found = _find_objective(takes, loss, names, prepare, types)
+        return _offer_rest(found, names) if _takes_any(model) else found
     except ObjectiveError:
         given = tuple(name for name in names if loss is None or name not in TARGETS)
         if takes.names != ("batch",) or (loss is not None and len(given) in (0, len(names))):
             raise
     return replace(_find_objective(_Taker(given, given, len(given)), loss, names, prepare, types), is_batch=True)
+
+
+def _offer_rest(objective: Objective, names: Sequence[str]) -> Objective:
+    """Pass the fields that nothing has named to ``**kwargs``, as ``model(**batch)`` would."""
+    rest = [name for name in names if name not in objective.fields]
+    return replace(
+        objective,
+        inputs=(*objective.inputs, *(Argument(name, name) for name in rest)),
+        hints=objective.hints.union(name for name in rest if name in TARGETS),
+        offered=frozenset(rest),
+    )
 
 
 def _find_objective(
@@ -224,10 +291,11 @@ def _find_objective(
 def _inputs_alone(takes: _Taker, names: Sequence[str]) -> tuple[Argument, ...]:
     named = tuple(Argument(name, name) for name in names if name in takes.names)
     label = [name for name in names if name in TARGETS and name not in takes.names]
-    if "labels" in takes.names and "labels" not in names and len(label) == 1:  # as the Trainer of Hugging Face does
+    places = [name for name in LABELS if name in takes.names] or [name for name in takes.passed if name == "labels"]
+    if places and places[0] not in names and len(label) == 1 and (named or "labels" in takes.names):  # as Trainer does
         others = named or tuple(Argument(name) for name in names if name not in label)
-        if not named or {one.field for one in named} >= set(takes.needed) - {"labels"}:
-            return (*others, Argument(label[0], "labels"))
+        if not named or {one.field for one in named} >= set(takes.needed) - {places[0]}:
+            return (*others, Argument(label[0], places[0]))
     if named and {one.field for one in named} >= set(takes.needed):
         return named
     if len(takes.needed) <= len(names) <= takes.most:
@@ -248,7 +316,7 @@ def _share(takes: _Taker, loss: Loss, names: Sequence[str]) -> tuple[tuple[Argum
     function = loss.forward if isinstance(loss, nn.Module) else loss
     wants = _Taker.of(function, skipped=1)
     if len(names) == 2 and not (names[0] in TARGETS and names[1] in takes.names):
-        return (Argument(names[0]),), (Argument(names[1]),)
+        return (Argument(names[0], "" if takes.most else names[0]),), (Argument(names[1]),)
     asked = [name for name in names if name in (wants.needed if _is_torchs(loss) else wants.names)]
     open_places = [name for name in wants.needed if name not in asked]
     spared = {name for name in TARGETS if open_places and name not in takes.needed}  # that of models with a loss
@@ -256,7 +324,8 @@ def _share(takes: _Taker, loss: Loss, names: Sequence[str]) -> tuple[tuple[Argum
     rest = [name for name in names if name not in asked and name not in inputs]
     if inputs:
         if len(rest) > len(open_places):
-            rest = [name for name in rest if name in TARGETS] if open_places else []
+            unknown = [name for name in rest if name not in takes.passed]
+            rest = ([name for name in rest if name in TARGETS] or unknown) if open_places else []
         given = tuple(Argument(name, name) for name in inputs)
     else:
         count = len(rest) - len(open_places)

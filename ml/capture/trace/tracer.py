@@ -12,7 +12,7 @@ import logging
 import operator
 import warnings
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from typing import Any
 
 import torch
@@ -31,6 +31,7 @@ from solvent.ml.capture.lowering import RULES, Application, spread
 from solvent.ml.capture.lowering.complex_numbers import is_complex, lower_complex
 from solvent.ml.capture.lowering.views import OF_DTYPE
 from solvent.ml.capture.trace.branches import without_branches
+from solvent.ml.capture.trace.coin_flips import flipping_coins
 from solvent.ml.capture.trace.composites import by_definition
 from solvent.ml.capture.trace.conditions import Assuming
 from solvent.ml.capture.trace.decompositions import find_decompositions
@@ -94,14 +95,19 @@ def trace_function(
 def _trace_conditions(model: nn.Module, function: Callable[..., Any], examples: list[Tensor]) -> torch.fx.GraphModule:
     """Trace with masks assumed non-empty, except where that branch raises an error."""
     denied: list[int] = []
+    flips = False
     while True:
         with Selecting() as selecting, packing(selecting), Assuming(selecting, denied) as assuming:
             try:
-                return _trace(model, function, examples)
+                with flipping_coins() if flips else nullcontext():
+                    return _trace(model, function, examples)
             except UnsupportedOperator as error:
-                if assuming.asked in (0, *denied) or isinstance(error.__cause__, (Refused, *OPEN)):
+                if isinstance(error.__cause__, OPEN) and not flips:  # perhaps a branch on a random number
+                    flips = True
+                elif assuming.asked in (0, *denied) or isinstance(error.__cause__, (Refused, *OPEN)):
                     raise
-                denied.append(assuming.asked)
+                else:
+                    denied.append(assuming.asked)
 
 
 def _trace_quickly(
@@ -224,7 +230,8 @@ OPEN = GuardOnDataDependentSymNode, DataDependentOutputException, DynamicOutputS
 """The exceptions that PyTorch raises for data-dependent control flow or shapes."""
 DEPENDS_ON_DATA = (
     "it depends on the data or on random numbers, but a training step must be a static graph; use torch.where or "
-    "x[mask], and set options that skip layers at random, such as layerdrop, to 0"
+    "x[mask], and set options that skip layers at random, such as layerdrop, to 0. A random flip is "
+    "torch.where(torch.rand(len(x), 1, 1, 1) < 0.5, x.flip(-1), x)"
 )
 INTO_THE_MODEL = (
     "make the loss or teacher that holds it a submodule of the model, or return it from build() and use a step() "

@@ -20,6 +20,7 @@ from solvent.ml.capture.validate.samples import is_taken
 from solvent.ml.capture.validate.short_batches import (
     count_trial_rows,
 )
+from solvent.ml.capture.validate.unread_fields import find_unread
 from solvent.ml.training.data import Dataset
 from solvent.ml.training.dtypes import narrow
 
@@ -32,9 +33,15 @@ FUNCTIONS = tuple(
 
 
 def fit_data(begin: Callable[[Dataset], Training], train: Dataset, test: Dataset, size: int) -> tuple[Dataset, Dataset]:
-    """Return (train, test) with the fewest changes that let the training from ``begin`` take a batch of ``size``."""
+    """Return (train, test) with the fewest changes that let the training from ``begin`` take a batch of ``size``.
+
+    Fields that the model takes by ``**kwargs`` and never reads are dropped.
+    """
     training = begin(train)
     size = min(size, max(2, count_trial_rows(training.model, train, size)))
+    if unread := find_unread(training, train.take(slice(size))):
+        train, test = (one.select(train.fields.keys() - unread) for one in (train, test))
+        training = begin(train)
     fits, first = list(_find_fits(training, train)), train.take(slice(size))
     for count in range(len(fits) + 1 if fits else 0):
         for chosen in combinations(fits, count):

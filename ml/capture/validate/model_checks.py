@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import Any
 
 import numpy as np
@@ -11,8 +11,9 @@ from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.modules.dropout import _DropoutNd
 
 from solvent.ml.capture.trace.eager import Trainable, Training
-from solvent.ml.capture.trace.objective import TARGETS
+from solvent.ml.capture.trace.objective import LABELS, TARGETS
 from solvent.ml.capture.trace.step_arguments import find_all
+from solvent.ml.capture.validate.labels import IGNORED, NOTHING_LEARNED, find_unlabelled
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.data import Dataset
 
@@ -48,9 +49,17 @@ def find_surprises(training: Trainable, data: Dataset) -> Iterator[str]:
         yield (
             f"Dropout or batch norm stays in eval(): {still[0]}{others}. Call model.train() first to train all layers."
         )
+    rates = training.rates or [group["lr"] for one in training.optimizers for group in one.param_groups]
+    if rates and not any(map(np.any, rates)):
+        yield f"{NOTHING_LEARNED}, because the learning rate is 0 at every step."
     if not isinstance(training, Training):
+        yield from find_unlabelled(data, [])
         return
     group, objective = training.optimizer.param_groups[0], training.objective
+    labels = [one.field for one in objective.targets] or [
+        one.field for one in objective.inputs if one.parameter in LABELS
+    ]
+    yield from find_unlabelled(data, labels, getattr(objective.loss, "ignore_index", IGNORED))
     if training.rates is None and "initial_lr" in group:
         yield (
             "The optimizer has a scheduler that was not passed to Solvent, so the learning rate stays "
@@ -64,6 +73,12 @@ def find_surprises(training: Trainable, data: Dataset) -> Iterator[str]:
     whole = [name for name in targets if data.fields[name].dtype == np.uint8]
     if scaled and (whole or any(data.fields[name][:1000].max() < 128 for name in scaled)):  # unlike plain images
         yield f"uint8 inputs ({', '.join(scaled)}) are divided by 255; int32, floats and targets are not scaled."
+
+
+def describe_dropped(given: Dataset, used: Collection[str]) -> str:
+    """Return a note that names the fields of the user's data which the training does not use; empty if none."""
+    dropped = ", ".join(name for name in given.fields if name not in used)
+    return dropped and f"Fields that the training does not read are dropped: {dropped}."
 
 
 def _has_modes(layer: torch.nn.Module) -> bool:

@@ -1,0 +1,105 @@
+"""Tracing of layers that branch on a random number, as ``if torch.rand(1) < p: x = x.flip(-1)`` in an augmentation.
+
+A program has no branches. So a layer without weights runs once for each answer, with the same random numbers, and
+``torch.where`` picks the result.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager
+from typing import Any
+from unittest import mock
+
+import torch
+from torch import Tensor, nn
+from torch.overrides import TorchFunctionMode
+from torch.utils._pytree import tree_flatten, tree_map_only, tree_unflatten
+
+from solvent.ml.capture.builder import Refused
+from solvent.ml.capture.trace.side_effects import Unread
+
+MOST_FLIPS = 4
+"""The most random branches of one layer. Each doubles its runs."""
+DRAWS = ("rand", "randn", "randint", "uniform", "bernoulli", "rand_like", "randn_like", "normal", "randperm")
+COMPARISONS = ("lt", "le", "gt", "ge", "eq", "ne")
+UNLIKE = (
+    "the two sides of a random branch differ in their shapes or in the random numbers that they draw; compute both "
+    "and pick one, as in torch.where(torch.rand(len(x), 1, 1, 1) < 0.5, x.flip(-1), x)"
+)
+
+
+class _Flipping(TorchFunctionMode):
+    """Mutable: one run of a layer. Its branches get the ``answers`` and then True, and ``known`` draws are reused."""
+
+    def __init__(self, answers: Sequence[bool], known: Sequence[Tensor] | None) -> None:
+        super().__init__()
+        self.answers, self.known = answers, known
+        self.drawn: list[Tensor] = []
+        self.asked: list[Tensor] = []
+        self._coins: dict[int, Tensor] = {}
+
+    def __torch_function__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        name, is_coin = getattr(func, "__name__", "").strip("_"), bool(args) and id(args[0]) in self._coins
+        if is_coin and name == "item":
+            return Unread(args[0])
+        if is_coin and name == "bool" and func is Tensor.__bool__ and len(self.asked) < MOST_FLIPS:
+            self.asked.append(args[0])
+            return (*self.answers, *[True] * MOST_FLIPS)[len(self.asked) - 1]
+        result = func(*args, **(kwargs or {}))
+        if name in DRAWS:
+            result = self._draw(result)
+        if (name in DRAWS or (is_coin and name in (*COMPARISONS, "getitem"))) and result.numel() == 1:
+            self._coins[id(result)] = result
+        return result
+
+    def _draw(self, new: Tensor) -> Tensor:
+        """Return the draw of the first run in this place, if there was one."""
+        if self.known is None:
+            self.drawn.append(new.clone())
+            return new
+        if [one.shape for one in self.known[len(self.drawn) :][:1]] != [new.shape]:
+            raise Refused(UNLIKE)
+        self.drawn.append(self.known[len(self.drawn)])
+        return new.copy_(self.drawn[-1])
+
+
+def _run_all_sides(run: Callable[[], Any], answers: Sequence[bool] = (), known: Sequence[Tensor] | None = None) -> Any:
+    """Return the result of ``run`` for these first answers, and for whichever later ones its random numbers give."""
+    with _Flipping(answers, known) as flipping:
+        result = run()
+    if known is not None and len(flipping.drawn) != len(known):
+        raise Refused(UNLIKE)
+    for place in reversed(range(len(answers), len(flipping.asked))):
+        other = _run_all_sides(run, (*answers, *[True] * (place - len(answers)), False), flipping.drawn)
+        result = _pick(flipping.asked[place].reshape(()) != 0, result, other)
+    return result
+
+
+def _pick(condition: Tensor, one: Any, other: Any) -> Any:
+    (ours, form), (theirs, other_form) = tree_flatten(one), tree_flatten(other)
+    kinds = [[(x.shape, x.dtype) if isinstance(x, Tensor) else x for x in side] for side in (ours, theirs)]
+    if form != other_form or kinds[0] != kinds[1]:
+        raise Refused(UNLIKE)
+    pairs = zip(ours, theirs, strict=True)
+    return tree_unflatten([torch.where(condition, x, y) if isinstance(x, Tensor) else x for x, y in pairs], form)
+
+
+@contextmanager
+def flipping_coins() -> Iterator[None]:
+    """Let layers without weights or buffers branch on their own random numbers in this block."""
+    usual = nn.Module._call_impl
+
+    def call(layer: nn.Module, *places: Any, **named: Any) -> Any:
+        is_torchs = type(layer).__module__.startswith("torch.")
+        if is_torchs or any(True for _ in (*layer.parameters(), *layer.buffers())):
+            return usual(layer, *places, **named)  # type: ignore[no-untyped-call]
+
+        def run() -> Any:
+            copies = tree_map_only(Tensor, Tensor.clone, (places, named))  # one side may write into them
+            return usual(layer, *copies[0], **copies[1])  # type: ignore[no-untyped-call]
+
+        return _run_all_sides(run)
+
+    with mock.patch.object(nn.Module, "_call_impl", call):
+        yield
