@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import traceback
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Any, cast
+from typing import cast
 
-from torch import nn
+import numpy as np
 
 from solvent.ml.capture.batches.arrangement import BatchObjective
+from solvent.ml.capture.batches.arranging import describe_batches
+from solvent.ml.capture.batches.split_step import split_step
 from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.config import CustomStep, Supervised, TrainingConfig
+from solvent.ml.capture.devices import on_cpu as on_cpu
 from solvent.ml.capture.half_weights import Halves, build_start, choose_halves, formats_of
+from solvent.ml.capture.optim.accumulation import MicroSteps, without_accumulation
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.passes.features import keep_at_home
 from solvent.ml.capture.passes.local_layers import Rest
@@ -23,7 +26,7 @@ from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.secret_map import map_samples, require_fresh
 from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.threads import leaving_room
-from solvent.ml.capture.trace.custom_step import capture_loop
+from solvent.ml.capture.trace.custom_step import capture_loop, evaluation_program
 from solvent.ml.capture.trace.eager import Trainable, Training, putting_back
 from solvent.ml.capture.trace.eager_step import Loop, as_loop
 from solvent.ml.capture.trace.float32_models import as_float32
@@ -49,17 +52,25 @@ from solvent.ml.training.bundle import (
 )
 from solvent.ml.training.data import Dataset, data_root_of
 from solvent.ml.training.tensors import Tensors
-from solvent.ml.training.updates import WEIGHT
+from solvent.ml.training.updates import RECORDED, WEIGHT
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.program import MAX_NODES, MAX_PROGRAM_BYTES
 
+UPDATE_NODES = 4
+"""The most nodes that accumulate, clip and update a parameter."""
 NOT_COMPARED = "The program was not compared with PyTorch, because a cache outside the model holds traced tensors."
 ON_META = "The model is on the meta device: it was not compared with PyTorch, and all its weights count as uploaded."
 STAY_HALF = "Frozen weights stay as they are stored, in exact mode on networks with runtime version 4."
 NO_SHARDS = (
     "shards draw their own batches, so they cannot train on those of a loader or a trainer in order: pass the dataset, "
     "or a DataLoader with shuffle=True and no collate_fn"
+)
+SHARDS_SHUFFLE = "Shards draw their own batches from the samples that the loader gave: its order is not kept."
+WRITES_WEIGHTS = (
+    "the optimizer has hooks, or the model writes into its parameters, so gradients cannot be accumulated: remove "
+    "that, or use one batch for each update and drop_last=True"
 )
 
 Captured = tuple[Trainable, CapturedTask, Dataset, Dataset]
@@ -75,8 +86,11 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
     batch_size = -(-config.batch_size // shards)
     evaluation_batch = config.evaluation_batch or min(batch_size, len(config.test) or batch_size)
     trainer = config.trainer
+    padding, batches = describe_batches(config.arrangement, config.train)
     if config.arrangement and shards > 1:
-        raise TaskFileError(NO_SHARDS)
+        if isinstance(trainer, Supervised) and isinstance(trainer.loss, BatchObjective):
+            raise TaskFileError(NO_SHARDS)
+        config, batches = replace(config, arrangement=None), SHARDS_SHUFFLE
     with ExitStack() as stack:
         if isinstance(trainer, Supervised):
             stack.enter_context(on_cpu(trainer.model, trainer.loss))
@@ -94,20 +108,20 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             _, init, _ = captured.check()
             require_fresh(init, capture.home)
             halves = choose_halves(captured, training.tensors, seen.halves)
-        record = build_record(captured, train, test, batch_size, len(captured.scalars), evaluation_batch)
+        record = build_record(captured, train, test, capture.batch_size, len(captured.scalars), evaluation_batch)
         record, scalars = narrow_record(record, formats_of(halves)), captured.scalars.astype("<f4").tobytes()
         start = build_start(captured, training.tensors, halves) if has_weights else {}
         compared = Compared(0, "" if has_weights else ON_META)
-        if config.compare and has_weights and WEIGHT not in captured.scalar_names:
+        if config.compare and has_weights:
             compare = partial(capture.compare, captured, training, train, halves)
             compared = comparing_once(record, scalars, start, config.source_file, compare)
-        notes = [*find_surprises(training, train), capture.dropped, compared.note]
+        notes = [batches, *find_surprises(training, train), capture.dropped, compared.note]
     notes += [seen.note, STAY_HALF if halves else "", *(rest.note for rest in capture.local[-1:])]
     with stage("writing the compiled task"):
         save_bundle(folder, record, train.fields, test.fields, scalars, start)
         if capture.local:
             save_home(folder, capture.home)
-        save_comparison(folder, compared.steps, " ".join(filter(None, notes)))
+        save_comparison(folder, compared.steps, " ".join(filter(None, notes)), padding)
         save_data_note(folder, config.train.note)
     return Bundle(folder, record)
 
@@ -171,33 +185,42 @@ class _Capture:
     def _trace(self, training: Training, train: Dataset, test: Dataset) -> Captured:
         """Trace it as a custom step if the optimizer has hooks, or the model writes into its parameters."""
         objective, optimizer = training.objective, training.optimizer
-        with putting_back(training):
-            captured, written = None, None
-            try:
-                captured = capture_task(
-                    training.model,
-                    objective,
-                    optimizer,
-                    train.layout,
-                    batch_size=self.batch_size,
-                    steps=self.config.steps,
-                    learning_rates=training.rates,
-                    initial=self.config.initial,
-                    evaluation_batch=NO_EVALUATION if isinstance(objective, BatchObjective) else self.evaluation_batch,
-                    clip_norm=training.clip_norm,
-                    momenta=training.momenta,
-                    micro_steps=self.config.arrangement and self.config.arrangement.steps,
-                )
-            except WrittenParameter as error:  # which a step may do
-                written = error
+        steps = self.config.arrangement.steps if self.config.arrangement else None
+        evaluation_batch = NO_EVALUATION if isinstance(objective, BatchObjective) else self.evaluation_batch
+        captured, written = None, None
+        try:
+            captured = self._capture(training, train, self.batch_size, evaluation_batch, steps)
+        except WrittenParameter as error:  # which a step may do
+            written = error
         if captured and not optimizer._optimizer_step_pre_hooks and not optimizer._optimizer_step_post_hooks:
             return training, captured, train, test
+        if steps is not None and WEIGHT in steps.spread({}):
+            raise TaskFileError(WRITES_WEIGHTS)
         loop = as_loop(training, train.fields, self.config.steps)
         try:
             stepped = self._trace_loop(loop, train)
         except UnsupportedOperator as error:
             raise written or error from None
         return loop, replace(stepped, evaluation=captured.evaluation) if captured else stepped, train, test
+
+    def _capture(
+        self, training: Training, train: Dataset, batch_size: int, evaluation_batch: int, steps: MicroSteps | None
+    ) -> CapturedTask:
+        with putting_back(training):
+            return capture_task(
+                training.model,
+                training.objective,
+                training.optimizer,
+                train.layout,
+                batch_size=batch_size,
+                steps=self.config.steps,
+                learning_rates=training.rates,
+                initial=self.config.initial,
+                evaluation_batch=evaluation_batch,
+                clip_norm=training.clip_norm,
+                momenta=training.momenta,
+                micro_steps=steps,
+            )
 
     def custom_step(self, trainer: CustomStep) -> Captured:
         """Capture a step that the user wrote."""
@@ -219,7 +242,24 @@ class _Capture:
                 ) from error
             self.takes_samples = self.has_weights and check_samples(loop, train, self.batch_size)
         with stage("tracing"):
+            return self._trace_step(loop, train, test)
+
+    def _trace_step(self, loop: Loop, train: Dataset, test: Dataset) -> Captured:
+        """Trace a step as it is written, unless it accumulates gradients over more parts than a program can hold."""
+        config, parts = self.config, loop.backward_passes
+        if (training := split_step(loop, train, self.batch_size)) is None:
             return loop, self._trace_loop(loop, train), train, test
+        size, steps = self.batch_size // parts, MicroSteps.of([[1] * parts] * config.steps, bool(config.arrangement))
+        split = self._capture(training, train, size, NO_EVALUATION, steps)
+        updating = UPDATE_NODES * sum(one.requires_grad for one in loop.tensors.values())
+        if parts * (len(split.train.nodes) - updating) <= MAX_NODES:
+            whole = self._trace_loop(loop, train)
+            if len(whole.train.nodes) <= MAX_NODES and len(encode(whole.train)) <= MAX_PROGRAM_BYTES:
+                return loop, whole, train, test
+        self.batch_size = size
+        with putting_back(loop):
+            evaluation = evaluation_program(loop, train.layout, self.evaluation_batch)
+        return training, replace(split, evaluation=evaluation), train, test
 
     def compare(self, captured: CapturedTask, training: Trainable, train: Dataset, halves: Halves) -> Compared:
         """Compare the program with PyTorch, or the same model's program for a shorter batch if memory requires it."""
@@ -235,12 +275,13 @@ class _Capture:
                 captured = with_quick_gelu(captured) if self.config.quick_gelu else captured
                 note, train = describe_shorter(rows, short, self.batch_size, train), short
                 break
+        captured = replace(captured, scalars=without_accumulation(captured.scalar_names, captured.scalars))
         steps = compare_training(captured, training, train, halves)
         return Compared(steps, note if steps else NOT_COMPARED)
 
     def _trace_loop(self, loop: Loop, train: Dataset) -> CapturedTask:
         with putting_back(loop):
-            return capture_loop(
+            captured = capture_loop(
                 loop,
                 train.layout,
                 batch_size=self.batch_size,
@@ -248,6 +289,10 @@ class _Capture:
                 initial=self.config.initial,
                 evaluation_batch=self.evaluation_batch,
             )
+        if self.config.arrangement is None:
+            return captured
+        scalars = np.pad(captured.scalars, ((0, 0), (0, 1)))
+        return replace(captured, scalar_names=(*captured.scalar_names, RECORDED), scalars=scalars)
 
 
 def build_record(
@@ -278,18 +323,3 @@ def describe_error(error: BaseException, path: Path) -> str:
     while trace is not None and Path(trace.tb_frame.f_code.co_filename) != path:
         trace = trace.tb_next
     return "".join(traceback.format_exception(type(error), error, trace, chain=False)).rstrip()
-
-
-@contextmanager
-def on_cpu(*modules: Any) -> Iterator[None]:
-    """Move the tensors of these modules from a GPU to the CPU, where they are captured, and back afterwards."""
-    layers = [module for module in modules if isinstance(module, nn.Module)]
-    tensors = [tensor for layer in layers for tensor in (*layer.parameters(), *layer.buffers())]
-    before = [(tensor, tensor.device) for tensor in tensors if tensor.device.type not in ("cpu", "meta")]
-    try:
-        for tensor, _ in before:
-            tensor.data = tensor.data.cpu()
-        yield
-    finally:
-        for tensor, device in before:
-            tensor.data = tensor.data.to(device)

@@ -9,6 +9,7 @@ from __future__ import annotations
 import runpy
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,7 @@ from solvent.ml.capture.config import (
     validate_sizes,
     validate_switch,
 )
+from solvent.ml.capture.frontends.loaders import record_source
 from solvent.ml.capture.frontends.overrides import run_with
 from solvent.ml.capture.frontends.settings import TaskFile
 from solvent.ml.capture.init.provenance import noting_origins
@@ -35,6 +37,8 @@ from solvent.ml.capture.validate.model_checks import _has_weights, validate_buil
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data
 
+RECORDING_SEED = 0
+"""The seed under which a task file's loader is recorded, so that the file always compiles to the same task."""
 NO_DATA = "the samples are MNIST, because the file has no DATA"
 NO_DATA_WARNING = (
     "The file has no DATA, so the model trains on MNIST's handwritten digits. Set DATA to your samples, or add "
@@ -67,25 +71,27 @@ def from_settings(
     completes the settings from what ``build`` returns and the fields of the data."""
     with stage("loading the data"):
         source = call_source(names.get("DATA", "mnist"))
-        batch_size = batch_size or whole_number(names, "BATCH_SIZE", find_batch_size(source) or DEFAULT_BATCH_SIZE)
-        train, test = load_data(source, beside, names.get("TARGET"))
-    epoch = max(1, len(train) // batch_size)
-    if not steps and "EPOCHS" in names:
-        steps = whole_number(names, "EPOCHS", 1) * epoch
-    steps = steps or whole_number(names, "STEPS", DEFAULT_STEPS)
-    validate_sizes(steps, batch_size, len(train))  # before a large model is built
+        batch_size = batch_size or (whole_number(names, "BATCH_SIZE", 1) if "BATCH_SIZE" in names else None)
+        epochs = whole_number(names, "EPOCHS", 1) if not steps and "EPOCHS" in names else None
+        steps = None if epochs else steps or whole_number(names, "STEPS", DEFAULT_STEPS)
+        if recorded := record_source(source, batch_size, steps, epochs, RECORDING_SEED):
+            steps, epoch, fields, configure = recorded.steps, recorded.epoch, recorded.fields, recorded.configure
+        else:
+            batch_size = batch_size or find_batch_size(source) or DEFAULT_BATCH_SIZE
+            train, test = load_data(source, beside, names.get("TARGET"))
+            epoch, fields = max(1, len(train) // batch_size), list(train.fields)
+            steps = steps or (epochs or 0) * epoch
+            validate_sizes(steps, batch_size, len(train))  # before a large model is built
+            train = train if "DATA" in names else replace(train, note=NO_DATA)
+            configure = partial(TrainingConfig, train=train, test=test, steps=steps, batch_size=batch_size)
     interval = read_interval(names, steps, epoch)
     with stage("building the model"), seeing_through(), leaving_room():
         built = run_build(names["build"])
-    names = read_built(built, list(train.fields)) if read_built else names
+    names = read_built(built, fields) if read_built else names
     with seeing_through():
         trainer = CustomStep(names["step"], built) if "step" in names else _as_supervised(built)
-    return TrainingConfig(
+    return configure(
         trainer=trainer,
-        train=train if "DATA" in names else replace(train, note=NO_DATA),
-        test=test,
-        steps=steps,
-        batch_size=batch_size,
         evaluation_batch=names.get("EVALUATION_BATCH"),
         interval=interval,
         learning_rates=names.get("LEARNING_RATES"),

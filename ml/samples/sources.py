@@ -18,7 +18,7 @@ from solvent.ml.samples import hugging_face, tables
 from solvent.ml.samples.hugging_face import is_hugging_face, is_stored
 from solvent.ml.samples.parts import as_array, build_fields, field_names
 from solvent.ml.samples.paths import load_pair, load_path
-from solvent.ml.samples.torch_data import behind_collates, read_samples
+from solvent.ml.samples.torch_data import read_samples
 from solvent.ml.training.data import DataMalformed, Dataset
 from solvent.runtime.errors import SolventError
 
@@ -43,14 +43,14 @@ def load_data(source: Any, beside: Path, target: str | None = None) -> tuple[Dat
             f'DATA is {kind}; use "mnist", a path, a dict of arrays, a torch Dataset, or a function that returns '
             "(train, test)"
         )
-    train, test = behind_collates(*_split(source, target))
+    train, test = _split(source, target)
     if is_stored(train) and (test is None or is_stored(test)):
-        return _agreeing(*hugging_face.read_splits(train, test, target))
+        return agreeing(*hugging_face.read_splits(train, test, target))
     if tables.is_frame(train) and not is_hugging_face(train):
         held_out = None if test is None else tables.frame_columns(test, target)
-        return _agreeing(*tables.build_parts(tables.frame_columns(train, target), held_out, target))
+        return agreeing(*tables.build_parts(tables.frame_columns(train, target), held_out, target))
     lacks_test = test is None or (isinstance(test, Mapping) and not test)
-    return _agreeing(as_dataset(train), None if lacks_test else as_dataset(test))
+    return agreeing(as_dataset(train), None if lacks_test else as_dataset(test))
 
 
 def _as_pair(source: Any) -> Any:
@@ -93,10 +93,14 @@ def call_source(source: Any) -> Any:
     return _as_pair(source() if callable(source) and not isinstance(source, TorchDataset) else source)
 
 
+def split_source(source: Any) -> tuple[Any, Any]:
+    """Return the training and the test data as they were given; the latter is None if there is none."""
+    return _split(_as_pair(source))
+
+
 def find_batch_size(source: Any) -> int | None:
     """Return the batch size of a `DataLoader`, or of the first in a (train, test) pair."""
-    source = _as_pair(source)
-    loader = _split(source)[0] if _is_pair(source) or isinstance(source, Mapping) else source
+    loader, _ = split_source(source)
     return loader.batch_size if isinstance(loader, DataLoader) else None
 
 
@@ -104,7 +108,6 @@ def as_dataset(fields: Any) -> Dataset:
     """Convert a mapping of arrays or tensors, a tuple of them, or a PyTorch dataset."""
     if isinstance(fields, Dataset):
         return fields
-    [fields] = behind_collates(fields)
     of_torch = isinstance(fields, TorchDataset | DataLoader)
     if of_torch or isinstance(fields, list) or is_hugging_face(fields):
         fields = read_samples(fields)
@@ -150,7 +153,7 @@ def _has_splits(source: Mapping[str, Any]) -> bool:
     return tables.is_frame(train) or not _is_array(train)
 
 
-def _agreeing(train: Dataset, test: Dataset | None) -> tuple[Dataset, Dataset]:
+def agreeing(train: Dataset, test: Dataset | None) -> tuple[Dataset, Dataset]:
     """Check that both splits have the same fields. A missing test set becomes an empty one."""
     if test is None or not len(test):
         return train, Dataset({name: array[:0] for name, array in train.fields.items()})

@@ -1,6 +1,7 @@
-"""Reading PyTorch data: a ``Dataset``, a ``DataLoader``, or a list of tuples or mappings.
+"""Reading PyTorch data as fixed samples: a ``Dataset``, a ``DataLoader``, or a list of tuples or mappings.
 
-Every sample is read once and stored. Random augmentation would be frozen, so it is rejected.
+Every sample is read once and stored. Training data for which that is not enough is recorded instead
+(`solvent.ml.samples.loaders`).
 """
 
 from __future__ import annotations
@@ -14,15 +15,16 @@ from torch.utils.data import (
     DataLoader,
     IterableDataset,
     RandomSampler,
-    SequentialSampler,
     Subset,
     SubsetRandomSampler,
     TensorDataset,
+    default_collate,
 )
 
-from solvent.ml.samples.collating import Collated, find_longest, has_collate
+from solvent.ml.samples.collating import Collated
 from solvent.ml.samples.hugging_face import is_stored, read_fields
 from solvent.ml.samples.parts import Array, as_array, field_names, parts_of
+from solvent.ml.samples.recording import seeded
 from solvent.ml.training.data_errors import DataMalformed
 from solvent.ml.training.large_arrays import room_for
 
@@ -30,76 +32,98 @@ READ_AGAIN, READINGS, PATIENCE = 16, 40, 2.0
 """The samples, repeats and time limit in seconds of the check for random augmentation, which may be rare."""
 
 
-def behind_collates(*given: Any) -> list[Any]:
-    """Replace loaders that have a custom ``collate_fn`` by their collated samples, padded to the longest."""
-    parts = {place: Collated(_loaded(one), one.collate_fn) for place, one in enumerate(given) if has_collate(one)}
-    longest = find_longest([*parts.values()])
-    return [
-        Collated(parts[place].samples, parts[place].collate, longest) if place in parts else one
-        for place, one in enumerate(given)
-    ]
-
-
 def read_samples(data: Any) -> dict[str, Array]:
     """Read all samples of a dataset, loader, list or ``datasets.Dataset`` as fields. Raises `DataMalformed`."""
     if isinstance(data, DataLoader):
         return read_samples(_loaded(data))
     if isinstance(data, IterableDataset):
-        raise DataMalformed(
-            f"{type(data).__name__} is a stream, but a task needs all samples in advance: pass "
-            "list(itertools.islice(stream, COUNT))"
-        )
+        return _read_each(list(data))
     if is_stored(data):
         return read_fields(data)
-    if isinstance(data, TensorDataset) and type(data).__getitem__ is TensorDataset.__getitem__:
+    if _is_tensors(data):
         return dict(zip(field_names(len(data.tensors)), map(as_array, data.tensors), strict=True))
-    if not hasattr(data, "__len__") or not len(data):
-        raise DataMalformed(f"{type(data).__name__} has no samples, or no length: define __len__")
-    _refuse_random(data)
-    if isinstance(data, Collated):
-        data.refuse_mixing(_spread_rows(data))
     return _read_each(data)
 
 
+def _is_tensors(data: Any) -> bool:
+    return isinstance(data, TensorDataset) and type(data).__getitem__ is TensorDataset.__getitem__
+
+
 def _loaded(loader: DataLoader[Any]) -> Any:
-    """Return a loader's dataset, provided that the loader only batches it."""
-    sampler = loader.sampler
-    if type(sampler) is SubsetRandomSampler and loader.batch_size is not None:
-        return Subset(loader.dataset, [int(row) for row in sampler.indices])
-    plain = isinstance(sampler, SequentialSampler) or (isinstance(sampler, RandomSampler) and not sampler.replacement)
-    if loader.batch_size is None or not plain:
-        name = type(sampler if loader.batch_size is not None else loader.batch_sampler).__name__
-        raise DataMalformed(
-            f"the DataLoader's sampler {name} is not supported, because a task shuffles all samples itself: pass the "
-            "dataset, or a torch.utils.data.Subset of it"
-        )
-    return loader.dataset
+    """Return the samples of a loader, each as it is in a batch of its own."""
+    samples = loader.dataset
+    if type(loader.sampler) is SubsetRandomSampler:
+        samples = Subset(samples, [int(row) for row in loader.sampler.indices])
+    return samples if loader.collate_fn is default_collate else Collated(samples, loader.collate_fn)
 
 
-def _spread_rows(data: Any) -> list[int]:
-    """Pick rows from across the data, since only a part may be augmented."""
-    return sorted({place * (len(data) - 1) // (READ_AGAIN - 1) for place in range(READ_AGAIN)})
+def is_plain_shuffle(loader: DataLoader[Any]) -> bool:
+    """Return whether a loader takes each sample once in an epoch, in a random order."""
+    sampler: Any = loader.sampler
+    if type(loader).__iter__ is not DataLoader.__iter__ or loader.batch_size is None:
+        return False
+    if type(sampler) is RandomSampler:
+        return not sampler.replacement and len(sampler) == len(loader.dataset)  # type: ignore[arg-type]
+    return type(sampler) is SubsetRandomSampler
 
 
-def _refuse_random(data: Any) -> None:
+def has_fixed_samples(data: Any) -> bool:
+    """Return whether the samples of a dataset or a loader have one shape, and are the same in every batch."""
+    samples = _loaded(data) if isinstance(data, DataLoader) else data
+    if is_stored(samples) or _is_tensors(samples) or not hasattr(samples, "__len__") or not len(samples):
+        return True
+    rows = sorted({place * (len(samples) - 1) // (READ_AGAIN - 1) for place in range(READ_AGAIN)})  # from all parts
+    with seeded(0):
+        if not isinstance(samples, Collated):
+            is_single = isinstance(data, DataLoader) and data.batch_size == 1  # its samples need not stack
+            return _is_repeatable(samples, rows) and (not is_single or _has_one_shape(samples))
+        try:
+            return _is_repeatable(samples, rows) and _has_one_shape(samples) and not _mixes(samples, rows)
+        except Exception:
+            return False
+
+
+def _is_repeatable(data: Any, rows: list[int]) -> bool:
     until = monotonic() + PATIENCE
-    first = {row: deepcopy(parts_of(data[row])) for row in _spread_rows(data)}  # a reading may change them in place
+    first = {row: deepcopy(parts_of(data[row])) for row in rows}  # a reading may change them in place
     for reading in range(READINGS):
         if reading and monotonic() > until:
-            return
+            break
         for row, parts in first.items():
             again = parts_of(data[row])
-            for name, part in parts.items():
-                if part.shape != again[name].shape or part.tobytes() != again[name].tobytes():
-                    raise DataMalformed(
-                        f"{name}[{row}] differs each time it is read, but samples are read only once: remove random "
-                        "augmentation from the dataset, or move it into the model's forward(), where it runs at every "
-                        "step"
-                    )
+            if any(
+                one.shape != again[name].shape or one.tobytes() != again[name].tobytes() for name, one in parts.items()
+            ):
+                return False
+    return True
+
+
+def _has_one_shape(data: Any) -> bool:
+    shapes = ({name: one.shape for name, one in parts_of(data[row]).items()} for row in range(len(data)))
+    first = next(shapes)
+    return all(one == first for one in shapes)
+
+
+def _mixes(data: Collated, rows: list[int]) -> bool:
+    """Return whether a collated sample depends on the others in its batch, at least sometimes."""
+    alone, until = [data[row] for row in rows], monotonic() + PATIENCE
+    for reading in range(READINGS):
+        if reading and monotonic() > until:
+            break
+        for name, together in data.batch(rows).items():
+            if together.dtype.kind in "biuf" and not _is_near(together, np.stack([one[name] for one in alone])):
+                return True
+    return False
+
+
+def _is_near(one: Array, other: Array) -> bool:
+    return one.shape == other.shape and np.allclose(one, other, rtol=1e-4, atol=1e-5, equal_nan=True)
 
 
 def _read_each(data: Any) -> dict[str, Array]:
     """Fill one array per field, sample by sample. The first sample sets the shapes and dtypes."""
+    if not hasattr(data, "__len__") or not len(data):
+        raise DataMalformed(f"{type(data).__name__} has no samples, or no length: define __len__")
     fields = {name: room_for((len(data), *part.shape), part.dtype) for name, part in parts_of(data[0]).items()}
     for row in range(len(data)):
         parts = parts_of(data[row])

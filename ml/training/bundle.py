@@ -226,6 +226,11 @@ class Bundle:
         """Return a note on how the comparison's PyTorch run differed from the user's code, if it did."""
         return str(self._comparison().get("note", ""))
 
+    @property
+    def padding(self) -> float:
+        """Return the share of the samples' tokens, or of a recording's rows, that are padding."""
+        return float(self._comparison().get("padding", 0))
+
     def _comparison(self) -> dict[str, Any]:
         path = self.folder / COMPARISON_FILE
         return dict(json.loads(path.read_bytes())) if path.is_file() else {}
@@ -425,9 +430,9 @@ def save_home(folder: Path, weights: Mapping[str, np.ndarray]) -> None:
     write_atomically(folder / HOME_FILE, encode_tensors(weights), PRIVATE)
 
 
-def save_comparison(folder: Path, steps: int, note: str = "") -> None:
-    """Save the number of steps on which a bundle's program matched PyTorch, and the comparison's note."""
-    write_atomically(folder / COMPARISON_FILE, json.dumps({"steps": steps, "note": note}).encode())
+def save_comparison(folder: Path, steps: int, note: str = "", padding: float = 0) -> None:
+    """Save the number of steps on which a bundle's program matched PyTorch, the notes, and the share of padding."""
+    write_atomically(folder / COMPARISON_FILE, json.dumps({"steps": steps, "note": note, "padding": padding}).encode())
 
 
 def save_bundle(

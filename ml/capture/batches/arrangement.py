@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 
+import numpy as np
 import torch
 from torch import Tensor
 
@@ -42,6 +43,10 @@ class Arrangement:
     """The fields that are one number per batch, which each of its samples repeats."""
     is_whole: bool = False
     """Whether a sample is a whole batch, because the fields differ in their first dimension."""
+    is_packed: bool = False
+    """Whether a sample is several sequences, with ``position_ids`` in place of ``attention_mask``."""
+    as_samples: Callable[[Fields], Fields] = dict
+    """Gives the rows of any other batch, such as a held-out one, the shape of the samples."""
     padding: float = 0.0
     """The share of the stored tokens, or rows, that are padding."""
     notes: tuple[str, ...] = ()
@@ -53,6 +58,26 @@ class Arrangement:
         """Return the batch of a step, as the program reads it."""
         rows = self.order[step * self.batch_size : (step + 1) * self.batch_size]
         return {name: array[rows] for name, array in self.data.fields.items()}
+
+
+def count_rows(fields: Fields) -> int:
+    """Return the number of rows of a batch. A field may have a multiple of them, as pairs do."""
+    return min((len(array) for array in fields.values() if array.ndim), default=1)
+
+
+def count_elements(fields: Fields) -> int:
+    """Return the size of a batch."""
+    return sum(array.size for array in fields.values())
+
+
+def take_rows(fields: Fields, rows: Sequence[int] | Array) -> dict[str, Array]:
+    """Copy some rows of a batch, from each of the blocks of a field that has several."""
+    count = count_rows(fields)
+
+    def take(array: Array) -> Array:
+        return array[np.add.outer(np.arange(0, len(array) - count + 1, count), rows).reshape(-1)]
+
+    return {name: take(array) if array.ndim else array for name, array in fields.items()}
 
 
 def store(recording: Recording, updates: Sequence[Sequence[Step]]) -> Arrangement:
@@ -96,6 +121,7 @@ class BatchObjective(Objective):
             loss,
             tuple(Argument(name, name) for name in names),
             (),
+            hints=frozenset({"labels"}),
             types={name: getattr(torch, kind) for name, kind in arranged.data.types.items()},
             scalars=arranged.scalars,
             is_whole=arranged.is_whole,

@@ -13,11 +13,11 @@ from torch import nn
 from torch.optim.lr_scheduler import LRScheduler
 
 from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, DEFAULT_STEPS, Supervised, TrainingConfig
+from solvent.ml.capture.frontends.loaders import record_source
 from solvent.ml.capture.optim.schedules import choose_interval
 from solvent.ml.capture.trace.objective import Loss
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data
-from solvent.ml.training.data import Dataset
 
 
 class WrongLength(TaskFileError):
@@ -37,11 +37,13 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     schedule_interval: str | None = None,
     validation: Any = None,
     target: str | None = None,
+    seed: int | None = None,
     **settings: Any,
 ) -> TrainingConfig:
     """Load the data, and return the `TrainingConfig` of a model, its loss and its optimizer.
 
-    The arguments are those of `solvent.train`. ``settings`` are further fields of `TrainingConfig`.
+    The arguments are those of `solvent.train`. ``settings`` are further fields of `TrainingConfig`. If the batches
+    are recorded, their random numbers follow from ``seed``, by default the one that PyTorch was last given.
 
     :raises TaskFileError: if the objects or settings are invalid.
     :raises DataMissing: if the data cannot be found.
@@ -52,35 +54,26 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     if not isinstance(model, nn.Module) or not (loss is None or callable(loss)):
         given = ", ".join(type(one).__name__ for one in (model, loss, optimizer))
         raise TaskFileError(f"expected (model, loss or None, optimizer) as the first arguments, got ({given})")
-    train, test = read_samples(data, validation, target)
-    batch_size = choose_batch_size(batch_size, data, len(train))
-    steps = count_steps(epochs, len(train), batch_size) if epochs is not None else steps or DEFAULT_STEPS
+    if epochs is not None and epochs <= 0:
+        raise WrongLength(f"`epochs` must be positive, got {epochs}")
+    steps = None if epochs is not None else steps or DEFAULT_STEPS
     settings |= {name: list(value) for name, value in settings.items() if isinstance(value, Iterator)}
+    settings["source_file"] = getattr(sys.modules["__main__"], "__file__", None)  # a notebook has none
+    trainer = Supervised(model, loss, optimizer, () if scheduler is None else (scheduler,))
+    source = call_source(data) if validation is None else (call_source(data), call_source(validation))
+    if recorded := record_source(source, batch_size, steps, epochs, torch.initial_seed() if seed is None else seed):
+        interval = choose_interval(schedule_interval, epochs or 0, recorded.steps, recorded.epoch)
+        return recorded.configure(trainer, interval=interval, **settings)
+    with stage("loading the data"):
+        train, test = load_data(source, Path(), target)
+    batch_size = batch_size or find_batch_size(source) or min(DEFAULT_BATCH_SIZE, len(train))
+    steps = steps or math.ceil((epochs or 0) * len(train) / batch_size)
     return TrainingConfig(
-        trainer=Supervised(model, loss, optimizer, () if scheduler is None else (scheduler,)),
+        trainer=trainer,
         train=train,
         test=test,
         steps=steps,
         batch_size=batch_size,
         interval=choose_interval(schedule_interval, epochs or 0, steps, max(1, len(train) // batch_size)),
-        source_file=getattr(sys.modules["__main__"], "__file__", None),  # a notebook has none
         **settings,
     )
-
-
-def read_samples(data: Any, validation: Any, target: str | None) -> tuple[Dataset, Dataset]:
-    """Load (train, test). Without ``validation``, a file or folder holds out a part of its own."""
-    with stage("loading the data"):
-        return load_data(data if validation is None else (call_source(data), call_source(validation)), Path(), target)
-
-
-def count_steps(epochs: float, samples: int, batch_size: int) -> int:
-    """Convert epochs to steps. Raises `WrongLength`."""
-    if epochs <= 0:
-        raise WrongLength(f"`epochs` must be positive, got {epochs}")
-    return math.ceil(epochs * samples / batch_size)
-
-
-def choose_batch_size(given: int | None, data: Any, samples: int) -> int:
-    """Choose the given size, else the loader's, else the default, or all samples if they are fewer."""
-    return given or find_batch_size(data) or min(DEFAULT_BATCH_SIZE, samples)

@@ -2,13 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import torch
-from torch import Tensor, nn
+from torch import nn
 
-from solvent.ml.capture.batches.arrangement import BatchObjective, store
+from solvent.ml.capture.batches.arrangement import BatchObjective
+from solvent.ml.capture.batches.arranging import arrange
+from solvent.ml.capture.batches.packing import without_cache
+from solvent.ml.capture.batches.probe import BatchLoss
 from solvent.ml.capture.config import Supervised, TrainingConfig
 from solvent.ml.samples.recording import Recording
 
@@ -16,7 +18,7 @@ from solvent.ml.samples.recording import Recording
 def from_recording(
     recording: Recording,
     model: nn.Module,
-    loss: Callable[[nn.Module, dict[str, Any]], Tensor],
+    loss: BatchLoss,
     optimizer: torch.optim.Optimizer,
     **settings: Any,
 ) -> TrainingConfig:
@@ -27,7 +29,8 @@ def from_recording(
     :raises DataMalformed: if the batches cannot be brought to one shape.
     """
     updates = recording.updates
-    arranged = store(recording, [[(one.weight, one.fields.copy) for one in update.batches] for update in updates])
+    arranged = arrange(recording, model, loss, optimizer)
+    loss = without_cache(loss) if arranged.is_packed else loss
     momenta = [update.momenta for update in updates]
     return TrainingConfig(
         trainer=Supervised(model, BatchObjective.of(loss, arranged), optimizer),

@@ -62,6 +62,13 @@ class MicroSteps:
         return own | ({RECORDED: np.zeros(len(self))} if self.is_recorded else {})
 
 
+def without_accumulation(names: Sequence[str], table: np.ndarray) -> np.ndarray:
+    """Return the step scalars with which the same program makes each update from one batch, with weight 1."""
+    rows = table[table[:, names.index(ENDS)] != 0] if ENDS in names else table.copy()
+    rows[:, [name == WEIGHT for name in names]] = 1
+    return rows
+
+
 def list_accumulators(settings: Optimizer) -> dict[str, Shape]:
     """Return the names and shapes of all accumulators that a program may need."""
     shapes: dict[str, Shape] = {f"{ACCUMULATED}.{name}": settings.shapes[name] for name in settings.trained}

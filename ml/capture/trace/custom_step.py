@@ -119,7 +119,7 @@ def capture_loop(
     return CapturedTask(
         train=train,
         init=init,
-        evaluation=_evaluation_program(loop, fields, evaluation_batch or batch_size),
+        evaluation=evaluation_program(loop, fields, evaluation_batch or batch_size),
         scalar_names=tuple(settings.columns),
         scalars=settings.table(),
         model_tensors={f"model.{name}": name for name in sorted(loop.own_tensors)},
@@ -248,7 +248,7 @@ def _giving(optimizers: Sequence[torch.optim.Optimizer], traced: Mapping[int, Te
 # -- What the model predicts ------------------------------------------------------------------------------------------
 
 
-def _evaluation_program(loop: Loop, fields: Sequence[Field], batch_size: int) -> Program:
+def evaluation_program(loop: Loop, fields: Sequence[Field], batch_size: int) -> Program:
     """Build the evaluation program from the first trained model, if it accepts the data."""
     trained = {id(one) for optimizer in loop.optimizers for group in optimizer.param_groups for one in group["params"]}
     for model in loop.parts.models if batch_size != NO_EVALUATION else ():

@@ -11,6 +11,7 @@ from contextlib import contextmanager, redirect_stdout
 from dataclasses import dataclass, replace
 from io import StringIO
 from typing import Any
+from unittest import mock
 
 import numpy as np
 import torch
@@ -58,6 +59,8 @@ class Loop(Trainable):
     constants: tuple[Tensor, ...] = ()
     within: tuple[Any, ...] = ()
     """The user's objects behind a ``function`` that is not the user's."""
+    backward_passes: int = 0
+    """How often a step calls ``backward()``."""
 
     @property
     def tensors(self) -> dict[str, Tensor]:
@@ -112,7 +115,8 @@ class Loop(Trainable):
         with putting_back(self), answering_steps([*self.optimizers, *self.parts.schedulers], listening), outside:
             before = {name: tensor.detach().clone() for name, tensor in self.own_tensors.items()}
             rates = self._rates_now()
-            self._run(given)
+            with mock.patch.object(torch.autograd, "backward", wraps=torch.autograd.backward) as backward:
+                self._run(given)
             if self._rates_now() != rates:
                 raise ObjectiveError(RATES_IN_A_STEP)
             is_same = all(torch.equal(tensor, before[name]) for name, tensor in self.own_tensors.items())
@@ -126,7 +130,13 @@ class Loop(Trainable):
             called += self.parts.schedulers
         with putting_back(self):
             courses = run_schedules(self.parts.schedulers, self.optimizers, called, steps, interval)
-        return replace(self, order=tuple(called), courses=tuple(courses), constants=tuple(outside.found))
+        return replace(
+            self,
+            order=tuple(called),
+            courses=tuple(courses),
+            constants=tuple(outside.found),
+            backward_passes=backward.call_count,
+        )
 
     @property
     def objects(self) -> list[Any]:

@@ -12,11 +12,9 @@ import torch
 from torch.nn.utils.rnn import pad_sequence
 from torch.utils.data import (
     DataLoader,
-    IterableDataset,
     Subset,
     SubsetRandomSampler,
     TensorDataset,
-    WeightedRandomSampler,
 )
 
 from solvent.ml.samples.sources import TaskFileError, load_data
@@ -97,21 +95,6 @@ def test_a_dataset_stays_what_it_is(tmp_path: Path) -> None:
     assert load_data(lambda: (given, {}), tmp_path)[0] is given
 
 
-def test_a_loader_pads_texts_to_the_longest_of_all(tmp_path: Path) -> None:
-    def collate(texts: list[torch.Tensor]) -> dict[str, torch.Tensor]:
-        texts.sort(key=len, reverse=True)  # as for packed sequences
-        return {
-            "words": pad_sequence(texts, batch_first=True, padding_value=9),
-            "length": torch.tensor(list(map(len, texts))),
-        }
-
-    loaders = (DataLoader(some, batch_size=2, shuffle=True, collate_fn=collate) for some in (TEXTS, TEXTS[:2]))
-    train, test = load_data(tuple(loaders), tmp_path)
-    assert train.fields["words"][:3].tolist() == [[1, 2, 9, 9], [1, 2, 3, 9], [1, 2, 3, 4]]
-    assert test.fields["words"].tolist() == [[1, 2, 9, 9], [1, 2, 3, 9]]
-    assert train.fields["length"].tolist() == [2, 3, 4, 2, 3, 4, 2, 3]
-
-
 def test_a_sample_may_be_one_tensor(tmp_path: Path) -> None:
     train, _ = load_data(Samples(lambda row: PAIR[0][row]), tmp_path)
     assert list(train.fields) == ["input"]
@@ -124,30 +107,14 @@ def test_a_tuple_of_inputs_stays_apart_as_in_a_loader(tmp_path: Path) -> None:
     assert np.array_equal(train.fields["input2"], -X)
 
 
-class Noisy(TensorDataset):
-    def __getitem__(self, row: int) -> Any:
-        return self.tensors[0][row] + torch.rand(3), self.tensors[1][row]
-
-
-class Stream(IterableDataset[Any]):
-    def __iter__(self) -> Any:
-        return iter([(1.0, 2)])
-
-
 @pytest.mark.parametrize(
     ("data", "words"),
     [
-        (Samples(lambda row: (torch.rand(3), 1)), r"input\[0\] differs each time it is read"),
         (Samples(lambda row: (np.zeros(3 + (row == 5)), 1)), r"input\[5\] has shape \[4\], .* \[3\]"),
         (Samples(lambda row: (1.0, 0 if row < 6 else 0.5)), r"target\[6\] is float64, .* int64"),
         (Samples(lambda row: (1.0,) * (2 + (row == 4))), r"sample 4 .* input1, input2, target, but"),
-        (TensorDataset(*PAIR) + Noisy(*PAIR), r"input\[8\] differs each time"),
-        (Noisy(*PAIR), r"input\[0\] differs each time"),
-        (DataLoader(list(X), collate_fn=lambda rows: rows - np.mean(rows, 0)), "depends on the other samples"),
-        (Stream(), "Stream is a stream"),
-        (DataLoader(TensorDataset(*PAIR), sampler=WeightedRandomSampler([1.0] * 8, 4)), "WeightedRandomSampler"),
         (DataLoader(TensorDataset(*PAIR), collate_fn=len), "a sample .* got int"),
-        (DataLoader(TEXTS, collate_fn=lambda texts: pad_sequence(texts)), r"input of shape \[2, 1\] for 1 samples"),
+        (DataLoader(TEXTS, collate_fn=lambda texts: pad_sequence(texts)), r"input of shape \[2, 1\] for 1 sample"),
         ({"x": [[1, 2], [3]], "y": [0, 1]}, "different lengths"),
         ({"x": X, "y": Y[:7]}, "same number of samples"),
         ({"x": X, "y": 3}, "y is a scalar"),

@@ -1,0 +1,187 @@
+"""The choice of how a recording's batches get one shape: as they are, packed, or padded and filled."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from contextlib import nullcontext
+from dataclasses import replace
+from functools import partial
+
+import numpy as np
+import torch
+from torch import nn
+from torch.nn.modules.batchnorm import _BatchNorm
+
+from solvent.ml.capture.batches.arrangement import Arrangement, Fields, Step, count_elements, count_rows, store
+from solvent.ml.capture.batches.filling import Filling, borrow_rows, choose_filling
+from solvent.ml.capture.batches.packing import MASK, TOKENS, Packing, choose_packing, list_spans, plan_packing
+from solvent.ml.capture.batches.padding import Padding, choose_padding, find_shapes, observe_padding
+from solvent.ml.capture.batches.probe import BatchLoss, Probe, probing
+from solvent.ml.capture.builder import Shape
+from solvent.ml.progress import stage
+from solvent.ml.samples.recording import Recording
+from solvent.ml.training.data import Dataset
+from solvent.ml.training.data_errors import DataMalformed
+
+NOTABLE = 0.25
+"""The share of padding in fixed samples from which it is pointed out."""
+PLAIN = "{:.0%} of the tokens are padding, which costs as much as text."
+PADDED = (
+    "{names} padded to the longest of all batches, which {effect}: make the model ignore padding, as with an attention "
+    "mask, or pad all batches to one length."
+)
+BORROWED = (
+    "{count:,} of {total:,} batches have fewer than {size:,} rows, and are filled with rows of another batch, because "
+    "{reason}; drop_last=True leaves them out."
+)
+REPEATED = (
+    "{count:,} of {total:,} batches have fewer than {size:,} rows, which are repeated: the gradients are the same, but "
+    "batch norm's running variance differs slightly; drop_last=True leaves them out."
+)
+
+
+def arrange(
+    recording: Recording, model: nn.Module, loss: BatchLoss, optimizer: torch.optim.Optimizer, *, may_pack: bool = True,
+    held_out: Sequence[Fields] = (),
+) -> Arrangement:  # fmt: skip
+    """Return the cheapest steps that train as a recording does. The user's objects are not changed.
+
+    ``held_out`` batches must fit the shape too. Raises `DataMalformed` if the batches cannot have one shape.
+    """
+    batches = [one.fields for one in recording.batches]
+    _require_rows(batches)
+    shapes = find_shapes([*batches, *held_out])
+    may_weigh = not optimizer._optimizer_step_pre_hooks and not optimizer._optimizer_step_post_hooks
+    may_pack = may_pack and may_weigh and plan_packing(recording.updates, model, is_sum=True) is not None
+    is_alike = not shapes and len(set(map(count_rows, batches))) == 1
+    checking = probing(recording, model, loss, optimizer) if may_pack or not is_alike else nullcontext()
+    with stage("arranging the batches"), checking as probe:
+        packing = choose_packing(recording.updates, probe) if may_pack and probe else None
+        if packing is not None:
+            return _pack(recording, packing, held_out)
+        return pad(recording, shapes, probe, may_weigh)
+
+
+def arrange_unchecked(recording: Recording, held_out: Sequence[Fields] = ()) -> Arrangement:
+    """Return one step for each update, for a custom step: it has no loss of a batch with which to check padding."""
+    batches = [one.fields for one in recording.batches]
+    _require_rows(batches)
+    return pad(recording, find_shapes([*batches, *held_out]), None, may_weigh=False)
+
+
+def _require_rows(batches: Sequence[Fields]) -> None:
+    """Raise `DataMalformed` unless the first dimension of every field counts rows."""
+    if not count_elements(batches[0]):
+        raise DataMalformed("a batch holds no tensor: tokenize texts, and convert images, in the dataset or collate_fn")
+    for name in (name for name, array in batches[0].items() if array.ndim):
+        sizes = {(len(one[name]), count_rows(one)) for one in batches}
+        if not all(rows for _, rows in sizes):
+            raise DataMalformed("a batch is empty: leave it out in the sampler or in collate_fn")
+        if len(sizes) > 1 and (
+            len({size / rows for size, rows in sizes}) > 1 or any(size % rows for size, rows in sizes)
+        ):
+            size, rows = max(sizes)
+            raise DataMalformed(
+                f"the first dimension of {name} is {size} in a batch of {rows} rows, and varies: it must be the batch "
+                "(for pad_sequence, pass batch_first=True)"
+            )
+
+
+def _pack(recording: Recording, packing: Packing, held_out: Sequence[Fields]) -> Arrangement:
+    longest = max((span.length for fields in held_out for span in list_spans(fields)), default=0)
+    packing = replace(packing, length=max(packing.length, longest))
+    arranged = store(recording, [packing.apply(update) for update in recording.updates])
+    tokens = sum(span.length for batch in recording.batches for span in list_spans(batch.fields))
+
+    def as_samples(fields: Fields) -> Fields:
+        rows = [packing.join(fields, [span]) for span in list_spans(fields)]
+        return {
+            name: np.concatenate([one[:0], *(row[name] for row in rows)])
+            for name, one in packing.join(fields, []).items()
+        }
+
+    padding = 1 - tokens / (len(arranged.steps) * packing.length)
+    return replace(arranged, is_packed=True, as_samples=as_samples, padding=padding)
+
+
+def pad(recording: Recording, shapes: Mapping[str, Shape], probe: Probe | None, may_weigh: bool) -> Arrangement:
+    """Pad the fields to ``shapes``, and fill batches that have fewer rows. What changes the training gets a note."""
+    batches = [one.fields for one in recording.batches]
+    size = max(map(count_rows, batches))
+    checked = choose_padding(batches, shapes, probe) if shapes and probe else None
+    padding = checked or observe_padding(batches, shapes)
+    fillings = _choose_fillings(batches, size, probe, may_weigh) if probe else {}
+    has_norms = probe and any(isinstance(one, _BatchNorm) and one.training for one in probe.model.modules())
+    full = next(one for one in batches if count_rows(one) == size)
+    updates, inexact, borrowed, repeated = list[list[Step]](), set[int](), 0, 0
+    for number, update in enumerate(recording.updates):
+        updates.append([])
+        for batch in update.batches:
+            fields, rows = batch.fields, count_rows(batch.fields)
+            if rows == size:
+                full, steps = fields, [(1.0, fields.copy)]
+            elif filling := fillings.get(_kind(rows, size)):
+                steps, repeated = filling.apply(fields, size), repeated + bool(has_norms)
+            else:
+                steps, borrowed = [(1.0, partial(_borrow, padding, fields, full))], borrowed + 1
+            updates[-1] += [(batch.weight * weight, lambda make=make: padding.apply(make())) for weight, make in steps]
+            is_padded = any(fields[name].shape[1:] != shape for name, shape in shapes.items())
+            if (is_padded and not checked) or (rows < size and (has_norms or not fillings.get(_kind(rows, size)))):
+                inexact.add(number)
+    names = f"{', '.join(shapes)} {'are' if len(shapes) > 1 else 'is'}"
+    reason = "the loss is not a mean or a sum over single rows" if probe and may_weigh else "a step has one shape"
+    notes = [
+        PADDED.format(names=names, effect="changes the loss" if probe else "may change the loss")
+        if shapes and not checked
+        else "",
+        BORROWED.format(count=borrowed, total=len(batches), size=size, reason=reason) if borrowed else "",
+        REPEATED.format(count=repeated, total=len(batches), size=size) if repeated else "",
+    ]
+    arranged = store(recording, updates)
+    used = sum(measure_tokens(one, shapes)[0] for one in batches)
+    share = 1 - used / max(1, len(arranged.steps) * measure_tokens(padding.apply(full), shapes)[1])
+    return replace(
+        arranged, as_samples=padding.apply, padding=share, notes=tuple(filter(None, notes)), inexact=frozenset(inexact)
+    )
+
+
+def _borrow(padding: Padding, short: Fields, full: Fields) -> Fields:
+    return borrow_rows(padding.apply(short), padding.apply(full))
+
+
+def _kind(rows: int, size: int) -> tuple[bool, bool]:
+    """Return what decides how a batch can be filled: whether repeating it does, and whether it may be pairs."""
+    return size % rows == 0, rows % 2 == 0
+
+
+def _choose_fillings(
+    batches: Sequence[Fields], size: int, probe: Probe, may_weigh: bool
+) -> dict[tuple[bool, bool], Filling | None]:
+    """Check one batch of each kind: the smallest of those with the most rows, since one row shows little."""
+    ranked = sorted(batches, key=lambda one: (-count_rows(one), count_elements(one)))
+    short = {_kind(count_rows(one), size): one for one in reversed(ranked) if count_rows(one) < size}
+    return {kind: choose_filling(one, ranked[0], probe, may_weigh) for kind, one in short.items()}
+
+
+def describe_batches(arranged: Arrangement | None, data: Dataset) -> tuple[float, str]:
+    """Return the share of padding in a training's samples, and what its price should say about them."""
+    if arranged is None:
+        used, stored = measure_tokens(data.fields, {})
+        return 1 - used / stored, PLAIN.format(1 - used / stored) if used < (1 - NOTABLE) * stored else ""
+    updates, steps = len(arranged.recording.updates), len(arranged.steps)
+    size = sum(array.nbytes for array in data.fields.values())
+    shown = f"{size / 1e6:,.1f} MB" if size >= 1e5 else f"{size / 1e3:,.1f} kB"
+    packed = f", packed into rows of {data.fields[TOKENS].shape[1]:,} tokens" if arranged.is_packed else ""
+    split = f" Its {updates:,} updates take {steps:,} steps of the program." if steps > updates else ""
+    note = (
+        f"Trains on the recorded batches, in order{packed}: {shown} to upload, {arranged.padding:.0%} padding.{split}"
+    )
+    return arranged.padding, " ".join([note, *arranged.notes])
+
+
+def measure_tokens(fields: Fields, shapes: Mapping[str, Shape]) -> tuple[int, int]:
+    """Return how many positions of a batch are not padding, and how many it has; rows, if it has no sequences."""
+    if masks := [array for name, array in fields.items() if name.endswith(MASK) and array.ndim == 2]:
+        return sum(map(np.count_nonzero, masks)), sum(mask.size for mask in masks)
+    size = max((fields[name].size for name in shapes), default=count_rows(fields))
+    return size, size

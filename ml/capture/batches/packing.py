@@ -1,0 +1,189 @@
+"""Packing for causal language models: the sequences of an update, without padding, in a few rows of one length.
+
+Each row is a step. ``position_ids`` start again with each sequence, from which models of Hugging Face mask attention
+between them. A row is as long as the longest sequence or little more, so attention does not grow with the batch size.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from functools import partial
+from typing import Any
+from unittest import mock
+
+import numpy as np
+from torch import Tensor, nn
+
+from solvent.ml.capture.batches.arrangement import Fields, Step, count_elements, take_rows
+from solvent.ml.capture.batches.padding import IGNORED
+from solvent.ml.capture.batches.probe import BatchLoss, Probe, agree
+from solvent.ml.samples.recording import MicroBatch, Update
+
+TOKENS, LABELS, MASK, POSITIONS = "input_ids", "labels", "attention_mask", "position_ids"
+STRETCHES = (1, 1.125, 1.25, 1.5, 2, 3, 4)
+"""The lengths of a row that are tried, as multiples of the longest sequence."""
+ESTIMATED = 200
+"""About how many updates are packed to choose the length."""
+STEP_TOKENS = 8
+"""What a step costs beside its tokens, in tokens: mostly the optimizer."""
+WORTHWHILE = 0.9
+"""The largest cost of packed rows, relative to padded batches, at which they are used."""
+
+
+@dataclass(frozen=True, slots=True)
+class Span:
+    """A sequence: ``length`` tokens of a batch's row from ``start`` on, which end with the last of its ``labels``."""
+
+    fields: Fields
+    row: int
+    start: int
+    length: int
+    labels: int
+
+
+@dataclass(frozen=True)
+class Packing:
+    """Rows of ``length`` tokens. The loss is a sum over tokens (``is_sum``), or else each micro-batch's mean."""
+
+    length: int
+    is_sum: bool
+
+    def apply(self, update: Update) -> list[Step]:
+        """Return the steps of an update."""
+        steps = list[Step]()
+        for first, spans in self._group(update):
+            labels = sum(span.labels for span in spans)
+            for row in _fit(spans, self.length):
+                share = 1 if self.is_sum or not labels else sum(span.labels for span in row) / labels
+                steps.append((first.weight * share, partial(self.join, first.fields, row)))
+        return steps
+
+    def _group(self, update: Update) -> list[tuple[MicroBatch, list[Span]]]:
+        """Group the sequences whose tokens count alike, each group with its first micro-batch."""
+        groups: dict[Any, tuple[MicroBatch, list[Span]]] = {}
+        for place, batch in enumerate(update.batches):
+            scalars = (one.item() for one in batch.fields.values() if not one.ndim)
+            key = (batch.weight, *scalars) if self.is_sum else place
+            groups.setdefault(key, (batch, []))[1].extend(list_spans(batch.fields))
+        return list(groups.values())
+
+    def join(self, like: Fields, spans: Sequence[Span]) -> Fields:
+        """Put sequences into one row. What remains of it is another sequence, without labels."""
+        row = {name: np.zeros((1, self.length), one.dtype) if one.ndim else one for name, one in like.items()}
+        row.pop(MASK, None)
+        row[LABELS][:], end = IGNORED, 0
+        for span in spans:
+            for name in (name for name, one in row.items() if one.ndim):
+                row[name][0, end : end + span.length] = span.fields[name][span.row, span.start :][: span.length]
+            row[LABELS][0, end] = IGNORED  # or the sequence before it would predict it
+            end += span.length
+        lengths = [*(span.length for span in spans), self.length - end]
+        return row | {POSITIONS: np.concatenate([np.arange(length) for length in lengths])[None]}
+
+
+def _fit(spans: Sequence[Span], length: int) -> list[list[Span]]:
+    """Distribute sequences over at least one row, by first fit in order of decreasing length."""
+    rows, free = [list[Span]()], [length]
+    for span in sorted(spans, key=lambda one: -one.length):
+        place = next((place for place, room in enumerate(free) if room >= span.length), len(rows))
+        if place == len(rows):
+            rows.append([])
+            free.append(length)
+        rows[place].append(span)
+        free[place] -= span.length
+    return rows
+
+
+def list_spans(fields: Fields) -> Iterator[Span]:
+    """Yield the sequences of a batch that have labels."""
+    for row, labels in enumerate(fields[LABELS]):
+        starts = [int(fields[MASK][row].argmax())] if MASK in fields else [0]
+        if POSITIONS in fields and MASK not in fields:
+            starts = np.flatnonzero(fields[POSITIONS][row] == 0).tolist()
+        for start, end in zip(starts, [*starts[1:], len(labels)], strict=True):
+            if len(labelled := np.flatnonzero(labels[start + 1 : end] != IGNORED)):
+                yield Span(fields, row, start, int(labelled[-1]) + 2, len(labelled))
+
+
+def _is_packable(fields: Fields) -> bool:
+    """Return whether a batch is nothing but its spans: they hold all labels, no padding, and positions from 0."""
+    shapes = {one.shape for one in fields.values() if one.ndim}
+    if not {TOKENS, LABELS} <= fields.keys() or len(shapes) != 1 or fields[LABELS].ndim != 2:
+        return False
+    if POSITIONS in fields and MASK not in fields and fields[POSITIONS][:, 0].any():
+        return False
+    spans = list(list_spans(fields))
+    for span in spans:
+        for name, wanted in ((MASK, 1), (POSITIONS, np.arange(span.length))):
+            if name in fields and (fields[name][span.row, span.start :][: span.length] != wanted).any():
+                return False
+    return sum(span.labels for span in spans) == int((fields[LABELS][:, 1:] != IGNORED).sum())
+
+
+def plan_packing(updates: Sequence[Update], model: nn.Module, is_sum: bool) -> Packing | None:
+    """Return the cheapest packing, if the batches are a causal language model's and it costs less than padding."""
+    batches = [batch.fields for update in updates for batch in update.batches]
+    is_causal = any(getattr(layer, "is_causal", None) is True for layer in model.modules())
+    if not is_causal or not all(map(_is_packable, batches)):
+        return None
+    longest = max((span.length for fields in batches for span in list_spans(fields)), default=0)
+    config = next((layer.config for layer in model.modules() if hasattr(layer, "config")), None)
+    widths = getattr(config, "hidden_size", 1) * getattr(config, "num_hidden_layers", 1)
+    even = sum(one.numel() for one in model.parameters()) / (3 * widths)  # the length at which attention costs half
+
+    def cost(rows: int, length: int) -> float:
+        return STEP_TOKENS + rows * length * (1 + length / even)
+
+    most = max(longest, getattr(config, "max_position_embeddings", None) or longest)
+    some = updates[:: len(updates) // ESTIMATED + 1]
+    costs = {
+        packing: sum(len(packing.apply(update)) for update in some) * cost(1, packing.length)
+        for packing in (Packing(min(most, int(longest * stretch)), is_sum) for stretch in STRETCHES)
+    }
+    rows, length = np.max([fields[TOKENS].shape for fields in batches], axis=0)
+    padded, best = sum(len(update.batches) for update in some) * cost(rows, length), min(costs, key=costs.__getitem__)
+    return best if longest and costs[best] < WORTHWHILE * padded else None
+
+
+def choose_packing(updates: Sequence[Update], probe: Probe) -> Packing | None:
+    """Return a packing that is worthwhile, and leaves loss and gradients unchanged, if there is one."""
+    if plan_packing(updates, probe.model, is_sum=True) is None:
+        return None
+    batches = [batch.fields for update in updates for batch in update.batches]
+    labelled = (fields for fields in batches if (fields[LABELS][:, 1:] != IGNORED).any())
+    few = sorted(labelled, key=lambda fields: (MASK in fields and bool(fields[MASK].all()), count_elements(fields)))[:2]
+    scalars = {name: one for name, one in few[0].items() if not one.ndim}
+    few = [_take_unlike(fields) | scalars for fields in few]
+    groups = [list(list_spans(fields)) for fields in few]
+    spans = [span for group in groups for span in group]
+    row = Packing(sum(span.length for span in spans) + 1, is_sum=True).join(few[0], spans)
+    packed = replace(probe, loss=without_cache(probe.loss)).measure(row)
+    if packed is None or len(few) < 2:
+        return None
+    given = [probe.measure(fields) for fields in few]
+    shares = [sum(span.labels for span in group) / sum(span.labels for span in spans) for group in groups]
+    for is_sum in (bool(scalars), not scalars):  # a sum is usually divided by num_items_in_batch
+        if agree(packed, zip([1.0, 1.0] if is_sum else shares, given, strict=True)):
+            return plan_packing(updates, probe.model, is_sum)
+    return None
+
+
+def _take_unlike(fields: Fields) -> dict[str, np.ndarray]:
+    """Keep the rows of a batch's shortest and longest sequence."""
+    spans = sorted(list_spans(fields), key=lambda span: span.length)
+    return take_rows(fields, sorted({spans[0].row, spans[-1].row}))
+
+
+def without_cache(loss: BatchLoss) -> BatchLoss:
+    """Return a loss during which models keep no cache of keys and values: with one, they ignore where sequences end."""
+
+    def compute(model: nn.Module, batch: dict[str, Any]) -> Tensor:
+        configs = {id(layer.config): layer.config for layer in model.modules() if hasattr(layer, "config")}
+        with ExitStack() as stack:
+            for config in (one for one in configs.values() if getattr(one, "use_cache", False)):
+                stack.enter_context(mock.patch.object(config, "use_cache", False))
+            return loss(model, batch)
+
+    return compute

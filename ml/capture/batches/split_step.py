@@ -1,0 +1,153 @@
+"""A custom step that accumulates gradients over equal parts of its batch, as one step of the program for each part.
+
+Traced as it is written, such a step has one copy of the model for each part. Instead it is given a batch whose parts
+are all the same, and is stopped at its first ``backward()``: that is the loss of a micro-batch. This is done only if
+the step then does nothing but clip and update, and if the gradients are the same.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass
+from typing import Any, NoReturn
+from unittest import mock
+
+import numpy as np
+import torch
+from torch import Tensor
+from torch.nn.utils import clip_grad
+from torch.utils._python_dispatch import TorchDispatchMode
+
+from solvent.ml.capture.batches.probe import SameDraws, agree, sample_outcome
+from solvent.ml.capture.task import training_mode
+from solvent.ml.capture.trace.eager import Batch, Training, as_tensors, putting_back
+from solvent.ml.capture.trace.eager_step import Loop, answering_steps, unheard
+from solvent.ml.capture.trace.objective import Argument, Objective
+from solvent.ml.capture.trace.side_effects import AsTraced
+from solvent.ml.training.data import Dataset
+
+CHECKED_BATCHES = 2
+
+
+class _Stopped(BaseException):
+    """Ends a step at its first ``backward()``, past any ``except Exception`` of the user's."""
+
+
+@dataclass(frozen=True, slots=True)
+class _FirstPart(Objective):
+    """The loss that a step, which is ``loss``, derives first."""
+
+    def compute(self, model: Callable[..., Any], batch: Mapping[str, Tensor]) -> Tensor:
+        def stop(loss: Tensor, *_: Any, **__: Any) -> NoReturn:
+            raise _Stopped(loss)
+
+        assert self.loss is not None
+        try:
+            with mock.patch.object(torch.autograd, "backward", stop), AsTraced({}), unheard():
+                self.loss(batch)
+        except _Stopped as stopped:
+            loss: Tensor = stopped.args[0]
+            return loss.reshape(())
+        raise AssertionError("the step was seen to call backward()")
+
+
+class _Watch(TorchDispatchMode):
+    """What a step does around its backward passes. Mutable while it runs."""
+
+    def __init__(self, trained: list[Tensor]) -> None:
+        super().__init__()  # type: ignore[no-untyped-call]
+        self.trained = trained
+        self.losses: list[float] = []
+        self.gradients: list[Tensor | None] = []
+        """The gradients after the latest backward pass."""
+        self.clip_norm: float | None = None
+        self.is_standard = True
+        """Whether nothing was written since then, except by clipping by the 2-norm and by the optimizer."""
+        self.is_updated = False
+
+    def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        is_scalar = bool(args) and isinstance(args[0], Tensor) and not args[0].ndim  # a total for the log
+        self.is_standard &= is_scalar or not func._schema.is_mutable
+        return func(*args, **(kwargs or {}))
+
+    @contextmanager
+    def watching(self, loop: Loop) -> Iterator[None]:
+        """Watch in this block, in which nothing is clipped or updated."""
+        backward, measure = torch.autograd.backward, clip_grad._get_total_norm
+
+        def derive(loss: Any, *arguments: Any, **named: Any) -> None:
+            backward(loss, *arguments, **named)
+            is_plain = isinstance(loss, Tensor) and not any(
+                one is not None and one is not False for one in (*arguments, *named.values())
+            )
+            self.losses.append(float(loss.detach()) if is_plain else math.nan)
+            self.gradients = [one.grad for one in self.trained]
+            self.is_standard = not self.is_updated and self.clip_norm is None
+
+        def norm(tensors: Any, norm_type: float = 2.0, *arguments: Any) -> Tensor:
+            tensors = list(tensors)
+            wanted = {id(one) for one in self.gradients if one is not None}
+            self.is_standard &= norm_type == 2 and {*map(id, tensors)} == wanted and self.clip_norm is None
+            return measure(tensors, norm_type, *arguments)
+
+        def update(*_: Any, **__: Any) -> None:
+            self.is_standard &= all(
+                one.grad is before for one, before in zip(self.trained, self.gradients, strict=False)
+            )
+            self.is_updated = True
+
+        def clip(_: Any, bound: float, *__: Any) -> None:
+            self.is_standard &= not self.is_updated
+            self.clip_norm = float(bound)
+
+        with ExitStack() as stack:
+            stack.enter_context(mock.patch.object(torch.autograd, "backward", derive))
+            stack.enter_context(mock.patch.multiple(clip_grad, _get_total_norm=norm, _clip_grads_with_norm_=clip))
+            stack.enter_context(answering_steps(loop.optimizers, lambda _: update))
+            stack.enter_context(answering_steps(loop.parts.schedulers, lambda _: lambda *_: None))
+            stack.enter_context(self)
+            yield
+
+
+def split_step(loop: Loop, data: Dataset, batch_size: int) -> Training | None:
+    """Return the training of one part of a step that has `Loop.backward_passes` parts; None if it is not the same."""
+    parts, optimizer = loop.backward_passes, loop.optimizers[0] if len(loop.optimizers) == 1 else None
+    if parts < 2 or batch_size % parts or optimizer is None or loop.updates(0) != 1 or loop.constants:
+        return None
+    if optimizer._optimizer_step_pre_hooks or optimizer._optimizer_step_post_hooks:
+        return None
+
+    def run(batch: Mapping[str, Tensor]) -> Any:
+        given, named = loop.parts.arguments(batch)
+        return loop.function(*given, **named)
+
+    def repeated(batch: Mapping[str, Tensor]) -> Any:
+        with mock.patch.object(optimizer, "zero_grad"):
+            return run({name: one.repeat(parts, *[1] * (one.ndim - 1)) for name, one in batch.items()})
+
+    objective = _FirstPart(repeated, tuple(Argument(name, name) for name in data.fields), ())
+    trained = [one for group in optimizer.param_groups for one in group["params"] if one.requires_grad]
+    for seed in range(CHECKED_BATCHES):
+        rows = np.random.default_rng(seed).integers(0, len(data), batch_size)
+        watch, batch = _Watch(trained), data.take(rows).fields
+        with putting_back(loop), training_mode(loop.model), SameDraws(), torch.enable_grad(), unheard():
+            with watch.watching(loop):
+                run(as_tensors(batch))
+            if not watch.is_standard or len(watch.losses) != parts or math.isnan(sum(watch.losses)):
+                return None
+            found = ((1.0, _derive(objective, loop, part, trained)) for part in _cut(batch, parts))
+            if not agree(sample_outcome(torch.tensor(sum(watch.losses)), trained, watch.gradients), found):
+                return None
+    course = loop.courses[0]
+    return Training(loop.model, objective, optimizer, watch.clip_norm, course.rates, course.changing_momenta)
+
+
+def _cut(batch: Batch, parts: int) -> Iterator[Batch]:
+    return ({name: np.split(array, parts)[part] for name, array in batch.items()} for part in range(parts))
+
+
+def _derive(objective: Objective, loop: Loop, batch: Batch, trained: list[Tensor]) -> np.ndarray | None:
+    loss = objective.compute(loop.model, as_tensors(batch))
+    return sample_outcome(loss, trained, torch.autograd.grad(loss, trained, allow_unused=True))

@@ -1,0 +1,135 @@
+"""The front end for a loader whose batches are recorded, in `solvent.train` and in task files."""
+
+from __future__ import annotations
+
+from contextlib import ExitStack
+from dataclasses import dataclass, replace
+from itertools import chain
+from typing import Any
+
+from torch import Tensor, nn
+from torch.utils.data import DataLoader
+
+from solvent.ml.capture.batches.arrangement import Arrangement, BatchObjective, Fields, count_rows
+from solvent.ml.capture.batches.arranging import arrange, arrange_unchecked
+from solvent.ml.capture.batches.packing import without_cache
+from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, CustomStep, Supervised, TrainingConfig, validate_sizes
+from solvent.ml.capture.trace.eager import Training, as_tensors
+from solvent.ml.capture.trace.objective import Preprocess, find_objective
+from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.capture.validate.coercion import fit_data, types_of
+from solvent.ml.capture.validate.model_checks import validate_built
+from solvent.ml.samples.loaders import find_loader, record_loader
+from solvent.ml.samples.parts import build_fields
+from solvent.ml.samples.recording import Recording, seeded
+from solvent.ml.samples.sources import TaskFileError, agreeing, as_dataset, split_source
+from solvent.ml.training.data import Dataset
+from solvent.ml.training.large_arrays import GrowingArray
+
+
+@dataclass(frozen=True)
+class Recorded:
+    """The batches of a loader, of which ``epoch`` are one pass, and the held-out data."""
+
+    recording: Recording
+    epoch: int
+    held_out: Recording | Dataset | None
+
+    @property
+    def steps(self) -> int:
+        return len(self.recording.updates)
+
+    @property
+    def fields(self) -> list[str]:
+        """Return the names of the batches' fields."""
+        return list(self.recording.updates[0].batches[0].fields)
+
+    def configure(self, trainer: Supervised | CustomStep, **settings: Any) -> TrainingConfig:
+        """Return the training on these batches. ``settings`` are further fields of `TrainingConfig`."""
+        test = self.held_out
+        held_out = (
+            [one.fields for one in test.batches] if isinstance(test, Recording) else [test.fields] if test else []
+        )
+        if isinstance(trainer, CustomStep):
+            arranged = arrange_unchecked(self.recording, held_out)
+        else:
+            validate_built((trainer.model, trainer.loss, trainer.optimizer))
+            model, loss = unwrap(trainer.model), _LossOfBatch(trainer, settings.get("preprocess"))
+            may_pack = trainer.loss is None and not any(map(settings.get, ("features", "mapped", "preprocess")))
+            arranged = arrange(
+                self.recording, model, loss.fitted, trainer.optimizer, may_pack=may_pack, held_out=held_out
+            )
+            if arranged.is_packed or arranged.scalars or arranged.is_whole:
+                objective = BatchObjective.of(without_cache(loss) if arranged.is_packed else loss, arranged)
+                trainer = replace(trainer, loss=objective)
+        train, test = agreeing(arranged.data, _as_test(arranged, held_out))
+        return TrainingConfig(
+            trainer=trainer, train=train, test=test, steps=self.steps, batch_size=arranged.batch_size,
+            arrangement=arranged, **settings,
+        )  # fmt: skip
+
+
+def record_source(
+    source: Any, batch_size: int | None, steps: int | None, epochs: float | None, seed: int
+) -> Recorded | None:
+    """Record the training data of ``source``; None if they are fixed samples that the task shuffles.
+
+    Raises `DataMalformed` or `TaskFileError`.
+    """
+    train, test = split_source(source)
+    if (loader := find_loader(train, batch_size, DEFAULT_BATCH_SIZE)) is None:
+        return None
+    validate_sizes(steps or 1, 1, 1)
+    recording, epoch = record_loader(loader, seed, steps, epochs)
+    rows = max(count_rows(one.fields) for one in recording.batches)
+    if batch_size and loader.batch_size is None and rows > batch_size:
+        raise TaskFileError(
+            f"the batch size is set to {batch_size}, but the loader's sampler makes batches of {rows}: set it there"
+        )
+    if isinstance(test, DataLoader):
+        return Recorded(recording, epoch, record_loader(test, seed, None, 1)[0])
+    with seeded(seed):
+        return Recorded(
+            recording,
+            epoch,
+            as_dataset(test) if test is not None and not (isinstance(test, dict) and not test) else None,
+        )
+
+
+@dataclass(frozen=True)
+class _LossOfBatch:
+    """The loss of a recorded batch, whose fields go to the model and the loss as those of samples do."""
+
+    trainer: Supervised
+    preprocess: Preprocess | None
+
+    def __call__(self, model: nn.Module, batch: dict[str, Tensor]) -> Tensor:
+        types = {name: tensor.dtype for name, tensor in batch.items()}
+        return find_objective(model, self.trainer.loss, list(batch), self.preprocess, types).compute(model, batch)
+
+    def fitted(self, model: nn.Module, batch: dict[str, Tensor]) -> Tensor:
+        """Return the loss after the conversions that the compiler makes, such as of labels like 2.0 to classes."""
+        if len({tensor.shape[:1] for tensor in batch.values()}) > 1:
+            return self(model, batch)
+
+        def begin(data: Dataset) -> Training:
+            objective = find_objective(model, self.trainer.loss, list(data.fields), self.preprocess, types_of(data))
+            return Training(model, objective, self.trainer.optimizer)
+
+        data = build_fields(batch, of_torch=True)
+        data, _ = fit_data(begin, data, data, len(data))
+        return begin(data).objective.compute(model, as_tensors(data.fields))
+
+
+def _as_test(arranged: Arrangement, batches: list[Fields]) -> Dataset | None:
+    """Give held-out batches the shape of the training samples. Those that are not plain rows cannot be scored."""
+    if not batches or arranged.scalars or arranged.is_whole:
+        return None
+    parts = (build_fields(arranged.as_samples(batch), of_torch=True).fields for batch in batches)
+    with ExitStack() as stack:
+        first = next(parts)
+        grown = {name: stack.enter_context(GrowingArray(array.dtype)) for name, array in first.items()}
+        for part in chain([first], parts):
+            for name, array in part.items():
+                grown[name].append(array)
+        return Dataset({name: one.whole().reshape(-1, *first[name].shape[1:]) for name, one in grown.items()})

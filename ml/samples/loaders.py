@@ -1,0 +1,124 @@
+"""Data whose batches are recorded: streams, datasets with random changes, and every loader but a plain shuffle."""
+
+from __future__ import annotations
+
+import copy
+import math
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from itertools import count
+from typing import Any
+
+import numpy as np
+import torch
+from torch.utils.data import DataLoader, IterableDataset, default_collate
+from torch.utils.data import Dataset as TorchDataset
+
+from solvent.ml.samples.hugging_face import is_stored, read_fields
+from solvent.ml.samples.parts import Array, parts_of
+from solvent.ml.samples.recording import Recorder, Recording, seeded
+from solvent.ml.samples.torch_data import has_fixed_samples, is_plain_shuffle
+from solvent.ml.training.data_errors import DataMalformed
+
+
+def find_loader(data: Any, batch_size: int | None, usual_size: int) -> DataLoader[Any] | None:
+    """Return the loader to record, or None if ``data`` are fixed samples that a task may shuffle itself.
+
+    ``batch_size`` replaces a loader's own. A dataset gets a loader of that size, or else of ``usual_size``.
+    """
+    if not isinstance(data, DataLoader | TorchDataset):
+        return None
+    if isinstance(data, DataLoader):
+        if is_plain_shuffle(data) and has_fixed_samples(data):
+            return None
+        return data if batch_size in (None, data.batch_size) or data.batch_size is None else _resized(data, batch_size)
+    is_stream = isinstance(data, IterableDataset)
+    if not is_stream and has_fixed_samples(data):
+        return None
+    return DataLoader(data, batch_size or usual_size, shuffle=not is_stream)
+
+
+def _resized(loader: DataLoader[Any], batch_size: int | None) -> DataLoader[Any]:
+    resized = copy.copy(loader)
+    vars(resized).update(batch_size=batch_size, batch_sampler=copy.copy(loader.batch_sampler))
+    resized.batch_sampler.batch_size = batch_size  # type: ignore[union-attr]
+    return resized
+
+
+def record_loader(loader: DataLoader[Any], seed: int, steps: int | None, epochs: float | None) -> tuple[Recording, int]:
+    """Record so many ``steps`` or ``epochs`` of a loader, one batch per update. Raises `DataMalformed`.
+
+    :returns: the recording, and the number of batches in an epoch.
+    """
+    try:
+        epoch = len(loader)
+    except TypeError:  # a stream
+        epoch = 0
+    steps = steps or math.ceil((epochs or 0) * epoch) or None
+    with repeatable(loader, seed), Recorder(steps) as recorder:
+        for done in count(1):
+            before = len(recorder)
+            for batch in read_batches(loader):
+                recorder.add(batch)
+                recorder.end_update()
+                if len(recorder) == steps:
+                    break
+            epoch = len(recorder) if done == 1 and len(recorder) != steps else epoch
+            if len(recorder) == before and before:
+                raise DataMalformed(
+                    f"the loader ends for good after {before:,} batches: train for at most so many steps"
+                )
+            if len(recorder) in (0, steps) or done >= (epochs or math.inf):
+                break
+            if epochs is not None and done + 1 > epochs:  # a part of an epoch
+                steps = len(recorder) + math.ceil((epochs - done) * epoch)
+        recording = recorder.finish()
+    if epochs is not None and epochs < 1:
+        recording = Recording(recording.updates[: math.ceil(epochs * epoch)])
+    return recording, epoch or len(recording.updates)
+
+
+@contextmanager
+def repeatable(loader: DataLoader[Any], seed: int) -> Iterator[None]:
+    """Seed what a loader draws from, and restore it afterwards. Generators of its own keep their seeds."""
+    holders = loader, loader.sampler, getattr(loader.batch_sampler, "sampler", None)
+    generators = [getattr(one, "generator", None) for one in holders]
+    states = [(one, one.get_state()) for one in generators if isinstance(one, torch.Generator)]
+    try:
+        with seeded(seed):
+            yield
+    finally:
+        for generator, state in states:
+            generator.set_state(state)
+
+
+def read_batches(loader: DataLoader[Any]) -> Iterator[dict[str, Array]]:
+    """Yield the numeric fields of one epoch's batches, under the names that the fields of samples have."""
+    if type(loader).__iter__ is DataLoader.__iter__ and loader.collate_fn is default_collate:
+        loader = copy.copy(loader)  # so that a list of numbers stays one field, as in a shuffling loader
+        vars(loader).update(collate_fn=_stack, _iterator=None)
+        if is_stored(loader.dataset):
+            vars(loader)["dataset"] = _Rows(read_fields(loader.dataset))
+    for batch in loader:
+        if isinstance(batch, Mapping):
+            batch = {name: one for name, one in batch.items() if one is not None}
+        yield {name: array for name, array in parts_of(batch).items() if array.dtype.kind not in "US"}
+
+
+def _stack(samples: list[Any]) -> dict[str, Array]:
+    rows = [parts_of(sample) for sample in samples]
+    for name in rows[0]:
+        if len(shapes := {row[name].shape if name in row else None for row in rows}) > 1:
+            raise DataMalformed(
+                f"{name} has the shapes {' and '.join(sorted(map(str, shapes))[:2])} in one batch: give the loader a "
+                "collate_fn that pads sequences, or resize images"
+            )
+    return {name: np.stack([row[name] for row in rows]) for name in rows[0]}
+
+
+class _Rows(TorchDataset[Mapping[str, Array]]):
+    def __init__(self, fields: Mapping[str, Array]) -> None:
+        self.fields = fields
+
+    def __getitem__(self, row: int) -> Mapping[str, Array]:
+        return {name: array[row] for name, array in self.fields.items()}
