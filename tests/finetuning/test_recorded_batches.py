@@ -1,0 +1,127 @@
+"""Batches of Hugging Face models, of unequal lengths and sizes, train as in PyTorch once they are packed or padded."""
+
+import pytest
+import torch
+from torch import nn
+from torch.nn.utils.rnn import pad_sequence
+from torch.utils.data import DataLoader
+from transformers import (
+    BertConfig,
+    BertForMaskedLM,
+    BertForSequenceClassification,
+    BertModel,
+    GPT2Config,
+    GPT2LMHeadModel,
+    LlamaConfig,
+    LlamaForCausalLM,
+)
+
+from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.frontends.recordings import from_recording
+from tests.ml.capture.batches.recorded import assert_same_training, given, record, train_in_pytorch
+
+pytestmark = pytest.mark.extended
+SIZES = {"vocab_size": 30, "hidden_size": 16, "intermediate_size": 32, "num_hidden_layers": 1, "num_attention_heads": 2}
+BERT = BertConfig(**SIZES, hidden_dropout_prob=0, attention_probs_dropout_prob=0, initializer_range=0.2)
+LENGTHS = [5, 9, 4, 40, 7, 6, 12, 3, 8, 5, 21, 6, 4, 10, 7]
+TEXTS = [torch.randint(1, 30, (size,), generator=torch.Generator().manual_seed(size)) for size in LENGTHS]
+
+
+def llama():
+    return LlamaForCausalLM(LlamaConfig(**SIZES, initializer_range=0.2))
+
+
+def gpt2():
+    sizes = {"n_embd": 16, "n_layer": 1, "n_head": 2, "n_positions": 40}
+    return GPT2LMHeadModel(GPT2Config(vocab_size=30, resid_pdrop=0, embd_pdrop=0, attn_pdrop=0, **sizes))
+
+
+def tokenize(texts, side="right"):
+    tokens = pad_sequence(texts, batch_first=True, padding_side=side)
+    return {"input_ids": tokens, "attention_mask": (tokens != 0).long()}
+
+
+def chats(texts, side="right"):
+    """Collate texts whose first two tokens are a prompt."""
+    batch = tokenize(texts, side)
+    is_answer = batch["attention_mask"].cumsum(1) * batch["attention_mask"] > 2
+    return batch | {"labels": batch["input_ids"].where(is_answer, -100)}
+
+
+def group(collate, size, accumulated, counts_tokens=False):
+    """Return the updates of one epoch, which ends with a short batch in a short group."""
+    batches = [collate(TEXTS[first : first + size]) for first in range(0, len(TEXTS), size)]
+    groups = [batches[first : first + accumulated] for first in range(0, len(batches), accumulated)]
+    if not counts_tokens:
+        return [[(batch, 1 / len(some)) for batch in some] for some in groups]
+    counts = [sum((batch["labels"] != -100).sum() for batch in some) for some in groups]
+    return [[(one | {"num_items_in_batch": n}, 1) for one in some] for some, n in zip(groups, counts, strict=True)]
+
+
+def own_loss(model, batch):
+    return model(**batch).loss
+
+
+def train(folder, model, loss, updates):
+    optimizer = torch.optim.SGD(given(model).parameters(), lr=0.1)
+    config = from_recording(record(updates), model, loss, optimizer, clip_norm=1.0, compare=False)
+    assert_same_training(config, folder, train_in_pytorch(model, loss, optimizer, updates, 1.0))
+    assert not config.arrangement.notes
+    return config.arrangement
+
+
+@pytest.mark.parametrize(("build", "counts_tokens"), [(llama, True), (gpt2, False)])
+def test_chats_are_packed(tmp_path, build, counts_tokens):
+    model = build()
+    arranged = train(tmp_path, model, own_loss, group(chats, 2, 3, counts_tokens))
+    assert arranged.is_packed
+    assert arranged.data.fields["input_ids"].shape[1] < 2 * max(LENGTHS)
+    assert model.config.use_cache
+
+
+def test_chats_are_padded_if_packing_moves_their_positions(tmp_path):
+    updates = group(lambda texts: chats(texts, "left"), 4, 2, counts_tokens=True)
+    assert not train(tmp_path, gpt2(), own_loss, updates).is_packed
+
+
+def test_a_loader_of_chats_is_packed_with_its_held_out_samples(tmp_path):
+    model, loader = given(llama()), DataLoader(TEXTS, 4, collate_fn=chats)
+    optimizer = torch.optim.SGD(model.parameters(), lr=0.1)
+    config = from_objects(model, None, optimizer, loader, epochs=1, validation=loader)
+    bundle = assert_same_training(config, tmp_path, train_in_pytorch(model, own_loss, optimizer, group(chats, 4, 1)))
+    assert "packed into rows of" in bundle.comparison_note
+    assert bundle.record.test_samples == len(TEXTS)
+
+
+def test_classification(tmp_path):
+    updates = group(lambda texts: tokenize(texts) | {"labels": torch.tensor([len(one) % 2 for one in texts])}, 4, 3)
+    assert len(train(tmp_path, BertForSequenceClassification(BERT), own_loss, updates).steps) == 4
+
+
+def test_masked_language_model(tmp_path):
+    assert not train(tmp_path, BertForMaskedLM(BERT), own_loss, group(chats, 4, 3)).is_packed
+
+
+def test_preference_pairs_stay_together(tmp_path):
+    def prefer(model, batch):
+        scores = model(**batch).logits[:, :-1].log_softmax(-1).gather(2, batch["input_ids"][:, 1:, None])[..., 0]
+        chosen, rejected = (scores * batch["attention_mask"][:, 1:]).sum(1).chunk(2)
+        return -nn.functional.logsigmoid(0.1 * (chosen - rejected)).mean()
+
+    updates = group(lambda texts: tokenize([*texts, *(one.flip(0)[1:] for one in texts)]), 4, 3)
+    assert len(train(tmp_path, llama(), prefer, updates).steps) == 5, "3 pairs are 2 and 1"
+
+
+def test_in_batch_negatives_are_padded_exactly_and_a_short_batch_is_named():
+    def contrast(model, batch):
+        first, second = (model(batch[f"{x}_input_ids"], batch[f"{x}_attention_mask"])[0][:, 0] for x in "ab")
+        return nn.functional.cross_entropy(first @ second.T, torch.arange(len(first)))
+
+    def pair(texts):
+        sides = {"a": texts, "b": [one[1:] for one in texts]}
+        return {f"{side}_{name}": one for side, some in sides.items() for name, one in tokenize(some).items()}
+
+    model = BertModel(BERT)
+    config = from_recording(record(group(pair, 4, 1)), model, contrast, torch.optim.SGD(model.parameters()))
+    assert config.arrangement.inexact == {3}
+    assert ["not a mean or a sum over single rows" in note for note in config.arrangement.notes] == [True]
