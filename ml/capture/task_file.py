@@ -27,6 +27,7 @@ from solvent.ml.capture.config import (
 from solvent.ml.capture.frontends.loaders import record_source
 from solvent.ml.capture.frontends.overrides import run_with
 from solvent.ml.capture.frontends.settings import TaskFile
+from solvent.ml.capture.frontends.trainers.task_files import find_built_loop, from_loop, may_build_trainer
 from solvent.ml.capture.init.provenance import noting_origins
 from solvent.ml.capture.optim.schedules import Interval, choose_interval
 from solvent.ml.capture.threads import leaving_room
@@ -58,9 +59,37 @@ def from_task_file(
     file = TaskFile(namespace, warn, has_steps=bool(steps))
     if not callable(file.names.get("build")):
         raise TaskFileError(f"{path} has no function build() -> (model, loss, optimizer); see examples/mnist.py")
+    may_loop = may_build_trainer(path) and not callable(file.names.get("step", namespace.get("step")))
+    if may_loop and (config := _from_trainer(file, warn, steps, batch_size)):
+        return config
     if "DATA" not in file.names:
         warn(NO_DATA_WARNING)
     return from_settings(file.names, path.parent, steps, batch_size, file.read_built)
+
+
+def _from_trainer(
+    file: TaskFile, warn: Callable[[str], None], steps: int | None, batch_size: int | None
+) -> TrainingConfig | None:
+    """Describe the training of the trainer that ``build`` returns, if it does. Neither it nor ``DATA`` runs twice."""
+    names = file.names
+    with stage("loading the data"):
+        data = call_source(names.get("DATA"))
+    with stage("building the model"), seeing_through(), leaving_room():
+        built = run_build(names["build"])
+    names |= {"build": lambda: built, **({"DATA": lambda: data} if callable(names.get("DATA")) else {})}
+    loop = find_built_loop(built, data, steps or names.get("STEPS"), None if steps else names.get("EPOCHS"))
+    if loop is None:
+        return None
+    config = from_loop(
+        loop, file.read_built(loop.model, []), warn, initial=names.get("INITIAL"), source_file=names.get("__file__"),
+        quick_gelu=is_set(names, "QUICK_GELU"), compare=bool(names.get("COMPARE", True)),
+    )  # fmt: skip
+    if batch_size or steps not in (None, config.steps):
+        raise TaskFileError(
+            f"the trainer decides the batch size and the number of steps ({config.steps}): pass it the file's "
+            "constants, as in max_steps=STEPS, and change those with --set"
+        )
+    return config
 
 
 def from_settings(

@@ -6,6 +6,7 @@ None of them is imported here unless the user has passed one of its objects.
 from __future__ import annotations
 
 import sys
+from collections.abc import Sequence
 from typing import Any
 
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
@@ -30,8 +31,7 @@ def find_loop(*objects: Any, steps: int | None = None, epochs: float | None = No
             raise UnsupportedTrainer("a Trainer has its own optimizer, data and length: pass it alone")
         return TransformersLoop(given[0])
     for library in LIGHTNING if given else ():
-        is_module = _is_instance(given[0], library, "LightningModule") and not any(map(_is_optimizer, given))
-        if is_module or _is_instance(given[0], library, "Trainer"):
+        if is_bare_module(given, [library]) or _is_instance(given[0], library, "Trainer"):
             from solvent.ml.capture.frontends.trainers.lightning import LightningLoop
 
             return LightningLoop.of(sys.modules[library], given, steps, epochs)
@@ -42,6 +42,7 @@ def _is_instance(one: Any, module: str, name: str) -> bool:
     return isinstance(one, getattr(sys.modules.get(module), name, ()))
 
 
-def _is_optimizer(one: Any) -> bool:
-    """With an optimizer beside it, a ``LightningModule`` is a model like any other."""
-    return _is_instance(one, "torch.optim", "Optimizer")
+def is_bare_module(objects: Sequence[Any], libraries: Sequence[str] = LIGHTNING) -> bool:
+    """Return whether the objects start with a ``LightningModule``. Beside an optimizer it is a model like any other."""
+    is_module = any(_is_instance(first, library, "LightningModule") for first in objects[:1] for library in libraries)
+    return is_module and not any(_is_instance(one, "torch.optim", "Optimizer") for one in objects)

@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import math
 import sys
+import warnings
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
@@ -41,6 +42,10 @@ Counters = Mapping[str, Any]
 """By name, the values that a loss could read and that change in the course of training, such as the epoch."""
 SCHEDULED = ("params", "lr", "betas", "momentum")
 """The entries of a parameter group that a recording has for each update."""
+STOPPED = (
+    "A callback stopped training after update {asked}, but the task had trained the model up to update {trained}. "
+    "To stop sooner, evaluate more often."
+)
 
 
 class UnsupportedTrainer(TaskFileError):
@@ -58,6 +63,8 @@ class _Seen:
     clip_norm: float | None = None
     """That of the current update."""
     options: list[dict[str, Any]] = field(default_factory=list)
+    rates: dict[int, list[float]] = field(default_factory=dict)
+    """The learning rates as each update begins."""
     weights: list[float] = field(default_factory=list)
     """For each update, the sum of the factors of its losses."""
 
@@ -172,6 +179,7 @@ class LibraryLoop(ABC):
             if modes != seen.modes:
                 raise UnsupportedTrainer("a hook calls train() or eval() on a layer during training; do so before it")
             seen.counters.append(self._read_counters())
+            seen.rates.setdefault(self._updates, self._read_rates())
             fields = flatten(batch)
             return _with_weight(self._as_loss(1.0), lambda weight: recorder.add(fields, weight))
 
@@ -188,6 +196,9 @@ class LibraryLoop(ABC):
         ):  # fmt: skip
             self._run(step, end_update)
             return recorder.finish(self.run_own)
+
+    def _read_rates(self) -> list[float]:
+        return [float(group["lr"]) for group in self.optimizer.param_groups]
 
     def _as_loss(self, value: float) -> Tensor:
         """Return a number as a loss that reaches no parameter, so that the optimizer's step does nothing."""
@@ -282,7 +293,7 @@ class LibraryLoop(ABC):
 
         ``advance`` is called for each of ``stops`` that the loop reaches, before the updates that lead to it.
 
-        :raises UnsupportedTrainer: if a callback changes the model, which the network would not see.
+        :raises UnsupportedTrainer: if a callback changes the model or the learning rate, which the network would not see.
         """
         losses: list[float] = []
         unchanged, weights = _Unchanged(self.model), self._seen.weights
@@ -293,12 +304,17 @@ class LibraryLoop(ABC):
                 raise UnsupportedTrainer(f"the loop ran {len(weights)} updates in the dry run, and now runs more")
             if self._updates == len(losses):
                 unchanged.validate()
+                if self._read_rates() != self._seen.rates[self._updates]:
+                    raise UnsupportedTrainer("a callback changes the learning rate; use a scheduler")
                 losses.extend(advance(next(stop for stop in self.stops if stop > self._updates)))
                 unchanged = _Unchanged(self.model)
             return self._as_loss(losses[self._updates] / weights[self._updates])
 
         with torch.enable_grad():
-            return self._run(step, lambda: None, is_quiet=False)
+            result = self._run(step, lambda: None, is_quiet=False)
+        if self._updates < len(losses):
+            warnings.warn(STOPPED.format(asked=self._updates, trained=len(losses)), stacklevel=2)
+        return result
 
 
 class _Unchanged:

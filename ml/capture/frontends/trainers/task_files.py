@@ -1,0 +1,55 @@
+"""Task files whose ``build`` returns a trainer or a ``LightningModule``."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+from solvent.ml.capture.config import DEFAULT_STEPS, TrainingConfig
+from solvent.ml.capture.frontends.trainers import LIGHTNING, find_loop, is_bare_module
+from solvent.ml.capture.frontends.trainers.loop import LibraryLoop, UnsupportedTrainer
+
+OF_THE_TRAINER = (
+    "LEARNING_RATES", "SCHEDULE_INTERVAL", "CLIP_NORM", "PREPROCESS", "TARGET", "FEATURES", "MAPPED",
+)  # fmt: skip
+"""The settings that cannot be combined with a trainer."""
+SCRIPT = "call solvent.train(trainer) in a script"
+
+
+def may_build_trainer(path: Path) -> bool:
+    """Return whether a task file that has run uses one of the libraries, or its ``build`` could import one."""
+    is_loaded = any(name in sys.modules for name in ("transformers.trainer", *LIGHTNING))
+    return is_loaded or re.search(rb"Trainer|[Ll]ightning", path.read_bytes()) is not None
+
+
+def find_built_loop(built: Any, data: Any, steps: int | None, epochs: int | None) -> LibraryLoop | None:
+    """Return the loop in what ``build`` returned. ``data`` is the file's ``DATA``: a loader, or a pair of them.
+
+    ``steps`` and ``epochs`` count only for a module without a trainer. Raises `UnsupportedTrainer`.
+    """
+    objects = [*(built if isinstance(built, tuple | list) else [built]), *(data if isinstance(data, tuple) else [data])]
+    if not is_bare_module(objects):
+        return find_loop(*objects)
+    return find_loop(*objects, steps=None if epochs else steps or DEFAULT_STEPS, epochs=epochs)
+
+
+def from_loop(
+    loop: LibraryLoop, names: Mapping[str, Any], warn: Callable[[str], None], **settings: Any
+) -> TrainingConfig:
+    """Record a task file's trainer. A task has no replay, so callbacks and evaluation do not run.
+
+    :raises UnsupportedTrainer: if they would decide about the result, or a setting contradicts the trainer.
+    """
+    local = loop.list_local()
+    if deciding := [name for name, decides in local.items() if decides]:
+        raise UnsupportedTrainer(f"{', '.join(deciding)} cannot run in a task file: remove it, or {SCRIPT}")
+    if local:
+        warn(f"A task file only trains, without {', '.join(local)}. To run them too, {SCRIPT}.")
+    config = loop.record(**settings)
+    for name in OF_THE_TRAINER:
+        if names.get(name) is not None and (name, names[name]) != ("CLIP_NORM", config.clip_norm):
+            raise UnsupportedTrainer(f"{name} cannot be combined with a trainer, which decides that: remove it")
+    return config
