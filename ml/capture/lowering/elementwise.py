@@ -189,7 +189,7 @@ def lerp(builder: Builder, node: Application) -> Ref:
 
 @lowers("aten.clamp.default", "aten.clamp.Tensor", "aten.hardtanh.default")
 def clamp(builder: Builder, node: Application) -> Ref:
-    result = first(node)
+    result = as_float(builder, node) if node.dtype and node.dtype.is_floating_point else first(node)
     hardtanh = node.name == "aten.hardtanh.default"
     low, high = node.argument(1, "min", -1.0 if hardtanh else None), node.argument(2, "max", 1.0 if hardtanh else None)
     for op, bound in (("maximum", low), ("minimum", high)):

@@ -38,7 +38,8 @@ def by_definition() -> Iterator[None]:
     }
     for rank, name in ((rank, f"{kind}{rank}d") for rank in (1, 2, 3) for kind in POOLS):
         own[name] = _in_batches(getattr(functional, name), rank)
-    of_torch = {"_standard_gamma": draw_gamma, "_sample_dirichlet": draw_dirichlet, "istft": istft}
+    of_torch: dict[str, Any] = {"_standard_gamma": draw_gamma, "_sample_dirichlet": draw_dirichlet, "istft": istft}
+    of_torch["logcumsumexp"] = log_cumulative_sum_exp
     with ExitStack() as stack:
         stack.enter_context(mock.patch.object(Distribution, "_validate_args", False))
         stack.enter_context(Float32Quantiles())
@@ -47,6 +48,13 @@ def by_definition() -> Iterator[None]:
         for name, function in own.items():
             stack.enter_context(mock.patch.object(functional, name, function))
         yield
+
+
+def log_cumulative_sum_exp(source: Tensor, dim: int) -> Tensor:
+    """Compute each prefix's ``logsumexp`` on its own, in memory that is quadratic in the length."""
+    rows = source.transpose(dim, -1).unsqueeze(-2)
+    places = torch.arange(source.shape[dim])
+    return torch.where(places <= places.unsqueeze(1), rows, NEVER).logsumexp(-1).transpose(dim, -1)
 
 
 def _without_looking(usual: Any) -> Any:

@@ -54,6 +54,11 @@ class TransformersLoop(LibraryLoop):
         validate_arguments(trainer.args, trainer.optimizer is not None or trainer.optimizer_cls_and_kwargs is not None)
         if trainer.model_init is not None:
             raise UnsupportedTrainer("model_init is not supported; pass model=model_init()")
+        for name in (type(layer).__name__ for layer in _list_losses(trainer)):
+            if name.startswith("Cached"):
+                raise UnsupportedTrainer(
+                    f"{name} has a backward pass of its own, to save memory; use {name.removeprefix('Cached')}"
+                )
         for callback in self._list_own_callbacks():
             if hooks := [name for name in list_overridden(callback, TrainerCallback) if name not in BETWEEN_PARTS]:
                 raise UnsupportedTrainer(
@@ -196,6 +201,14 @@ class TransformersLoop(LibraryLoop):
         ):
             loss: Tensor = trainer.compute_loss(trainer.model, batch, num_items_in_batch=count)
         return loss
+
+
+def _list_losses(trainer: Any) -> list[nn.Module]:
+    """Return the loss modules of a trainer of Sentence Transformers, with those that they wrap."""
+    given = getattr(trainer, "loss", None)
+    losses = given.values() if isinstance(given, dict) else [given]
+    found = (layer for loss in losses if isinstance(loss, nn.Module) for layer in loss.modules())
+    return [layer for layer in found if type(layer).__name__.endswith("Loss")]
 
 
 def _with_companions(model: nn.Module, trainer: Any) -> nn.Module:

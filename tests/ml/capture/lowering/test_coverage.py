@@ -195,6 +195,8 @@ LAYERS: dict[str, Build] = {
     "weight norm": lambda: between(nn.utils.parametrizations.weight_norm(nn.Linear(WIDTH, WIDTH))),
     "spectral norm": lambda: between(nn.utils.parametrizations.spectral_norm(nn.Linear(WIDTH, WIDTH))),
     "integers and masks": lambda: between(Apply(masked)),
+    "cumulative log-sum-exp": lambda: between(Apply(lambda x: torch.logcumsumexp(x, 0) - torch.logcumsumexp(x, dim=1))),
+    "integers clamped by a float": lambda: between(Apply(lambda x: x / (x > 0).sum(1, keepdim=True).clamp(min=1.5))),
     "cumulative sums": lambda: between(Apply(lambda x: x.cumsum(1) * 0.1 + (x > 0).cumsum(0) * x)),
     "masked fill": lambda: between(Apply(lambda x: x.masked_fill((x > 0) & ~(x > 1), 0.5))),
     "means and variances": lambda: between(Apply(lambda x: (x - x.mean(1, True)) * x.var(1, keepdim=True))),
