@@ -293,7 +293,7 @@ class LibraryLoop(ABC):
 
         ``advance`` is called for each of ``stops`` that the loop reaches, before the updates that lead to it.
 
-        :raises UnsupportedTrainer: if a callback changes the model or the learning rate, which the network would not see.
+        :raises UnsupportedTrainer: if a callback changes the model or the learning rate.
         """
         losses: list[float] = []
         unchanged, weights = _Unchanged(self.model), self._seen.weights
