@@ -145,7 +145,7 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
             root, end = training.local.run_locally(bundle, seed, threads, on_step, device, course)
         seconds, accuracy = time.perf_counter() - began, bundle.accuracy(end, threads)
         if out:
-            training.tensor_files.write_model(out, bundle.export_stored(end))
+            training.tensor_files.write_model(out, bundle.model_format.select_state_dict(bundle.export_stored(end)))
         if state:
             training.tensor_files.write_tensors(state, end)
     broken = next((step for step, loss in enumerate(losses, course.first_step) if not math.isfinite(loss)), None)

@@ -11,6 +11,7 @@ import click
 from click import option
 from rich.markup import escape
 
+from solvent.certificates.verifying import find_weights_file
 from solvent.cli.dispute_report import DisputeRecord, dispute_document, print_leaf, print_moves, read_disputes
 from solvent.cli.options import NODE_URL
 from solvent.cli.output import ACCOUNT, console, fail, print_json, print_table, say, show_amount
@@ -152,7 +153,7 @@ def lineage(name: bytes, url: str, as_json: bool) -> None:
 @click.command()
 @task_command
 @shared.model_option(help="Write the model to this file.")
-@option("--folder", metavar="DIR", type=Path, help="Write the model with a certificate to DIR, instead of to --out.")
+@option("--folder", metavar="DIR", type=Path, help="Write what save_pretrained would, and a certificate, to DIR.")
 @option("--state", type=OUTPUT_FILE, help="Also write the training state with the optimizer, for --continue.")
 @option("--bundle", type=click.Path(path_type=Path), help="Score on this compiled folder. Default: the submitted one.")
 @shared.threads_option(help="Threads for scoring the model.")
@@ -170,7 +171,7 @@ def result(
             fail(f"task {name.hex()} is {status}; there is a model once it is settled. {advice}")
         found = fetch_result(client, name, compiled, out, options["threads"], options["state"], folder)
         audited, genesis = is_audited(client, name), client.genesis_hash()
-    out = folder / "model.safetensors" if folder else out
+    out = find_weights_file(folder) if folder else out
     if as_json:
         print_json({"task": "0x" + name.hex(), "model": str(out), **found._asdict(), "audited": audited})
         return

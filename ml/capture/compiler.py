@@ -24,6 +24,7 @@ from solvent.ml.capture.passes.features import keep_at_home
 from solvent.ml.capture.passes.local_layers import Rest
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.secret_map import map_samples, require_fresh
+from solvent.ml.capture.saving import describe_format
 from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.threads import leaving_room
 from solvent.ml.capture.trace.custom_step import capture_loop, evaluation_program
@@ -48,6 +49,7 @@ from solvent.ml.training.bundle import (
     save_bundle,
     save_comparison,
     save_data_note,
+    save_format,
     save_home,
 )
 from solvent.ml.training.data import Dataset, data_root_of
@@ -118,6 +120,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
         notes = [batches, *find_surprises(training, train), capture.dropped, compared.note]
     notes += [seen.note, STAY_HALF if halves else "", *(rest.note for rest in capture.local[-1:])]
     with stage("writing the compiled task"):
+        record = save_format(folder, record, describe_format(training.model, captured.model_tensors.values()))
         save_bundle(folder, record, train.fields, test.fields, scalars, start)
         if capture.local:
             save_home(folder, capture.home)

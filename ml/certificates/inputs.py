@@ -8,16 +8,18 @@ from pathlib import Path
 from solvent.certificates import InvalidCertificate, Verified
 from solvent.certificates.evidence import require, show_hash
 from solvent.certificates.records import Certified, SettledTask, hash_program
-from solvent.certificates.statement import MODEL_FILE
+from solvent.half_names import find_halves
 from solvent.ml.certificates.shards import rebuild_shards
 from solvent.ml.progress import stage
-from solvent.ml.submitter.equivalence import Verdict, compare_programs
+from solvent.ml.submitter.equivalence import Verdict, compare_programs, initialise
 from solvent.ml.submitter.files import open_task
 from solvent.ml.submitter.results import SCORED
 from solvent.ml.training.bundle import Bundle, stays_at_home
 from solvent.ml.training.data import data_root_of
+from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.tensor_files import map_file, map_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
+from solvent.model_format import with_format
 from solvent.runtime.codec import replace
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.vm.job import DataSource
@@ -39,9 +41,22 @@ def open_source(verified: Verified, source: Path, scratch: Path) -> Bundle:
     """Open a compiled folder, or run a task file with the certified task's steps and batch size."""
     last = verified.certified.last
     sizes = (None, None) if source.is_dir() or last.origins else (last.spec.scalar_rows, last.spec.data.batch_size)
-    model = map_file(verified.folder / MODEL_FILE)
-    state = {name: model[own] for own, name in verified.weights.certified.items()}
-    return open_task(source, scratch, *sizes).matching(state)
+    omitted = {name: (leaf.dtype, leaf.shape) for name, leaf in verified.weights.omitted.items()}
+    return open_task(source, scratch, *sizes).with_halves(find_halves({**layout_of(_map_model(verified)), **omitted}))
+
+
+def _map_model(verified: Verified) -> Tensors:
+    """Map the certified tensors of a folder, by their names in the state."""
+    tensors = map_file(verified.folder / verified.weights.model_format.weights_file)
+    return {source: tensors[name] for name, source in verified.weights.certified.items()}
+
+
+def _restore_omitted(verified: Verified, bundle: Bundle) -> Tensors:
+    """Return the tensors that a folder omits, such as an adapter's base, if the task file gives them their roots."""
+    omitted = verified.weights.omitted
+    first = initialise(bundle, verified.certified.last.spec) if omitted else {}
+    roots = hash_tensors({name: first[name] for name in omitted.keys() & first.keys()})
+    return {name: first[name] for name, root in roots.items() if root == omitted[name].root}
 
 
 def load_samples(path: Path, data: DataSource) -> Tensors:
@@ -107,7 +122,9 @@ class _Certified(Bundle):
 
 def _confirm_program(verified: Verified, bundle: Bundle, first: SettledTask) -> None:
     spec, record, programs = first.spec, bundle.record, verified.certified.programs
+    certified_init = programs.get(spec.init_program, b"")  # its format may differ, as with the libraries' versions
     is_init_same = bool(spec.base) or hash_program(record.init) == spec.init_program
+    is_init_same |= bool(certified_init) and with_format(certified_init, None) == with_format(record.init, None)
     is_table_same = (tensor_root(bundle.scalars), record.scalar_names) == (spec.scalars_root, spec.scalar_names)
     if hash_program(record.train) == spec.program and is_init_same and is_table_same:
         verified.findings.established.append(
@@ -133,8 +150,8 @@ def _confirm_program(verified: Verified, bundle: Bundle, first: SettledTask) -> 
 
 def score_model(verified: Verified, bundle: Bundle, threads: int) -> dict[str, float]:
     """Compute the model's ``accuracy`` on the task file's test set, or else its ``loss``, as a further finding."""
-    findings, tensors = verified.findings, map_file(verified.folder / MODEL_FILE)
-    model, state = {source: tensors[name] for name, source in verified.weights.certified.items()}, bundle.blank_state()
+    findings, state = verified.findings, bundle.blank_state()
+    model = _map_model(verified) | _restore_omitted(verified, bundle)
     if layout_of(model) != layout_of({one.state: state[one.state] for one in bundle.record.model_tensors}):
         findings.warnings.append("Cannot score the model: the task file's tensors are not exactly the certified ones.")
         return {}

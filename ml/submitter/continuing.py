@@ -18,6 +18,7 @@ from solvent.ml.submitter.errors import DoesNotFit, StartMissing, WrongRequest
 from solvent.ml.submitter.files import UPLOADED, Hosting, kept_bundle
 from solvent.ml.submitter.results import MODEL, fetch_final_state
 from solvent.ml.submitter.snapshots import take_snapshot
+from solvent.model_format import read_format, with_format
 from solvent.runtime import codec
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import tensor_root
@@ -123,12 +124,18 @@ def _start_from(bundle: Bundle, start: Start, theirs: Layout, whose: str) -> Bun
             f"this file has fixed values for {', '.join(own)}, which {whose} lacks, and a task starts from one "
             'state only: initialize them at random with INITIAL = {"name": (low, high)}'
         )
-    return with_init(bundle, encode(inherit(init, theirs, taken)))
+    return with_init(bundle, with_format(encode(inherit(init, theirs, taken)), read_format(bundle.record.init)))
 
 
 def with_init(bundle: Bundle, init: bytes) -> Bundle:
     """Return the bundle with another init program, or with none."""
     return training.bundle.Bundle(bundle.folder, codec.replace(bundle.record, init=init))
+
+
+def without_configuration(bundle: Bundle) -> Bundle:
+    """Return the bundle of a private task. Programs are public, so its init program keeps only the tensors' names."""
+    found = read_format(bundle.record.init)
+    return with_init(bundle, with_format(bundle.record.init, replace(found, files={}))) if found else bundle
 
 
 def choose_part(client: Client, bundle: Bundle, start: Start) -> Part:

@@ -54,7 +54,7 @@ def compare_programs(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
     try:
         if _model_of(old) != _model_of(new) or _scalars_differ(old, new):
             return Verdict.DIFFERENT
-        start, steps, trains = _initialise(old, spec), new.record.steps, [_train_of(one) for one in (old, new)]
+        start, steps, trains = initialise(old, spec), new.record.steps, [_train_of(one) for one in (old, new)]
         first = [_run(one, spec, start, min(FIRST_STEPS, steps)) for one in (old, new)]
         if not np.allclose(first[0].losses, first[1].losses, rtol=LOSS_TOLERANCE, atol=1e-6, equal_nan=True):
             return Verdict.UNKNOWN if any(map(_draws, trains)) else Verdict.DIFFERENT
@@ -74,7 +74,7 @@ def starts_alike(old: Bundle, new: Bundle, spec: TaskSpec) -> bool:
     try:
         if old.start_root == new.start_root and old.record.init == new.record.init:
             return True
-        ours, theirs = _initialise(old, spec), _initialise(new, spec)
+        ours, theirs = initialise(old, spec), initialise(new, spec)
     except ArtifactError:  # the old weights were pruned from the cache
         return new.start_root == spec.start
     return _are_equal(ours, theirs, ours.keys() & theirs.keys())
@@ -113,7 +113,8 @@ def _inputs(bundle: Bundle, spec: TaskSpec) -> JobInputs:
     return JobInputs(job, inputs.arrays, inputs.table)
 
 
-def _initialise(bundle: Bundle, spec: TaskSpec) -> Tensors:
+def initialise(bundle: Bundle, spec: TaskSpec) -> Tensors:
+    """Return a bundle's initial state, from the seed of ``spec``."""
     inputs = _inputs(bundle, spec)
     return Executor(programs(bundle)[1]).run_step(bundle.start, inputs.job, 0, {}, inputs.scalars(0)).state
 

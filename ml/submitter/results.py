@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import shutil
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, NamedTuple, TypeVar
 
+from solvent.certificates.records import list_bases
+from solvent.certificates.weights import name_model
 from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.progress import transferring
@@ -17,6 +19,7 @@ from solvent.ml.submitter.errors import DoesNotFit, NoResult
 from solvent.ml.submitter.files import kept_bundle
 from solvent.ml.submitter.private import readable_blobs
 from solvent.ml.submitter.snapshots import take_snapshot
+from solvent.model_format import PLAIN, ModelFormat, find_format
 from solvent.places import data_path
 from solvent.runtime.pallets import groups, proofs, tasks
 from solvent.runtime.pallets.tasks import Task
@@ -46,6 +49,8 @@ class Trained:
     name: bytes
     state: Tensors
     bundle: Bundle | None
+    model_format: ModelFormat = PLAIN
+    """How the model is saved, for when there is no ``bundle``."""
 
     def model(self) -> dict[str, torch.Tensor]:
         """Return the model's parameters and buffers by their PyTorch names. Frozen ones keep their dtype."""
@@ -81,14 +86,16 @@ class Trained:
         return module
 
     def save(self, path: Path | str) -> int:
-        """Write the model to a safetensors file, and return its number of tensors."""
-        state = self.state
-        model = self.bundle.export_stored(state) if self.bundle else {x: state[x] for x in state if x.startswith(MODEL)}
+        """Write the model's ``state_dict`` to a safetensors file, and return its number of tensors."""
+        if self.bundle:
+            model = self.bundle.model_format.select_state_dict(self.bundle.export_stored(self.state))
+        else:
+            model = self.model_format.select_state_dict({x: self.state[y] for x, y in name_model(self.state).items()})
         training.tensor_files.write_model(Path(path), model)
         return len(model)
 
     def certify(self, folder: Path | str, client: Client) -> int:
-        """Write the model with its certificate and model card to a folder, and return its number of tensors."""
+        """Write what ``save_pretrained`` would, a certificate and a model card; return the number of tensors."""
         return training.model_folder.write_model_folder(client, self.name, self.state, self.bundle, Path(folder))
 
     def accuracy(self, threads: int = 1) -> float | None:
@@ -115,9 +122,20 @@ def _describe(shape: tuple[int, ...] | None) -> str:
 def fetch_trained(client: Client, name: bytes, bundle: Bundle | None, have: Tensors | None = None) -> Trained:
     """Download a settled task's result, except frozen weights that are in ``have``. Raises `SolventError`."""
     state = fetch_final_state(client, name, have)
-    if bundle is None:
-        training.bundle.require_nothing_at_home(take_snapshot(client, name).task.spec.data.fields)
-    return Trained(name, state, bundle)
+    if bundle is not None:
+        return Trained(name, state, bundle)
+    training.bundle.require_nothing_at_home(take_snapshot(client, name).task.spec.data.fields)
+    return Trained(name, state, None, find_format(_read_inits(client, name), name_model(state)))
+
+
+def _read_inits(client: Client, name: bytes) -> Iterator[bytes | None]:
+    """Yield the init programs of a task and its ancestors, the nearest first; None for one that is pruned."""
+    names = [name]
+    for one in names:
+        if (task := client.read(tasks.TASKS, one)) is not None:
+            yield task.spec.init_program and client.read(tasks.PROGRAMS, task.spec.init_program)
+            bases = dict(list_bases(task.spec, client.read(proofs.ORIGINS, one) or ()))
+            names += [base for base in bases if base not in names]
 
 
 class Result(NamedTuple):

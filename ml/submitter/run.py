@@ -33,7 +33,7 @@ from solvent.ml.progress import stage
 from solvent.ml.submitter.budget import Budget
 from solvent.ml.submitter.builder import Compile, Quote, make_builder
 from solvent.ml.submitter.caches import prune_weights, read_limit
-from solvent.ml.submitter.continuing import Start
+from solvent.ml.submitter.continuing import Start, without_configuration
 from solvent.ml.submitter.errors import NoResult, PartFailed, TooDear, WrongRequest
 from solvent.ml.submitter.events import Event, RoundFinished, RunFinished, TaskProgress, TaskReplaced, TaskSubmitted
 from solvent.ml.submitter.files import (
@@ -502,6 +502,7 @@ def _compile_for_network(
     limit, given = read_limit(), compile_for(folder, shards, overrides)
     given.require_weights()
     bundle = patiently(client, partial(choose_halves, client, given, request))
+    bundle = without_configuration(bundle) if request.readers else bundle
     if given.folder == folder:
         settle_folder(given, bundle)
         prune_weights(limit)

@@ -41,6 +41,7 @@ from solvent.ml.training.tensor_files import (
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors, layout_of, require_layout, widen_tensor
 from solvent.ml.training.updates import choose_order, find_update_ends
 from solvent.ml.training.weight_cache import list_shared, read_shared
+from solvent.model_format import PLAIN, ModelFormat, decode_format, read_format, with_format
 from solvent.runtime.codec import U32, U63, U64, Hash, Record, decode, encode, replace
 from solvent.runtime.commitments import state_tree, tensor_root
 from solvent.runtime.errors import CodecError
@@ -50,7 +51,7 @@ from solvent.runtime.vm.check import CheckedProgram, check_program, decode_progr
 from solvent.runtime.vm.job import DataSource, Field
 
 DATA_FILE, TEST_FILE, SCALARS_FILE, RECORD_FILE = "data.safetensors", "test.safetensors", "scalars.bin", "bundle.task"
-HOME_FILE = "home.safetensors"
+HOME_FILE, FORMAT_FILE = "home.safetensors", "format.txt"
 MAP = "map of "
 """In `HOME_FILE`, the prefix of a map's name. The name of the weights that read mapped samples follows."""
 MAPPED_FIELD, FEATURES_FIELD = "mapped samples", "features of samples"
@@ -241,6 +242,12 @@ class Bundle:
         path = self.folder / NOTE_FILE
         return path.read_text(encoding="utf-8") if path.is_file() else ""
 
+    @property
+    def model_format(self) -> ModelFormat:
+        """Return how the model is saved. The file also has what the init program of a private task leaves out."""
+        path = self.folder / FORMAT_FILE
+        return (decode_format(path.read_text("ascii")) if path.is_file() else read_format(self.record.init)) or PLAIN
+
     def spec(self, terms: Terms) -> TaskSpec:
         """Build the task spec of a submission with these terms."""
         record = self.record
@@ -409,6 +416,15 @@ def hash_weights(weights: Mapping[str, np.ndarray]) -> dict[str, bytes]:
 def save_data_note(folder: Path, note: str) -> None:
     """Save the data reader's note in a bundle."""
     write_atomically(folder / NOTE_FILE, note.encode())
+
+
+def save_format(folder: Path, record: BundleRecord, found: ModelFormat | None) -> BundleRecord:
+    """Save a model's format in a bundle, and return the record with the format in its init program."""
+    if found is None:
+        (folder / FORMAT_FILE).unlink(missing_ok=True)
+        return record
+    write_atomically(folder / FORMAT_FILE, found.encode().encode())
+    return replace(record, init=with_format(record.init, found))
 
 
 def stays_at_home(fields: Iterable[Field]) -> str:

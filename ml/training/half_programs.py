@@ -76,12 +76,14 @@ def narrow_init(checked: CheckedProgram, formats: Formats) -> Program:
         Named(join_name(name, formats[name]), places[name]) if name in formats else Named(name, shift(value))
         for name, value, _ in checked.state
     )
+    metrics = [(name, value) for name, value, _ in checked.state if name in written]
+    metrics += [(one.name, one.value) for one in program.metrics]
     return Program(
         program.version,
         tuple(_as_half(one, formats.get(one.name, "") if one.kind == "state" else "") for one in inputs),
         tuple(replace(node, inputs=tuple(map(shift, node.inputs))) for node in program.nodes),
         _in_order(state),
-        tuple(Named(name, shift(value)) for name, value, _ in checked.state if name in written),
+        _in_order(Named(name, shift(value)) for name, value in metrics),
     )
 
 

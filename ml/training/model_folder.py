@@ -8,15 +8,16 @@ from solvent.certificates.card import render_card
 from solvent.certificates.collecting import collect_evidence
 from solvent.certificates.findings import describe_training
 from solvent.certificates.records import verify_evidence
-from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, MODEL_FILE, SCALARS_FILE, encode_statement
+from solvent.certificates.statement import CARD_FILE, CERTIFICATE_FILE, OTHER_SUBJECTS, SCALARS_FILE, encode_statement
 from solvent.certificates.verifying import hash_file
-from solvent.certificates.weights import Leaf, build_metadata, name_model, verify_weights
+from solvent.certificates.weights import Leaf, build_metadata, find_certified_format, name_model, verify_weights
 from solvent.client import Client
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.ml.training.bundle import Bundle, hash_weights
 from solvent.ml.training.tensor_files import write_model
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
+from solvent.model_format import ADAPTER_FILE, MODEL_FILE
 from solvent.runtime.commitments import tensor_root
 
 
@@ -24,7 +25,8 @@ def write_model_folder(client: Client, name: bytes, state: Tensors, bundle: Bund
     """Write the model in a settled task's final ``state``, its card, and its certificate; return its tensor count.
 
     The ``bundle`` supplies tensors that stayed local, pruned programs, and the step scalars. Those of a private task
-    are left out, since the chain does not show them. Raises `SolventError`.
+    are left out, since the chain does not show them; its configuration is written, but not certified.
+    Raises `SolventError`.
     """
     _require_own(folder)
     with stage("collecting the proofs"):
@@ -34,17 +36,21 @@ def write_model_folder(client: Client, name: bytes, state: Tensors, bundle: Bund
     leaves = {key: Leaf(*kind, roots[key]) for key, kind in layout_of(state).items()}
     model = {key: state[source] for key, source in name_model(state).items()}
     model = bundle.complete(model) if bundle else model
+    model_format = find_certified_format(certified, state)
+    model, path = model_format.select_saved(model), folder / model_format.weights_file
+    local = bundle.model_format.files if bundle and bundle.model_format.weights_file == path.name else {}
     try:
-        write_model(folder / MODEL_FILE, model, build_metadata(certified, leaves))
-        findings = describe_training(certified, verify_weights(folder / MODEL_FILE, certified))
-        files = {CARD_FILE: render_card(certified, findings)}
+        for file in (MODEL_FILE, ADAPTER_FILE, *OTHER_SUBJECTS) if (folder / CERTIFICATE_FILE).exists() else ():
+            (folder / file).unlink(missing_ok=True)  # an earlier result's adapter would be loaded instead of a model
+        write_model(path, model, build_metadata(certified, leaves))
+        findings = describe_training(certified, verify_weights(path, certified))
+        files = {name: text.encode() for name, text in model_format.files.items()}
+        files[CARD_FILE] = render_card(certified, findings, path.name)
         if bundle and bundle.scalars and not last.is_private and tensor_root(bundle.scalars) == last.spec.scalars_root:
             files[SCALARS_FILE] = bundle.scalars
-        else:
-            (folder / SCALARS_FILE).unlink(missing_ok=True)
-        for file, data in files.items():
+        for file, data in ({name: text.encode() for name, text in local.items()} | files).items():
             write_atomically(folder / file, data)
-        digests = {file: hash_file(folder / file) for file in (MODEL_FILE, *files)}
+        digests = {file: hash_file(folder / file) for file in (path.name, *files)}
         write_atomically(folder / CERTIFICATE_FILE, encode_statement(digests, certified, evidence))
     except OSError as error:
         raise ArtifactError(f"cannot write to {folder}: {error.strerror}") from None

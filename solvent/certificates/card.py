@@ -5,6 +5,7 @@ from __future__ import annotations
 from solvent.certificates.evidence import show_hash
 from solvent.certificates.findings import Findings
 from solvent.certificates.records import Certified
+from solvent.model_format import MODEL_FILE
 
 CARD = """\
 ---
@@ -14,7 +15,7 @@ tags:
 
 # Model of Solvent task {short}
 
-`model.safetensors` was trained on a Solvent network. `certificate.json` holds the proofs. To check them offline, run:
+`{weights}` was trained on a Solvent network. `certificate.json` holds the proofs. To check them offline, run:
 
     solvent verify . --genesis GENESIS_HASH
 
@@ -29,11 +30,11 @@ and the data, `solvent verify --task FILE` recomputes the held-out score, and `-
 """
 
 
-def render_card(certified: Certified, findings: Findings) -> bytes:
+def render_card(certified: Certified, findings: Findings, weights_file: str = MODEL_FILE) -> bytes:
     """Return the model card. It holds nothing that the chain or the model file does not show."""
     parts = {"Warnings": findings.warnings, "Established": findings.established, "Assumed": findings.assumed}
     sections = "".join(
         f"\n## {title}\n\n" + "".join(f"- {line}\n" for line in lines) for title, lines in parts.items() if lines
     )
     short, genesis = show_hash(certified.last.id[:4]), show_hash(certified.chain.genesis)
-    return CARD.format(short=short, genesis=genesis, sections=sections).encode()
+    return CARD.format(short=short, genesis=genesis, sections=sections, weights=weights_file).encode()

@@ -14,13 +14,15 @@ from typing import Any, NamedTuple
 
 from solvent.certificates.evidence import Evidence, InvalidCertificate, require, show_hash
 from solvent.certificates.records import Certified, SettledTask
+from solvent.model_format import ADAPTER_FILE, CONFIG_FILES
+from solvent.model_format import MODEL_FILE as MODEL_FILE
 from solvent.runtime.codec import Record, decode, encode
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import CodecError
 
-CERTIFICATE_FILE, MODEL_FILE, CARD_FILE, SCALARS_FILE = (
-    "certificate.json", "model.safetensors", "README.md", "scalars.bin"
-)  # fmt: skip
+CERTIFICATE_FILE, CARD_FILE, SCALARS_FILE = "certificate.json", "README.md", "scalars.bin"
+OTHER_SUBJECTS = (CARD_FILE, SCALARS_FILE, *CONFIG_FILES)
+"""The files that a certificate may cover besides the weights."""
 STATEMENT_TYPE, PREDICATE_TYPE = "https://in-toto.io/Statement/v1", "urn:solvent:training-certificate:v1"
 MAX_BYTES = 256 * 1024 * 1024
 """The largest certificate that is read."""
@@ -61,8 +63,8 @@ def parse_statement(text: bytes) -> Statement:
     except (KeyError, TypeError, ValueError, CodecError) as error:
         raise InvalidCertificate(f"{CERTIFICATE_FILE} has malformed subjects or evidence: {error!r:.200}") from None
     require(
-        MODEL_FILE in digests and digests.keys() <= {MODEL_FILE, CARD_FILE, SCALARS_FILE},
-        f"the subjects must be {MODEL_FILE}, and may include {CARD_FILE} and {SCALARS_FILE}",
+        digests.keys() - OTHER_SUBJECTS in ({MODEL_FILE}, {ADAPTER_FILE}),
+        f"the subjects must be {MODEL_FILE} or {ADAPTER_FILE}, and may include {', '.join(OTHER_SUBJECTS)}",
     )
     require(len(digests) == len(document["subject"]), "a subject is listed twice")
     return Statement(digests, claims, evidence)

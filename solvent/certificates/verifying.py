@@ -15,7 +15,6 @@ from solvent.certificates.statement import (
     CARD_FILE,
     CERTIFICATE_FILE,
     MAX_BYTES,
-    MODEL_FILE,
     SCALARS_FILE,
     build_claims,
     parse_statement,
@@ -24,6 +23,7 @@ from solvent.certificates.statement import (
 from solvent.certificates.trust import anchor_offline, renew
 from solvent.certificates.weights import Weights, verify_weights
 from solvent.client import Client
+from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MODEL_FILE
 from solvent.runtime.commitments import tensor_root
 
 
@@ -73,6 +73,12 @@ def verify_folder(
     return verified
 
 
+def find_weights_file(folder: Path) -> Path:
+    """Return the file with the weights that a folder's certificate covers. Raises `InvalidCertificate`."""
+    digests = parse_statement(_read(folder / CERTIFICATE_FILE)).digests
+    return folder / (ADAPTER_FILE if ADAPTER_FILE in digests else MODEL_FILE)
+
+
 def hash_file(path: Path) -> str:
     """Return a file's SHA-256 in hex."""
     with path.open("rb") as file:
@@ -87,12 +93,17 @@ def _verify_files(folder: Path, genesis: bytes | None) -> Verified:
     found = certified.chain.genesis
     require(genesis in (None, found), f"the certificate is from another chain, with genesis hash {show_hash(found)}")
     validate_claims(statement.claims, build_claims(certified))
-    weights = verify_weights(folder / MODEL_FILE, certified)
+    weights = verify_weights(folder / (ADAPTER_FILE if ADAPTER_FILE in statement.digests else MODEL_FILE), certified)
+    files = weights.model_format.files
+    for name in sorted(files.keys() | (statement.digests.keys() & CONFIG_FILES)):
+        is_same = name in files and _read(folder / name) == files[name].encode()
+        require(is_same, f"{name} is not the configuration that the task names")
     scalars = _read(folder / SCALARS_FILE) if SCALARS_FILE in statement.digests else None
     is_named = scalars is None or tensor_root(scalars) == certified.last.spec.scalars_root
     require(is_named, f"{SCALARS_FILE} is not the table of step scalars that the task names")
     findings = describe_training(certified, weights)
-    if CARD_FILE in statement.digests and _read(folder / CARD_FILE) != render_card(certified, findings):
+    card = render_card(certified, findings, weights.model_format.weights_file)
+    if CARD_FILE in statement.digests and _read(folder / CARD_FILE) != card:
         findings.warnings.append(f"{CARD_FILE} was edited, or written by another release. Its text is not certified.")
     if others := sorted({path.name for path in folder.iterdir()} - {CERTIFICATE_FILE, *statement.digests}):
         findings.warnings.append(f"The certificate does not cover these files: {show_some(others)}.")

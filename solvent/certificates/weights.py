@@ -3,6 +3,9 @@
 A state root commits to the name, dtype, shape and root of every tensor, the optimizer's included. The file's metadata
 lists them all. That list must hash to the settled root, and each tensor in the file must hash to its entry. The list is
 kept out of ``certificate.json``, because the root of a small tensor can reveal a private task's weights.
+
+Which tensors the file has, and under which names, follows from the format in the certified init program
+(`solvent.model_format`). Without one, it has all of the model's.
 """
 
 from __future__ import annotations
@@ -15,8 +18,9 @@ from typing import Any, NamedTuple
 
 from solvent.certificates.evidence import InvalidCertificate, require, show_hash
 from solvent.certificates.records import Certified
-from solvent.certificates.statement import MODEL_FILE, parse_object
+from solvent.certificates.statement import parse_object
 from solvent.half_names import join_name, split_name
+from solvent.model_format import ModelFormat, find_format
 from solvent.runtime.commitments import state_tree, tensor_bytes, tensor_root
 from solvent.runtime.vm.operators_widening import HALF_FORMATS
 
@@ -40,6 +44,9 @@ class Weights(NamedTuple):
 
     certified: dict[str, str]
     uncertified: list[str]
+    omitted: dict[str, Leaf]
+    """The model's tensors that its format does not save, such as an adapter's base, by their names in the state."""
+    model_format: ModelFormat
 
 
 def name_model(state: Iterable[str]) -> dict[str, str]:
@@ -47,6 +54,12 @@ def name_model(state: Iterable[str]) -> dict[str, str]:
     names = list(state)
     prefix = MODEL_PREFIX if any(name.startswith(MODEL_PREFIX) for name in names) else ""
     return {name.removeprefix(prefix): name for name in names if name.startswith(prefix)}
+
+
+def find_certified_format(certified: Certified, state: Iterable[str]) -> ModelFormat:
+    """Return the format that a certificate's programs give to the model in a state."""
+    roots = (one.spec.init_program for one in certified.lineage.values())
+    return find_format((certified.programs.get(root) for root in roots if root), name_model(state))
 
 
 def build_metadata(certified: Certified, state: dict[str, Leaf]) -> dict[str, str]:
@@ -65,38 +78,43 @@ def verify_weights(path: Path, certified: Certified) -> Weights:
     try:
         metadata, found = _hash_file(path)
         for key, value in _name_task(certified).items():
-            require(metadata.get(key) == value, f"{MODEL_FILE} is of another task or chain: its {key} is not {value}")
-        listed = parse_object(metadata[STATE_KEY], f"the metadata of {MODEL_FILE}").items()
+            require(metadata.get(key) == value, f"{path.name} is of another task or chain: its {key} is not {value}")
+        listed = parse_object(metadata[STATE_KEY], f"the metadata of {path.name}").items()
         state = {name: Leaf(dtype, tuple(shape), bytes.fromhex(root)) for name, (dtype, shape, root) in listed}
         root = state_tree((name, *state[name]) for name in sorted(state)).root
     except (KeyError, TypeError, ValueError, AttributeError, OverflowError) as error:
-        raise InvalidCertificate(f"{MODEL_FILE} has a malformed header: {error!r:.200}") from None
+        raise InvalidCertificate(f"{path.name} has a malformed header: {error!r:.200}") from None
     settled = certified.last.task.final_root
     require(
-        root == settled, f"the tensors that {MODEL_FILE} lists do not hash to the settled root {show_hash(settled)}"
+        root == settled, f"the tensors that {path.name} lists do not hash to the settled root {show_hash(settled)}"
     )
-    return _match_tensors(found, state, {field.name for field in certified.last.spec.data.fields})
+    return _match_tensors(path, found, state, certified)
 
 
-def _match_tensors(found: dict[str, Leaf], state: dict[str, Leaf], fields: set[str]) -> Weights:
+def _match_tensors(path: Path, found: dict[str, Leaf], state: dict[str, Leaf], certified: Certified) -> Weights:
     """Only a task whose spec shows local preprocessing may have tensors that the chain did not settle."""
-    model = name_model(state)
+    fields, whole = {field.name for field in certified.last.spec.data.fields}, name_model(state)
+    model_format = find_certified_format(certified, state)
+    require(path.name == model_format.weights_file, f"the task saves {model_format.weights_file}, not {path.name}")
+    model = model_format.select_saved(whole)
     for name in model:
-        require(name in found, f"{MODEL_FILE} lacks the trained tensor {name!r}")
+        require(name in found, f"{path.name} lacks the trained tensor {name!r}")
     changed, added = [name for name in model if found[name] != state[model[name]]], sorted(found.keys() - model.keys())
     if len(changed) > (MAPPED_FIELD in fields):
-        raise InvalidCertificate(f"tensor {changed[0]!r} in {MODEL_FILE} differs from the one that the chain settled")
+        raise InvalidCertificate(f"tensor {changed[0]!r} in {path.name} differs from the one that the chain settled")
     if added and not fields & {MAPPED_FIELD, FEATURES_FIELD}:
-        raise InvalidCertificate(f"tensor {added[0]!r:.80} in {MODEL_FILE} is not part of the settled model")
-    return Weights({name: model[name] for name in model if name not in changed}, sorted(changed + added))
+        raise InvalidCertificate(f"tensor {added[0]!r:.80} in {path.name} is not part of the settled model")
+    omitted = {name: state[name] for name in {*whole.values()} - {*model.values()}}
+    unchanged = {name: model[name] for name in model if name not in changed}
+    return Weights(unchanged, sorted(changed + added), omitted, model_format)
 
 
 def _hash_file(path: Path) -> tuple[dict[str, Any], dict[str, Leaf]]:
     """Return a safetensors file's metadata and leaves. Its tensors must fill it without gaps or overlaps."""
     with path.open("rb") as file:
         length = int.from_bytes(file.read(LENGTH_BYTES), "little")
-        require(0 < length <= MAX_HEADER_BYTES, f"{MODEL_FILE} is not a safetensors file")
-        header = parse_object(file.read(length).decode(), f"the header of {MODEL_FILE}")
+        require(0 < length <= MAX_HEADER_BYTES, f"{path.name} is not a safetensors file")
+        header = parse_object(file.read(length).decode(), f"the header of {path.name}")
         content = memoryview(mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ))[LENGTH_BYTES + length :]
     metadata, leaves, end = header.pop(METADATA, {}), {}, 0
     for name, entry in sorted(header.items(), key=lambda item: item[1]["data_offsets"]):
@@ -105,9 +123,9 @@ def _hash_file(path: Path) -> tuple[dict[str, Any], dict[str, Leaf]]:
         require(not split_name(name, dtype, shape)[1], f"tensor {name!r:.80} must be stored as bfloat16 or float16")
         if dtype in HALF_FORMATS:
             key, dtype, shape = join_name(name, dtype), "u8", (*shape, 2)
-        require(key not in leaves, f"{MODEL_FILE} has tensor {key!r:.80} twice")
+        require(key not in leaves, f"{path.name} has tensor {key!r:.80} twice")
         begin, end = end, end + tensor_bytes(dtype, shape)
-        require(entry["data_offsets"] == [begin, end], f"tensor {name!r:.80} has wrong offsets in {MODEL_FILE}")
+        require(entry["data_offsets"] == [begin, end], f"tensor {name!r:.80} has wrong offsets in {path.name}")
         leaves[key] = Leaf(dtype, shape, tensor_root(content[begin:end]))
-    require(end == len(content), f"{MODEL_FILE} is truncated, or has bytes after its last tensor")
+    require(end == len(content), f"{path.name} is truncated, or has bytes after its last tensor")
     return metadata, leaves

@@ -1,0 +1,107 @@
+"""Find out how a model is saved (`solvent.model_format`), by watching its own ``save_pretrained``.
+
+That method is given a one-element marker for each tensor. Its files then show which tensors it keeps, and their names.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import warnings
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager, redirect_stderr, suppress
+from dataclasses import replace
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import torch
+from safetensors.torch import load_file
+from torch import Tensor, nn
+
+from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MAX_ENCODED, MODEL_FILE, ModelFormat, digest_names
+
+SAVERS = ("PreTrainedModel", "PeftModel")
+"""The base classes whose ``save_pretrained`` takes a ``state_dict``."""
+SETS, PATHS = ("target_modules", "exclude_modules"), ("base_model_name_or_path", "_name_or_path")
+"""Entries of a configuration whose order is arbitrary, and those that may be paths on the submitter's machine."""
+FIRST_MARKER = 2**20
+"""The value of the first tensor's marker. No real tensor is likely to look like one."""
+
+
+def describe_format(model: nn.Module, names: Collection[str]) -> ModelFormat | None:
+    """Return the format of a model whose task has the tensors ``names``; None if it saves all under these names."""
+    own = {id(one): name for name, one in (*model.named_parameters(), *model.named_buffers())}
+    persistent = {id(one) for one in model.state_dict(keep_vars=True).values()} & own.keys()
+    plain = ModelFormat(digest_names(names), sorted(own[key] for key in own.keys() - persistent))
+    saver = _find_saver(model, persistent) if set(own.values()) == set(names) else None
+    found = None if saver is None else _watch_saving(saver, own, plain)
+    candidates = (found, replace(found, files={})) if found else ()
+    fitting = (one for one in (*candidates, plain) if len(one.encode()) <= MAX_ENCODED)
+    return next(fitting, None) if found or plain.transient else None
+
+
+def _find_saver(model: nn.Module, persistent: set[int]) -> Any:
+    """Return the outermost Hugging Face model in a module, if it has all of the module's tensors."""
+    savers = (one for one in model.modules() if any(kind.__name__ in SAVERS for kind in type(one).__mro__))
+    saver = next(savers, None)
+    return saver if saver and persistent <= {id(one) for one in (*saver.parameters(), *saver.buffers())} else None
+
+
+def _watch_saving(saver: Any, own: dict[int, str], plain: ModelFormat) -> ModelFormat | None:
+    """Return the format that ``save_pretrained`` writes; None unless it only selects and renames tensors, and keeps
+    all that are trained. Checkpoint conversions that join or split tensors are left out: loading accepts both forms."""
+    trained = {own[id(one)] for one in saver.parameters() if one.requires_grad}
+    for options in ({}, {"save_original_format": False}):
+        with TemporaryDirectory(prefix="solvent-") as folder, suppress(Exception):  # whatever markers make it raise
+            found = _save_markers(saver, own, Path(folder), plain, options)
+            if trained <= set(found.saved.values()):
+                is_state_dict = found.saved == {name: name for name in {*own.values()} - {*plain.transient}}
+                return replace(found, saved={}) if is_state_dict else found
+    return None
+
+
+def _save_markers(
+    saver: Any, own: dict[int, str], folder: Path, plain: ModelFormat, options: dict[str, bool]
+) -> ModelFormat:
+    """Save markers to a folder, and read the format from it. Raises `KeyError` if a saved tensor is not a marker."""
+    tensors = {name: one for name, one in saver.state_dict(keep_vars=True).items() if id(one) in own}
+    numbers = {id(one): FIRST_MARKER + place for place, one in enumerate(tensors.values())}
+    markers = {id(one): torch.full((1,) * one.dim(), float(numbers[id(one)]), device="cpu") for one in tensors.values()}
+    with _keeping_configuration(saver), warnings.catch_warnings(action="ignore"), redirect_stderr(io.StringIO()):
+        saver.save_pretrained(folder, state_dict={name: markers[id(one)] for name, one in tensors.items()}, **options)
+    weights_file = ADAPTER_FILE if (folder / ADAPTER_FILE).exists() else MODEL_FILE
+    by_number = {(float(number),): key for key, number in numbers.items()}
+    by_key = {id(one): one for one in tensors.values()}
+
+    def identify(marker: Tensor) -> str:
+        key = by_number[tuple(marker.reshape(-1).tolist())]
+        if marker.dim() != by_key[key].dim():
+            raise KeyError(own[key])
+        return own[key]
+
+    saved = {name: identify(marker) for name, marker in load_file(folder / weights_file).items()}
+    files = {name: _normalise((folder / name).read_text("utf-8")) for name in CONFIG_FILES if (folder / name).exists()}
+    return replace(plain, weights_file=weights_file, saved=saved, files=files)
+
+
+@contextmanager
+def _keeping_configuration(saver: Any) -> Iterator[None]:
+    """Undo what ``save_pretrained`` enters in a model's configuration."""
+    configurations = [saver.config, *getattr(saver, "peft_config", {}).values()]
+    before = [(held, dict(held)) for held in (vars(one) for one in configurations if hasattr(one, "__dict__"))]
+    try:
+        yield
+    finally:
+        for held, entries in before:
+            held.clear()
+            held.update(entries)
+
+
+def _normalise(text: str) -> str:
+    """Return a configuration file that is the same in every process, and shows no local path: it becomes public."""
+    entries = json.loads(text)
+    entries |= {key: sorted(entries[key]) for key in SETS if isinstance(entries.get(key), list)}
+    paths = {key: Path(entries[key]) for key in PATHS if entries.get(key)}
+    entries |= {key: path.name for key, path in paths.items() if path.is_absolute()}
+    return json.dumps(entries, indent=2, sort_keys=True) + "\n"

@@ -1,0 +1,127 @@
+"""How a task's model is saved: which tensors, under which names, and with which configuration files.
+
+Only the submitter's code knows this. So the compiler stores it in the init program, in the names of metrics that
+nothing reads. Whoever has the task's id gets it from the chain, and a certificate covers it with the program.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import zlib
+from base64 import b85decode, b85encode
+from collections.abc import Collection, Iterable, Mapping
+from dataclasses import asdict, dataclass, field
+from typing import Any, TypeVar
+
+from solvent.runtime.codec import encode, replace
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.vm.check import MAX_NAME, decode_program
+from solvent.runtime.vm.operators_widening import HALF_FORMATS
+from solvent.runtime.vm.program import Named, Node, Program
+
+Value = TypeVar("Value")
+MODEL_FILE, ADAPTER_FILE = "model.safetensors", "adapter_model.safetensors"
+CONFIG_FILES = ("adapter_config.json", "config.json", "generation_config.json")
+PREFIX, DIGITS = "saved as ", 4
+"""A metric's name is the prefix, its number, and a piece of the encoded format."""
+PIECE = MAX_NAME - len(PREFIX) - DIGITS
+MAX_ENCODED, MAX_JSON = 64 * 1024, 4 * 1024 * 1024
+"""The most characters of an encoded format, and the most bytes that it may expand to."""
+
+
+@dataclass(frozen=True)
+class ModelFormat:
+    """How the model whose tensor names have the digest ``model`` (`digest_names`) is saved."""
+
+    model: str
+    transient: list[str] = field(default_factory=list)
+    """The buffers that are no part of its ``state_dict``, such as rotary tables."""
+    weights_file: str = MODEL_FILE
+    saved: dict[str, str] = field(default_factory=dict)
+    """For each tensor in the file of ``save_pretrained``, its name in the model. Empty for the whole ``state_dict``."""
+    files: dict[str, str] = field(default_factory=dict)
+    """The text of each configuration file."""
+
+    def select_state_dict(self, tensors: Mapping[str, Value]) -> dict[str, Value]:
+        """Return those of a model's tensors that are in its ``state_dict``."""
+        transient = set(self.transient)
+        return {name: one for name, one in tensors.items() if _split(name)[0] not in transient}
+
+    def select_saved(self, tensors: Mapping[str, Value]) -> dict[str, Value]:
+        """Return a model's tensors as ``save_pretrained`` selects and names them."""
+        if not self.saved:
+            return self.select_state_dict(tensors)
+        stored = {_split(name)[0]: name for name in tensors}
+        return {theirs + _split(stored[ours])[1]: tensors[stored[ours]] for theirs, ours in self.saved.items()}
+
+    def fits(self, names: Iterable[str]) -> bool:
+        """Return whether this is the format of a model with these tensors."""
+        plain = {_split(name)[0] for name in names}
+        return self.model == digest_names(plain) and plain >= set(self.saved.values())
+
+    def encode(self) -> str:
+        """Return the format as printable ASCII."""
+        return b85encode(zlib.compress(json.dumps(asdict(self), sort_keys=True).encode(), 9)).decode()
+
+
+PLAIN = ModelFormat("")
+"""The format of a model of which nothing is known: every tensor under its own name."""
+
+
+def _split(name: str) -> tuple[str, str]:
+    """Split a name into the plain one and its half-precision suffix, with the colon (`solvent.half_names`)."""
+    plain, colon, suffix = name.rpartition(":")
+    return (plain, colon + suffix) if plain and suffix in HALF_FORMATS else (name, "")
+
+
+def digest_names(names: Iterable[str]) -> str:
+    """Return a digest of a model's tensor names."""
+    return hashlib.blake2b(json.dumps(sorted(names)).encode(), digest_size=8).hexdigest()
+
+
+def decode_format(text: str) -> ModelFormat | None:
+    """Decode a format from any source; None if it is malformed, or names other files than a model's."""
+    try:
+        found = ModelFormat(**json.loads(zlib.decompressobj().decompress(b85decode(text), MAX_JSON)))
+        if not (type(found.transient) is list and type(found.saved) is type(found.files) is dict):
+            return None
+        texts: list[Any] = [found.model, *found.transient, *found.saved, *found.saved.values(), *found.files.values()]
+        "".join(texts).encode()  # raises unless all are valid strings
+    except (ValueError, TypeError, RecursionError, zlib.error):
+        return None
+    is_known = found.weights_file in (MODEL_FILE, ADAPTER_FILE) and found.files.keys() <= set(CONFIG_FILES)
+    return found if is_known else None
+
+
+def read_format(init: bytes) -> ModelFormat | None:
+    """Return the format in an init program, if it has one."""
+    names = [one.name for one in decode_program(init).metrics if one.name.startswith(PREFIX)] if init else []
+    return decode_format("".join(name[len(PREFIX) + DIGITS :] for name in names)) if names else None
+
+
+def find_format(inits: Iterable[bytes | None], names: Collection[str]) -> ModelFormat:
+    """Return the format of a model with these tensors, from the init programs of its lineage, the nearest first.
+
+    The search ends at a program that is None, for pruned: an older format may have other settings.
+    """
+    for init in inits:
+        if init is None:
+            break
+        if (found := read_format(init)) and found.fits(names):
+            return found
+    return PLAIN
+
+
+def with_format(init: bytes, found: ModelFormat | None) -> bytes:
+    """Return an init program with another format, or with none. The format's metrics name a constant, its last node."""
+    program: Program = decode_program(init)
+    others = tuple(one for one in program.metrics if not one.name.startswith(PREFIX))
+    if others != program.metrics:
+        program = replace(program, nodes=program.nodes[:-1], metrics=others)
+    if found is None:
+        return encode(program)
+    text, value = found.encode(), len(check_bytes(encode(program)).values)
+    names = (f"{PREFIX}{at // PIECE:0{DIGITS}}{text[at : at + PIECE]}" for at in range(0, len(text), PIECE))
+    metrics = sorted((*others, *(Named(name, value) for name in names)), key=lambda one: one.name)
+    return encode(replace(program, nodes=(*program.nodes, Node("iota", (0, 0, 1), ())), metrics=tuple(metrics)))
