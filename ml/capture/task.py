@@ -26,6 +26,7 @@ from solvent.ml.capture.builder import Builder, Ref, Shape, UnsupportedOperator
 from solvent.ml.capture.init.distributions import Draw, Normal, Uniform
 from solvent.ml.capture.init.initializers import UnsupportedInitialiser, find_beginning
 from solvent.ml.capture.optim.accumulation import MicroSteps, emit_update, list_accumulators
+from solvent.ml.capture.optim.carried import get_moment
 from solvent.ml.capture.optim.optimizers import Momenta, Optimizer, Rates, read_optimizer
 from solvent.ml.capture.trace.functional_call import holding, with_tensors
 from solvent.ml.capture.trace.lazy_weights import (
@@ -307,14 +308,18 @@ def init_program(
     frozen = {one.name.removeprefix("model.") for one in train.state if (one.name, one.value) in same} if train else ()
     beginning = find_beginning(model, tensors, initial, frozen)
     brought = {name: tensors[name] for name in beginning.brought}
-    builder = Builder([KEY, *state_inputs(brought, {})])
+    moments = {name: one for name in settings.buffers() if (one := get_moment(name)) is not None}
+    builder = Builder([KEY, *state_inputs(brought, {name: tuple(one.shape) for name, one in moments.items()})])
     state = {source.name: value for value, source in enumerate(builder.inputs) if source.kind == "state"}
     for name in sorted(beginning.made):
         state[f"model.{name}"] = builder.materialise(beginning.made[name](builder)).value
     for name, shape in settings.buffers().items():
-        state[name] = builder.constant(settings.start, shape).value
+        if name not in moments:
+            state[name] = builder.constant(settings.start, shape).value
     state |= {name: builder.constant(0.0, shape).value for name, shape in (zeros or {}).items()}
-    return builder.program(state, {}), {f"model.{name}": _as_kept(name, tensor) for name, tensor in brought.items()}
+    uploads = {f"model.{name}": _as_kept(name, tensor) for name, tensor in brought.items()}
+    uploads |= {name: one.detach().cpu().float().contiguous().numpy() for name, one in moments.items()}
+    return builder.program(state, {}), uploads
 
 
 def _as_kept(name: str, tensor: Tensor) -> np.ndarray:

@@ -71,3 +71,7 @@ class PartFailed(SubmitterError):
     def __init__(self, message: str, spec: TaskSpec) -> None:
         super().__init__(message)
         self.spec = spec
+
+
+class NothingTrained(UserWarning):
+    """A call of `solvent.train` left the model as it was, because the model already held that call's result."""

@@ -6,36 +6,37 @@ A training is identified by its model, loss, optimizer, schedule and data (`solv
 from __future__ import annotations
 
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
+import warnings
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, nullcontext
-from dataclasses import replace
 from functools import wraps
 from pathlib import Path
-from shlex import quote
 from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 
 from solvent.amounts import show_amount
 from solvent.client import Client
-from solvent.keys import account_of
-from solvent.ml.submitter.continuing import FRESH, Start
-from solvent.ml.submitter.errors import NoResult, PartFailed, WrongRequest
-from solvent.ml.submitter.events import Display, TaskProgress
-from solvent.ml.submitter.names import read_note, read_notes, write_note
+from solvent.ml.submitter.errors import NothingTrained, WrongRequest
+from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.results import Trained
 from solvent.ml.submitter.run import Run, connect
 from solvent.ml.submitter.submitter import Submitter
 from solvent.ml.submitter.terms import USUAL, Request, parse_solv
-from solvent.ml.submitter.waiting import Waiting
 from solvent.ml.torch_version import warn_if_torch_is_untested
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import tasks
 
 if TYPE_CHECKING:
     import torch
 
+    from solvent.ml.submitter.calls import TrainingCall
+
 Module = TypeVar("Module", bound="torch.nn.Module")
 Given = ParamSpec("Given")
 Result = TypeVar("Result")
+UNCHANGED = "so nothing was trained or paid. Pass advance=True to train further with each call, as in a loop of epochs"
+AFRESH = (
+    "It started from the earlier weights, but the optimizer's moments and the schedule did not continue: "
+    "advance=True continues them too."
+)
 
 
 class Variables(TypedDict, total=False):
@@ -83,6 +84,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     name: str | None = None,
     account: Submitter | str | None = None,
     request: Request = USUAL,
+    advance: bool = False,
     **variables: Unpack[Variables],
 ) -> Module:
     """Train ``model`` on the network, load the trained weights into it, and return it.
@@ -103,6 +105,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param account: a `Submitter`, or the secret of the paying account or of its proxy; optional on a development
         chain. The node is at ``SOLVENT_URL``, or on this machine.
     :param request: ``assurance``, ``value``, audits, verifiers and mode: see `solvent.ml.submitter.Request`.
+    :param advance: train as a PyTorch loop would: optimizer and scheduler go in as they are and come back advanced,
+        and the same call again trains further. After a restart, each such call is recognised and not paid again.
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
         in a task file (docs/models.md), and ``features`` and ``mapped`` (docs/private-data.md).
     :raises TooDear: if the price exceeds ``limit``, or you decline it.
@@ -110,8 +114,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
     warn_if_torch_is_untested()
-    from solvent.ml.submitter.live import Setup, digest_of, stand_ins
-    from solvent.ml.submitter.reuse import Call, Wanted
+    from solvent.ml.submitter.calls import Payer, TrainingCall
 
     most = None if limit is None else parse_solv(limit, "limit")
     if steps is not None and epochs is not None:
@@ -119,43 +122,45 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     if unknown := [key for key in variables if key not in Variables.__annotations__]:
         raise WrongRequest(f"solvent.train has no argument `{unknown[0]}`; help(solvent.train) lists them")
     settings: dict[str, Any] = {**variables, "steps": steps, "epochs": epochs, "batch_size": batch_size}
-    with _connected(account) as (seed, client), tempfile.TemporaryDirectory(prefix="solvent-") as folder:
-        payer, before = account_of(seed), _find_trainer(client, digest_of(model))
-        start = Start(fine_tunes=before) if request.start == FRESH else request.start
-        if before is not None:
-            settings["initial"] = stand_ins(model) | dict(variables.get("initial", {}))
-        setup = Setup.of(model, loss, optimizer, data, scheduler=scheduler, validation=validation, **settings)
-        given = setup.compile(Path(folder))
-        call = Call(payer, request, given, setup.take_fingerprint(payer, request, given, variables.get("initial")))
-        label = name or type(model).__name__
-        run = Wanted(seed, client, call, replace(request, start=start), label, name is not None).open(most)
-        trained = _follow(run)
-        trained.load_into(model)
-        if (note := read_note(trained.name)) is not None:
-            write_note(trained.name, replace(note, model=digest_of(model)))
+    settings |= {"scheduler": scheduler, "validation": validation}
+    with _connected(account) as connection, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
+        call = TrainingCall(Payer(*connection, request, most, name), model, Path(folder), advance)
+        _train_objects(call, (model, loss, optimizer, data), settings, metrics or {})
+    return model
+
+
+def _train_objects(
+    call: TrainingCall, objects: Sequence[Any], settings: Mapping[str, Any], metrics: Mapping[str, Callable[..., Any]]
+) -> None:
+    """Train (model, loss, optimizer, data) in one task, and print its cost and scores."""
+    from solvent.ml.submitter.live import Setup
+    from solvent.ml.submitter.optimizer_state import advance_scheduler
+
+    setup = Setup.of(*objects, **settings)
+    run, config = call.open(setup, type(call.model).__name__), setup.config
+    trained = _follow(run)
+    call.load(trained, setup.trainer.optimizer, config.steps)
+    call.finish()
+    if call.advances and settings["scheduler"] is not None:
+        advance_scheduler(settings["scheduler"], config.steps, config.interval)
     accuracy = trained.accuracy()
     scores = [] if accuracy is None else [f"accuracy {accuracy:.1%}"]
     if accuracy is None and (held_out := trained.loss()) is not None:
         scores.append(f"loss {held_out:.4g}")
-    scores += [f"{one} {value:.4g}" for one, value in setup.measure(metrics or {}).items()]
-    scored = f"; on {len(setup.config.test):,} held-out samples: {', '.join(scores)}" if scores else ""
+    scores += [f"{one} {value:.4g}" for one, value in setup.measure(metrics).items()]
+    scored = f"; on {len(config.test):,} held-out samples: {', '.join(scores)}" if scores else ""
     print(f"{run.name!r} is trained and loaded. It cost {show_amount(run.journal.paid)}{scored}.")
-    return model
+    if trained.name in call.origin.tasks and not call.advances:
+        warnings.warn(f"the model already held the result of {run.name!r}, {UNCHANGED}", NothingTrained, stacklevel=4)
+    elif call.origin.tasks and not call.advances:
+        print(AFRESH)
 
 
 def _follow(run: Run) -> Trained:
     """Show a run's progress until it has its model."""
-    display = Display()
-    try:
-        for event in run:
-            if isinstance(event, TaskProgress | Waiting):
-                display(event)
-        return run.result()
-    except PartFailed as error:
-        raise NoResult(f"{error}; the same call submits it again") from None
-    except KeyboardInterrupt:
-        advice = f"Repeat the call to resume, or follow it with `solvent task watch {quote(run.name)}`"
-        raise KeyboardInterrupt(f"{run.name!r} continues on the network. {advice}") from None
+    from solvent.ml.submitter.calls import follow_round
+
+    return follow_round(run, 0, Display())
 
 
 @contextmanager
@@ -164,9 +169,3 @@ def _connected(account: Submitter | str | None) -> Iterator[tuple[bytes, Client]
     seed, client = (account.seed, account.client) if isinstance(account, Submitter) else connect(account, None)
     with nullcontext() if isinstance(account, Submitter) else client:
         yield seed, client
-
-
-def _find_trainer(client: Client, model: str) -> bytes | None:
-    """Return the settled task that produced the weights with this digest. A development chain may have lost it."""
-    found = ((task, client.read(tasks.TASKS, task)) for task, note in read_notes() if note.model == model)
-    return next((task for task, record in found if record is not None and record.status == "settled"), None)

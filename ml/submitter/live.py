@@ -6,7 +6,7 @@ import hashlib
 import json
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -88,6 +88,10 @@ class Setup:
             print(bundle.comparison_note)
         return bundle
 
+    def compile_quietly(self, folder: Path) -> Bundle:
+        """Compile the training without comparing it."""
+        return compile_task(replace(self.config, compare=False), folder)
+
     def _begin(self, data: Dataset) -> Training:
         model, trainer = unwrap(self.trainer.model), self.trainer
         objective = find_objective(model, trainer.loss, list(data.fields), self.config.preprocess, types_of(data))
@@ -130,7 +134,9 @@ class Setup:
         if self.trainer.schedulers:
             with putting_back(training):
                 schedule = read_schedule(self.trainer.schedulers, training.optimizer, config.steps, config.interval)
+        steps = config.arrangement and config.arrangement.steps
         return {
+            **({"recording": [steps.updates, steps.weights, config.momenta]} if steps else {}),
             "samples": [config.train.root.hex(), list(config.train.fields), dict(config.train.types)],
             "length": [config.steps, config.batch_size],
             "tensors": {name: [one.shape, str(one.dtype)] for name, one in training.tensors.items()},

@@ -129,6 +129,8 @@ class Plan(ABC):
 
     is_scored: ClassVar[bool] = True
     """Whether each model is scored on the test set."""
+    keeps_states: ClassVar[bool] = False
+    """Whether the final states of all rounds stay on this machine, and not only those of the last."""
 
     @abstractmethod
     def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
@@ -157,6 +159,18 @@ class Single(Plan):
 
     def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
         return [] if done else [Job(schedules[""].stop)]
+
+
+@dataclass(frozen=True)
+class Stops(Plan):
+    """Train in tasks that end at these ``steps``. The caller looks at each model, and does so again after a restart."""
+
+    steps: tuple[int, ...]
+    is_scored = False
+    keeps_states = True
+
+    def next(self, schedules: Schedules, done: Sequence[Round]) -> Sequence[Job]:
+        return [Job(until) for until in self.steps[len(done) : len(done) + 1]]
 
 
 @dataclass(frozen=True)

@@ -8,32 +8,32 @@ from __future__ import annotations
 
 import hashlib
 import json
+from collections.abc import Mapping
 from dataclasses import asdict, dataclass, fields, is_dataclass, replace
 from functools import cached_property
 from operator import attrgetter
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.keys import account_of
+from solvent.ml.submitter.agreeing import agree
 from solvent.ml.submitter.continuing import FRESH
 from solvent.ml.submitter.equivalence import Verdict, compare_programs, starts_alike
-from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import kept_bundle, tasks_folder
 from solvent.ml.submitter.journal import Journal, find_run
 from solvent.ml.submitter.names import Note, is_public, read_notes, read_record
-from solvent.ml.submitter.plan import Single
-from solvent.ml.submitter.private import Chosen, describe_readers, find_chosen, stays_at_home
+from solvent.ml.submitter.plan import Single, Stops
+from solvent.ml.submitter.private import find_chosen
 from solvent.ml.submitter.run import SINGLE, Run, read_plan
 from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.ml.submitter.submitter import start_with_max_fee
-from solvent.ml.submitter.terms import Offer, Request
+from solvent.ml.submitter.terms import Request
 from solvent.ml.training.atomic_files import write_atomically
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec
-from solvent.runtime.parameters import TOKEN
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -72,6 +72,10 @@ class Fingerprint:
     """The compiler's sources and PyTorch's version."""
     compiled: str
     """`digest_compiled` of what that compiler made of the call."""
+    origin: str = ""
+    """The weights and the optimizer state that a later round of a loop starts from; empty for the first round."""
+    stops: str = ""
+    """The steps before the last at which a task ends, if there are several."""
 
 
 def describe_terms(request: Request) -> str:
@@ -122,12 +126,15 @@ class Call:
     request: Request
     given: Bundle
     fingerprint: Fingerprint
+    plan: Single | Stops = SINGLE
 
     def compare(self, task: bytes, note: Note) -> Verdict:
         """Decide from digests whether an earlier task is this training, ignoring its initial weights."""
         if not note.spec or not self._has_same_part(spec_in(note)):
             return Verdict.DIFFERENT
         ours, theirs = self.fingerprint, read_fingerprint(task)
+        if (ours.origin, ours.stops) != ((theirs.origin, theirs.stops) if theirs else ("", "")):
+            return Verdict.DIFFERENT
         if ours.compiled in (note.training, theirs and theirs.compiled):
             return Verdict.SAME
         if theirs is None:
@@ -139,9 +146,10 @@ class Call:
         return Verdict.DIFFERENT if is_comparable or ours.settings != theirs.settings else Verdict.UNKNOWN
 
     def _has_same_part(self, spec: TaskSpec) -> bool:
-        """Return whether a task trains the requested steps, from the requested base if there is one."""
+        """Return whether a task trains the requested steps, or their first part, from the requested base if any."""
         start, steps = self.request.start, self.given.record.steps
-        if (spec.scalar_rows, spec.first_step + spec.steps) != (steps, start.until or steps):
+        until = self.plan.steps[0] if isinstance(self.plan, Stops) else start.until or steps
+        if (spec.scalar_rows, spec.first_step + spec.steps) != (steps, until):
             return False
         is_continued = start.continues is not None
         asked = (start.before, is_continued, spec.first_step if start.first_step is None else start.first_step)
@@ -175,6 +183,12 @@ WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scal
 """One bundle serves two specs that agree in these."""
 
 
+def _name_by_run(task: bytes, note: Note) -> Note:
+    """Return the note of a call's first part under the name of the whole call."""
+    is_first = note.training and note.name.endswith(".1") and (found := read_fingerprint(task)) and found.stops
+    return replace(note, name=note.name.removesuffix(".1")) if is_first else note
+
+
 class Known(NamedTuple):
     """An earlier call's task of the same training, and whether it began with the model's weights."""
 
@@ -200,7 +214,7 @@ class Wanted:
         """The task that an earlier call submitted. Raises `WrongRequest` if its name belongs to another training, or if
         it is undecidable whether a paid task is this training."""
         chain = self.client.genesis_hash().hex()
-        notes = {task: note for task, note in read_notes() if note.chain == chain}
+        notes = {task: _name_by_run(task, note) for task, note in read_notes() if note.chain == chain}
         if self.is_named:
             notes = {task: note for task, note in notes.items() if self.name in (note.name, f"0x{task.hex()}")}
         verdicts = {task: self.call.compare(task, note) for task, note in notes.items()}
@@ -246,7 +260,8 @@ class Wanted:
                 f"{note.name!r} was this training, from other initial weights: name={note.name!r} loads its result, "
                 "and another `name` trains again from the current weights"
             )
-        print(f"{note.name!r} was submitted before, and is {found.status}: task 0x{task.hex()}.")
+        part = "its first part " if self.call.fingerprint.stops else ""
+        print(f"{note.name!r} was submitted before, and {part}is {found.status}: task 0x{task.hex()}.")
         if not begins_alike:
             print("It started from other initial weights; another `name` trains again from the current ones.")
         fingerprint, before = self.call.fingerprint, read_fingerprint(task)
@@ -255,49 +270,36 @@ class Wanted:
         write_fingerprint(tasks_folder() / task.hex(), fingerprint)
         return task, note.name
 
-    def open(self, most: int | None) -> Run:
+    def open(self, most: int | None, extras: Mapping[str, str]) -> Run:
         """Return an earlier call's run, or start one if the price is accepted. An interrupted call is resent as is, so
-        that the chain accepts it only once."""
+        that the chain accepts it only once. A new run's journal keeps the ``extras``."""
         (client, seed), known, found = (self.client, self.seed), self.known, self.find()
-        if found and (folder := find_run(found[0])) and isinstance(read_plan(Journal.read(folder)), Single):
-            return Run.open(folder, seed, client)
-        run = Run.create(seed, client, self.call.given, SINGLE, self.request, self.name)
+        plan = self.call.plan
+        if found and (folder := find_run(found[0])) and read_plan(Journal.read(folder)) == plan:
+            return _reopen(Run.open(folder, seed, client), most)
+        run = Run.create(seed, client, self.call.given, plan, self.request, self.name)
         if known or self.is_named:  # a later call looks for this very name
             run.journal.name = known.note.name if known else self.name
         write_fingerprint(run.builder.bundle.folder, self.call.fingerprint)  # each task's folder gets a copy
-        if found:  # submitted by a release without runs
+        if found:  # submitted by a release without runs, or its journal was deleted
             run.adopt(found[0], take_snapshot(client, found[0]).task.spec)
-            run.start(0, covers_fees=False)
-            return run
+            if plan == SINGLE:
+                run.start(0, covers_fees=False, **extras)
+                return run
         offer = run.quote.rounds[0][0].offer
-        _agree(offer, most, find_chosen(client, self.request.readers, account_of(seed)))
+        agree(run, most, find_chosen(client, self.request.readers, account_of(seed)))
         if known and client.read(tasks.TASKS, known.task) is None and WORK(spec_in(known.note)) == WORK(offer.spec):
             run.adopt(known.task, spec_in(known.note))
-        public = self.name if self.is_named and is_public(client, self.name) else ""
-        start_with_max_fee(run, most, training=self.call.fingerprint.compiled, public=public)
+        longest = self.name + run.builder.name(run.quote.rounds[-1][0].job, len(run.quote.rounds) - 1)
+        public = self.name if self.is_named and is_public(client, longest) else ""
+        start_with_max_fee(run, most, training=self.call.fingerprint.compiled, public=public, **extras)
         return run
 
 
-def _agree(offer: Offer, most: int | None, chosen: Chosen | None) -> None:
-    """Show the price, and ask for confirmation if no limit was given. Raises `TooDear` or `WrongRequest`."""
-    escrow, steps, size = offer.estimate.escrow, offer.spec.steps, offer.bundle.record.batch_size
-    what = f"{steps:,} steps of {size:,} samples"
-    if most is not None and escrow > most:
-        raise TooDear(f"{what} may cost {show_amount(escrow, 'up')}, more than `limit` {format_amount(most)}")
-    going = f", at {offer.spec.price_limit:,} nano-SOLV per gas" if offer.needs.going else ""
-    print(f"{what} cost at most {show_amount(escrow, 'up')}{going}; the unused part is refunded.")
-    print(offer.assurance.text)
-    print(describe_readers(chosen, stays_at_home(offer.bundle)))
-    if not offer.needs.solvers or not offer.needs.verifiers:
-        print("No workers can take it yet. Start them with `solvent worker solver` and `solvent worker verifier`.")
-    elif offer.needs.obstacle:
-        print(offer.needs.obstacle)
-    if most is not None:
-        return
-    suggested = float(round(escrow / TOKEN + 0.005, 2))
-    try:
-        answer = input("Train? [y/N] ")
-    except (EOFError, OSError, RuntimeError):
-        raise WrongRequest(f"cannot ask for confirmation here; `limit={suggested:g}` trains without asking") from None
-    if answer.strip().lower() not in ("y", "yes"):
-        raise TooDear("nothing was submitted")
+def _reopen(run: Run, most: int | None) -> Run:
+    """Prepare an earlier call's run in parts to continue: within this call's limit, and with lost parts again."""
+    if isinstance(run.plan, Stops):
+        run.retry()
+        with run.editing() as journal:
+            journal.limit = journal.limit if most is None else most
+    return run

@@ -374,7 +374,8 @@ class Run:
         for outcome in send_all(self._budget, self._seed, "proofs", calls):
             require_accepted(outcome, f"the lineage of task {entry.name}")
         if (public := journal.extras.get("public")) and client.read(tasks.NAMES, entry.task) is None:
-            outcome = send_and_wait(self._budget, self._seed, "tasks", tasks.Name(entry.task, public))
+            suffix = self.builder.name(job, len(done))
+            outcome = send_and_wait(self._budget, self._seed, "tasks", tasks.Name(entry.task, public + suffix))
             require_accepted(outcome, f"the name of task 0x{entry.task.hex()}, which is on chain")
         entry.spec = b""
         self._save()
@@ -429,7 +430,8 @@ class Run:
         self._save()
         self.builder.release(self.journal.rounds)
         for one in (one for done in self.journal.rounds[-2:-1] for one in done.tasks.values()):
-            forget_end(one.task)
+            if not self.plan.keeps_states:
+                forget_end(one.task)
         self._began, self._deadline = time.monotonic(), math.inf
         yield RoundFinished(number, self.builder.title(number, finished), finished, len(jobs) - len(arrived))
         return True

@@ -85,9 +85,7 @@ def verify_weights(path: Path, certified: Certified) -> Weights:
     except (KeyError, TypeError, ValueError, AttributeError, OverflowError) as error:
         raise InvalidCertificate(f"{path.name} has a malformed header: {error!r:.200}") from None
     settled = certified.last.task.final_root
-    require(
-        root == settled, f"the tensors that {path.name} lists do not hash to the settled root {show_hash(settled)}"
-    )
+    require(root == settled, f"the tensors that {path.name} lists do not hash to the settled root {show_hash(settled)}")
     return _match_tensors(path, found, state, certified)
 
 

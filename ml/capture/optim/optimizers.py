@@ -16,6 +16,7 @@ from torch import nn
 
 from solvent.ml.capture.builder import Builder, Ref, Shape, join
 from solvent.ml.capture.lowering.sums import total
+from solvent.ml.capture.optim.carried import get_carried
 from solvent.ml.capture.optim.updates import DEFINITIONS, MOMENTUM, Columns, Group, momentum_of, with_momentum
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.operators_map import MAX_INPUTS
@@ -140,12 +141,12 @@ def read_groups(
     ):
         owned = {id(parameter) for parameter in options["params"]}
         names = [name for name, one in model.named_parameters() if id(one) in owned and one.requires_grad]
-        if names:
+        for done in sorted({get_carried(name).updates for name in names}):
             given = (
                 dict(options) if momenta is None else with_momentum(options, np.array([row[place] for row in momenta]))
             )
-            group = _read_group(type(optimizer), given, course, columns, updates[1])
-            yield from ((name, group) for name in names)
+            group = _read_group(type(optimizer), given, course, columns, updates[1], done)
+            yield from ((name, group) for name in names if get_carried(name).updates == done)
 
 
 def join_optimizers(
@@ -182,10 +183,11 @@ def _courses(optimizer: torch.optim.Optimizer, steps: int, rates: Rates | None) 
 
 
 def _read_group(
-    kind: type[torch.optim.Optimizer], options: dict[str, Any], course: np.ndarray, columns: Columns, in_a_step: int
-) -> list[Group]:
+    kind: type[torch.optim.Optimizer], options: dict[str, Any], course: np.ndarray, columns: Columns, in_a_step: int,
+    done: int,
+) -> list[Group]:  # fmt: skip
     """A group with its columns, which it shares with groups that have the same numbers: once for each update in a
-    step."""
+    step. Its parameters have had ``done`` updates before."""
     definition, momentum = DEFINITIONS[kind], momentum_of(options)
     if "betas" in options and not isinstance(momentum, np.ndarray):
         options["betas"] = tuple(float(beta) for beta in options["betas"])  # PyTorch takes tensors, too
@@ -194,7 +196,8 @@ def _read_group(
         raise _no_such_momentum(kind, "that changes from step to step")
     if changes and "betas" not in options and not momentum.all():  # PyTorch leaves the buffer alone at these steps
         raise _no_such_momentum(kind, "that is 0 at some steps only")
-    own = definition.columns(options, course)
+    whole = with_momentum(options, np.pad(momentum, (done, 0), "edge")) if changes else options
+    own = {name: one[done:] for name, one in definition.columns(whole, np.pad(course, (done, 0), "edge")).items()}
     if changes:
         own[MOMENTUM] = 1 - momentum if "betas" in options else momentum
     if 2 + len(definition.kept(options, ())) + len(own) > MAX_INPUTS:

@@ -19,7 +19,7 @@ import solvent
 from solvent.cli.task.main import command
 from solvent.errors import NodeUnreachable
 from solvent.ml.submitter import Request, Submitter, run, snapshots
-from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.errors import NothingTrained, TooDear, WrongRequest
 from solvent.ml.submitter.names import find_task
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.errors import SolventError
@@ -116,7 +116,9 @@ def test_a_model_that_brings_other_weights_after_a_restart_pays_once(
         patches.setattr(snapshots, "look", Mock(side_effect=KeyboardInterrupt))
         with pytest.raises(KeyboardInterrupt):
             call()
-    call(call())
+    model = call()
+    with pytest.warns(NothingTrained):
+        call(model)
     with pytest.raises(WrongRequest, match="other initial weights: name='Linear'"):
         call()
     assert len(me.tasks()) == before + 1

@@ -1,0 +1,37 @@
+"""Showing what a call of `solvent.train` costs, and getting the user's consent before anything is paid."""
+
+from __future__ import annotations
+
+from solvent.amounts import format_amount, show_amount
+from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.private import Chosen, describe_readers, stays_at_home
+from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.submitter import limit_of
+from solvent.runtime.parameters import TOKEN
+
+
+def agree(run: Run, most: int | None, chosen: Chosen | None) -> None:
+    """Show the price, and ask for confirmation if no limit was given. Raises `TooDear` or `WrongRequest`."""
+    offers = [prices[0].offer for prices in run.quote.rounds]
+    offer, escrow = offers[0], limit_of(run, None)[0]
+    what = f"{sum(one.spec.steps for one in offers):,} steps of {offer.bundle.record.batch_size:,} samples"
+    what += f" in {len(offers):,} parts" if offers[1:] else ""
+    if most is not None and escrow > most:
+        raise TooDear(f"{what} may cost {show_amount(escrow, 'up')}, more than `limit` {format_amount(most)}")
+    going = f", at {offer.spec.price_limit:,} nano-SOLV per gas" if offer.needs.going else ""
+    print(f"{what} cost at most {show_amount(escrow, 'up')}{going}; the unused part is refunded.")
+    print(offer.assurance.text)
+    print(describe_readers(chosen, stays_at_home(offer.bundle)))
+    if not offer.needs.solvers or not offer.needs.verifiers:
+        print("No workers can take it yet. Start them with `solvent worker solver` and `solvent worker verifier`.")
+    elif offer.needs.obstacle:
+        print(offer.needs.obstacle)
+    if most is not None:
+        return
+    suggested = float(round(escrow / TOKEN + 0.005, 2))
+    try:
+        answer = input("Train? [y/N] ")
+    except (EOFError, OSError, RuntimeError):
+        raise WrongRequest(f"cannot ask for confirmation here; `limit={suggested:g}` trains without asking") from None
+    if answer.strip().lower() not in ("y", "yes"):
+        raise TooDear("nothing was submitted")
