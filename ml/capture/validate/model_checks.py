@@ -32,7 +32,7 @@ def validate_built(built: Any) -> None:
         if any(kept.get("step", kept.get("momentum_buffer") is not None) for kept in optimizer.state.values()):
             raise TaskFileError(
                 f"{type(optimizer).__name__} has state from earlier steps, which the task would lose: create a new "
-                "optimizer to continue from the model's current weights"
+                "optimizer to continue from the model's current weights, or pass advance=True to solvent.train"
             )
 
 

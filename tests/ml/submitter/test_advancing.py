@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+import re
 from collections.abc import Callable, Iterator
 from contextlib import closing
 from functools import partial
@@ -25,6 +26,7 @@ from solvent.ml.training.local import run_locally
 from tests.support.notebook import Notebook
 
 pytestmark = pytest.mark.extended
+GUIDE = Path(__file__).resolve().parents[3] / "docs" / "continuing.md"
 X = torch.sin(torch.arange(96.0) ** 2).reshape(16, 6)
 Y = X[:, :3].argmax(1)
 LOSS = nn.functional.cross_entropy
@@ -161,6 +163,15 @@ def test_a_model_in_half_precision_keeps_its_dtype_and_continues_from_the_tasks_
     assert {int(entry["step"]) for entry in kept} == {4}
     (first, _), (_, second) = notebook.tasks.items()
     assert (second.base, second.init_program) == (first, b"")
+
+
+def test_the_guides_loop_lowers_the_loss_in_each_round(
+    notebook: Notebook, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setattr(solvent, "train", partial(solvent.train, account=notebook.me))
+    exec(GUIDE.read_text("utf-8").split("```python\n")[1].split("```")[0], {})
+    first, second = map(float, re.findall(r"^loss (\S+)", capsys.readouterr().out, re.MULTILINE))
+    assert second < first
 
 
 def test_without_the_option_a_repeated_call_warns_and_names_it(

@@ -36,7 +36,7 @@ from tests.support.web import serve_files, serving
 ROOT = Path(__file__).resolve().parents[3]
 GUIDE = ROOT / "docs" / "first-task.md"
 SECTIONS = GUIDE.read_text("utf-8").split("## From Python")[1] + GUIDE.with_name("continuing.md").read_text("utf-8")
-PROGRAMS = re.findall(r"```python\n(.*?)```", SECTIONS, flags=re.DOTALL)
+PROGRAMS = [one for one in re.findall(r"```python\n(.*?)```", SECTIONS, flags=re.DOTALL) if "Submitter(" in one]
 SOURCE = """
 import numpy as np
 from torch import nn, optim
