@@ -36,7 +36,7 @@ class ModelFormat:
 
     model: str
     transient: list[str] = field(default_factory=list)
-    """The buffers that are no part of its ``state_dict``, such as rotary tables."""
+    """The tensors that are no part of its ``state_dict``, such as rotary tables or DPO's reference model."""
     weights_file: str = MODEL_FILE
     saved: dict[str, str] = field(default_factory=dict)
     """For each tensor in the file of ``save_pretrained``, its name in the model. Empty for the whole ``state_dict``."""

@@ -51,7 +51,7 @@ def _find_saver(model: nn.Module, persistent: set[int]) -> Any:
 def _watch_saving(saver: Any, own: dict[int, str], plain: ModelFormat) -> ModelFormat | None:
     """Return the format that ``save_pretrained`` writes; None unless it only selects and renames tensors, and keeps
     all that are trained. Checkpoint conversions that join or split tensors are left out: loading accepts both forms."""
-    trained = {own[id(one)] for one in saver.parameters() if one.requires_grad}
+    trained = {own[id(one)] for one in saver.parameters() if one.requires_grad} - {*plain.transient}
     for options in ({}, {"save_original_format": False}):
         with TemporaryDirectory(prefix="solvent-") as folder, suppress(Exception):  # whatever markers make it raise
             found = _save_markers(saver, own, Path(folder), plain, options)

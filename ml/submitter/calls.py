@@ -114,7 +114,7 @@ class TrainingCall:
                     self._compare(inheriting)
                 return continued, given
         if self.carried:
-            self._compare(inheriting)
+            self._compare(uploading)
             return start, self._compile_carrying(uploading, self.carried)
         if before is None:
             return start, uploading.compile(self.folder)

@@ -29,7 +29,6 @@ if TYPE_CHECKING:
 
     from solvent.ml.submitter.calls import TrainingCall
 
-Module = TypeVar("Module", bound="torch.nn.Module")
 Given = ParamSpec("Given")
 Result = TypeVar("Result")
 UNCHANGED = "so nothing was trained or paid. Pass advance=True to train further with each call, as in a loop of epochs"
@@ -69,10 +68,10 @@ def in_one_sentence(function: Callable[Given, Result]) -> Callable[Given, Result
 
 @in_one_sentence
 def train(  # noqa: PLR0913 - a training loop has so many parts
-    model: Module,
-    loss: Callable[..., torch.Tensor] | None,
-    optimizer: torch.optim.Optimizer,
-    data: Any,
+    model: Any,
+    loss: Any = None,
+    optimizer: Any = None,
+    data: Any = None,
     *,
     steps: int | None = None,
     epochs: float | None = None,
@@ -86,11 +85,16 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     request: Request = USUAL,
     advance: bool = False,
     **variables: Unpack[Variables],
-) -> Module:
+) -> Any:
     """Train ``model`` on the network, load the trained weights into it, and return it.
 
     The price is shown first. If the call is interrupted, the task continues, and the same call resumes it, also after a
     restart. A training that has finished is loaded at no cost; give another ``name`` to train again.
+
+    ``train(trainer, limit=...)`` replaces ``trainer.train()`` of Transformers, TRL or Sentence Transformers, and
+    returns what that does. ``train(trainer, module, loader, limit=...)`` replaces Lightning's ``fit``; with
+    ``epochs`` or ``steps``, leave the trainer out. These calls always ``advance``. They run one task up to each
+    evaluation or checkpoint.
 
     :param loss: None if the model returns its own, as Hugging Face models do.
     :param data: arrays, tensors, a data frame, a ``Dataset`` or ``DataLoader``, a path, or a pair (train, test).
@@ -99,7 +103,7 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param scheduler: from ``torch.optim.lr_scheduler``; stepped after every step, unless ``schedule_interval="epoch"``.
     :param validation: held-out samples that score the model, in any form that ``data`` may have.
     :param metrics: functions of (outputs, targets) by name, evaluated on the held-out samples at the end.
-    :param limit: the most to pay for the task, in SOLV. Without it, you are asked.
+    :param limit: the most to pay for the whole call, in SOLV. Without it, you are asked.
     :param name: the task's name, which is public on chain. The id of an earlier task (``0x...``) confirms that it is
         this training, where Solvent cannot tell.
     :param account: a `Submitter`, or the secret of the paying account or of its proxy; optional on a development
@@ -114,17 +118,29 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.
     """
     warn_if_torch_is_untested()
+    from solvent.ml.capture.frontends.trainers import find_loop
     from solvent.ml.submitter.calls import Payer, TrainingCall
+    from solvent.ml.submitter.loops import train_loop
 
     most = None if limit is None else parse_solv(limit, "limit")
     if steps is not None and epochs is not None:
         raise WrongRequest("`steps` and `epochs` both set the length of the training: give one")
     if unknown := [key for key in variables if key not in Variables.__annotations__]:
         raise WrongRequest(f"solvent.train has no argument `{unknown[0]}`; help(solvent.train) lists them")
-    settings: dict[str, Any] = {**variables, "steps": steps, "epochs": epochs, "batch_size": batch_size}
-    settings |= {"scheduler": scheduler, "validation": validation}
+    loop = find_loop(model, loss, optimizer, data, validation, steps=steps, epochs=epochs)
+    if loop is None and (optimizer is None or data is None):
+        raise WrongRequest(
+            "solvent.train takes (model, loss or None, optimizer, data), a Trainer, or a LightningModule with its "
+            f"loader; it got a {type(model).__name__} without {'an optimizer' if optimizer is None else 'data'}"
+        )
+    settings: dict[str, Any] = {**variables, "batch_size": batch_size, "scheduler": scheduler}
     with _connected(account) as connection, tempfile.TemporaryDirectory(prefix="solvent-") as folder:
-        call = TrainingCall(Payer(*connection, request, most, name), model, Path(folder), advance)
+        payer = Payer(*connection, request, most, name)
+        if loop is not None:
+            call = TrainingCall(payer, loop.model, Path(folder), advances=True, own_seed=loop.seed or None)
+            return train_loop(call, loop, settings | {"metrics": metrics})
+        call = TrainingCall(payer, model, Path(folder), advance)
+        settings |= {"steps": steps, "epochs": epochs, "validation": validation}
         _train_objects(call, (model, loss, optimizer, data), settings, metrics or {})
     return model
 

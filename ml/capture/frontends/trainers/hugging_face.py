@@ -223,4 +223,5 @@ def _with_companions(model: nn.Module, trainer: Any) -> nn.Module:
         return model
     view: nn.Module = object.__new__(type(model))
     vars(view).update(vars(model), _modules={**model._modules, **{f"trainer_{key}": others[key] for key in others}})
+    vars(view)["state_dict"] = model.state_dict  # the others are no part of the saved result
     return view

@@ -1,0 +1,108 @@
+"""`solvent.train` for a ``Trainer`` or a ``LightningModule``: one task for each part of the library's own loop.
+
+The loop evaluates, saves, logs and stops early between the parts. A part is submitted only when the loop asks for it.
+"""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from collections.abc import Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from typing import Any
+
+import torch
+from torch import nn
+
+from solvent.amounts import show_amount
+from solvent.client import Client
+from solvent.errors import RpcFailed
+from solvent.following import fetch_losses
+from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
+from solvent.ml.submitter.calls import TrainingCall, follow_round
+from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.events import Display
+from solvent.ml.submitter.live import Setup, digest_of
+from solvent.ml.submitter.names import read_note
+from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.waiting import patiently
+from solvent.runtime.pallets import tasks
+
+OF_THE_TASK = ("compare", "initial", "quick_gelu")
+"""The keywords of `solvent.train` that a library's loop leaves open."""
+SPARSE = (
+    "The solver reported the loss of only some steps, so each logged loss is that of the nearest one. Every step's "
+    f"loss needs runtime version {tasks.CURVES_SINCE}, and is kept for a week."
+)
+
+
+def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any]) -> Any:
+    """Train as a library's loop does, and return what that returns. Raises as `solvent.train`."""
+    given = {name: value for name, value in settings.items() if value is not None}
+    if others := [name for name in given if name not in OF_THE_TASK]:
+        raise WrongRequest(f"`{others[0]}` is for a plain model; a trainer or a LightningModule has its own: remove it")
+    setup = Setup(loop.record(call.seed.value, **given))
+    run, display, notes = call.open(setup, loop.label, loop.stops), Display(), set[str]()
+    ends, loaded = [0, *loop.stops], list[bytes]()
+
+    def advance(until: int) -> Sequence[float]:
+        number = loop.stops.index(until)
+        trained = follow_round(run, number, display)
+        call.load(trained, loop.optimizer, until)
+        loaded.append(trained.name)
+        steps = [0, *run.builder.bundle.update_ends][ends[number] : until + 1]
+        losses, is_whole = read_losses(run.client, trained.name, [step - steps[0] for step in steps[1:]])
+        if not is_whole and SPARSE not in notes:
+            notes.add(SPARSE)
+            print(SPARSE)
+        return losses
+
+    with _undoing_on_error(loop.model, loop.optimizer):
+        result = loop.replay(advance)
+    call.finish()
+    _report(run, loop, loaded)
+    return result
+
+
+def read_losses(client: Client, task: bytes, steps: Sequence[int]) -> tuple[list[float], bool]:
+    """Return the loss of each of a task's ``steps``, counted from 1, or else that of the nearest known step; NaN if
+    there is none. Also returns whether all are their own."""
+    known = dict[int, float]()
+    with suppress(RpcFailed):  # a node without an index
+        known = patiently(client, lambda: fetch_losses(client, task))
+    order = sorted(known)
+
+    def find_nearest(step: int) -> float:
+        at = bisect_left(order, step)
+        return known[min(order[max(at - 1, 0) : at + 1], key=lambda one: abs(one - step))] if order else math.nan
+
+    return [find_nearest(step) for step in steps], known.keys() >= set(steps)
+
+
+@contextmanager
+def _undoing_on_error(model: nn.Module, optimizer: torch.optim.Optimizer) -> Iterator[None]:
+    """If this block fails, undo the parts that it has loaded. Or the repeated call would start from the latest part,
+    and pay for the rest of the training twice."""
+    tensors = [*(one for one in model.parameters() if one.requires_grad), *model.buffers()]
+    values, state = [one.detach().to("cpu", copy=True) for one in tensors], dict(optimizer.state)
+    groups = [dict(group) for group in optimizer.param_groups]
+    try:
+        yield
+    except BaseException:
+        with torch.no_grad():
+            for tensor, value in zip(tensors, values, strict=True):
+                tensor.copy_(value)
+        for held, before in zip((optimizer.state, *optimizer.param_groups), (state, *groups), strict=False):
+            held.clear()
+            held.update(before)
+        raise
+
+
+def _report(run: Run, loop: LibraryLoop, loaded: Sequence[bytes]) -> None:
+    """Print the cost, and which part the model holds if that is not the end of the training."""
+    early = f" It stopped after {len(loaded):,} of {len(loop.stops):,} parts." if loop.stops[len(loaded) :] else ""
+    print(f"{run.name!r} is trained and loaded. It cost {show_amount(run.journal.paid)}.{early}")
+    notes = [note for note in map(read_note, loaded) if note is not None]
+    if notes[1:] and notes[-1].model != (weights := digest_of(loop.model)):
+        for note in [one for one in notes if one.model == weights][-1:]:
+            print(f"The model is the best part's: `solvent task result` fetches it as {note.name!r}.")

@@ -1,0 +1,200 @@
+"""`solvent.train(trainer)` on a market: the library's loop evaluates, saves, logs and stops between tasks."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from contextlib import closing
+from pathlib import Path
+from typing import Any
+
+import lightning
+import pytest
+import torch
+from datasets import Dataset
+from safetensors.torch import load_file
+from torch import Tensor, nn
+from torch.utils.data import DataLoader, TensorDataset
+from transformers import EarlyStoppingCallback, Trainer, TrainerCallback, TrainingArguments
+from trl import DPOConfig, DPOTrainer
+
+import solvent
+from solvent.ml.submitter import loops
+from solvent.ml.submitter.errors import TooDear, WrongRequest
+from solvent.ml.submitter.journal import list_runs
+from solvent.runtime.pallets import tasks
+from tests.finetuning import tiny
+from tests.support.notebook import Notebook
+
+X = torch.sin(torch.arange(96.0) ** 2).reshape(16, 6)
+Y = X[:, :3].argmax(1)
+ROWS = [{"x": x, "labels": y} for x, y in zip(X, Y, strict=True)]
+QUIET: dict[str, Any] = {"use_cpu": True, "disable_tqdm": True, "report_to": "none", "logging_steps": 1}
+EVERY_TWO: dict[str, Any] = {"eval_strategy": "steps", "eval_steps": 2, "save_strategy": "steps", "save_steps": 2}
+
+
+class Net(nn.Module):
+    def __init__(self) -> None:
+        super().__init__()
+        self.layer = nn.Linear(6, 3)
+        for one in self.parameters():
+            one.data = torch.cos(torch.arange(one.numel()) ** 2.0).view_as(one) / 2
+
+    def forward(self, x: Tensor, labels: Tensor) -> dict[str, Tensor]:
+        return {"loss": nn.functional.cross_entropy(logits := self.layer(x), labels), "logits": logits}
+
+
+class Reporter(TrainerCallback):  # type: ignore[misc]
+    """Gets the logs as a ``report_to`` integration does, and may interrupt the training at a step."""
+
+    def __init__(self, interrupts: int = 0) -> None:
+        self.losses, self.interrupts = list[float](), interrupts
+
+    def on_log(self, _: Any, state: Any, __: Any, logs: dict[str, float], **___: Any) -> None:
+        self.losses += [logs["loss"]] if "loss" in logs else []
+        if state.global_step == self.interrupts:
+            self.interrupts = 0
+            raise KeyboardInterrupt
+
+
+@pytest.fixture
+def notebook(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    with closing(Notebook(tmp_path, monkeypatch, getattr(request, "param", 0))) as opened:
+        yield opened
+
+
+def make(folder: Path, *callbacks: Any, held_out: Any = ROWS, **more: Any) -> Any:
+    usual = {"max_steps": 6, "per_device_train_batch_size": 4, "gradient_accumulation_steps": 2, "learning_rate": 0.1}
+    arguments = TrainingArguments(str(folder), warmup_steps=1, **QUIET | usual | more)
+    return Trainer(Net(), arguments, train_dataset=ROWS, eval_dataset=held_out, callbacks=list(callbacks))
+
+
+def list_logged(trainer: Any, key: str) -> list[float]:
+    return [entry[key] for entry in trainer.state.log_history if key in entry]
+
+
+def assert_alike(ours: Any, theirs: Any, keys: tuple[str, ...] = ("loss", "eval_loss", "learning_rate")) -> None:
+    for key in keys:
+        assert list_logged(ours, key) == pytest.approx(list_logged(theirs, key), rel=1e-3), key
+    for part in ("model", "optimizer"):
+        one, other = (getattr(trainer, part).state_dict() for trainer in (ours, theirs))
+        torch.testing.assert_close(one.get("state", one), other.get("state", other), rtol=1e-3, atol=1e-5)
+    assert ours.lr_scheduler.last_epoch == theirs.lr_scheduler.last_epoch
+
+
+def test_parts_and_a_second_call_log_and_train_as_the_trainer_does_and_a_rerun_pays_nothing(
+    notebook: Notebook, tmp_path: Path
+) -> None:
+    plain = make(tmp_path / "plain", **EVERY_TWO, max_steps=4)
+    wanted = plain.train()
+    trainer = make(tmp_path / "ours", reporter := Reporter(), **EVERY_TWO, max_steps=4)
+    output = solvent.train(trainer, name="net", **notebook.terms)
+    assert (output.global_step, output.training_loss) == (4, pytest.approx(wanted.training_loss, rel=1e-3))
+    assert reporter.losses == list_logged(trainer, "loss")
+    assert_alike(trainer, plain)
+    saved = (load_file(tmp_path / who / "checkpoint-2" / "model.safetensors") for who in ("ours", "plain"))
+    torch.testing.assert_close(*saved, rtol=1e-3, atol=1e-5)
+
+    plain.train()
+    solvent.train(trainer, name="net", **notebook.terms)
+    assert_alike(trainer, plain)
+    assert [spec.base for spec in notebook.tasks.values()] == [b"", *list(notebook.tasks)[:3]]
+    assert [notebook.client.read(tasks.NAMES, task) for task in notebook.tasks][:2] == ["net.1", "net.2"]
+
+    again = make(tmp_path / "again", **EVERY_TWO, max_steps=4)
+    for _ in range(2):
+        solvent.train(again, name="net", **notebook.terms)
+    assert_alike(again, plain)
+    assert len(notebook.tasks) == 4
+
+
+def test_early_stopping_pays_for_no_further_part_and_loads_the_best(
+    notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def build(who: str, patience: int) -> Any:
+        contrary = [{"x": x, "labels": y} for x, y in zip(X, X[:, :3].argmin(1), strict=True)]
+        stopping = EarlyStoppingCallback(patience)
+        return make(tmp_path / who, stopping, held_out=contrary, load_best_model_at_end=True, **EVERY_TWO)
+
+    (plain := build("plain", 1)).train()
+    solvent.train(trainer := build("ours", 1), **notebook.terms)
+    assert_alike(trainer, plain)
+    assert (trainer.state.global_step, len(notebook.tasks)) == (4, 2)
+    assert (
+        "after 2 of 3 parts.\nThe model is the best part's: `solvent task result` fetches it as 'Net.1'"
+        in capsys.readouterr().out
+    )
+    assert all(run.is_finished for run in list_runs().values())
+    solvent.train(build("patient", 2), **notebook.terms)
+    assert len(notebook.tasks) == 3
+
+
+@pytest.mark.parametrize("notebook", [2], ids=["sealed"], indirect=True)
+def test_the_limit_covers_all_parts_and_an_interrupted_call_pays_once(
+    notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (plain := make(tmp_path / "plain", **EVERY_TWO)).train()
+    trainer = make(tmp_path / "ours", Reporter(interrupts=3), **EVERY_TWO)
+    with pytest.raises(WrongRequest, match="`batch_size` is for a plain model"):
+        solvent.train(trainer, batch_size=2, **notebook.terms)
+    with pytest.raises(TooDear, match="in 3 parts may cost"):
+        solvent.train(trainer, **notebook.terms | {"limit": 0.001})
+    with pytest.raises(KeyboardInterrupt):
+        solvent.train(trainer, **notebook.terms)
+    assert len(notebook.tasks) == 2
+    solvent.train(trainer, **notebook.terms)
+    assert len(notebook.tasks) == 3
+    assert_alike(trainer, plain, ("eval_loss", "learning_rate"))
+    assert "Every step's loss needs runtime version 4" in capsys.readouterr().out
+
+
+def test_a_step_without_a_loss_gets_the_nearest(monkeypatch: pytest.MonkeyPatch) -> None:
+    client: Any = None
+    monkeypatch.setattr(loops, "fetch_losses", lambda *_: {2: 0.2, 7: 0.7})
+    assert loops.read_losses(client, b"", [1, 4, 5, 9]) == ([0.2, 0.2, 0.7, 0.7], False)
+    assert loops.read_losses(client, b"", [2, 7]) == ([0.2, 0.7], True)
+    monkeypatch.setattr(loops, "fetch_losses", lambda *_: {})
+    assert math.isnan(loops.read_losses(client, b"", [1])[0][0])
+
+
+class Lit(lightning.LightningModule):
+    def __init__(self) -> None:
+        super().__init__()
+        self.net = Net()
+
+    def training_step(self, batch: Any, _: int) -> Any:
+        return self.net(*batch)["loss"]
+
+    def validation_step(self, batch: Any, _: int) -> None:
+        self.log("val_loss", self.net(*batch)["loss"])
+
+    def configure_optimizers(self) -> Any:
+        optimizer = torch.optim.Adam(self.parameters(), lr=0.1)
+        return [optimizer], [torch.optim.lr_scheduler.ExponentialLR(optimizer, 0.5)]
+
+
+@pytest.mark.filterwarnings("ignore")  # Lightning's advice on loaders
+def test_lightning_validates_between_parts_and_a_rerun_pays_nothing(notebook: Notebook) -> None:
+    def fit(train: Any, **terms: Any) -> Any:
+        trainer = lightning.Trainer(max_epochs=2, logger=False, enable_checkpointing=False, enable_progress_bar=False)
+        loader = DataLoader(TensorDataset(X, Y), batch_size=8)
+        train(trainer, module := Lit(), loader, loader, **terms)
+        return module.state_dict(), trainer.callback_metrics["val_loss"], trainer.optimizers[0].state_dict()["state"]
+
+    for _ in range(2):
+        ours, theirs = fit(solvent.train, **notebook.terms), fit(lightning.Trainer.fit)
+        torch.testing.assert_close(ours, theirs, rtol=1e-3, atol=1e-5)
+        assert len(notebook.tasks) == 2
+
+
+def test_the_folder_of_dpo_has_no_reference_model(notebook: Notebook, tmp_path: Path) -> None:
+    arguments = DPOConfig(str(tmp_path), max_steps=2, per_device_train_batch_size=1, save_strategy="no", **QUIET)
+    rows = Dataset.from_list(tiny.list_rows("preferences", 1))
+    model, reference, tokenizer = tiny.build_llama(), tiny.build_llama(), tiny.build_tokenizer()
+    solvent.train(
+        DPOTrainer(model, reference, arguments, train_dataset=rows, processing_class=tokenizer), **notebook.terms
+    )
+    (task,) = notebook.tasks
+    notebook.me.task(task).result().certify(tmp_path / "model", notebook.site.client)
+    torch.testing.assert_close(load_file(tmp_path / "model" / "model.safetensors"), dict(model.state_dict()))
+    assert (tmp_path / "model" / "config.json").exists()
