@@ -152,7 +152,7 @@ def _train_objects(
     from solvent.ml.submitter.live import Setup
     from solvent.ml.submitter.optimizer_state import advance_scheduler
 
-    setup = Setup.of(*objects, **settings)
+    setup = Setup.of(*objects, seed=call.seed.value, **settings)
     run, config = call.open(setup, type(call.model).__name__), setup.config
     trained = _follow(run)
     call.load(trained, setup.trainer.optimizer, config.steps)

@@ -20,7 +20,7 @@ from solvent.certificates.evidence import InvalidCertificate, require, show_hash
 from solvent.certificates.records import Certified
 from solvent.certificates.statement import parse_object
 from solvent.half_names import join_name, split_name
-from solvent.model_format import ModelFormat, find_format
+from solvent.model_format import PLAIN, ModelFormat, find_format
 from solvent.runtime.commitments import state_tree, tensor_bytes, tensor_root
 from solvent.runtime.vm.operators_widening import HALF_FORMATS
 
@@ -86,25 +86,26 @@ def verify_weights(path: Path, certified: Certified) -> Weights:
         raise InvalidCertificate(f"{path.name} has a malformed header: {error!r:.200}") from None
     settled = certified.last.task.final_root
     require(root == settled, f"the tensors that {path.name} lists do not hash to the settled root {show_hash(settled)}")
-    return _match_tensors(path, found, state, certified)
-
-
-def _match_tensors(path: Path, found: dict[str, Leaf], state: dict[str, Leaf], certified: Certified) -> Weights:
-    """Only a task whose spec shows local preprocessing may have tensors that the chain did not settle."""
-    fields, whole = {field.name for field in certified.last.spec.data.fields}, name_model(state)
-    model_format = find_certified_format(certified, state)
+    model_format, whole = find_certified_format(certified, state), name_model(state)
     require(path.name == model_format.weights_file, f"the task saves {model_format.weights_file}, not {path.name}")
-    model = model_format.select_saved(whole)
+    omitted = {name: state[name] for name in {*whole.values()} - {*model_format.select_saved(whole).values()}}
+    fields = {field.name for field in certified.last.spec.data.fields}
+    return Weights(*_match_tensors(found, state, fields, model_format), omitted, model_format)
+
+
+def _match_tensors(
+    found: dict[str, Leaf], state: dict[str, Leaf], fields: set[str], model_format: ModelFormat = PLAIN
+) -> tuple[dict[str, str], list[str]]:
+    """Only a task whose spec shows local preprocessing may have tensors that the chain did not settle."""
+    model, file = model_format.select_saved(name_model(state)), model_format.weights_file
     for name in model:
-        require(name in found, f"{path.name} lacks the trained tensor {name!r}")
+        require(name in found, f"{file} lacks the trained tensor {name!r}")
     changed, added = [name for name in model if found[name] != state[model[name]]], sorted(found.keys() - model.keys())
     if len(changed) > (MAPPED_FIELD in fields):
-        raise InvalidCertificate(f"tensor {changed[0]!r} in {path.name} differs from the one that the chain settled")
+        raise InvalidCertificate(f"tensor {changed[0]!r} in {file} differs from the one that the chain settled")
     if added and not fields & {MAPPED_FIELD, FEATURES_FIELD}:
-        raise InvalidCertificate(f"tensor {added[0]!r:.80} in {path.name} is not part of the settled model")
-    omitted = {name: state[name] for name in {*whole.values()} - {*model.values()}}
-    unchanged = {name: model[name] for name in model if name not in changed}
-    return Weights(unchanged, sorted(changed + added), omitted, model_format)
+        raise InvalidCertificate(f"tensor {added[0]!r:.80} in {file} is not part of the settled model")
+    return {name: model[name] for name in model if name not in changed}, sorted(changed + added)
 
 
 def _hash_file(path: Path) -> tuple[dict[str, Any], dict[str, Leaf]]:

@@ -85,9 +85,10 @@ def assert_alike(ours: Any, theirs: Any, keys: tuple[str, ...] = ("loss", "eval_
 def test_parts_and_a_second_call_log_and_train_as_the_trainer_does_and_a_rerun_pays_nothing(
     notebook: Notebook, tmp_path: Path
 ) -> None:
-    plain = make(tmp_path / "plain", **EVERY_TWO, max_steps=4)
+    settings = EVERY_TWO | {"max_steps": 4, "train_sampling_strategy": "sequential"}
+    plain = make(tmp_path / "plain", **settings)
     wanted = plain.train()
-    trainer = make(tmp_path / "ours", reporter := Reporter(), **EVERY_TWO, max_steps=4)
+    trainer = make(tmp_path / "ours", reporter := Reporter(), **settings)
     output = solvent.train(trainer, name="net", **notebook.terms)
     assert (output.global_step, output.training_loss) == (4, pytest.approx(wanted.training_loss, rel=1e-3))
     assert reporter.losses == list_logged(trainer, "loss")
@@ -101,7 +102,7 @@ def test_parts_and_a_second_call_log_and_train_as_the_trainer_does_and_a_rerun_p
     assert [spec.base for spec in notebook.tasks.values()] == [b"", *list(notebook.tasks)[:3]]
     assert [notebook.client.read(tasks.NAMES, task) for task in notebook.tasks][:2] == ["net.1", "net.2"]
 
-    again = make(tmp_path / "again", **EVERY_TWO, max_steps=4)
+    again = make(tmp_path / "again", **settings)
     for _ in range(2):
         solvent.train(again, name="net", **notebook.terms)
     assert_alike(again, plain)

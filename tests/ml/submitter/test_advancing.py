@@ -12,7 +12,8 @@ from typing import Any
 
 import pytest
 import torch
-from torch import nn, optim
+from torch import Tensor, nn, optim
+from torch.utils.data import DataLoader, TensorDataset, default_collate
 
 import solvent
 from solvent.ml.capture.frontends.objects import from_objects
@@ -163,6 +164,28 @@ def test_a_model_in_half_precision_keeps_its_dtype_and_continues_from_the_tasks_
     assert {int(entry["step"]) for entry in kept} == {4}
     (first, _), (_, second) = notebook.tasks.items()
     assert (second.base, second.init_program) == (first, b"")
+
+
+@pytest.mark.parametrize("has_generator", [False, True])
+def test_each_round_records_other_batches_and_a_restart_with_another_seed_the_same(
+    has_generator: bool, notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def add_noise(rows: list[Any]) -> tuple[Tensor, Tensor]:
+        x, y = default_collate(rows)
+        return x + torch.randn_like(x) * (not has_generator), y
+
+    for seed in (1, 2):
+        torch.manual_seed(seed)
+        model, generator = build(), torch.Generator().manual_seed(0) if has_generator else None
+        optimizer = optim.Adam(model.parameters(), lr=0.05)
+        scheduler = optim.lr_scheduler.ExponentialLR(optimizer, 0.5)
+        loader = DataLoader(TensorDataset(X, Y), 6, shuffle=True, collate_fn=add_noise, generator=generator)
+        more = {"scheduler": scheduler, "schedule_interval": "epoch", "advance": True} | notebook.terms
+        for _ in range(2):
+            solvent.train(model, LOSS, optimizer, loader, epochs=1, **more)
+        assert (scheduler.get_last_lr(), optimizer.state[model[0].bias]["step"]) == ([0.0125], 6)
+        assert len(notebook.tasks) == len({spec.data.root for spec in notebook.tasks.values()}) == 2
+    assert "3 steps on recorded batches (0.00 MB" in capsys.readouterr().out
 
 
 def test_the_guides_loop_lowers_the_loss_in_each_round(
