@@ -81,15 +81,25 @@ def record_loader(loader: DataLoader[Any], seed: int, steps: int | None, epochs:
 @contextmanager
 def repeatable(loader: DataLoader[Any], seed: int) -> Iterator[None]:
     """Seed what a loader draws from, and restore it afterwards. Generators of its own keep their seeds."""
-    holders = loader, loader.sampler, getattr(loader.batch_sampler, "sampler", None)
-    generators = [getattr(one, "generator", None) for one in holders]
-    states = [(one, one.get_state()) for one in generators if isinstance(one, torch.Generator)]
+    states = [(one, one.get_state()) for one in _list_generators(loader)]
     try:
         with seeded(seed):
             yield
     finally:
         for generator, state in states:
             generator.set_state(state)
+
+
+def _list_generators(loader: DataLoader[Any]) -> set[torch.Generator]:
+    holders: Any = loader, loader.sampler, getattr(loader.batch_sampler, "sampler", None)
+    return {one.generator for one in holders if isinstance(getattr(one, "generator", None), torch.Generator)}
+
+
+def advance_generators(source: Any) -> None:
+    """Move a loader's own generators on, alone or in a pair (train, test), so that its next epoch has other batches."""
+    loader = source[0] if isinstance(source, tuple | list) and source else source
+    for generator in _list_generators(loader) if isinstance(loader, DataLoader) else ():
+        generator.manual_seed(int(torch.randint(2**62, (), generator=generator, device=generator.device)))
 
 
 def read_batches(loader: DataLoader[Any]) -> Iterator[dict[str, Array]]:

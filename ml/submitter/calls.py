@@ -4,25 +4,35 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
-from contextlib import closing, suppress
+from contextlib import closing, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
 from pathlib import Path
 from shlex import quote
+from typing import Any
 
 from torch import nn
 from torch.optim import Optimizer
+from torch.optim.lr_scheduler import LRScheduler
 
 from solvent.client import Client
 from solvent.keys import account_of
+from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.optim.carried import Carried, carrying
 from solvent.ml.capture.trace.wrappers import unwrap
+from solvent.ml.samples.loaders import advance_generators
 from solvent.ml.submitter.continuing import FRESH, Start, choose_start
 from solvent.ml.submitter.errors import DoesNotFit, NoResult, PartFailed, WrongRequest
 from solvent.ml.submitter.events import Display, TaskProgress
 from solvent.ml.submitter.live import Setup, stand_ins
 from solvent.ml.submitter.names import read_note
-from solvent.ml.submitter.optimizer_state import digest_carried, load_optimizer, read_carried, without_state
+from solvent.ml.submitter.optimizer_state import (
+    advance_scheduler,
+    digest_carried,
+    load_optimizer,
+    read_carried,
+    without_state,
+)
 from solvent.ml.submitter.origins import Origin, RecordingSeed, remember_advanced, remember_result
 from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.results import Trained
@@ -76,6 +86,12 @@ class TrainingCall:
         self._own_name = None if is_shared else payer.name  # the rounds of a loop may share a name
         given = self.own_seed if payer.request.seed is None else payer.request.seed
         self.seed = RecordingSeed.choose(self.model, self._weights, self._own_name, given)
+
+    def describe(self, objects: Sequence[Any], settings: Mapping[str, Any]) -> Setup:
+        """Return the training of (model, loss, optimizer, data). Raises as `Setup.of`."""
+        optimizer = objects[2]
+        with without_state(optimizer) if self.advances and isinstance(optimizer, Optimizer) else nullcontext():
+            return Setup.of(*objects, seed=self.seed.value, **settings)
 
     def open(self, setup: Setup, label: str, stops: Sequence[int] = ()) -> Run:
         """Compile the training, and return the run of an earlier call, or else a new one within the limit.
@@ -137,6 +153,12 @@ class TrainingCall:
             load_optimizer(optimizer, model, trained, self.carried, updates)
         state = digest_carried(read_carried(model, optimizer)) if self.advances else ""
         remember_result(trained.name, self.model, state)
+
+    def advance(self, data: Any, scheduler: LRScheduler | None, config: TrainingConfig) -> None:
+        """Move a plain loop's scheduler and loader on, as its training would have. A library's loop does so itself."""
+        advance_generators(data)
+        if scheduler is not None:
+            advance_scheduler(scheduler, config.steps, config.interval)
 
     def finish(self) -> None:
         """Note that the call has ended, so that the next one is another round."""

@@ -149,16 +149,13 @@ def _train_objects(
     call: TrainingCall, objects: Sequence[Any], settings: Mapping[str, Any], metrics: Mapping[str, Callable[..., Any]]
 ) -> None:
     """Train (model, loss, optimizer, data) in one task, and print its cost and scores."""
-    from solvent.ml.submitter.live import Setup
-    from solvent.ml.submitter.optimizer_state import advance_scheduler
-
-    setup = Setup.of(*objects, seed=call.seed.value, **settings)
+    setup = call.describe(objects, settings)
     run, config = call.open(setup, type(call.model).__name__), setup.config
     trained = _follow(run)
     call.load(trained, setup.trainer.optimizer, config.steps)
     call.finish()
-    if call.advances and settings["scheduler"] is not None:
-        advance_scheduler(settings["scheduler"], config.steps, config.interval)
+    if call.advances:
+        call.advance(objects[-1], settings["scheduler"], config)
     accuracy = trained.accuracy()
     scores = [] if accuracy is None else [f"accuracy {accuracy:.1%}"]
     if accuracy is None and (held_out := trained.loss()) is not None:

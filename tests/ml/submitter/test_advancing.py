@@ -172,7 +172,7 @@ def test_each_round_records_other_batches_and_a_restart_with_another_seed_the_sa
 ) -> None:
     def add_noise(rows: list[Any]) -> tuple[Tensor, Tensor]:
         x, y = default_collate(rows)
-        return x + torch.randn_like(x) * (not has_generator), y
+        return x + torch.randn(x.shape, generator=generator), y
 
     for seed in (1, 2):
         torch.manual_seed(seed)
