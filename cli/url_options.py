@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from typing import Any
 
 import click
@@ -9,6 +10,8 @@ import click
 from solvent.cli.options import combine
 from solvent.reach import PUBLIC_GATEWAY, Reach
 
+ALLOWED_VARIABLE = "SOLVENT_ALLOW_URLS"
+"""More prefixes, separated by spaces. They add to those of ``--allow-url``."""
 url_options = combine(
     click.option(
         "--allow-url",
@@ -36,4 +39,5 @@ url_options = combine(
 
 def take_reach(options: dict[str, Any]) -> Reach:
     """Remove the URL options from ``options`` and return them as a policy."""
-    return Reach(options.pop("allow_url"), options.pop("ipfs_gateway"), options.pop("s3_endpoint"))
+    allowed = (*options.pop("allow_url"), *os.environ.get(ALLOWED_VARIABLE, "").split())
+    return Reach(allowed, options.pop("ipfs_gateway"), options.pop("s3_endpoint"))

@@ -31,7 +31,7 @@ import aiohttp
 import fsspec
 import yarl
 
-from solvent.blobs import root_of_file, seconds_left
+from solvent.blobs import limit_downloads, root_of_file, seconds_left
 from solvent.errors import FetchFailed, UrlRefused
 from solvent.reach import Reach, Target, admit, is_public
 from solvent.runtime.commitments import tensor_root
@@ -46,6 +46,7 @@ CONNECT_SECONDS, SILENCE_SECONDS = 10.0, 30.0
 PATIENCE_SECONDS, LEAST_SPEED = 60.0, 128 * 1024
 """A download times out after ``PATIENCE_SECONDS + max_bytes / LEAST_SPEED`` seconds, so it cannot stall a worker."""
 MOST_HOPS, MOST_RESUMES = 5, 20
+MAX_PROBED_BYTES = 2**40
 REDIRECTS = (301, 302, 303, 307, 308)
 BUSY = (429, 502, 503, 504)
 """HTTP statuses after which a request is retried."""
@@ -154,6 +155,18 @@ def fetch_url(url: str, max_bytes: int, reach: Reach) -> bytes:
     return received.getvalue()
 
 
+def probe_url(url: str, reach: Reach) -> None:
+    """Check that a URL can be downloaded, by starting the download and dropping it at its first bytes.
+
+    :param url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
+    :param reach: The URL policy.
+    :raises UrlRefused: The policy does not allow the URL or a redirect.
+    :raises FetchFailed: The download failed or timed out, or the host's address is not public.
+    """
+    with suppress(_Started), limit_downloads(PATIENCE_SECONDS):
+        _fetch(url, _Probe(io.BytesIO(), MAX_PROBED_BYTES), reach)
+
+
 def save_url(
     url: str, path: Path, max_bytes: int, reach: Reach, check: Callable[[Path], None] = lambda _: None
 ) -> None:
@@ -205,6 +218,17 @@ class _Transfer:
     def start_over(self) -> None:
         self.sink.seek(0)
         self.sink.truncate()
+
+
+class _Started(Exception):
+    """The first bytes of a probed URL have arrived."""
+
+
+class _Probe(_Transfer):
+    """A download that ends at its first bytes."""
+
+    def take(self, url: str, piece: bytes) -> None:
+        raise _Started
 
 
 def _fetch(url: str, transfer: _Transfer, reach: Reach) -> None:

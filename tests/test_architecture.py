@@ -43,6 +43,7 @@ HOMES: dict[str, set[str]] = {
     "onnx": {"ml/capture/frontends/onnx_import.py"},
     "pyarrow": {"ml/samples"},
     "datasets": {"ml/samples/hugging_face.py"},
+    "huggingface_hub": {"ml/submitter/base_models.py"},
     "PIL": {"ml/samples/images.py"},
     "transformers": {"ml/capture/frontends/trainers/hugging_face.py"},
     "trio": {"node", "p2p", "rpc"},

@@ -120,7 +120,9 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
     bundle, spec, estimate, needs = offer
     if part := describe_part(bundle, spec):
         say(escape(part))
-    say_compiled(bundle.compared_steps, bundle.comparison_note, _uploaded(offer))
+    say_compiled(bundle.compared_steps, bundle.comparison_note, None if offer.options.base_url else _uploaded(offer))
+    if needs.base_model:
+        say(escape(needs.base_model))
     if needs.rules > system.FIRST_RULES:
         able = f"solvers: {needs.solvers}, verifiers: {needs.verifiers}"
         say(f"It needs workers that support runtime version {needs.rules}. This network has {able}.")
@@ -160,6 +162,7 @@ def estimate_document(offer: Offer, chosen: Chosen | None) -> dict[str, Any]:
     (bundle, spec, estimate, needs), weights = offer, _uploaded(offer)
     return {
         "base": "0x" + spec.base.hex() if spec.base else None,
+        "base_model": {"url": offer.options.base_url or None, "text": needs.base_model} if needs.base_model else None,
         "brought_tensors": weights.brought if weights else 0,
         "brought_bytes": weights.bytes if weights else 0,
         **{name: getattr(spec, name) for name in ("first_step", "steps", "mode", "precision", "training_blocks")},

@@ -18,6 +18,7 @@ from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.config import CustomStep, Supervised, TrainingConfig
 from solvent.ml.capture.devices import on_cpu as on_cpu
 from solvent.ml.capture.half_weights import Halves, build_start, choose_halves, formats_of
+from solvent.ml.capture.init.base_models import find_repository
 from solvent.ml.capture.optim.accumulation import MicroSteps, without_accumulation
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.passes.features import keep_at_home
@@ -51,6 +52,7 @@ from solvent.ml.training.bundle import (
     save_data_note,
     save_format,
     save_home,
+    save_repository,
 )
 from solvent.ml.training.data import Dataset, data_root_of
 from solvent.ml.training.tensors import Tensors
@@ -125,6 +127,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
         if capture.local:
             save_home(folder, capture.home)
         save_comparison(folder, compared.steps, " ".join(filter(None, notes)), padding)
+        save_repository(folder, find_repository(objects))
         save_data_note(folder, config.train.note)
     return Bundle(folder, record)
 

@@ -138,7 +138,8 @@ def estimate_fees(
     weight = tasks.weigh_submission(submission, sum(check_bytes(one).distinct_nodes for one in (train, init) if one))
     if options != tasks.NO_OPTIONS:
         weight += tasks.weigh_options(submission, options)
-    calls = [*more, (len(encode(submission)) + READER_BYTES * readers, weight + CALLS["groups.key"] * readers)]
+    length = len(encode(submission)) + len(options.base_url) + READER_BYTES * readers
+    calls = [*more, (length, weight + CALLS["groups.key"] * readers)]
     pot = 0
     if network.blobs.receipts:
         weight = CALLS["blobs.holder"] * len(client.read(blobs.ROSTER)) + CALLS["tasks.submit.tensor"] * len(start)

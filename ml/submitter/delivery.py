@@ -2,7 +2,7 @@
 
 After settlement nobody has to serve the state, so it is kept on this machine (`results.kept_folder`). The demand, an
 appeal to the validators and the rejection of a wrong ciphertext are those of a worker
-(`solvent.ml.workers.audit.withheld`).
+(`solvent.ml.workers.audit.withheld`). Before training, a base model that a worker cannot get from its hub is uploaded.
 """
 
 from __future__ import annotations
@@ -18,16 +18,22 @@ from functools import partial
 from solvent.amounts import show_amount
 from solvent.blobs import limit_downloads
 from solvent.client import BlobFailed, Client, Outcome
+from solvent.half_names import find_halves
+from solvent.ml.progress import transferring
 from solvent.ml.submitter.budget import price_demand
-from solvent.ml.submitter.errors import NoResult
+from solvent.ml.submitter.continuing import fetch_start
+from solvent.ml.submitter.errors import NoResult, WrongRequest
+from solvent.ml.submitter.files import kept_bundle
 from solvent.ml.submitter.names import read_note
 from solvent.ml.submitter.private import restore_keys
 from solvent.ml.submitter.results import End, fetch_end, keep_end, kept_folder, read_layout
 from solvent.ml.submitter.waiting import Waiting, is_transient
+from solvent.ml.training.hashing import get_root, tensor_content
+from solvent.ml.training.tensors import Layout
 from solvent.ml.workers.audit import withheld
 from solvent.ml.workers.common.jobs import ThreadedJobs
 from solvent.ml.workers.common.journal import Journal
-from solvent.ml.workers.common.session import CallFailed, Session
+from solvent.ml.workers.common.session import CallFailed, Session, read_options
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
 from solvent.runtime.errors import SolventError
@@ -35,6 +41,8 @@ from solvent.runtime.pallets import disputes, groups, proofs, system, tasks
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.storage import AUDITS_RUN, SEARCHING, WINDOW
 from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from solvent.runtime.pallets.tasks.storage import ASSIGNED, POOLED
 from solvent.sending import Line, describe_refusal, send_and_wait
 
 Fetch = Callable[[bytes, End], object]
@@ -83,6 +91,8 @@ class Delivery:
         proof: Proof | None = self._client.read(proofs.PROOFS, name) if is_at_stake else None
         if task is not None and self._missing.get(name, proof) != proof:
             yield from self._end_search(name, task)
+        if task is not None and task.status in (tasks.PROFILING, POOLED, ASSIGNED):
+            yield from self._supply_base(name, task)
         if task is None or proof is None:
             return False
         if (name, proof.attempt) in self._here:
@@ -103,6 +113,28 @@ class Delivery:
         if self._missing.pop(name, None):
             yield Waiting(f"The model of {_label(name)} has arrived.")
         return True
+
+    def _supply_base(self, name: bytes, task: Task) -> Iterator[Waiting]:
+        """Upload a base model after all if a worker asks the node for it, which shows that the hub has failed it."""
+        client, seed = self._client, self._session.seed
+        if (name, "base") in self._said or not read_options(self._session, name).base_url:
+            return
+        if not client.wanted_blobs([item.root for item in client.read(tasks.STARTS, name) or ()]):
+            return
+        problem, bundle = f"A worker cannot fetch the base model of {_label(name)} from its hub", kept_bundle(name)
+        try:
+            if not seed or bundle is None:
+                raise WrongRequest("run `solvent task watch` with --suri on the machine that submitted it")
+            state = fetch_start(client, bundle.with_halves(find_halves(_read_start(client, task.spec))), task.spec)
+            with transferring("uploading the base model", sum(array.nbytes for array in state.values())):
+                for array in state.values():
+                    client.put_blob(tensor_content(array), seed, get_root(array))
+        except SolventError as error:
+            if is_transient(error):
+                raise
+            yield from self._say(name, f"{problem}, and it cannot be uploaded from here: {error}.", "base")
+        else:
+            yield from self._say(name, f"{problem}, so it was uploaded.", "base")
 
     def _end_search(self, name: bytes, task: Task) -> Iterator[Waiting]:
         """Report how a proof ended whose final state never came."""
@@ -184,6 +216,12 @@ class Delivery:
         if (name, kind) not in self._said:
             self._said.add((name, kind))
             yield Waiting(text)
+
+
+def _read_start(client: Client, spec: tasks.TaskSpec) -> Layout:
+    """Return the layout of a task's start state."""
+    first = check_bytes(client.read(tasks.PROGRAMS, spec.init_program or spec.program))
+    return {name: (kind.dtype, kind.shape) for name, _, kind in first.start_state}
 
 
 def _label(name: bytes) -> str:

@@ -66,6 +66,8 @@ class Needs(NamedTuple):
     assurance: Assurance | None = None
     min_speed: float = 0.0
     """In GFLOP/s."""
+    base_model: str = ""
+    """A sentence on whether workers fetch the base model from its hub, or why it is uploaded."""
 
 
 def needs_of(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import secrets
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from solvent.client import Client, Outcome
@@ -11,6 +11,7 @@ from solvent.keys import ProxySeed, account_of
 from solvent.means import require_means
 from solvent.ml import training
 from solvent.ml.progress import stage, transferring
+from solvent.ml.submitter.base_models import find_best
 from solvent.ml.submitter.continuing import fetch_start
 from solvent.ml.submitter.errors import ChainRefused, MarketBusy, WrongRequest
 from solvent.ml.submitter.files import locate
@@ -18,7 +19,6 @@ from solvent.ml.submitter.private import Chosen, KeyWatch, find_proxies, keep_ke
 from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.ml.submitter.terms import USUAL, Offer, Request, make_offer, market_of, price
 from solvent.runtime.codec import Record, encode, replace
-from solvent.runtime.commitments import tensor_root
 from solvent.runtime.crypto import public_key
 from solvent.runtime.pallets import blobs, groups, system, tasks
 from solvent.runtime.pallets.tasks import Location, TaskSpec, task_id
@@ -75,6 +75,9 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
             continue
         require_means(client, account_of(seed), price(client, bundle, spec, options).escrow, "the task's escrow")
         hosted = set() if is_placed else {location.root for location in locations}
+        if options.base_url:
+            url, referred = _refer(bundle, spec, state or {})
+            options, hosted = replace(options, base_url=url), hosted if is_placed else hosted | referred
         sent: Any = _upload(client, seed, bundle, spec, state or {}, chosen, hosted)
         if options != tasks.NO_OPTIONS:
             sent = tasks.SubmitWithOptions(sent, options)
@@ -110,29 +113,39 @@ def require_accepted(outcome: Outcome, what: str, advice: str = "") -> None:
         raise kind(f"the chain refused {what}: {describe_refusal(outcome)}{advice}")
 
 
+def _refer(bundle: Bundle, spec: TaskSpec, state: Tensors) -> tuple[str, frozenset[bytes]]:
+    """Return the URL of the base model and the roots of the start tensors that it has; empty if it has none."""
+    best = find_best(bundle.repository or "", state, _hash_start(bundle, spec, state))
+    return (best[0].url, best[1]) if best else ("", frozenset())
+
+
+def _hash_start(bundle: Bundle, spec: TaskSpec, state: Tensors) -> dict[str, bytes]:
+    """Return the root of each start tensor."""
+    is_own = not spec.base and state.keys() == bundle.start_layout.keys()
+    return bundle.start_roots if is_own else training.bundle.hash_weights(state)
+
+
 def _upload(
     client: Client, seed: bytes, bundle: Bundle, spec: TaskSpec, state: Tensors, chosen: Chosen | None,
-    hosted: Collection[bytes],
+    hosted: set[bytes],
 ) -> Record:  # fmt: skip
     """Upload a task's blobs unless they are ``hosted``, and return the call that submits it."""
     from solvent.ml.privacy.keys import holders_seed, seal_keys
     from solvent.ml.privacy.packs import choose_packs, store_start
 
-    record, start, hashing = bundle.record, list[bytes](), training.hashing
+    record, hashing = bundle.record, training.hashing
     size = len(bundle.scalars) + (0 if chosen else bundle.data_file.stat().st_size)
-    with transferring("uploading", size + sum(array.nbytes for array in state.values())):
+    known = _hash_start(bundle, spec, state) if chosen is None else {}
+    sent = {name: array for name, array in state.items() if hosted.isdisjoint((spec.start, known.get(name)))}
+    with transferring("uploading", size + sum(array.nbytes for array in sent.values())):
         if chosen is None and spec.data_blob not in hosted:
             client.put_blob(bundle.data_file, seed, spec.data_blob)
         if bundle.scalars and spec.scalars_blob not in hosted:
             client.put_blob(bundle.scalars, seed)
-        for name, array in sorted(state.items()) if chosen is None else ():
-            data, root = (
-                hashing.tensor_content(array),
-                hashing.get_root(array) if spec.base else bundle.start_roots.get(name),
-            )
-            start.append((root or tensor_root(data)) if spec.start in hosted else client.put_blob(data, seed, root))
+        for name, array in sorted(sent.items()) if chosen is None else ():
+            client.put_blob(hashing.tensor_content(array), seed, known[name])
             training.large_arrays.page_out(array)
-        roots = hashing.list_roots(state) if chosen else tuple(start)
+        roots = hashing.list_roots(state) if chosen else tuple(known[name] for name in sorted(state))
         submission = tasks.Submit(encode(spec), record.train, record.init, roots)
         if client.read(system.RUNTIME_VERSION) == system.FIRST_RULES:
             return submission

@@ -13,6 +13,7 @@ from solvent.amounts import format_amount, show_amount
 from solvent.client import Client
 from solvent.ml import training
 from solvent.ml.progress import stage
+from solvent.ml.submitter.base_models import choose_reference
 from solvent.ml.submitter.continuing import FRESH, Part, Start, choose_part, choose_start
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.files import UPLOADED, Hosting
@@ -213,7 +214,7 @@ def allow_time(client: Client, bundle: Bundle, spec: TaskSpec, request: Request 
 
 
 def options_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) -> Options:
-    """Return the options that a request asks for. This is the one place where they are set."""
+    """Return the options that a request asks for. Only `offer_for` adds one: the base model's URL."""
     is_full, rules = request.assurance == tasks.FULL, client.read(system.RUNTIME_VERSION)
     if (is_full or request.deterred) and rules < tasks.OPTIONS_SINCE:
         raise WrongRequest(
@@ -323,7 +324,11 @@ def offer_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) 
         found = list_alternatives(client, spec, options, request.audits is None, request.assurance is None)
         spec, options = choose_cheapest(client, bundle, list(found), chosen.accounts if chosen else None)
     spec, estimate = price_fairly(client, bundle, spec, options)
-    return Offer(bundle, spec, estimate, needs_of(client, bundle, spec, estimate, options))
+    needs = needs_of(client, bundle, spec, estimate, options)
+    url, note = choose_reference(client, bundle, spec, needs, request.hosting, bool(request.readers))
+    if url:  # it does not change the price
+        needs = needs_of(client, bundle, spec, estimate, replace(options, base_url=url))
+    return Offer(bundle, spec, estimate, needs._replace(base_model=note))
 
 
 def require_affordable(fee: int, max_fee: int | None) -> None:

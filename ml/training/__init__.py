@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from solvent.ml.training import (
+        base_files,
         bundle,
         hashing,
         large_arrays,
@@ -23,8 +24,8 @@ if TYPE_CHECKING:
     )
 
     __all__ = [
-        "bundle", "hashing", "large_arrays", "local", "model_folder", "proof", "start_weights", "tensor_files",
-        "tensors", "weight_cache",
+        "base_files", "bundle", "hashing", "large_arrays", "local", "model_folder", "proof", "start_weights",
+        "tensor_files", "tensors", "weight_cache",
     ]  # fmt: skip
 else:
 

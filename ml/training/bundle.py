@@ -61,6 +61,7 @@ AT_HOME = {
 }
 """By field name, what a model that was trained on that field lacks."""
 COMPARISON_FILE, NOTE_FILE, START_FILE = "comparison.json", "data.txt", "start.safetensors"
+REPOSITORY_FILE = "repository.txt"
 
 
 class ModelTensor(Record):
@@ -248,6 +249,12 @@ class Bundle:
         path = self.folder / FORMAT_FILE
         return (decode_format(path.read_text("ascii")) if path.is_file() else read_format(self.record.init)) or PLAIN
 
+    @property
+    def repository(self) -> str | None:
+        """Return the hub repository of the base model; empty for a local folder, and None without a base model."""
+        path = self.folder / REPOSITORY_FILE
+        return path.read_text(encoding="utf-8") if path.is_file() else None
+
     def spec(self, terms: Terms) -> TaskSpec:
         """Build the task spec of a submission with these terms."""
         record = self.record
@@ -425,6 +432,13 @@ def save_format(folder: Path, record: BundleRecord, found: ModelFormat | None) -
         return record
     write_atomically(folder / FORMAT_FILE, found.encode().encode())
     return replace(record, init=with_format(record.init, found))
+
+
+def save_repository(folder: Path, repository: str | None) -> None:
+    """Save what `Bundle.repository` returns."""
+    (folder / REPOSITORY_FILE).unlink(missing_ok=True)
+    if repository is not None:
+        write_atomically(folder / REPOSITORY_FILE, repository.encode())
 
 
 def stays_at_home(fields: Iterable[Field]) -> str:

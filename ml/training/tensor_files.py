@@ -86,10 +86,11 @@ def map_tensors(path: Path, layout: Layout) -> Tensors:
     return require_layout(map_file(path), layout)
 
 
-def map_file(path: Path) -> Tensors:
+def map_file(path: Path, skip_unsupported: bool = False) -> Tensors:
     """Memory-map all tensors of a safetensors file, read-only and sorted by name. Raises `ArtifactError`.
 
-    Half-precision tensors get their names and types in a state (`solvent.half_names`).
+    Half-precision tensors get their names and types in a state (`solvent.half_names`). A dtype that no state
+    has is an error, unless ``skip_unsupported``.
     """
     try:
         with safetensors.safe_open(path, framework="np") as file:  # checks all that the header says of places
@@ -106,6 +107,8 @@ def map_file(path: Path) -> Tensors:
         if dtype in HALF_FORMATS:
             dtype, shape, key = "u8", (*shape, 2), join_name(name, dtype)
         if dtype not in DTYPES:
+            if skip_unsupported:
+                continue
             raise ArtifactError(f"tensor {name} is {dtype}{list(shape)}, expected one of {', '.join(DTYPES)}")
         begin = LENGTH_BYTES + length + header[name]["data_offsets"][0]
         try:

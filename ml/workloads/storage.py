@@ -14,7 +14,16 @@ import numpy as np
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.results import Base
 from solvent.ml.training.atomic_files import write_atomically
-from solvent.ml.training.bundle import DATA_FILE, HOME_FILE, RECORD_FILE, SCALARS_FILE, START_FILE, TEST_FILE, Bundle
+from solvent.ml.training.bundle import (
+    DATA_FILE,
+    HOME_FILE,
+    RECORD_FILE,
+    SCALARS_FILE,
+    START_FILE,
+    TEST_FILE,
+    Bundle,
+    save_repository,
+)
 from solvent.ml.training.data import data_root_of
 from solvent.ml.training.hashing import hash_tensors, join_roots
 from solvent.ml.training.job import epoch_order
@@ -73,6 +82,7 @@ def _cut(whole: Bundle, folder: Path, rows: slice | np.ndarray) -> Bundle:
     fields = {name: array[rows] for name, array in map_tensors(whole.data_file, layout).items()}
     write_tensors(folder / DATA_FILE, fields)
     link_common(whole, folder, SCALARS_FILE, START_FILE)
+    save_repository(folder, whole.repository)
     count = len(next(iter(fields.values())))
     record = replace(whole.record, samples=count, data_root=data_root_of(fields, whole.record.fields))
     write_atomically(folder / RECORD_FILE, encode(record))
@@ -89,6 +99,7 @@ def next_steps(shard: Bundle, folder: Path, first: int, steps: int, merge: Progr
     write_atomically(folder / SCALARS_FILE, rows.tobytes())
     if merge is None:
         link(shard.folder / START_FILE, folder / START_FILE)
+        save_repository(folder, shard.repository)  # later rounds find the base with the nodes
     else:
         record = replace(record, init=encode(merge))
     record = replace(record, steps=steps)

@@ -77,9 +77,15 @@ def _establish(certified: Certified, weights: Weights) -> Iterator[str]:
             yield "No weights were uploaded: the init program draws the first ones at random, or contains them."
         else:
             yield f"Training started from uploaded weights with the root {show_hash(start)}."
+    for url in _list_base_models(certified):
+        yield f"The submitter named {url!r} as the base model."
     if known := [one for one in lineage if one.replays is not None]:
         replayed, total = sum(len(one.replayed) for one in known), sum(len(one.segments) for one in known)
         yield f"Verifiers vouched for {replayed:,} of {count(total, 'segment')}, and no dispute refuted the result."
+
+
+def _list_base_models(certified: Certified) -> list[str]:
+    return list(dict.fromkeys(one.base_url for one in certified.lineage.values() if one.base_url))
 
 
 def _describe_task(one: SettledTask) -> Iterator[str]:
@@ -121,6 +127,8 @@ def _assume(certified: Certified) -> Iterator[str]:
     if certified.chain.validators:
         yield "More than two thirds of the stake in each validator set followed the protocol."
     yield from describe_trust_in_workers(certified)
+    if _list_base_models(certified):
+        yield "The first weights are those of the named base model. The chain records the name, but cannot check it."
     yield "The program, the data and any uploaded weights are benign. The chain fixes them, but does not judge them."
 
 

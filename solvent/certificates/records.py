@@ -17,7 +17,7 @@ from solvent.runtime.trees import hash_tagged
 
 TASK_MAPS: tuple[Map[bytes, Any], ...] = (
     tasks.TASKS, proofs.PROOFS, proofs.AUDITS, proofs.RESULTS, proofs.ORIGINS, groups.READERS, SETTLEMENTS,
-    SETTLEMENT_HASHES,
+    SETTLEMENT_HASHES, tasks.OPTIONS,
 )  # fmt: skip
 """The maps whose entry for each task a certificate proves, or proves absent."""
 
@@ -45,6 +45,7 @@ class SettledTask:
     :ivar record: The permanent hash of its settlement record.
     :ivar stake: What its solver had locked, in units.
     :ivar origins: The tasks whose final tensors it starts from, besides the one that it continues.
+    :ivar base_url: The published weights that its submitter named as its base model; empty for none.
     """
 
     id: bytes
@@ -56,6 +57,7 @@ class SettledTask:
     checkpoints: tuple[bytes, ...] | None
     replays: tuple[Replayed, ...] | None
     stake: int | None
+    base_url: str = ""
 
     @property
     def spec(self) -> tasks.TaskSpec:
@@ -168,4 +170,5 @@ def _read_task(state: State, name: bytes, copy: Archived | None) -> SettledTask:
         checkpoints=proof.checkpoints if proof else None,
         replays=replays,
         stake=settlement.stake if settlement else None,
+        base_url=tasks.options_of(state, name).base_url,
     )

@@ -111,6 +111,7 @@ def _describe_task(one: SettledTask) -> dict[str, Any]:
         "audited": one.is_audited,
         "record": _render(one.record),
         "spec": _render(one.spec),
+        "base_model": one.base_url or None,
         "origins": _render(one.origins),
         "checkpoints": _render(one.checkpoints),
         "replays": None if one.replays is None else replays,

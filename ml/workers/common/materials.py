@@ -184,10 +184,11 @@ def fetch_materials(
         programs = [_read_program(session, root) for root in (derived.perturbed, derived.distance)]
     items = session.chain.read(tasks.STARTS, task) or ()
     hosted = HostedBlobs(session, session.chain.read(tasks.LOCATIONS, task) or ())
-    recompute = needed >= tasks.OPTIONS_SINCE and read_options(session, task).recompute
+    options = read_options(session, task) if needed >= tasks.OPTIONS_SINCE else tasks.NO_OPTIONS
+    recompute = options.recompute
     need = compute_need(spec, [program, *filter(None, (init, *programs))], trains, items, recompute)
     schedule, need = choose_schedule(program, need, session.room.limits.memory) if recompute else (None, need)
-    start = StartState(session, spec, items, init or program) if items else None
+    start = StartState(session, spec, items, init or program, options.base_url) if items else None
     sealed = tuple(item.root for item in start.sealed) if start else ()
     lock: workers.Lock | None = session.chain.read(workers.LOCKS, (session.account, task))
     session.room.admit(task, replace(need, blobs=(*need.blobs, *sealed), stake=lock.amount if lock else 0), is_taken)

@@ -20,6 +20,8 @@ SENTENCES = {
     "rules_declared": "Declared support for runtime version {version}.",
     "ask_resumed": "Taking jobs again; {reason}.",
     "declined": "Declined task {task}: {reason}",
+    "base_fetched": "Downloaded the base model of task {task} from {url}.",
+    "base_not_fetched": "Cannot download the base model of task {task}; asking the node instead: {error}",
     "joined": "Checking proofs: task {task} is expected to earn {expected} and cost {cost}.",
     "left": "Not checking proofs: task {task} is expected to earn {expected} and cost {cost}.",
     "states_skipped": "The solver of task {task} does not serve the checkpoints of segments {segments}.",

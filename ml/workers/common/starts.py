@@ -22,6 +22,7 @@ from solvent.ml.training.partial_checkpoints import Elsewhere, cut_tensor, split
 from solvent.ml.training.proof import Blobs
 from solvent.ml.training.tensor_files import file_limit, parse_tensors
 from solvent.ml.training.tensors import ArtifactError, Tensors, require_layout
+from solvent.ml.workers.common.base_models import BaseModel
 from solvent.ml.workers.common.closed import find_keys, find_readers
 from solvent.ml.workers.common.hosted import HostedBlobs
 from solvent.ml.workers.common.limits import BLOBS
@@ -36,14 +37,18 @@ from solvent.runtime.vm.check import CheckedProgram
 
 class StartState:
     """What one task starts from: ``items`` are its tensors as the chain has them, and ``first`` is the program that
-    reads them. Every method may raise `ArtifactError`, `BlobFailed` or `FetchFailed`."""
+    reads them. Some may be published at ``base_url``. Every method may raise `ArtifactError`, `BlobFailed` or
+    `FetchFailed`."""
 
-    def __init__(self, session: Session, spec: TaskSpec, items: Sequence[Item], first: CheckedProgram) -> None:
+    def __init__(
+        self, session: Session, spec: TaskSpec, items: Sequence[Item], first: CheckedProgram, base_url: str = ""
+    ) -> None:
         self._session, self._spec, self._items = session, spec, items
         self._layout = {name: (kind.dtype, tuple(kind.shape)) for name, _, kind in first.start_state}
         readers = find_readers(session, task_id(spec))
         self.sealed: Sequence[Item] = readers.start if readers is not None else ()
         """Its blobs where not everybody may read it: the task's own, then packs."""
+        self._base = BaseModel(session, task_id(spec), base_url, self.places) if base_url and not self.sealed else None
 
     def read(self) -> Tensors:
         """Read the whole state, and check it against the root in the spec."""
@@ -65,7 +70,18 @@ class StartState:
         return listed
 
     def find(self, wanted: Sequence[Elsewhere]) -> Tensors:
-        """Return some of its tensors, by their roots."""
+        """Return some of its tensors, by their roots. Missing ones come from its base model or from the node."""
+        if self._base is None or not wanted:
+            return self._find(wanted)
+        has_tried = self._base.fetch(if_mostly_missing=True)
+        try:
+            return self._find(wanted)
+        except BlobFailed:
+            if has_tried or not self._base.fetch():
+                raise
+        return self._find(wanted)
+
+    def _find(self, wanted: Sequence[Elsewhere]) -> Tensors:
         by_blob = dict[tuple[bytes, bytes], list[Elsewhere]]()
         for one in self._locate(wanted):
             by_blob.setdefault((one.blob, one.key), []).append(one)
@@ -73,9 +89,9 @@ class StartState:
 
     def share(self, wanted: Sequence[Elsewhere]) -> None:
         """Make sure that the node has the blobs of some of these tensors, uploading only the missing ones."""
-        for one in {one.blob: one for one in self._locate(wanted)}.values():
-            if not self._path(one.blob).exists():
-                self.find([one])
+        shared = {one.blob: one for one in self._locate(wanted)}.values()
+        self.find([one for one in shared if not self._path(one.blob).exists()])
+        for one in shared:
             self._session.chain.put_blob(self._path(one.blob), self._session.seed, one.blob)
 
     def _locate(self, wanted: Sequence[Elsewhere]) -> Iterator[Elsewhere]:

@@ -445,7 +445,7 @@ export interface CallTypes {
   /** Name the blob that holds the loss of each of the task's steps, as little-endian f32. */
   "tasks.attach_losses": { task: Bytes; blob: Bytes };
   /** Submit a public or private task with `options`. */
-  "tasks.submit_with_options": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer; recompute: boolean; deterred: Integer } };
+  "tasks.submit_with_options": { submission: { tag: "SubmitCounted"; submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer } | { tag: "SubmitFor"; counted: { submission: { spec: Bytes; program: Bytes; init_program: Bytes; start: Array<Bytes> }; distinct_nodes: Integer }; group: string; keys: Array<{ account: AccountId; box: Bytes }>; start: Array<{ root: Bytes; size: Integer }>; public: Bytes }; options: { value: Integer; full_audit: boolean; challenge_blocks: Integer; minimum_speed: Integer; recompute: boolean; deterred: Integer; base_url: string } };
   /**
    * Show which tensors that a task starts from are those in which another one ended. The task calls them `prefix` and
    * their name there. `width` and `base_width` are how many tensors the two states have. Tensors come in the order of

@@ -34,6 +34,7 @@ FORMS: tuple[Form, ...] = (Form(BROUGHT, lambda spec: not spec.base and spec.sta
 """What specs can ask for since a later runtime version than the first."""
 RECOMPUTE = Part(4, "the recomputation of activations")
 SPEED = Part(4, "a minimum speed")
+REFERENCE = Part(4, "a base model by reference")
 
 
 def newest_part(
@@ -44,6 +45,7 @@ def newest_part(
     parts: list[Part] = [one.newest for one in list_programs(program, init, derived)]
     parts += [RECOMPUTE] if options.recompute else []
     parts += [SPEED] if options.minimum_speed else []
+    parts += [REFERENCE] if options.base_url else []
     return max(parts + [form.part for form in FORMS if form.is_used(spec)])
 
 

@@ -95,6 +95,9 @@ class Options(Record):
     ``challenge_blocks`` is a longer challenge window, and ``minimum_speed`` shortens deadlines (`speed`).
 
     With ``recompute``, the footprint and the deadlines assume the programs' schedules (`solvent.runtime.vm.schedule`).
+
+    ``base_url`` is a published safetensors file, or the index of several, that has tensors of the start state. It is
+    the submitter's hint, which the chain neither fetches nor checks. Workers check each tensor against its root.
     """
 
     value: U63 = 0
@@ -103,15 +106,22 @@ class Options(Record):
     minimum_speed: U63 = 0
     recompute: bool = False
     deterred: U63 = 0
+    base_url: str = ""
 
 
 NO_OPTIONS = Options()
 OPTIONS_SINCE = 4
 """The first runtime version in which a task can have options."""
+MAXIMUM_BASE_URL = 512
+"""Characters, all of them printable ASCII."""
 
 
 def validate_options(spec: TaskSpec, options: Options) -> None:
     """Raise `SpecError` if a task cannot have these options. `pricing.estimate` checks those that depend on a price."""
+    if len(options.base_url) > MAXIMUM_BASE_URL or not all("!" <= letter <= "~" for letter in options.base_url):
+        raise SpecError(f"the option `base_url` has at most {MAXIMUM_BASE_URL} characters of ASCII without spaces")
+    if options.base_url and spec.start == EMPTY_STATE_ROOT:
+        raise SpecError("the option `base_url` is for tasks with a start state, and this one has none: leave it out")
     if options.recompute and spec.mode == TOLERANT:
         raise SpecError("the option `recompute` is for exact tasks, and this one is tolerant: leave it out")
     if spec.mode == TOLERANT and (options.full_audit or options.deterred):

@@ -1,0 +1,97 @@
+"""Downloading start tensors from the published base model that a task names (`Options.base_url`).
+
+The files are fetched like any untrusted URL, without credentials. Only the tensors whose roots are on chain are kept,
+among the worker's blobs, where every later task finds them. If the hub fails, the worker asks its node as usual.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Sequence
+from pathlib import Path
+from urllib.parse import urljoin
+from weakref import WeakValueDictionary
+
+from solvent.blobs import limit_downloads, seconds_left
+from solvent.errors import FetchFailed, UrlRefused
+from solvent.ml.training import base_files
+from solvent.ml.training.atomic_files import write_atomically, write_pieces
+from solvent.ml.training.hashing import view_content
+from solvent.ml.training.mapped_blobs import checked_in, describe_check
+from solvent.ml.training.partial_checkpoints import Elsewhere
+from solvent.ml.training.tensors import ArtifactError
+from solvent.ml.workers.common.limits import BLOBS
+from solvent.ml.workers.common.session import Session
+from solvent.reach import Reach
+
+SEARCHED = "base-model-searched"
+"""The file in a task's folder that shows that its base model has nothing more to give."""
+_DOWNLOADS = WeakValueDictionary[tuple[Path, str], threading.Lock]()
+"""One lock for each worker and URL, so that tasks which arrive together share a download."""
+_DOWNLOADS_LOCK = threading.Lock()
+
+
+class BaseModel:
+    """The base model of one task, whose start tensors are at ``places``, for one worker."""
+
+    def __init__(self, session: Session, task: bytes, url: str, places: Sequence[Elsewhere]) -> None:
+        self._session, self._task, self._places = session, task, places
+        self._url, self._folder = url, session.folder / BLOBS
+
+    def fetch(self, if_mostly_missing: bool = False) -> bool:
+        """Download the missing tensors that the base model has, and return whether that was tried. Failures are logged.
+
+        :param if_mostly_missing: Try only if most of the start's bytes are missing. Otherwise the worker probably has
+            the base from another task, and lacks what was uploaded.
+        """
+        session, searched = self._session, self._session.folder / self._task.hex() / SEARCHED
+        if session.reach is None or searched.exists():
+            return False
+        least = sum(one.size for one in self._places) // 2 if if_mostly_missing else 0
+        with _DOWNLOADS_LOCK:
+            lock = _DOWNLOADS.setdefault((self._folder, self._url), threading.Lock())
+        with limit_downloads(seconds_left() / 2):  # the other half is for the node
+            if not lock.acquire(timeout=min(seconds_left(), threading.TIMEOUT_MAX)):
+                return True
+            try:
+                if sum(one.size for one in self._list_missing()) <= least:
+                    return False
+                size = self._download(session.reach)
+                write_atomically(searched, b"")
+                session.journal.event("base_fetched", task=self._task.hex(), url=self._url, bytes=size)
+            except (FetchFailed, UrlRefused, ArtifactError, OSError) as error:
+                session.journal.warn("base_not_fetched", task=self._task.hex(), error=str(error))
+            finally:
+                lock.release()
+        return True
+
+    def _list_missing(self) -> list[Elsewhere]:
+        return [one for one in self._places if not (self._folder / one.blob.hex()).exists()]
+
+    def _download(self, reach: Reach) -> int:
+        """Search the base model's files, one at a time, and return the bytes that were downloaded."""
+        from solvent.remote import fetch_url, save_url
+
+        urls, size = [self._url], 0
+        if self._url.endswith(base_files.INDEX_ENDING):
+            index = fetch_url(self._url, base_files.MOST_INDEX_BYTES, reach)
+            urls = [urljoin(self._url, name) for name in base_files.parse_index(index)]
+        limit = base_files.compute_size_limit({one.name: (one.dtype, one.shape) for one in self._places})
+        file = self._folder / f".{self._task.hex()}.{threading.get_native_id()}"
+        for url in urls:
+            if not (missing := self._list_missing()):
+                break
+            try:
+                save_url(url, file, limit - size, reach)
+                size += file.stat().st_size
+                self._keep(file, missing)
+            finally:
+                file.unlink(missing_ok=True)
+        return size
+
+    def _keep(self, file: Path, missing: Sequence[Elsewhere]) -> None:
+        wanted = {one.root: base_files.Wanted.of(one.name, one.dtype, one.shape, one.root) for one in missing}
+        checks = {one.root: describe_check(one) for one in missing}
+        for root, array in base_files.find_tensors(file, wanted.values()):
+            write_pieces(self._folder / root.hex(), [view_content(array)])
+            checked_in(self._folder / root.hex()).add(checks[root])

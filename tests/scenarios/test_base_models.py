@@ -1,0 +1,283 @@
+"""Base models by reference: who fetches what from the hub, what is still uploaded, and a hub that fails."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import torch
+from huggingface_hub import constants
+from safetensors.torch import save
+from torch import nn
+
+from solvent.bench.market.shards import REQUEST, InTurns
+from solvent.certificates.verifying import verify_folder
+from solvent.ml.capture.compiler import compile_task
+from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.init.base_models import find_repository
+from solvent.ml.submitter.continuing import Start
+from solvent.ml.submitter.delivery import Delivery
+from solvent.ml.submitter.files import Hosting, keep_bundle
+from solvent.ml.submitter.results import fetch_trained
+from solvent.ml.submitter.run import Run
+from solvent.ml.submitter.submission import prepare, submit_bundle
+from solvent.ml.submitter.terms import Request, make_offer
+from solvent.ml.training.bundle import Bundle, save_repository
+from solvent.ml.workers.common.limits import BLOBS
+from solvent.ml.workloads.shards import Shards
+from solvent.runtime import codec
+from solvent.runtime.commitments import EMPTY_STATE_ROOT
+from solvent.runtime.errors import SolventError
+from solvent.runtime.pallets import tasks, workers
+from tests.certificates.chains import start_development
+from tests.scenarios.market import SUBMITTER, Market
+from tests.scenarios.test_closed import market_with_holders
+from tests.scenarios.test_frozen import FOR_SOME
+from tests.support.chain import account, seed
+from tests.support.hub import COMMIT, REPOSITORY, Hub, running_hub
+
+pytestmark = pytest.mark.extended
+FILE, INDEX = "model.safetensors", "model.safetensors.index.json"
+FIRST, SECOND = (torch.cos(torch.arange(32 * 32.0) * k).reshape(32, 32).bfloat16() / 8 for k in (1, 2))
+PUBLISHED = {"encoder.first": FIRST, "encoder.second": SECOND, "old.head": FIRST[:3].clone(), "ids": torch.arange(4)}
+OURS, HEAD = ("model.0.weight", "model.2.weight"), "model.3.weight"
+
+
+@pytest.fixture(scope="module")
+def bundle(tmp_path_factory: pytest.TempPathFactory) -> Bundle:
+    """Two frozen layers of the hub's, renamed and cast to float32, and a new head."""
+    layers = nn.Linear(32, 32, bias=False), nn.Tanh(), nn.Linear(32, 32, bias=False), nn.Linear(32, 2, bias=False)
+    model = nn.Sequential(*layers).requires_grad_(False)
+    model[0].weight.data, model[2].weight.data, model[3].weight.data = FIRST.float(), SECOND.float(), FIRST[:2].float()
+    model[3].requires_grad_(True)
+    model.name_or_path = REPOSITORY
+    x = torch.sin(torch.arange(40 * 32.0)).reshape(40, 32)
+    optimizer, data = torch.optim.SGD(model[3].parameters(), lr=0.1), {"x": x, "y": (x[:, 0] > 0).long()}
+    config = from_objects(model, nn.CrossEntropyLoss(), optimizer, data, steps=8, batch_size=4, compare=False)
+    return compile_task(config, tmp_path_factory.mktemp("base"))
+
+
+@pytest.fixture
+def hub(version_4: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Hub]:
+    monkeypatch.setattr(Market, "patience", 400)
+    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
+    monkeypatch.setenv("HF_TOKEN", "the owner's")
+    with running_hub(tmp_path / "hub", monkeypatch) as found:
+        found.publish({FILE: save(PUBLISHED)})
+        yield found
+
+
+@pytest.fixture
+def market(hub: Hub, tmp_path: Path) -> Market:
+    found = Market(tmp_path, reach=hub.reach)
+    found.solver("//Solver1").turn()  # the second turn declares its runtime version
+    found.verifier("//Verifier1").turn()
+    return found
+
+
+def ask(hub: Hub, **terms: Any) -> Request:
+    return replace(REQUEST, **{"hosting": Hosting(reach=hub.reach), "seed": 1, **terms})
+
+
+def submit(chain: Any, given: Bundle, request: Request) -> bytes:
+    offer, _, state = prepare(chain, given, request)
+    name = submit_bundle(chain, seed(SUBMITTER), offer.bundle, offer.spec, (), state, options=offer.options)
+    keep_bundle(given, name)
+    return name
+
+
+def list_uploaded(market: Market, bundle: Bundle) -> list[str]:
+    return [name for name, root in bundle.start_roots.items() if root in market.chain.blobs]
+
+
+def play(market: Market, name: bytes, *statuses: str, also: Any = tuple) -> tasks.Task:
+    """Play on although workers raise errors, which they would log, until a task has one of these statuses."""
+    for _ in range(400):
+        if market.task(name).status in statuses:
+            return market.task(name)
+        for worker in market.workers.values():
+            try:
+                worker.turn()
+            except SolventError as error:
+                worker.session.journal.warn("failed", error=str(error))
+        list(also())
+        market.chain.skip(1)
+    raise AssertionError(market.log())
+
+
+@pytest.mark.parametrize("is_sharded", [False, True])
+def test_only_the_head_is_uploaded_and_each_worker_fetches_the_base_once_for_all_tasks(
+    is_sharded: bool, bundle: Bundle, hub: Hub, market: Market
+) -> None:
+    if is_sharded:
+        shutil.rmtree(hub.cache)
+        shards = {f"model-{at}.safetensors": name for at, name in enumerate(PUBLISHED)}
+        index = json.dumps({"weight_map": {name: file for file, name in shards.items()}}).encode()
+        hub.publish({INDEX: index} | {file: save({name: PUBLISHED[name]}) for file, name in shards.items()})
+    note = make_offer(market.chain, bundle, ask(hub)).needs.base_model
+    assert note.startswith(f"The base model is {REPOSITORY} at commit {COMMIT[:12]}: workers fetch")
+    first = submit(market.chain, bundle, ask(hub, start=Start(until=4)))
+    assert market.chain.read(tasks.OPTIONS, first).base_url == hub.url(INDEX if is_sharded else FILE)
+    assert list_uploaded(market, bundle) == [HEAD]
+    hub.site.seen.clear()
+    market.run_until(first, "settled")
+    for start in (Start(), Start(continues=first)):
+        for name in OURS:
+            market.chain.blobs.pop(bundle.start_roots[name])  # the solver has served them
+        later = submit(market.chain, bundle, ask(hub, start=start))
+        assert list_uploaded(market, bundle) == [HEAD]
+        market.run_until(later, "settled")
+    assert hub.count("model-1.safetensors" if is_sharded else FILE) == 2
+    assert not any(name.lower() in ("authorization", "cookie") for _, headers in hub.site.seen for name in headers)
+    assert not list(market.folder.glob(f"*/{BLOBS}/.*")), "the hub's files are not kept"
+    assert torch.equal(fetch_trained(market.chain, later, None).model()["0.weight"], FIRST.float())
+
+
+def test_a_task_names_the_commit_that_was_loaded_although_main_has_moved(
+    bundle: Bundle, hub: Hub, market: Market
+) -> None:
+    hub.publish({FILE: save(PUBLISHED | {"encoder.second": -SECOND})}, "00" * 20)
+    assert make_offer(market.chain, bundle, ask(hub)).options.base_url == hub.url(FILE, COMMIT)
+
+
+def test_a_verifier_falls_back_on_the_solver(bundle: Bundle, hub: Hub, market: Market) -> None:
+    name = submit(market.chain, bundle, ask(hub))
+    market.run_until(name, "training")
+    hub.status = 500
+    assert not market.run_until(name, "settled").slashes
+    assert {"base_not_fetched", "audit_accepted"} <= set(market.workers["//Verifier1"].session.journal.names())
+
+
+@pytest.mark.parametrize("answer", [None, b"junk", save({"encoder.first": -FIRST}), bytes(4 * 2**20)], ids=range(4))
+def test_a_hub_that_fails_costs_the_solver_nothing(
+    answer: bytes | None, bundle: Bundle, hub: Hub, market: Market
+) -> None:
+    name = submit(market.chain, bundle, ask(hub))
+    bond = market.chain.read(workers.WORKERS, (account("//Solver1"), "solver")).bond
+    hub.files.update(dict.fromkeys(hub.files, answer)) if answer else hub.files.clear()
+    market.run_until(name, "assigned")
+    market.chain.skip(market.task(name).deadline - market.number - 8)
+    assert not play(market, name, "pooled", "failed").slashes
+    assert "declined" in market.workers["//Solver1"].session.journal.names()
+    assert market.chain.read(workers.WORKERS, (account("//Solver1"), "solver")).bond == bond
+
+
+def test_a_submitter_uploads_the_base_for_a_solver_that_may_not_reach_the_hub(
+    bundle: Bundle, hub: Hub, tmp_path: Path
+) -> None:
+    market = Market(tmp_path)
+    market.solver("//Solver1")
+    market.verifier("//Verifier1")
+    name, delivery, said = submit(market.chain, bundle, ask(hub)), Delivery(market.chain, seed(SUBMITTER)), []
+    hub.site.seen.clear()
+    play(market, name, "training", also=lambda: [said.extend(delivery.look(name))])
+    assert [notice.reason.partition(" from ")[2] for notice in said] == ["its hub, so it was uploaded."]
+    assert market.run_until(name, "settled").attempt == 1
+    assert hub.site.seen == [], "workers follow no URL into their own machine"
+
+
+@pytest.mark.parametrize(
+    "reason",
+    ["HTTP status 401", "not public", "HF_HUB_OFFLINE", "local folder", "HF_HUB_CACHE", "none of its", "solvers that"],
+)
+def test_a_base_that_workers_could_not_fetch_is_uploaded_and_the_estimate_says_why(
+    reason: str, bundle: Bundle, hub: Hub, market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bundle = Bundle.open(shutil.copytree(bundle.folder, market.folder / "copy"))
+    {
+        "HTTP status 401": lambda: setattr(hub, "status", 401),
+        "HF_HUB_OFFLINE": lambda: monkeypatch.setattr(constants, "HF_HUB_OFFLINE", True),
+        "local folder": lambda: save_repository(bundle.folder, ""),
+        "HF_HUB_CACHE": lambda: shutil.rmtree(hub.cache),
+        "none of its": lambda: hub.publish({FILE: save({"encoder.first": -FIRST})}),
+        "solvers that": lambda: market.chain.chain.submit("//Solver1", workers.Declare("solver", 2)),
+    }.get(reason, tuple)()
+    request = ask(hub, hosting=Hosting()) if reason == "not public" else ask(hub)
+    needs = make_offer(market.chain, bundle, request).needs
+    assert " is uploaded: " in needs.base_model
+    assert reason in needs.base_model
+    assert (needs.options, needs.rules) == (tasks.NO_OPTIONS, 2)
+    submit(market.chain, bundle, request)
+    assert list_uploaded(market, bundle) == [*OURS, HEAD]
+
+
+def test_a_private_task_does_not_contact_the_hub(bundle: Bundle, hub: Hub, market: Market) -> None:
+    offer = make_offer(market.chain, bundle, ask(hub, readers=FOR_SOME))
+    assert "uploaded: a private task" in offer.needs.base_model
+    assert (offer.options.base_url, hub.site.seen) == ("", [])
+
+
+def test_a_chain_of_version_2_gets_the_upload(bundle: Bundle, hub: Hub, tmp_path: Path) -> None:
+    market = start_development(tmp_path, 2).market
+    assert "needs runtime version 4" in make_offer(market.chain, bundle, ask(hub)).needs.base_model
+    market.run_to_status(submit(market.chain, bundle, ask(hub)), "settled")
+    assert hub.site.seen == []
+
+
+def test_workers_of_earlier_releases_are_not_drawn(bundle: Bundle, hub: Hub, market: Market) -> None:
+    market.verifier("//Verifier2")
+    market.solver("//Solver2", price=1)
+    for who, role in (("//Solver2", "solver"), ("//Verifier2", "verifier")):
+        del market.workers[who]
+        market.chain.chain.submit(who, workers.Declare(role, 2))
+    name = submit(market.chain, bundle, ask(hub))
+    assert market.chain.read(tasks.NEEDS, name) == 4
+    task = market.run_until(name, "settled")
+    assert (task.solver, task.slashes) == (account("//Solver1"), ())
+
+
+def test_holders_keep_the_base_where_they_are_required(bundle: Bundle, hub: Hub, market: Market) -> None:
+    market = market_with_holders(market)
+    market.solver("//Solver1")
+    assert "holders must keep all" in make_offer(market.chain, bundle, ask(hub)).needs.base_model
+    name = submit(market.chain, bundle, ask(hub))
+    assert market.chain.read(tasks.OPTIONS, name).base_url == hub.url(FILE)
+    assert list_uploaded(market, bundle) == [*OURS, HEAD]
+    market.run_until(name, "settled")
+
+
+def test_shards_refer_to_the_base_within_their_quote(bundle: Bundle, hub: Hub, market: Market) -> None:
+    def copy(folder: Path, *_: object) -> Bundle:
+        return Bundle.open(shutil.copytree(bundle.folder, folder))
+
+    run = Run.create(seed(SUBMITTER), InTurns(market.chain, market.pass_block), copy, Shards(2, 2, "mean"), ask(hub))
+    run.start(run.quote.total)
+    assert [market.chain.read(tasks.OPTIONS, name).base_url for name in run.submit_round()] == [hub.url(FILE)] * 2
+    assert list_uploaded(market, bundle) == [HEAD]
+
+
+def test_the_certificate_names_the_base(bundle: Bundle, hub: Hub, tmp_path: Path) -> None:
+    site = start_development(tmp_path, 4)  # its workers may not reach the hub
+    name = submit(site.market.chain, bundle, ask(hub))
+    site.market.chain.blobs |= {bundle.start_roots[key]: array.tobytes() for key, array in bundle.start.items()}
+    site.market.run_to_status(name, "settled")
+    fetch_trained(site.market.chain, name, bundle).certify(folder := tmp_path / "model", site.client)
+    assert verify_folder(folder, site.genesis).certified.last.base_url == hub.url(FILE)
+    assert json.loads((folder / "certificate.json").read_text())["predicate"]["tasks"][0]["base_model"] == hub.url(FILE)
+    assert hub.url(FILE) in (folder / "README.md").read_text()
+
+
+@pytest.mark.parametrize(
+    "url", ["http://a/b c", "http://a/\u00e9", "http://a/" + "b" * 512, "http://a/b"], ids=range(4)
+)
+def test_the_chain_refuses_a_malformed_url_and_one_without_a_start(url: str, bundle: Bundle, market: Market) -> None:
+    spec = make_offer(market.chain, bundle, replace(REQUEST, readers=FOR_SOME)).spec
+    spec = codec.replace(spec, start=EMPTY_STATE_ROOT) if url == "http://a/b" else spec
+    given = tasks.Submit(codec.encode(spec), bundle.record.train, bundle.record.init, (*bundle.start_roots.values(),))
+    call = tasks.SubmitWithOptions(tasks.SubmitCounted(given, tasks.most_distinct(given)), tasks.Options(base_url=url))
+    assert "base_url" in market.chain.submit(seed(SUBMITTER), "tasks", call).error.message
+    assert market.chain.read(tasks.TASKS, tasks.task_id(spec)) is None
+
+
+def test_the_largest_pretrained_submodule_is_the_base_and_a_folder_is_not_named(tmp_path: Path) -> None:
+    model = nn.Sequential(nn.Linear(2, 2), nn.Linear(4, 4))
+    assert find_repository([model, None]) is None
+    model[0].name_or_path, model[1].name_or_path = "small/one", "large/one"
+    assert find_repository([model]) == "large/one"
+    model[1].name_or_path = str(tmp_path)
+    assert find_repository([model]) == ""

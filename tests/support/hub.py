@@ -1,0 +1,68 @@
+"""A model hub on this machine, and its local cache as ``huggingface_hub`` lays it out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager
+from dataclasses import dataclass
+from http.server import BaseHTTPRequestHandler
+from pathlib import Path
+
+import pytest
+from huggingface_hub import constants
+
+from solvent.ml.submitter import base_models
+from solvent.reach import Reach
+from tests.support.web import Site, reply, serve_files, serving
+
+REPOSITORY, COMMIT = "tests/tiny", "c0" * 20
+
+
+@dataclass
+class Hub:
+    """A running hub. Mutable: with another ``status``, it refuses every request."""
+
+    site: Site
+    cache: Path
+    files: dict[str, bytes]
+    status: int = 200
+
+    @property
+    def reach(self) -> Reach:
+        return Reach(allowed=(self.site.url,))
+
+    def publish(self, files: Mapping[str, bytes], commit: str = COMMIT) -> None:
+        """Make a commit the main branch, as it is after a download."""
+        folder = self.cache / f"models--{REPOSITORY.replace('/', '--')}"
+        for name, data in {
+            "refs/main": commit.encode(),
+            **{f"snapshots/{commit}/{x}": files[x] for x in files},
+        }.items():
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            (folder / name).write_bytes(data)
+        self.files |= {f"/{REPOSITORY}/resolve/{commit}/{name}": data for name, data in files.items()}
+
+    def url(self, name: str, commit: str = COMMIT) -> str:
+        return f"{self.site.url}{REPOSITORY}/resolve/{commit}/{name}"
+
+    def count(self, name: str) -> int:
+        """Return how often a file was requested."""
+        return sum(path.endswith(f"/{name}") for path, _ in self.site.seen)
+
+
+@contextmanager
+def running_hub(cache: Path, patches: pytest.MonkeyPatch) -> Iterator[Hub]:
+    """Run a hub, and set up ``huggingface_hub`` as HF_ENDPOINT and HF_HUB_CACHE would."""
+
+    def answer(request: BaseHTTPRequestHandler) -> None:
+        serve_files(hub.files)(request) if hub.status == 200 else reply(request, b"", hub.status)
+
+    with serving(answer) as site:
+        hub = Hub(site, cache, {})
+        patches.setattr(constants, "ENDPOINT", site.url.rstrip("/"))
+        patches.setattr(constants, "HUGGINGFACE_CO_URL_TEMPLATE", site.url + "{repo_id}/resolve/{revision}/{filename}")
+        patches.setattr(constants, "HF_HUB_CACHE", str(cache))
+        patches.setattr(constants, "HF_HUB_OFFLINE", False)
+        patches.setattr(base_models, "PROBE_LASTS", 2**62)  # so that counts of requests do not depend on the clock
+        base_models._probe.cache_clear()  # an earlier hub may have had this port
+        yield hub
