@@ -165,6 +165,16 @@ def exhaustive(quick: bool, as_json: bool, functions: tuple[str, ...], processes
 
 @command.command()
 @bench_options
+def padding(quick: bool, as_json: bool) -> None:
+    """Compare the gas of fine-tuning on chats with that of dynamically padded batches.
+
+    It needs transformers and peft.
+    """
+    measure("training.padding", quick, as_json)
+
+
+@command.command()
+@bench_options
 def estimates(quick: bool, as_json: bool) -> None:
     """Compare the resource estimates of `task compile` with measurements."""
     measure("training.estimates", quick, as_json)
