@@ -8,6 +8,7 @@ import time
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import asdict
+from itertools import count
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -136,11 +137,14 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
     with opened(program, steps=steps, batch_size=batch_size, archive=options) as given:
         bundle, course = choose_course(url, given, start)
         began, losses = time.perf_counter(), list[float]()
-        with stage("training", total=course.last_step - course.first_step, unit="steps") as advance:
+        ends = {end for end in (*bundle.update_ends, course.last_step) if course.first_step < end <= course.last_step}
+        done = count(course.first_step + 1)
+        with stage("training", total=len(ends), unit="steps") as advance:
 
             def on_step(_: int, metrics: Mapping[str, Any]) -> None:
-                losses.append(float(metrics["loss"]))
-                advance(len(losses), f"loss {losses[-1]:.4f}")
+                if next(done) in ends:  # of an optimizer update
+                    losses.append(float(metrics["loss"]))
+                    advance(len(losses), f"loss {losses[-1]:.4f}")
 
             root, end = training.local.run_locally(bundle, seed, threads, on_step, device, course)
         seconds, accuracy = time.perf_counter() - began, bundle.accuracy(end, threads)

@@ -12,6 +12,7 @@ from solvent.cli.task.curves import draw_curves
 from solvent.cli.task.options import task_command
 from solvent.client import Client
 from solvent.following import fetch_losses
+from solvent.ml.submitter.snapshots import fetch_update_ends, take_snapshot
 
 
 @click.command()
@@ -21,9 +22,13 @@ def losses(name: bytes, plot: Path | None, url: str, as_json: bool) -> None:
     """Print the training loss of every step of TASK as CSV. The solver reports it; nobody verifies it.
 
     Before the proof is posted, and under runtime version 2, there are only the losses of the solver's heartbeats.
+    If gradients are accumulated, a step is an optimizer update.
     """
     with Client(url) as client:
-        curve = fetch_losses(client, name)
+        curve, spec = fetch_losses(client, name), take_snapshot(client, name).task.spec
+        ends = [end - spec.first_step for end in fetch_update_ends(client, spec) if end > spec.first_step]
+    if ends:
+        curve = {update: curve[end] for update, end in enumerate(ends, 1) if end in curve}
     if plot is not None:
         try:
             plot.write_text(draw_curves({name.hex()[:8]: list(curve.items())}, "steps", "training loss"), "utf-8")

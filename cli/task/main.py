@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections import deque
+from dataclasses import replace
 from pathlib import Path
 from shlex import quote
 from typing import Any
@@ -27,7 +28,7 @@ from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.names import read_note, require_public_name
 from solvent.ml.submitter.private import KeyWatch, find_chosen, find_lacking
 from solvent.ml.submitter.run import SINGLE, Run
-from solvent.ml.submitter.snapshots import follow, take_snapshot
+from solvent.ml.submitter.snapshots import fetch_update_ends, follow, take_snapshot
 from solvent.ml.submitter.submitter import limit_of, secure_model
 from solvent.ml.submitter.terms import make_offer
 from solvent.runtime.market_parameters import PARTS
@@ -109,11 +110,12 @@ def watch(name: bytes, timeout: float | None, suri: str | None, url: str, as_jso
     with Client(url) as client:
         label = note.name if (note := read_note(name)) else f"task {name.hex()[:8]}"
         snapshot, display = take_snapshot(client, name), Display()
+        ends = fetch_update_ends(client, snapshot.task.spec)
         seed = read_secret(suri) if suri else b""
         keys, secure = KeyWatch.of_task(client, name, seed), secure_model(client, name, seed)
         for snapshot in follow(client, name, timeout, keys, secure):
             if not as_json:
-                display.show(label, snapshot)
+                display.show(label, replace(snapshot, update_ends=ends))
     task, found = snapshot.task, snapshot.finding
     if as_json:
         noise = found and {"distance": relative(found.worst.distance), "threshold": found.worst.threshold / PARTS}

@@ -108,7 +108,8 @@ class Display:
         bar, stage = ("━" * (BAR * done // task.spec.steps)).ljust(BAR, "─"), note or snapshot.stage
         loss = "" if snapshot.loss is None else f"  loss {snapshot.loss:.4f}"
         cost = show_amount(paid_for(task)) if snapshot.over else f"up to {show_amount(most_of(task.estimate), 'up')}"
-        state = f"{done:,}/{task.spec.steps:,}{loss}  {stage}{snapshot.time_left}"
+        updates, total = map(snapshot.count_updates, (done, task.spec.steps))
+        state = f"{updates:,}/{total:,}{loss}  {stage}{snapshot.time_left}"
         self._bars[name] = f"{name}  {bar} {state}  {now - self._began:.0f} s  {cost}"
         if self._notebook is not None:
             content = {"text/plain": "\n".join(self._bars.values())}

@@ -55,7 +55,7 @@ from solvent.ml.submitter.snapshots import Snapshot, Watcher, look, take_snapsho
 from solvent.ml.submitter.submission import require_accepted, require_kept_private, seal_samples, submit_bundle
 from solvent.ml.submitter.terms import USUAL, Request, choose_halves, paid_for, parse_solv, with_limit
 from solvent.ml.submitter.waiting import Waiting, is_transient, log, patiently, repeat
-from solvent.ml.training.updates import choose_order
+from solvent.ml.training.updates import ENDS, choose_order
 from solvent.places import data_path
 from solvent.runtime import codec
 from solvent.runtime.crypto import public_key, to_ss58
@@ -385,6 +385,9 @@ class Run:
         last, when = self._seen.get(entry.task, (None, 0.0))
         if last != snapshot or time.monotonic() - when >= REPORT_SECONDS:
             self._seen[entry.task] = snapshot, time.monotonic()
+            if ENDS in snapshot.task.spec.scalar_names:
+                bundle = self.builder.bundles.get(entry.key, self.builder.bundle)
+                snapshot = replace(snapshot, update_ends=bundle.update_ends)
             yield TaskProgress(entry.name, entry.key, snapshot)
 
     def _collect(self, jobs: Sequence[Job]) -> Steps:

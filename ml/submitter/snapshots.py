@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import struct
+from bisect import bisect_right
 from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 
 from solvent.caching import CachingClient
 from solvent.client import Client
-from solvent.errors import UnknownTask
+from solvent.errors import BlobFailed, UnknownTask
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.private import KeyWatch
 from solvent.ml.submitter.waiting import Waiting, log, repeat
+from solvent.ml.training.updates import ENDS, find_update_ends
 from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles import Finding
 from solvent.runtime.pallets.proofs import Board
@@ -37,6 +40,13 @@ class Snapshot:
     """Seconds left in the challenge window, or to answer a demand for the model, at the chain's nominal block time."""
     is_demanded: bool = False
     """Whether a demand for the model is open."""
+    update_ends: Sequence[int] = ()
+    """If gradients are accumulated: the steps of the schedule after which the optimizer has updated, if known."""
+
+    def count_updates(self, steps: int) -> int:
+        """Return the number of optimizer updates in the task's first ``steps``."""
+        first, ends = self.task.spec.first_step, self.update_ends
+        return bisect_right(ends, first + steps) - bisect_right(ends, first) if ends else steps
 
     @property
     def time_left(self) -> str:
@@ -92,7 +102,18 @@ class Snapshot:
     def __str__(self) -> str:
         if self.task.status != "training" or self.loss is None:
             return self.stage
-        return f"step {self.step:,} of {self.task.spec.steps:,}, loss {self.loss:.4f}"
+        done, total = map(self.count_updates, (self.step, self.task.spec.steps))
+        return f"step {done:,} of {total:,}, loss {self.loss:.4f}"
+
+
+def fetch_update_ends(client: Client, spec: tasks.TaskSpec) -> Sequence[int]:
+    """Return a task's `Snapshot.update_ends`; none if each step is an update, or the node lacks its step scalars."""
+    with suppress(BlobFailed):
+        if ENDS in spec.scalar_names:
+            size = 4 * spec.scalar_rows * len(spec.scalar_names)
+            if len(table := client.get_blob(spec.scalars_blob, size)) == size:
+                return find_update_ends(spec.scalar_names, table)
+    return ()
 
 
 def take_snapshot(client: Client, name: bytes, at: bytes | None = None) -> Snapshot:
