@@ -148,9 +148,7 @@ def plan_packing(updates: Sequence[Update], model: nn.Module, is_sum: bool) -> P
 
 
 def choose_packing(updates: Sequence[Update], probe: Probe) -> Packing | None:
-    """Return a packing that is worthwhile, and leaves loss and gradients unchanged, if there is one."""
-    if plan_packing(updates, probe.model, is_sum=True) is None:
-        return None
+    """Return the packing that leaves loss and gradients unchanged, if any, once `plan_packing` has found one."""
     batches = [batch.fields for update in updates for batch in update.batches]
     labelled = (fields for fields in batches if (fields[LABELS][:, 1:] != IGNORED).any())
     few = sorted(labelled, key=lambda fields: (MASK in fields and bool(fields[MASK].all()), count_elements(fields)))[:2]

@@ -172,3 +172,28 @@ def test_nothing_is_paid_without_a_limit_or_an_answer(me: Submitter, monkeypatch
 def test_the_package_offers_the_call_without_loading_pytorch() -> None:
     program = "import sys, solvent; assert 'train' in dir(solvent); solvent.Client; assert 'torch' not in sys.modules"
     subprocess.run([sys.executable, "-c", program], check=True)
+
+
+@pytest.mark.extended
+def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
+    me: Submitter, capsys: pytest.CaptureFixture[str]
+) -> None:
+    loader = DataLoader(TensorDataset(X[:39], torch.cat([X[:20, :1], -X[20:39, :1]])), batch_size=8)
+    models = [nn.Linear(6, 1, bias=False) for _ in range(3)]
+    for model in models:
+        nn.init.zeros_(model.weight)
+    optimizers = [torch.optim.SGD(model.parameters(), lr=0.1) for model in models]
+    for inputs, targets in loader:
+        optimizers[0].zero_grad()
+        nn.functional.mse_loss(models[0](inputs), targets).backward()
+        optimizers[0].step()
+    for model, optimizer in zip(models[1:], optimizers[1:], strict=True):
+        solvent.train(model, nn.MSELoss(), optimizer, loader, epochs=1, limit=2)
+        torch.testing.assert_close(model.weight, models[0].weight)
+    (task,) = me.tasks()
+    told = capsys.readouterr().out
+    assert "Its 5 updates take 7 steps of the program." in told
+    assert "5/5" in told
+    assert "7/7" not in told
+    shown = CliRunner().invoke(command, ["losses", "0x" + task.name.hex()]).output
+    assert shown.splitlines()[-1].startswith("5,")
