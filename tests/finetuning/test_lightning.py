@@ -118,3 +118,17 @@ def test_a_hook_that_needs_the_outputs_of_steps_is_named_before_training() -> No
 
     with pytest.raises(UnsupportedTrainer, match=r"Collecting\.on_train_epoch_end raised"):
         find_loop(build_trainer(), Collecting(), LOADER).record()
+
+
+def test_a_data_module_replaces_the_loaders() -> None:
+    class Points(lightning.LightningDataModule):
+        def setup(self, stage: str) -> None:
+            self.points = LOADER.dataset
+
+        def train_dataloader(self) -> Any:
+            return DataLoader(self.points, 16, collate_fn=lambda rows: tuple(map(torch.stack, zip(*rows, strict=True))))
+
+    expected, module = Classifier(), Classifier()
+    build_trainer().fit(expected, Points())
+    tiny.train_locally(build_trainer(), module, Points())
+    torch.testing.assert_close(module.state_dict(), expected.state_dict(), atol=1e-4, rtol=0)
