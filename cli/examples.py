@@ -15,6 +15,13 @@ EXAMPLES = {
     "cnn.py": "A convolutional network with batch norm, on the same digits.",
     "gan.py": "A GAN: two models and a custom training step.",
     "gpt.py": "A small GPT with its own data and learning-rate schedule.",
+    "finetuning/sft.py": "Supervised fine-tuning on chats, with TRL and LoRA.",
+    "finetuning/dpo.py": "Direct preference optimization, with TRL and LoRA.",
+    "finetuning/text_classification.py": "Sequence classification with the Trainer of Transformers.",
+    "finetuning/masked_lm.py": "Masked language modelling.",
+    "finetuning/embeddings.py": "Text embeddings with Sentence Transformers.",
+    "finetuning/image_classification.py": "Image classification with augmentation.",
+    "finetuning/lightning_module.py": "A LightningModule with its Trainer.",
     "grafana-dashboard.json": "A Grafana dashboard for the Prometheus metrics of nodes.",
 }
 KEPT = "kept"

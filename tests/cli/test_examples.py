@@ -29,11 +29,12 @@ def statuses(*arguments: str) -> dict[str, str]:
 
 
 def test_every_example_is_copied_to_where_the_guides_expect_it() -> None:
-    originals = {f"examples/{path.name}": path.read_bytes() for path in (ROOT / "examples").glob("*.*")}
+    files = [path for path in (ROOT / "examples").rglob("*.*") if path.suffix != ".pyc"]
+    originals = {str(path.relative_to(ROOT)): path.read_bytes() for path in files}
     assert statuses() == dict.fromkeys(originals, "copied")
-    assert {str(path): path.read_bytes() for path in Path("examples").iterdir()} == originals
+    assert {str(path): path.read_bytes() for path in Path("examples").rglob("*.*")} == originals
     guides = "".join(path.read_text("utf-8") for path in (ROOT / "README.md", *(ROOT / "docs").glob("*.md")))
-    assert {"examples/mnist.py"} <= set(re.findall(r"\bexamples/[\w-]+\.\w+", guides)) <= set(originals)
+    assert {"examples/mnist.py"} <= set(re.findall(r"\bexamples/[\w/-]+\.\w+", guides)) <= set(originals)
 
 
 def test_an_edited_file_is_kept_unless_replacing_is_forced() -> None:
