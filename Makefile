@@ -5,12 +5,13 @@ BIN := $(VENV)/bin
 STAMP := $(VENV)/.installed
 INSTALL := $(BIN)/python -m pip install --disable-pip-version-check --constraint constraints.txt
 SEEDS ?= 100
+CUDA_TOOLS := nvidia-cuda-nvrtc-cu12 nvidia-cuda-cuobjdump nvidia-cuda-nvdisasm
 KERNEL_SOURCES := $(wildcard ml/exact/csrc/* runtime/blake2b.*)
 # Tests start hundreds of processes. Without bytecode each would compile Solvent anew, which doubles the time of its start.
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-finetuning test-stories test-join test-s3 test-links test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
+.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-gpu test-finetuning test-stories test-join test-s3 test-links test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
 
 help:  ## List the targets
 	@./run
@@ -58,6 +59,10 @@ test-newest-torch: $(STAMP)  ## The capture tests against the newest PyTorch, in
 	@echo "import site; site.addsitedir('$$(realpath $(VENV)/lib/python3*/site-packages)')" >"$$(echo $(NEWEST)/lib/python3*/site-packages)/tested.pth"
 	@$(NEWEST)/bin/python -c 'import torch; print("PyTorch", torch.__version__)'
 	$(NEWEST)/bin/python -m pytest -n 2 --dist worksteal -m "not slow" tests/ml/capture
+
+test-gpu: $(STAMP)  ## The GPU kernels without a GPU: NVRTC's PTX on a stand-in for the driver, and counts in the machine code
+	@$(INSTALL) --quiet $(CUDA_TOOLS) nvidia-cuda-runtime-cu12
+	$(BIN)/python -m pytest -n 2 --dist worksteal -m "not slow" tests/gpu
 
 test-stories: $(STAMP)  ## Nodes, workers and people as processes of their own: some minutes
 	$(BIN)/python -m pytest -m story
@@ -135,12 +140,11 @@ sim-ci: $(STAMP)  ## The simulations of continuous integration: 100 networks, an
 bench: $(STAMP)  ## Measure, as ratios in one run
 	$(BIN)/solvent bench exact
 
-cuda: $(STAMP)  ## On a machine with an NVIDIA card: the same bits there, and how fast
+cuda: $(STAMP)  ## On a machine with an NVIDIA GPU: the same bits there, and how fast
 	@echo "Installing NVIDIA's compiler and cuBLAS (700 MB, once) ..."
-	@$(INSTALL) --quiet nvidia-cuda-nvrtc-cu12
+	@$(INSTALL) --quiet $(CUDA_TOOLS)
 	@$(INSTALL) --quiet nvidia-cublas-cu12 || echo "Without cuBLAS there is nothing to compare the speed of products with."
 	@$(BIN)/solvent bench card --keep build
-	@$(BIN)/python -m pytest tests/ml/exact/test_cuda.py -k "assembly or fuse"
 
 cross: $(STAMP)  ## The same bits from gcc, clang, zig, all instruction sets, aarch64 and riscv64
 	@$(INSTALL) --quiet ziglang

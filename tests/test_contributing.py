@@ -82,5 +82,5 @@ def test_one_entry_and_one_kernel_are_enough(tmp_path: Path) -> None:
         "no:cacheprovider",
         *generic,
         "-k",
-        "row_product or ERFC or host_code or unary_operation",
+        "row_product or ERFC or has_a_kernel or unary_operation",
     )

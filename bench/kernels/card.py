@@ -42,7 +42,7 @@ def run(
                 "model": found.model, "capability": found.capability / 10, "driver": "{}.{}".format(*found.cuda)
             }  # fmt: skip
             progress(f"{found.model}, compute capability {found.capability / 10}; compiling the kernels")
-            card.ask("image", seconds=CASE_SECONDS)
+            card.ask("compile", seconds=CASE_SECONDS)
         except CardError as error:
             figures["error"] = str(error)
             return _report(figures, keep)

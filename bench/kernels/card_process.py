@@ -15,6 +15,7 @@ from multiprocessing.connection import Connection
 from typing import Any
 
 import numpy as np
+import torch
 
 from solvent.bench.kernels.card_cases import all_cases, first_difference, numbered
 from solvent.bench.kernels.cublas import Cublas, CublasError
@@ -24,6 +25,7 @@ from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import Backend, Instruction, Placement
 from solvent.ml.exact.cuda import driver
 from solvent.ml.exact.cuda.machine import CudaBackend, CudaMachine
+from solvent.ml.exact.cuda.plan import Kernel
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.runtime.errors import SolventError
@@ -47,8 +49,9 @@ class TimeUp(CardError):
 class CardWorker:
     """The request handlers of the GPU subprocess. Mutable: it owns the GPU."""
 
-    def __init__(self, image: bytes = b"") -> None:
-        self.device = driver.CudaDevice(image=image)
+    def __init__(self) -> None:
+        self.device = driver.CudaDevice()
+        self.device.make_current()
         self.card = CudaBackend(self.device)
         self.processor = open_backend("cpu", os.cpu_count() or 1)
         selftest.check(self.processor)
@@ -58,9 +61,9 @@ class CardWorker:
     def cublas(self) -> Cublas:
         return Cublas()
 
-    def image(self) -> bytes:
-        """Return the compiled kernels, for the next process."""
-        return self.device.image
+    def compile(self) -> None:
+        """Compile and load the kernels that serve every shape. The next process finds them in the cache."""
+        self.card.load(Kernel("").source)
 
     def compare(self, number: int) -> dict[str, Any] | None:
         """Return where the GPU's bits of a case first differ from the CPU's."""
@@ -96,7 +99,7 @@ class CardWorker:
         return first_difference(*results)
 
     def train(self, model: str) -> dict[str, Any]:
-        """Return a training step's seconds on the GPU and the CPU, and where the states differ after two steps."""
+        """Return a training step's seconds on the GPU, the CPU and in PyTorch, and where two steps' states differ."""
         side = open_side("exact", find_architecture(model), "cpu")
         assert isinstance(side, ExactSide)
         states, seconds = [], []
@@ -107,7 +110,21 @@ class CardWorker:
                 side.step(number)
             states.append(side.executor.state())
             seconds.append(_seconds(lambda: side.step(2), lambda: None))
-        return {"card_s": seconds[0], "cpu_s": seconds[1], "difference": first_difference(*states)}
+        times = {"card_s": seconds[0], "cpu_s": seconds[1], "torch_s": _time_pytorch(model)}
+        return {**times, "difference": first_difference(*states)}
+
+
+def _time_pytorch(model: str) -> float | None:
+    """Return the seconds of an eager step in float32 on the GPU; None if this PyTorch has no CUDA."""
+    if not torch.cuda.is_available():
+        return None
+    torch.backends.cuda.matmul.fp32_precision = torch.backends.cudnn.fp32_precision = "ieee"
+    try:
+        side = open_side("eager", find_architecture(model), "cuda")
+        return _seconds(lambda: side.step(0), lambda: None)
+    finally:
+        torch.set_default_device(None)
+        torch.cuda.empty_cache()
 
 
 def _open_product(backend: Backend, sizes: Sizes) -> Any:
@@ -138,7 +155,7 @@ def _seconds(work: Callable[[], object], wait: Callable[[], None]) -> float:
         times = min(10 * times, 1 + int(1.2 * times * SHORTEST_SECONDS / max(spent, 1e-9)))
 
 
-def serve(connection: Connection, library: str, image: bytes) -> None:
+def serve(connection: Connection, library: str) -> None:
     """Answer the parent's requests, until the first one fails."""
     driver.LIBRARY = library
     worker = None
@@ -147,7 +164,7 @@ def serve(connection: Connection, library: str, image: bytes) -> None:
             if method == "describe":
                 connection.send((True, driver.Driver().describe()))
                 continue
-            worker = worker or CardWorker(image)
+            worker = worker or CardWorker()
             connection.send((True, getattr(worker, method)(*arguments)))
         except Exception as error:
             words = str(error) if isinstance(error, SolventError) else f"{type(error).__name__}: {error}"
@@ -158,9 +175,8 @@ def serve(connection: Connection, library: str, image: bytes) -> None:
 class CardProcess:
     """The parent's handle to the GPU subprocess, which it restarts after a failure. Mutable; a context manager."""
 
-    def __init__(self, limit: float, image: bytes = b"") -> None:
+    def __init__(self, limit: float) -> None:
         self.end = time.monotonic() + limit
-        self.image = image
         self.process: Any = None
         self.ready = False
         """Whether the process has opened the GPU."""
@@ -184,7 +200,7 @@ class CardProcess:
         if self.process is None:
             self._start()
         if not self.ready:
-            self.image = self._ask("image", (), OPEN_SECONDS)
+            self._ask("compile", (), OPEN_SECONDS)
             self.ready = True
         return self._ask(method, arguments, seconds)
 
@@ -214,7 +230,7 @@ class CardProcess:
         context = get_context("forkserver")
         context.set_forkserver_preload([__name__])
         self.connection, theirs = context.Pipe()
-        self.process = context.Process(target=serve, args=(theirs, driver.LIBRARY, self.image), daemon=True)
+        self.process = context.Process(target=serve, args=(theirs, driver.LIBRARY), daemon=True)
         self.process.start()
         self.ready = False
         theirs.close()

@@ -1,8 +1,9 @@
-"""Device selection: the exact backend for ``cpu`` or ``cuda``."""
+"""Device selection: the exact backend for ``cpu``, ``cuda`` or ``cuda:N``."""
 
 from __future__ import annotations
 
 import os
+import re
 import warnings
 from functools import cache
 
@@ -25,16 +26,24 @@ class DeviceMissing(SolventError):
 
 def open_backend(device: str = "cpu", threads: int = 1) -> Backend:
     """Open a device's backend. ``threads`` applies only to a CPU and never changes results. Raises `DeviceMissing`."""
-    if device not in DEVICES:
-        raise DeviceMissing(f"unknown device {device!r}: exact mode supports {', '.join(DEVICES)}")
-    return _card() if device == "cuda" else _processor(threads)
+    number = gpu_number(device)
+    return _processor(threads) if number is None else _card(number)
+
+
+def gpu_number(device: str) -> int | None:
+    """Return the number of a device's GPU, or None for the CPU. Raises `DeviceMissing` for an unknown name."""
+    if found := re.fullmatch(r"cuda(?::([0-9]{1,4}))?", device):
+        return int(found[1] or 0)
+    if device != "cpu":
+        raise DeviceMissing(f"unknown device {device!r}: exact mode supports {', '.join(DEVICES)} and cuda:N")
+    return None
 
 
 @cache
-def _card() -> Backend:
-    """Open the first GPU. Its kernels are compiled once per process."""
+def _card(number: int) -> Backend:
+    """Open a GPU, once per process."""
     try:
-        return CudaBackend(CudaDevice())
+        return CudaBackend(CudaDevice(number))
     except (CudaError, CudaCompilerError) as error:
         raise DeviceMissing(str(error)) from None
 

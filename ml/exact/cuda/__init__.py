@@ -1,8 +1,7 @@
 """Bit-exact training on an NVIDIA GPU.
 
-The kernels of ``kernels.cu`` are compiled at run time (`compiler`) and launched through the CUDA driver (`driver`) by
-the same instruction records as the CPU's (`machine`, `launches`).
+`launches` chooses the kernels of each instruction: those of ``kernels.cu``, generated `maps`, or `products`. They are
+compiled at run time (`compiler`), and a `machine` runs them through the CUDA driver (`driver`).
 
-The tests need no GPU. A C++ compiler turns the same source into host code, whose bits they compare with the
-interpreter's, and NVRTC compiles for every architecture without a device.
+``make test-gpu`` needs no GPU. It runs NVRTC's PTX on a stand-in for the driver, and counts in the machine code.
 """

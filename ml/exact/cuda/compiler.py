@@ -1,4 +1,4 @@
-"""Run-time compilation of ``kernels.cu`` with NVRTC, which the extra ``cuda`` installs.
+"""Run-time compilation of the GPU kernels with NVRTC, from the extra ``cuda`` or from PyTorch's own packages.
 
 ::
 
@@ -9,6 +9,7 @@
 from __future__ import annotations
 
 import importlib.util
+import re
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,7 @@ from typing import Any
 from cffi import FFI
 
 from solvent.ml.exact import operator_header
+from solvent.ml.exact.cuda.code_cache import cached
 from solvent.runtime.errors import SolventError
 
 FOLDERS = (Path(__file__).parent, Path(__file__).parent.parent / "csrc")
@@ -34,10 +36,12 @@ WHEEL = "nvidia-cuda-nvrtc-cu12"
 
 STDINT = """
 typedef unsigned char uint8_t;
+typedef unsigned short uint16_t;
 typedef int int32_t;
 typedef unsigned int uint32_t;
 typedef long long int64_t;
 typedef unsigned long long uint64_t;
+#define UINT64_C(x) x##ull
 #define INT32_MAX 2147483647
 #define INT32_MIN (-INT32_MAX - 1)
 #ifndef __SIZEOF_POINTER__
@@ -77,11 +81,22 @@ def source(name: str) -> str:
     return path.read_text(encoding="utf-8")
 
 
+@cache
 def headers() -> dict[str, str]:
-    """Everything that ``kernels.cu`` may include, by name."""
-    files = [*FOLDERS[0].glob("*.cuh"), *FOLDERS[1].glob("*.h")]
+    """Everything that a kernel's source may include, by name."""
+    files = [*FOLDERS[0].glob("*.cu*"), *FOLDERS[1].glob("*.h")]
     texts = {path.name: path.read_text(encoding="utf-8") for path in sorted(files)}
+    # NVRTC compiles C++, which writes C's compound literal (struct pair){a, b} as pair{a, b}.
+    texts = {name: re.sub(r"\(struct (\w+)\)\{", r"\1{", text) for name, text in texts.items()}
     return {"stdint.h": STDINT, **texts, operator_header.NAME: operator_header.header()}
+
+
+def _included(text: str) -> dict[str, str]:
+    """Return the headers that a source includes, directly or not."""
+    found: dict[str, str] = {}
+    for name in re.findall(r'#include ["<](.+)[">]', text):
+        found |= {name: headers()[name], **_included(headers()[name])} if name in headers() else {}
+    return found
 
 
 @cache
@@ -90,21 +105,29 @@ def _library() -> tuple[Any, Any]:
     ffi.cdef(_NVRTC)
     for name in find_libraries("nvrtc", "cuda_nvrtc"):
         try:
+            # NVRTC opens its builtins by name, and the wheel of CUDA 13 does not say where they are.
+            for builtins in Path(name).parent.glob("libnvrtc-builtins.so.*") if Path(name).is_absolute() else ():
+                ffi.dlopen(str(builtins), ffi.RTLD_NOW | ffi.RTLD_NODELETE)
             return ffi, ffi.dlopen(name)
         except OSError:
             continue
     raise CudaCompilerError(f"NVRTC is not installed: run `pip install {WHEEL}`")
 
 
-def find_libraries(name: str, folder: str = "") -> list[str]:
-    """List candidates for an NVIDIA library: its wheel (``nvidia/<folder>``) first, then the linker's search path."""
-    try:
-        found = importlib.util.find_spec(f"nvidia.{folder or name}")
-    except ModuleNotFoundError:
-        found = None
+def find_in_wheels(*patterns: str) -> list[Path]:
+    """List the files of NVIDIA's wheels that match patterns such as ``cu13/bin/nvdisasm``, in their order."""
+    found = importlib.util.find_spec("nvidia")
     folders = list(found.submodule_search_locations or ()) if found else []
-    wheels = [str(path) for place in folders for path in sorted(Path(place, "lib").glob(f"lib{name}.so.*"))]
-    return [*wheels, f"lib{name}.so.12", f"lib{name}.so"]
+    return [path for pattern in patterns for folder in folders for path in sorted(Path(folder).glob(pattern))]
+
+
+def find_libraries(name: str, folder: str = "") -> list[str]:
+    """List candidates for an NVIDIA library: wheels first, then the linker's search path.
+
+    Wheels of CUDA 12 install into ``nvidia/<folder>``. Later ones, which PyTorch depends on, share ``nvidia/cu13``.
+    """
+    wheels = find_in_wheels(f"{folder or name}/lib/lib{name}.so.*", f"cu[0-9]*/lib/lib{name}.so.*")
+    return [*map(str, wheels), f"lib{name}.so.12", f"lib{name}.so.13", f"lib{name}.so"]
 
 
 def is_available() -> bool:
@@ -153,18 +176,30 @@ def choose_target(capability: int) -> tuple[int, bool]:
     return older[-1], False
 
 
-def compile_kernels(architecture: int, binary: bool) -> bytes:
-    """All kernels for compute capability ``architecture`` (80 is 8.0): a cubin, or PTX. Raises `CudaCompilerError`."""
+def compile_kernels(architecture: int, binary: bool, text: str = "") -> bytes:
+    """Compile kernels, or read them from the cache on disk.
+
+    :param architecture: the compute capability; 80 is 8.0.
+    :param binary: whether to return a cubin, or PTX.
+    :param text: the source; by default ``kernels.cu``.
+    :raises CudaCompilerError: if NVRTC is missing or fails.
+    """
+    text = text or source("kernels.cu")
+    options = (*FLAGS, f"--gpu-architecture={'sm' if binary else 'compute'}_{architecture}")
+    inputs = (str(version()), *options, text, *_included(text).values())
+    return cached(inputs, lambda: _compile(text, options, binary))
+
+
+def _compile(text: str, options: tuple[str, ...], binary: bool) -> bytes:
     ffi, lib = _library()
-    given = headers()
-    texts = [ffi.new("char[]", text.encode()) for text in given.values()]
+    given = _included(text)
+    texts = [ffi.new("char[]", header.encode()) for header in given.values()]
     names = [ffi.new("char[]", name.encode()) for name in given]
     program = ffi.new("nvrtcProgram *")
-    main = ffi.new("char[]", source("kernels.cu").encode())
+    main = ffi.new("char[]", text.encode())
     arrays = ffi.new("const char *[]", texts), ffi.new("const char *[]", names)
-    _check(ffi, lib, lib.nvrtcCreateProgram(program, main, b"kernels.cu", len(texts), *arrays))
+    _check(ffi, lib, lib.nvrtcCreateProgram(program, main, b"main.cu", len(texts), *arrays))
     try:
-        options = (*FLAGS, f"--gpu-architecture={'sm' if binary else 'compute'}_{architecture}")
         words = [ffi.new("char[]", option.encode()) for option in options]
         if lib.nvrtcCompileProgram(program[0], len(words), ffi.new("const char *[]", words)):
             log = _read(ffi, lib, program[0], lib.nvrtcGetProgramLogSize, lib.nvrtcGetProgramLog)

@@ -3,17 +3,21 @@
 ::
 
     SolventError
-    └── CudaError    no driver, no GPU, or the driver reports a failure
+    └── CudaError              no driver, no GPU, or the driver reports a failure
+        ├── CudaOutOfMemory    the GPU has too little free memory, and stays usable
+        └── CudaContextLost    the GPU is unusable until the process restarts
 """
 
 from __future__ import annotations
 
+import gc
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from typing import Any, NamedTuple
 
 from cffi import FFI
 
 from solvent.ml.exact.cuda.compiler import WHEEL, choose_target, compile_kernels, version
-from solvent.ml.exact.cuda.launches import Launch
 from solvent.runtime.errors import SolventError
 
 _DRIVER = """
@@ -21,34 +25,70 @@ typedef int CUdevice;
 typedef struct CUctx_st *CUcontext;
 typedef struct CUmod_st *CUmodule;
 typedef struct CUfunc_st *CUfunction;
+typedef struct CUgraph_st *CUgraph;
+typedef struct CUgraphNode_st *CUgraphNode;
+typedef struct CUgraphExec_st *CUgraphExec;
 typedef unsigned long long CUdeviceptr;
+typedef struct {
+    CUfunction function;
+    unsigned int grid[3], block[3], shared;
+    void **parameters, **extra, *kernel;
+    CUcontext context;
+} CUDA_KERNEL_NODE_PARAMS_v2;
 int cuGetErrorString(int result, const char **text);
 int cuInit(unsigned int flags);
 int cuDriverGetVersion(int *version);
+int cuDeviceGetCount(int *count);
 int cuDeviceGet(CUdevice *device, int number);
 int cuDeviceGetName(char *name, int size, CUdevice device);
 int cuDeviceGetAttribute(int *value, int attribute, CUdevice device);
 int cuDevicePrimaryCtxRetain(CUcontext *context, CUdevice device);
 int cuCtxSetCurrent(CUcontext context);
+int cuCtxPushCurrent_v2(CUcontext context);
+int cuCtxPopCurrent_v2(CUcontext *context);
+int cuCtxSynchronize(void);
+int cuModuleUnload(CUmodule module);
 int cuModuleLoadData(CUmodule *module, const void *image);
 int cuModuleGetFunction(CUfunction *function, CUmodule module, const char *name);
+int cuMemGetInfo_v2(size_t *free, size_t *total);
 int cuMemAlloc_v2(CUdeviceptr *address, size_t size);
 int cuMemFree_v2(CUdeviceptr address);
 int cuMemsetD8_v2(CUdeviceptr address, unsigned char value, size_t count);
+int cuMemsetD32_v2(CUdeviceptr address, unsigned int value, size_t count);
 int cuMemcpyHtoD_v2(CUdeviceptr to, const void *from, size_t size);
 int cuMemcpyDtoH_v2(void *to, CUdeviceptr from, size_t size);
 int cuLaunchKernel(CUfunction function, unsigned int grid_x, unsigned int grid_y, unsigned int grid_z,
                    unsigned int block_x, unsigned int block_y, unsigned int block_z, unsigned int shared, void *stream,
                    void **parameters, void **extra);
+int cuGraphCreate(CUgraph *graph, unsigned int flags);
+int cuGraphAddKernelNode_v2(CUgraphNode *node, CUgraph graph, const CUgraphNode *after, size_t count,
+                            const CUDA_KERNEL_NODE_PARAMS_v2 *parameters);
+int cuGraphInstantiateWithFlags(CUgraphExec *executable, CUgraph graph, unsigned long long flags);
+int cuGraphLaunch(CUgraphExec executable, void *stream);
+int cuGraphExecDestroy(CUgraphExec executable);
+int cuGraphDestroy(CUgraph graph);
 """
 LIBRARY = "libcuda.so.1"
 _MAJOR, _MINOR = 75, 76
 """Attributes of a device: its compute capability."""
 OLDEST = 70
+_OUT_OF_MEMORY = 2
+_FATAL = frozenset((46, 214, 220, 226, 700, 702, 709, 710, 714, 715, 716, 717, 718, 719, 999))
+"""Results after which a context stays unusable: hardware faults, a watchdog's timeout, and faults of a kernel."""
+CACHES: set[Callable[[], None]] = set()
+"""Functions that free GPU memory which another library of this process only caches."""
 
 
 class CudaError(SolventError):
     """The CUDA driver is missing, or reports a failure; the message says which."""
+
+
+class CudaOutOfMemory(CudaError):
+    """The GPU has too little free memory. It stays usable."""
+
+
+class CudaContextLost(CudaError):
+    """The GPU's context is lost, with all its memory. Only a new process can use that GPU again."""
 
 
 def _driver() -> tuple[Any, Any]:
@@ -70,12 +110,34 @@ class Card(NamedTuple):
     """The newest CUDA release that the driver supports."""
 
 
+class Memory(NamedTuple):
+    """A GPU's memory in bytes."""
+
+    free: int
+    total: int
+
+
+class Call(NamedTuple):
+    """A loaded kernel with its grid, and pointers to its arguments."""
+
+    function: Any
+    blocks: int
+    threads: int
+    arguments: Sequence[Any]
+
+
 class Driver:
     """The driver library, and the queries that run nothing on a GPU."""
 
     def __init__(self) -> None:
         self._ffi, self._lib = _driver()
         self._check(self._lib.cuInit(0), "no CUDA device")
+
+    def count(self) -> int:
+        """Return the number of GPUs that ``CUDA_VISIBLE_DEVICES`` leaves visible."""
+        count = self._ffi.new("int *")
+        self._check(self._lib.cuDeviceGetCount(count))
+        return int(count[0])
 
     def describe(self, number: int = 0) -> Card:
         """Return the properties of GPU ``number``."""
@@ -99,7 +161,8 @@ class Driver:
 
     def _check(self, result: int, what: str = "CUDA") -> None:
         if result:
-            raise CudaError(f"{what}: {self._words(result)}")
+            kind = CudaContextLost if result in _FATAL else CudaOutOfMemory if result == _OUT_OF_MEMORY else CudaError
+            raise kind(f"{what}: {self._words(result)}")
 
     def _words(self, result: int) -> str:
         text = self._ffi.new("const char **")
@@ -107,69 +170,142 @@ class Driver:
         return self._ffi.string(text[0]).decode() if known else f"error {result}"
 
 
-class CudaDevice(Driver):
-    """One GPU. Mutable: it owns a context and loaded kernels. Operations run in order.
+def count_gpus() -> int:
+    """Return the number of visible GPUs; 0 without a driver."""
+    try:
+        return Driver().count()
+    except CudaError:
+        return 0
 
-    ``image`` may hold kernels that another process compiled for this GPU.
+
+class CudaDevice(Driver):
+    """One GPU. Mutable: it owns a context. Operations run in order, and any thread may call them.
+
+    Methods raise `CudaError`, except those that free something: finalizers call these.
     """
 
-    def __init__(self, number: int = 0, image: bytes = b"") -> None:
+    def __init__(self, number: int = 0) -> None:
         super().__init__()
         self.card = self.describe(number)
-        self.name = f"cuda {self.card.model} sm_{self.card.capability}"
+        self.name = f"cuda:{number} {self.card.model} sm_{self.card.capability}"
         if self.card.capability < OLDEST:
             raise CudaError(f"{self.name}: kernels need compute capability {OLDEST / 10} or newer")
+        self.target = choose_target(self.card.capability)
+        self.is_lost = False
+        """Whether a call has raised `CudaContextLost`."""
         self._context = self._ffi.new("CUcontext *")
-        self._check(self._lib.cuDevicePrimaryCtxRetain(self._context, self._find(number)))
-        self._enter()
-        self.image = image or compile_kernels(*choose_target(self.card.capability))
-        self._module = self._ffi.new("CUmodule *")
-        given = self._ffi.new("char[]", self.image)  # text ends in a zero byte
-        if result := self._lib.cuModuleLoadData(self._module, given):
-            raise CudaError(f"{self.name} cannot load the kernels: {self._words(result)}{self._advice()}")
-        self._functions: dict[str, Any] = {}
+        self._check(self._lib.cuDevicePrimaryCtxRetain(self._context, self._find(number)), self.name)
+
+    def make_current(self) -> None:
+        """Make this GPU the calling thread's, for other CUDA libraries."""
+        self._check(self._lib.cuCtxSetCurrent(self._context[0]))
+
+    # -- Memory -----------------------------------------------------------------------------------------------------
+
+    def memory(self) -> Memory:
+        """Return the free and the total memory, after emptying the `CACHES`."""
+        self._empty_caches()
+        free, total = self._ffi.new("size_t *"), self._ffi.new("size_t *")
+        self._call("cuMemGetInfo_v2", free, total)
+        return Memory(int(free[0]), int(total[0]))
 
     def allocate(self, size: int) -> int:
-        """Allocate ``size`` zeroed bytes, and return their address."""
-        self._enter()
+        """Allocate ``size`` bytes, and return their address. If memory is short, collect garbage and try again."""
         address = self._ffi.new("CUdeviceptr *")
-        self._check(self._lib.cuMemAlloc_v2(address, size), f"cannot allocate {size:,} bytes of GPU memory")
-        self._check(self._lib.cuMemsetD8_v2(address[0], 0, size))
+        with suppress(CudaOutOfMemory):
+            self._call("cuMemAlloc_v2", address, size)
+            return int(address[0])
+        gc.collect()
+        free, total = self.memory()
+        what = f"cannot allocate {size:,} bytes on {self.name}, which has {free:,} of {total:,} free"
+        self._call("cuMemAlloc_v2", address, size, what=what)
         return int(address[0])
 
     def free(self, address: int) -> None:
-        self._enter()
-        self._check(self._lib.cuMemFree_v2(address))
+        self._discard("cuMemFree_v2", address)
+
+    def clear(self, address: int, size: int) -> None:
+        self._call("cuMemsetD8_v2", address, 0, size)
+
+    def set_word(self, address: int, word: int) -> None:
+        """Write 32 bits after all earlier launches, without waiting for them."""
+        self._call("cuMemsetD32_v2", address, word, 1)
 
     def upload(self, address: int, data: memoryview) -> None:
-        self._enter()
-        self._check(self._lib.cuMemcpyHtoD_v2(address, self._ffi.from_buffer(data), data.nbytes))
+        self._call("cuMemcpyHtoD_v2", address, self._ffi.from_buffer(data), data.nbytes)
 
     def download(self, address: int, into: memoryview) -> None:
         """Copy memory to the host after all earlier launches have finished."""
-        self._enter()
-        self._check(self._lib.cuMemcpyDtoH_v2(self._ffi.from_buffer(into), address, into.nbytes))
+        self._call("cuMemcpyDtoH_v2", self._ffi.from_buffer(into), address, into.nbytes)
 
-    def launch(self, launch: Launch, record: Any, step: int) -> None:
-        self._enter()
-        number = self._ffi.new("unsigned int *", step)
-        # The driver copies the parameters before the call returns.
-        parameters = self._ffi.new("void *[]", [self._ffi.cast("void *", record), number])
-        grid = (launch.blocks, 1, 1, launch.threads, 1, 1)
-        null = self._ffi.NULL
-        result = self._lib.cuLaunchKernel(self._function(launch.kernel), *grid, 0, null, parameters, null)
-        self._check(result, launch.kernel)
+    # -- Kernels ----------------------------------------------------------------------------------------------------
 
-    def _function(self, kernel: str) -> Any:
-        if kernel not in self._functions:
-            found = self._ffi.new("CUfunction *")
-            self._check(self._lib.cuModuleGetFunction(found, self._module[0], kernel.encode()), kernel)
-            self._functions[kernel] = found[0]
-        return self._functions[kernel]
+    def load(self, text: str) -> Any:
+        """Compile a source for this GPU, and return its module. Also raises `CudaCompilerError`."""
+        module = self._ffi.new("CUmodule *")
+        image = self._ffi.new("char[]", compile_kernels(*self.target, text))  # PTX ends in a zero byte
+        try:
+            self._call("cuModuleLoadData", module, image, what=f"{self.name} cannot load the kernels")
+        except (CudaOutOfMemory, CudaContextLost):
+            raise
+        except CudaError as error:
+            raise CudaError(f"{error}{self._advice()}") from None
+        return module[0]
 
-    def _enter(self) -> None:
-        """Make the GPU's context current for the calling thread."""
-        self._check(self._lib.cuCtxSetCurrent(self._context[0]))
+    def unload(self, module: Any) -> None:
+        self._discard("cuCtxSynchronize")  # its kernels may still be running
+        self._discard("cuModuleUnload", module)
+
+    def find_function(self, module: Any, kernel: str) -> Any:
+        found = self._ffi.new("CUfunction *")
+        self._call("cuModuleGetFunction", found, module, kernel.encode(), what=kernel)
+        return found[0]
+
+    def launch(self, call: Call) -> None:
+        grid, null = (call.blocks, 1, 1, call.threads, 1, 1), self._ffi.NULL
+        self._call("cuLaunchKernel", call.function, *grid, 0, null, self._ffi.new("void *[]", call.arguments), null)
+
+    def build_graph(self, calls: Sequence[Call]) -> Any:
+        """Return an executable CUDA graph that runs the calls one after another. It copies their arguments."""
+        ffi = self._ffi
+        graph, executable = ffi.new("CUgraph *"), ffi.new("CUgraphExec *")
+        self._call("cuGraphCreate", graph, 0)
+        try:
+            last = ffi.NULL
+            for number, call in enumerate(calls):
+                node, pointers = ffi.new("CUgraphNode *"), ffi.new("void *[]", call.arguments)
+                fields = call.function, (call.blocks, 1, 1), (call.threads, 1, 1), 0, pointers
+                parameters = ffi.new("CUDA_KERNEL_NODE_PARAMS_v2 *", fields)
+                self._call("cuGraphAddKernelNode_v2", node, graph[0], last, min(number, 1), parameters)
+                last = node
+            self._call("cuGraphInstantiateWithFlags", executable, graph[0], 0)
+        finally:
+            self._discard("cuGraphDestroy", graph[0])
+        return executable[0]
+
+    def launch_graph(self, graph: Any) -> None:
+        self._call("cuGraphLaunch", graph, self._ffi.NULL)
+
+    def destroy_graph(self, graph: Any) -> None:
+        self._discard("cuGraphExecDestroy", graph)
+
+    def _call(self, function: str, *arguments: Any, what: str = "") -> None:
+        """Call the driver in this GPU's context, and restore the thread's own: a finalizer may interrupt any code."""
+        if not (result := self._lib.cuCtxPushCurrent_v2(self._context[0])):
+            try:
+                result = getattr(self._lib, function)(*arguments)
+            finally:
+                self._lib.cuCtxPopCurrent_v2(self._ffi.new("CUcontext *"))
+        self.is_lost |= result in _FATAL
+        self._check(result, what or self.name)
+
+    def _discard(self, function: str, *arguments: Any) -> None:
+        with suppress(CudaError):  # a lost context has nothing left to free
+            self._call(function, *arguments)
+
+    def _empty_caches(self) -> None:
+        for empty in tuple(CACHES):
+            empty()
 
     def _advice(self) -> str:
         """Return advice for kernels that fail to load because NVRTC is newer than the driver."""

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import copy
+import gc
 import weakref
 from collections.abc import Sequence
+from functools import cache, cached_property
 from itertools import accumulate
 from typing import Any
 
@@ -12,46 +15,110 @@ from cffi import FFI
 
 from solvent.ml.exact.backend import DTYPES, Array, Instruction, Placement
 from solvent.ml.exact.cuda.compiler import source
-from solvent.ml.exact.cuda.driver import CudaDevice
-from solvent.ml.exact.cuda.launches import Launch, launches
+from solvent.ml.exact.cuda.driver import Call, CudaDevice
+from solvent.ml.exact.cuda.launches import launches
+from solvent.ml.exact.cuda.maps import join_sources
+from solvent.ml.exact.cuda.memory import Allocation, Reservation, allocate, round_up
+from solvent.ml.exact.cuda.plan import Kernel, Launch
 from solvent.ml.exact.kernel_build import declarations
 from solvent.ml.exact.record import code_words, fill_record
 from solvent.runtime.vm.types import TensorType
 
-Launched = tuple[tuple[Launch, ...], Any]
-"""The launches of one instruction, and its record."""
+_PASS = "struct pass { const uint32_t *step; float *workspace; int64_t first, blocks, elements; };"
+"""Every kernel's second argument, as ``common.cuh`` declares it."""
+
+
+@cache
+def _ffi() -> Any:
+    ffi = FFI()
+    ffi.cdef(declarations(source("solvent.h")) + _PASS)
+    return ffi
 
 
 class CudaBackend:
-    """The kernels of ``kernels.cu`` on a device (`solvent.ml.exact.backend.Backend`)."""
+    """The kernels on one GPU (`solvent.ml.exact.backend.Backend`). Mutable: it keeps loaded kernels."""
 
     def __init__(self, device: CudaDevice) -> None:
         self.device = device
         self.name = device.name
-        self.ffi: Any = FFI()
-        self.ffi.cdef(declarations(source("solvent.h")))
+        self._modules: dict[str, Any] = {}
+        self._reservation: Reservation | None = None
 
     def open(self, placement: Placement, types: Sequence[TensorType]) -> CudaMachine:
         return CudaMachine(self, placement, types)
 
+    def reserve(self, size: int) -> CudaBackend:
+        """Allocate memory now, and return a backend whose machines use it before any other. See `required_bytes`.
+
+        :raises CudaOutOfMemory: if the GPU does not have ``size`` bytes free.
+        """
+        reserved = copy.copy(self)
+        reserved._reservation = Reservation(self.device, size)
+        return reserved
+
+    def release(self) -> None:
+        """Free the reserved memory, as soon as no machine uses it."""
+        self._reservation = None
+
+    def allocate(self, size: int) -> Allocation:
+        """Return zeroed memory, from the reservation if it fits."""
+        found = None
+        if (reservation := self._reservation) and not (found := reservation.take(size)):
+            gc.collect()  # a machine that is garbage may still hold its part
+            found = reservation.take(size)
+        found = found or allocate(self.device, size)
+        self.device.clear(found.address, size)
+        return found
+
+    def load(self, text: str) -> Any:
+        """Return the module of a source that serves all shapes. It stays loaded."""
+        if text not in self._modules:
+            self._modules[text] = self.device.load(text)
+        return self._modules[text]
+
+
+class Layout:
+    """The launches of a placement, and its memory: the values, the workspace, operators' attributes, the step."""
+
+    def __init__(self, placement: Placement) -> None:
+        self.instructions = [*placement.schedule, *placement.once]
+        self.launches = [launches(one, placement.offset) for one in self.instructions]
+        self.codes = [code_words(one) for one in self.instructions]
+        self.workspace = round_up(placement.size)
+        partial = max((launch.workspace for some in self.launches for launch in some), default=0)
+        first = self.workspace + round_up(partial)
+        *self.code_starts, self.step = accumulate((code.nbytes for code in self.codes), initial=first)
+        self.size = round_up(self.step + 4)
+
+    def list_kernels(self) -> list[Kernel]:
+        """List the distinct kernels in the order of their first launch."""
+        return list(dict.fromkeys(launch.kernel for some in self.launches for launch in some))
+
+
+def required_bytes(placement: Placement) -> int:
+    """Return the GPU memory that a machine of this placement allocates."""
+    return Layout(placement).size
+
 
 class CudaMachine:
-    """A `solvent.ml.exact.backend.Machine` with one GPU allocation for values and one for fused kernels. Mutable."""
+    """A `solvent.ml.exact.backend.Machine` in one GPU allocation. A whole step is one CUDA graph. Mutable."""
 
     def __init__(self, backend: CudaBackend, placement: Placement, types: Sequence[TensorType]) -> None:
-        self.backend, self.device, self.types = backend, backend.device, types
-        values = self._own(placement.size)
-        self.addresses = [values + offset for offset in placement.offset]
-        instructions = [*placement.schedule, *placement.once]
-        codes = [code_words(one) for one in instructions]
-        places = [0, *accumulate(code.nbytes for code in codes)]
-        lines = self._own(max(1, places[-1]))
-        if places[-1]:
-            self.device.upload(lines, np.concatenate(codes).data.cast("B"))
-        launched = [self._prepare(one, lines + place) for one, place in zip(instructions, places, strict=False)]
-        self.schedule = launched[: len(placement.schedule)]
-        for one in launched[len(placement.schedule) :]:
-            self._launch(one, 0)
+        self.device, self.types = backend.device, types
+        layout = Layout(placement)
+        self._memory = backend.allocate(layout.size)
+        base = self._memory.address
+        self.addresses = [base + offset for offset in placement.offset]
+        self._step, self._workspace = base + layout.step, base + layout.workspace
+        if any(code.size for code in layout.codes):
+            self.device.upload(base + layout.code_starts[0], np.concatenate(layout.codes).data.cast("B"))
+        self._functions = self._load(backend, layout.list_kernels())
+        calls = [
+            self._prepare(one, some, base + code)
+            for one, some, code in zip(layout.instructions, layout.launches, layout.code_starts, strict=True)
+        ]
+        self._schedule = calls[: len(placement.schedule)]
+        self._launch(calls[len(placement.schedule) :])
 
     def write(self, value: int, array: Array) -> None:
         kind = self.types[value]
@@ -73,22 +140,40 @@ class CudaMachine:
         self.device.upload(self.addresses[value] + start, memoryview(bytearray(data)))
 
     def run(self, first: int, last: int, step: int) -> None:
-        for one in self.schedule[first:last]:
-            self._launch(one, step & 0xFFFFFFFF)
+        self.device.set_word(self._step, step & 0xFFFFFFFF)
+        if first == 0 < last == len(self._schedule):
+            self.device.launch_graph(self._graph)
+        else:
+            self._launch(self._schedule[first:last])
 
-    def _own(self, size: int) -> int:
-        """Allocate memory that is freed with this machine."""
-        address = self.device.allocate(size)
-        weakref.finalize(self, self.device.free, address)
-        return address
+    @cached_property
+    def _graph(self) -> Any:
+        graph = self.device.build_graph([call for calls in self._schedule for call in calls])
+        weakref.finalize(self, self.device.destroy_graph, graph)
+        return graph
 
-    def _prepare(self, instruction: Instruction, code: int) -> Launched:
-        ffi = self.backend.ffi
+    def _load(self, backend: CudaBackend, kernels: Sequence[Kernel]) -> dict[Kernel, Any]:
+        """Return each kernel's function. Those for this program's shapes are one module, which goes with it."""
+        own = None
+        if maps := [kernel for kernel in kernels if kernel.is_map]:
+            own = self.device.load(join_sources(maps))
+            weakref.finalize(self, self.device.unload, own)
+        modules = {kernel: own if kernel.is_map else backend.load(kernel.source) for kernel in kernels}
+        return {kernel: self.device.find_function(module, kernel.name) for kernel, module in modules.items()}
+
+    def _prepare(self, instruction: Instruction, some: Sequence[Launch], code: int) -> list[Call]:
+        ffi = _ffi()
         record = ffi.new("struct solvent_instruction *")
         fill_record(ffi, record, instruction, self.addresses)
         record.code = ffi.cast("int32_t *", code)
-        return launches(instruction), record
+        shared = ffi.cast("uint32_t *", self._step), ffi.cast("float *", self._workspace)
+        passes = [ffi.new("struct pass *", (*shared, *launch.split)) for launch in some]
+        return [
+            Call(self._functions[launch.kernel], launch.blocks, launch.threads, (record, one))
+            for launch, one in zip(some, passes, strict=True)
+        ]
 
-    def _launch(self, launched: Launched, step: int) -> None:
-        for launch in launched[0]:
-            self.device.launch(launch, launched[1], step)
+    def _launch(self, instructions: Sequence[Sequence[Call]]) -> None:
+        for calls in instructions:
+            for call in calls:
+                self.device.launch(call)

@@ -1,18 +1,7 @@
-/* Elements put elsewhere: moves, padding, joining, rows of tables, pools. A thread writes one element. */
-
-KERNEL solvent_move(record in, uint32_t step) {
-    int64_t at = element();
-    if (at >= elements(in)) return;
-    int64_t from = in.offset[0] + place_of(in, 0, at);
-    switch (in.op) {
-        case OP_MOVE_F32: output<float>(in, 0)[at] = canonical(input<float>(in, 0)[from]); break;
-        case OP_MOVE_WORD: output<uint32_t>(in, 0)[at] = input<uint32_t>(in, 0)[from]; break;
-        case OP_MOVE_BYTE: output<uint8_t>(in, 0)[at] = input<uint8_t>(in, 0)[from]; break;
-    }
-}
+/* Elements put elsewhere: padding, joining, rows of tables, pools. A thread writes one element. */
 
 /* stride[0]: elements before; stride[1]: distance of neighbours; stride[2]: input shape. scalar: fill bits, 1 for f32. */
-KERNEL solvent_pad(record in, uint32_t step) {
+KERNEL solvent_pad(record in, pass on) {
     int64_t at = element(), rest = at, place = 0, wide = 1;
     if (at >= elements(in)) return;
     bool inside = true;
@@ -27,7 +16,7 @@ KERNEL solvent_pad(record in, uint32_t step) {
 }
 
 /* size: rows; stride[k][0]: elements of a row of input k. scalar: 1 for f32. */
-KERNEL solvent_concat(record in, uint32_t step) {
+KERNEL solvent_concat(record in, pass on) {
     int64_t at = element(), width = 0;
     for (int k = 0; k < in.inputs; k++) width += in.stride[k][0];
     if (at >= in.size[0] * width) return;
@@ -38,7 +27,7 @@ KERNEL solvent_concat(record in, uint32_t step) {
 }
 
 /* size: places, columns, rows of the table. */
-KERNEL solvent_take_rows(record in, uint32_t step) {
+KERNEL solvent_take_rows(record in, pass on) {
     int64_t at = element(), columns = in.size[1];
     if (at >= in.size[0] * columns) return;
     int64_t row = input<int32_t>(in, 1)[at / columns];
@@ -46,25 +35,28 @@ KERNEL solvent_take_rows(record in, uint32_t step) {
     output<float>(in, 0)[at] = known ? canonical(input<float>(in, 0)[row * columns + at % columns]) : from_bits(0x7fc00000u);
 }
 
-KERNEL solvent_clear_rows(record in, uint32_t step) {
+KERNEL solvent_clear_rows(record in, pass on) {
     int64_t at = element();
     if (at < in.size[2] * in.size[1]) output<float>(in, 0)[at] = 0.0f;
 }
 
-/* After solvent_clear_rows. A thread sums its column, over all places in order. */
-KERNEL solvent_scatter_rows(record in, uint32_t step) {
-    int64_t column = element(), columns = in.size[1];
+/* After solvent_clear_rows. Each output is one sum over the places in order, so threads divide only the outputs: a thread has
+ * one column of the rows that are equal modulo SCATTER_SHARES. */
+enum { SCATTER_SHARES = 256 };
+KERNEL solvent_scatter_rows(record in, pass on) {
+    int64_t columns = in.size[1];
+    auto [column, share] = repeat_of(columns);
     if (column >= columns) return;
     for (int64_t p = 0; p < in.size[0]; p++) {
-        int64_t row = input<int32_t>(in, 1)[p];
-        if (row < 0 || row >= in.size[2]) continue;
+        int32_t row = input<int32_t>(in, 1)[p];
+        if ((uint32_t)row % SCATTER_SHARES != (uint32_t)share || row < 0 || row >= in.size[2]) continue;
         float *sum = output<float>(in, 0) + row * columns + column;
         *sum = canonical(*sum + input<float>(in, 0)[p * columns + column]);
     }
 }
 
 /* size: rows, columns. */
-KERNEL solvent_nll_backward(record in, uint32_t step) {
+KERNEL solvent_nll_backward(record in, pass on) {
     int64_t at = element();
     if (at >= in.size[0] * in.size[1]) return;
     float value = canonical(from_bits(to_bits(input<float>(in, 0)[0]) ^ 0x80000000u));
@@ -72,7 +64,7 @@ KERNEL solvent_nll_backward(record in, uint32_t step) {
 }
 
 /* See ml/exact/csrc/pooling.h for the layout of both. */
-KERNEL solvent_max_pool(record in, uint32_t step) {
+KERNEL solvent_max_pool(record in, pass on) {
     int64_t at = element(), plane = in.size[1] * in.size[2];
     if (at >= elements(in)) return;
     const float *x = input<float>(in, 0) + at / plane * in.stride[0][0] * in.stride[0][1];
@@ -90,7 +82,7 @@ INLINE struct reach windows_over(int64_t pixel, int64_t count, const int64_t *ax
 }
 
 /* A pixel collects, in the order of the windows, from those that it was the largest of. */
-KERNEL solvent_max_pool_backward(record in, uint32_t step) {
+KERNEL solvent_max_pool_backward(record in, pass on) {
     int64_t at = element(), plane = in.size[1] * in.size[2], rows = in.stride[0][0], columns = in.stride[0][1];
     if (at >= elements(in)) return;
     int64_t place = at % plane, from = at / plane * rows * columns;

@@ -1,116 +1,235 @@
-/* Matrix products and convolutions: for each output, blocks of 256 along k; in a block s = fma(a, b, s) from +0, k ascending;
- * the blocks' sums are added in order. A block of 16 x 16 threads computes a tile of 64 x 64 outputs, each thread 4 x 4,
- * from pieces of both operands in shared memory. No k beyond the end enters a sum. */
-enum { TILE = 64, DEEP = 16, SIDE = 16, EACH = 4, SUM_BLOCK = 256 };
+/* Matmuls and convolutions. Each output is summed in blocks of 256 along k: in a block s = fma(a, b, s) from +0, with k ascending,
+ * and the blocks' sums are added in order. No k beyond the end enters a sum.
+ *
+ * A thread block computes a tile of ROWS x COLUMNS outputs, each thread 8 x 8. Operands pass through shared memory in *pieces* of
+ * DEEP values of k. A *side* `fetch`es its next piece into registers while the current one is multiplied, and then `stash`es it
+ * in the other of two buffers. products.py chooses the tile and the sides, and instantiates the kernel. */
+#include "common.cuh"
+#include "window.h"
 
-/* Element (i, k) of one operand, and whether neighbours along k lie side by side. */
-struct strided_side {
+enum { DEEP = 8, EACH = 8, PADDING = 4 /* against bank conflicts */ };
+
+/* How a thread reads a matrix: in groups of four elements. */
+enum layout {
+    K_VECTORS,   /* four k of a row, in one access */
+    K_SCALARS,   /* the same, unaligned */
+    ROW_VECTORS, /* four rows of one k, in one access */
+    ROW_SCALARS, /* the same, unaligned */
+    STRIDED,     /* four k of a row, with any strides; neighbouring threads have neighbouring rows */
+};
+
+/* Element (i, k) is at[i * row + k * next], for i < count. */
+struct matrix {
     const float *at;
-    int64_t row, next;
-    INLINE float read(const strided_side &s, int64_t i, int64_t k) { return s.at[i * s.row + k * s.next]; }
-    INLINE bool along_k(const strided_side &s) { return s.next == 1; }
+    int64_t row, next, count;
 };
 
-/* Column i of a convolution's matrix: output place i of all images, k = (channel, kernel row, kernel column). */
-struct image_side {
-    struct convolution c;
-    int64_t group;
-    INLINE float read(const image_side &s, int64_t i, int64_t k) {
-        const struct convolution &c = s.c;
-        int64_t places = c.out_height * c.out_width, image = i / places, place = i % places;
-        int64_t area = c.kernel_height * c.kernel_width, channel = k / area, tap = k % area;
-        int64_t top = place / c.out_width * c.v.stride - c.v.before, left = place % c.out_width * c.h.stride - c.h.before;
-        int64_t y = pixel_at(top + tap / c.kernel_width * c.v.apart, c.v.spread, c.height);
-        int64_t x = pixel_at(left + tap % c.kernel_width * c.h.apart, c.h.spread, c.width);
-        if (y < 0 || x < 0) return 0.0f;
-        return c.image[((image * c.channels + s.group * c.inner + channel) * c.height + y) * c.width + x];
+/* Rows beyond the matrix repeat its last ones, or are zeros. Their outputs are not written. */
+template <int EXTENT, int THREADS, layout LAYOUT> struct matrix_side {
+    enum { GROUPS = EXTENT * DEEP / 4 / THREADS, ALONG_ROWS = LAYOUT == ROW_VECTORS || LAYOUT == ROW_SCALARS };
+    const float *at[GROUPS];
+    int64_t next;
+    int rows; /* how many of the four exist, which is the same for all groups */
+    float held[GROUPS][4];
+
+    INLINE int row_of(int group) {
+        unsigned number = threadIdx.x + group * THREADS;
+        return ALONG_ROWS ? number % (EXTENT / 4) * 4 : LAYOUT == STRIDED ? number % EXTENT : number / (DEEP / 4);
     }
-    INLINE bool along_k(const image_side &s) { return false; }
+
+    INLINE int depth_of(int group) {
+        unsigned number = threadIdx.x + group * THREADS;
+        return ALONG_ROWS ? number / (EXTENT / 4) : LAYOUT == STRIDED ? number / EXTENT * 4 : number % (DEEP / 4) * 4;
+    }
+
+    __forceinline__ matrix_side(const matrix &m, int64_t first, int64_t k) : held{} {
+        next = LAYOUT == K_VECTORS || LAYOUT == K_SCALARS ? 1 : m.next;
+        rows = smaller<int64_t>(m.count - first - row_of(0), 4);
+        int64_t last = m.count - (LAYOUT == ROW_VECTORS ? 4 : 1);
+        UNROLL for (int g = 0; g < GROUPS; g++) at[g] = m.at + smaller(first + row_of(g), last) * m.row + (k + depth_of(g)) * next;
+    }
+
+    __forceinline__ void fetch(int depth) {
+        UNROLL for (int g = 0; g < GROUPS; g++) {
+            if (LAYOUT == K_VECTORS || LAYOUT == ROW_VECTORS) {
+                if (depth == DEEP || depth_of(g) < depth) read_four(held[g], at[g]);
+            } else if (LAYOUT == ROW_SCALARS) {
+                UNROLL for (int e = 0; e < 4; e++)
+                    if (e < rows && (depth == DEEP || depth_of(g) < depth)) held[g][e] = at[g][e];
+            } else {
+                UNROLL for (int e = 0; e < 4; e++)
+                    if (depth == DEEP || depth_of(g) + e < depth) held[g][e] = at[g][e * next];
+            }
+            at[g] += DEEP * next;
+        }
+    }
+
+    __forceinline__ void stash(float (*piece)[EXTENT + PADDING]) const {
+        UNROLL for (int g = 0; g < GROUPS; g++) {
+            if (ALONG_ROWS) write_four(&piece[depth_of(g)][row_of(g)], held[g]);
+            else UNROLL for (int e = 0; e < 4; e++) piece[depth_of(g) + e][row_of(g)] = held[g][e];
+        }
+    }
 };
 
-struct matrix_out {
-    float *at;
-    int64_t row;
-    INLINE void write(const matrix_out &o, int64_t i, int64_t j, float value) { o.at[i * o.row + j] = value; }
-};
+/* A convolution's right matrix: a column for each output pixel of all images, and k = (channel, kernel row, kernel column). A
+ * thread keeps one column, and counts k up in steps of STEP with carries instead of dividing. SPREAD: there are zeros between
+ * the pixels, as in a transposed convolution. */
+template <int EXTENT, int THREADS, class index, bool SPREAD> struct image_side {
+    enum { STEP = THREADS / EXTENT, HELD = DEEP / STEP };
+    struct axis {
+        index start, apart, spread, size, taps; /* the window's first position; the rest as in window.h */
+        index tap, step;                        /* this digit of k, and of STEP */
 
-struct image_out {
-    float *at;
-    int64_t places, step; /* outputs of one image and channel, and of one image */
-    INLINE void write(const image_out &o, int64_t i, int64_t j, float value) {
-        o.at[j / o.places * o.step + i * o.places + j % o.places] = value;
+        /* The pixel of the current tap, or a negative number. */
+        __forceinline__ index pixel() const {
+            index position = start + tap * apart, found = SPREAD ? position / spread : position;
+            return found < size && (!SPREAD || found * spread == position) ? found : -1;
+        }
+
+        /* Returns the carry. */
+        __forceinline__ bool advance(bool carry) {
+            tap += step + carry;
+            carry = tap >= taps;
+            if (carry) tap -= taps;
+            return carry;
+        }
+    } v, h;
+    const float *image;
+    index channel, channel_step;
+    float held[HELD];
+
+    __forceinline__ image_side(const convolution &c, int64_t group, int64_t first, int64_t from) : held{} {
+        index width = c.out_width, places = c.out_height * width, across = c.kernel_width, down = c.kernel_height;
+        index column = smaller<index>(first + threadIdx.x % EXTENT, c.images * places - 1), k = from + threadIdx.x / EXTENT;
+        index top = column % places / width * c.v.stride - c.v.before, left = column % width * c.h.stride - c.h.before;
+        v = {top, (index)c.v.apart, (index)c.v.spread, (index)c.height, down, k / across % down, STEP / across % down};
+        h = {left, (index)c.h.apart, (index)c.h.spread, (index)c.width, across, k % across, STEP % across};
+        channel = k / across / down, channel_step = STEP / across / down;
+        image = c.image + (column / places * c.channels + group * c.inner) * c.height * c.width;
+    }
+
+    __forceinline__ void fetch(int depth) {
+        UNROLL for (int n = 0; n < HELD; n++) {
+            index y = v.pixel(), x = h.pixel();
+            bool exists = (y | x) >= 0 && (depth == DEEP || (int)(threadIdx.x / EXTENT) + n * STEP < depth);
+            held[n] = exists ? image[(channel * v.size + y) * h.size + x] : 0.0f;
+            channel += channel_step + v.advance(h.advance(false));
+        }
+    }
+
+    __forceinline__ void stash(float (*piece)[EXTENT + PADDING]) const {
+        UNROLL for (int n = 0; n < HELD; n++) piece[threadIdx.x / EXTENT + n * STEP][threadIdx.x % EXTENT] = held[n];
     }
 };
 
-template <class side> INLINE void load_piece(float (*piece)[TILE + 1], const side &s, int64_t first, int64_t count, int64_t k,
-                                             int64_t inner) {
-    for (int e = (int)threadIdx.x; e < TILE * DEEP; e += SIDE * SIDE) {
-        int i = side::along_k(s) ? e / DEEP : e % TILE, d = side::along_k(s) ? e % DEEP : e / TILE;
-        if (first + i < count && k + d < inner) piece[d][i] = side::read(s, first + i, k + d);
+/* What a thread block computes. Its number counts tiles first, then matrices, then the blocks of a split sum. */
+template <int ROWS, int COLUMNS> struct tile {
+    enum { THREADS = ROWS * COLUMNS / (EACH * EACH) };
+    int64_t rows, columns, top, left, k, terms;
+    uint32_t matrix;
+    float *out;
+    float total[EACH][EACH], sum[EACH][EACH];
+
+    __forceinline__ tile(const record &in, const pass &on, int64_t m, int64_t n, int64_t inner, uint32_t matrices) : rows(m), columns(n) {
+        uint32_t across = (n + COLUMNS - 1) / COLUMNS, down = (m + ROWS - 1) / ROWS, rest = blockIdx.x / across;
+        left = (int64_t)(blockIdx.x % across) * COLUMNS, top = (int64_t)(rest % down) * ROWS;
+        matrix = rest / down % matrices;
+        uint32_t block = rest / down / matrices;
+        k = (on.first + block) * SUM_BLOCK;
+        terms = on.blocks ? smaller<int64_t>(inner - k, SUM_BLOCK) : inner;
+        out = on.blocks ? on.workspace + block * on.elements : output<float>(in, 0);
     }
-}
 
-template <class left_side, class right_side, class out_side>
-INLINE void product(int64_t tile, int64_t m, int64_t n, int64_t inner, const left_side &left, const right_side &right,
-                    const out_side &out) {
-    __shared__ float p[DEEP][TILE + 1], q[DEEP][TILE + 1];
-    int64_t across = (n + TILE - 1) / TILE, top = tile / across * TILE, start = tile % across * TILE;
-    int down = (int)(threadIdx.x / SIDE) * EACH, along = (int)(threadIdx.x % SIDE) * EACH;
-    float total[EACH][EACH], s[EACH][EACH];
-    for (int i = 0; i < EACH; i++)
-        for (int j = 0; j < EACH; j++) total[i][j] = s[i][j] = 0.0f;
-    for (int64_t k = 0; k < inner; k += DEEP) {
-        if (k > 0 && k % SUM_BLOCK == 0)
-            for (int i = 0; i < EACH; i++)
-                for (int j = 0; j < EACH; j++) {
-                    total[i][j] = k == SUM_BLOCK ? s[i][j] : total[i][j] + s[i][j];
-                    s[i][j] = 0.0f;
-                }
-        load_piece(p, left, top, m, k, inner);
-        load_piece(q, right, start, n, k, inner);
-        __syncthreads();
-        int depth = inner - k < DEEP ? (int)(inner - k) : (int)DEEP;
-        for (int d = 0; d < depth; d++)
-            for (int i = 0; i < EACH; i++)
-                for (int j = 0; j < EACH; j++) s[i][j] = __fmaf_rn(p[d][down + i], q[d][along + j], s[i][j]);
-        __syncthreads();
+    /* Where a thread's rows and columns are in the tile: two runs of four each, half a tile apart. */
+    INLINE int row_of(int i) { return threadIdx.x / (COLUMNS / EACH) * 4 + i / 4 * (ROWS / 2) + i % 4; }
+    INLINE int column_of(int j) { return threadIdx.x % (COLUMNS / EACH) * 4 + j / 4 * (COLUMNS / 2) + j % 4; }
+
+#define EACH_OUTPUT UNROLL for (int i = 0; i < EACH; i++) UNROLL for (int j = 0; j < EACH; j++)
+
+    __forceinline__ void add_term(const float *p, const float *q) {
+        float a[EACH], b[EACH];
+        UNROLL for (int run = 0; run < EACH; run += 4) read_four(a + run, p + row_of(run)), read_four(b + run, q + column_of(run));
+        EACH_OUTPUT sum[i][j] = __fmaf_rn(a[i], b[j], sum[i][j]);
     }
-    for (int i = 0; i < EACH; i++)
-        for (int j = 0; j < EACH; j++)
-            if (top + down + i < m && start + along + j < n)
-                out_side::write(out, top + down + i, start + along + j,
-                                canonical(inner <= SUM_BLOCK ? s[i][j] : total[i][j] + s[i][j]));
+
+    __forceinline__ void end_block() { EACH_OUTPUT total[i][j] = total[i][j] + sum[i][j], sum[i][j] = 0.0f; }
+
+    template <class left_side, class right_side> __forceinline__ void multiply(left_side a, right_side b) {
+        __shared__ __align__(16) float p[2][DEEP][ROWS + PADDING], q[2][DEEP][COLUMNS + PADDING];
+        const uint32_t pieces = terms / DEEP, of_block = SUM_BLOCK / DEEP;
+        EACH_OUTPUT total[i][j] = EMPTY_SUM, sum[i][j] = 0.0f;
+        if (pieces) a.fetch(DEEP), b.fetch(DEEP);
+        for (uint32_t piece = 0; piece < pieces;) {
+            const uint32_t stop = smaller(piece + of_block, pieces);
+#pragma unroll 1
+            do {
+                const int buffer = piece % 2;
+                a.stash(p[buffer]), b.stash(q[buffer]);
+                __syncthreads();
+                if (++piece < pieces) a.fetch(DEEP), b.fetch(DEEP);
+                UNROLL for (int d = 0; d < DEEP; d++) add_term(p[buffer][d], q[buffer][d]);
+            } while (piece < stop);
+            if (piece % of_block == 0) end_block();
+        }
+        if (const int rest = terms % DEEP) {
+            a.fetch(rest), b.fetch(rest);
+            a.stash(p[pieces % 2]), b.stash(q[pieces % 2]);
+            __syncthreads();
+#pragma unroll 1
+            for (int d = 0; d < rest; d++) add_term(p[pieces % 2][d], q[pieces % 2][d]);
+        }
+        if (terms % SUM_BLOCK) end_block();
+    }
+
+    /* Output (i, j) goes to out[first + i * row + place(j)]. `place` is contiguous within runs of `run` columns. */
+    template <class function> __forceinline__ void write(int64_t first, int64_t row, int64_t run, function place) {
+        float *corner = out + first + (top + row_of(0)) * row;
+        const int height = smaller<int64_t>(rows - top, ROWS), width = smaller<int64_t>(columns - left, COLUMNS);
+        EACH_OUTPUT total[i][j] = canonical(total[i][j]);
+        if (run % 4 == 0 && (uint64_t)corner % 16 == 0) {
+            UNROLL for (int j = 0; j < EACH; j += 4) {
+                float *column = corner + place(left + column_of(j));
+                UNROLL for (int i = 0; i < EACH; i++)
+                    if (row_of(i) < height && column_of(j) < width) write_four(column + (row_of(i) - row_of(0)) * row, &total[i][j]);
+            }
+            return;
+        }
+        UNROLL for (int j = 0; j < EACH; j++) {
+            float *column = corner + place(left + column_of(j));
+            UNROLL for (int i = 0; i < EACH; i++)
+                if (row_of(i) < height && column_of(j) < width) column[(row_of(i) - row_of(0)) * row] = total[i][j];
+        }
+    }
+};
+
+/* matmul. size: M, N, K. scalar: whether A, and whether B is transposed.
+ * batch_matmul. size: B1, B2, M, N, K. stride[0]: A along B1, B2, M, K; stride[1]: B along B1, B2, K, N. scalar: 1 for an output
+ * of [B1, M, B2, N]; 1 if nobody reads what is above the diagonal (ml/exact/masks.py). */
+template <int ROWS, int COLUMNS, layout LEFT, layout RIGHT> INLINE void matmul(const record &in, const pass &on) {
+    const bool batched = in.op == OP_BATCH_MATMUL, joins_heads = batched && in.scalar[0];
+    const int64_t m = batched ? in.size[2] : in.size[0], n = batched ? in.size[3] : in.size[1], inner = batched ? in.size[4] : in.size[2];
+    const uint32_t second = batched ? in.size[1] : 1;
+    tile<ROWS, COLUMNS> t(in, on, m, n, inner, batched ? in.size[0] * second : 1);
+    if (batched && in.scalar[1] && t.left >= t.top + ROWS) return;
+    const int64_t outer = t.matrix / second, batch = t.matrix % second, *sa = in.stride[0], *sb = in.stride[1];
+    matrix a = {input<float>(in, 0), in.scalar[0] ? 1 : inner, in.scalar[0] ? m : 1, m};
+    matrix b = {input<float>(in, 1), in.scalar[1] ? inner : 1, in.scalar[1] ? 1 : n, n};
+    if (batched) {
+        a = {a.at + in.offset[0] + outer * sa[0] + batch * sa[1], sa[2], sa[3], m};
+        b = {b.at + in.offset[1] + outer * sb[0] + batch * sb[1], sb[3], sb[2], n};
+    }
+    t.multiply(matrix_side<ROWS, t.THREADS, LEFT>(a, t.top, t.k), matrix_side<COLUMNS, t.THREADS, RIGHT>(b, t.left, t.k));
+    const int64_t first = joins_heads ? (outer * m * second + batch) * n : t.matrix * m * n;
+    t.write(first, joins_heads ? second * n : n, n, [](int64_t j) { return j; });
 }
 
-INLINE int64_t tiles_of(int64_t m, int64_t n) { return (m + TILE - 1) / TILE * ((n + TILE - 1) / TILE); }
-
-/* size: m, n, k. scalar: ta, tb. */
-KERNEL solvent_matmul(record in, uint32_t step) {
-    int64_t m = in.size[0], n = in.size[1], inner = in.size[2];
-    struct strided_side a = {input<float>(in, 0), in.scalar[0] ? 1 : inner, in.scalar[0] ? m : 1};
-    struct strided_side b = {input<float>(in, 1), in.scalar[1] ? inner : 1, in.scalar[1] ? 1 : n};
-    struct matrix_out out = {output<float>(in, 0), n};
-    product(blockIdx.x, m, n, inner, a, b, out);
-}
-
-/* size: B1, B2, M, N, K. stride[0]: A along B1, B2, M, K; stride[1]: B along B1, B2, K, N. scalar: 1 for [B1, M, B2, N]. */
-KERNEL solvent_batch_matmul(record in, uint32_t step) {
-    int64_t second = in.size[1], m = in.size[2], n = in.size[3], inner = in.size[4], tiles = tiles_of(m, n);
-    int64_t number = blockIdx.x / tiles, outer = number / second, batch = number % second;
-    const int64_t *sa = in.stride[0], *sb = in.stride[1];
-    struct strided_side a = {input<float>(in, 0) + in.offset[0] + outer * sa[0] + batch * sa[1], sa[2], sa[3]};
-    struct strided_side b = {input<float>(in, 1) + in.offset[1] + outer * sb[0] + batch * sb[1], sb[3], sb[2]};
-    int64_t first = in.scalar[0] ? outer * m * second * n + batch * n : number * m * n;
-    struct matrix_out out = {output<float>(in, 0) + first, in.scalar[0] ? second * n : n};
-    product(blockIdx.x % tiles, m, n, inner, a, b, out);
-}
-
-KERNEL solvent_conv2d(record in, uint32_t step) {
-    struct convolution c = convolution_of(&in);
-    int64_t places = c.out_height * c.out_width, inner = c.inner * c.kernel_height * c.kernel_width;
-    int64_t tiles = tiles_of(c.outputs, c.images * places), group = blockIdx.x / tiles;
-    struct strided_side weights = {input<float>(in, 1) + group * c.outputs * inner, inner, 1};
-    struct image_side image = {c, group};
-    struct image_out out = {output<float>(in, 0) + group * c.outputs * places, places, c.groups * c.outputs * places};
-    product(blockIdx.x % tiles, c.outputs, c.images * places, inner, weights, image, out);
+template <int ROWS, int COLUMNS, layout LEFT, class index, bool SPREAD> INLINE void conv2d(const record &in, const pass &on) {
+    const convolution c = convolution_of(&in);
+    const int64_t places = c.out_height * c.out_width, inner = c.inner * c.kernel_height * c.kernel_width;
+    tile<ROWS, COLUMNS> t(in, on, c.outputs, c.images * places, inner, c.groups);
+    const matrix weights = {input<float>(in, 1) + t.matrix * c.outputs * inner, inner, 1, c.outputs};
+    t.multiply(matrix_side<ROWS, t.THREADS, LEFT>(weights, t.top, t.k), image_side<COLUMNS, t.THREADS, index, SPREAD>(c, t.matrix, t.left, t.k));
+    const index each = places, image = in.size[1] * places;
+    t.write(t.matrix * c.outputs * places, places, places, [=](index j) { return j / each * image + j % each; });
 }

@@ -43,7 +43,7 @@ INLINE float largest_of(struct lane l, const float *x, float scale, int64_t coun
 
 #define EACH_COLUMN(l) for (int64_t c = (l).number; c < (l).columns; c += LANE_COUNT)
 
-KERNEL solvent_row_sum(record in, uint32_t step) {
+KERNEL solvent_row_sum(record in, pass on) {
     struct lane l = lane_of(in.size[0], in.size[1]);
     const float *x = input<float>(in, 0) + l.row * in.size[1];
     float sum = 0.0f;
@@ -53,7 +53,7 @@ KERNEL solvent_row_sum(record in, uint32_t step) {
 }
 
 /* Blocks of 4096 elements, each summed like a row; of squares where the operator says so. */
-KERNEL solvent_block_sum(record in, uint32_t step) {
+KERNEL solvent_block_sum(record in, pass on) {
     const int64_t span = 4096;
     struct lane l = lane_of((in.size[0] + span - 1) / span, span);
     const float *x = input<float>(in, 0) + l.row * span;
@@ -65,23 +65,33 @@ KERNEL solvent_block_sum(record in, uint32_t step) {
     if (l.exists && l.number == 0) output<float>(in, 0)[l.row] = sum;
 }
 
-/* A thread sums a column: blocks of 256 rows, their sums in order. */
-KERNEL solvent_col_sum(record in, uint32_t step) {
-    int64_t rows = in.size[0], columns = in.size[1], column = element();
+/* A thread sums a column: blocks of 256 rows, their sums in order. If the sum is split, it has one block. */
+KERNEL solvent_col_sum(record in, pass on) {
+    int64_t rows = in.size[0], columns = in.size[1];
+    auto [column, block] = repeat_of(columns);
     if (column >= columns) return;
-    float total = 0.0f, sum = 0.0f;
-    for (int64_t r = 0; r < rows; r++) {
-        if (r > 0 && r % 256 == 0) {
-            total = r == 256 ? sum : total + sum;
-            sum = 0.0f;
-        }
-        sum = sum + input<float>(in, 0)[r * columns + column];
+    int64_t first = (on.first + block) * SUM_BLOCK, stop = on.blocks ? smaller(first + SUM_BLOCK, rows) : rows;
+    float total = EMPTY_SUM;
+    for (; first < stop; first += SUM_BLOCK) {
+        const float *x = input<float>(in, 0) + first * columns + column;
+        float sum = 0.0f;
+        for (int r = 0, count = smaller<int64_t>(stop - first, SUM_BLOCK); r < count; r++) sum = sum + x[r * columns];
+        total = total + sum;
     }
-    output<float>(in, 0)[column] = canonical(rows <= 256 ? sum : total + sum);
+    (on.blocks ? on.workspace + block * columns : output<float>(in, 0))[column] = canonical(total);
+}
+
+/* Adds the blocks of a split sum in order, to the sum of the blocks before them. */
+KERNEL solvent_add_blocks(record in, pass on) {
+    int64_t at = element();
+    if (at >= on.elements) return;
+    float total = on.first ? output<float>(in, 0)[at] : EMPTY_SUM;
+    for (int64_t block = 0; block < on.blocks; block++) total = total + on.workspace[block * on.elements + at];
+    output<float>(in, 0)[at] = canonical(total);
 }
 
 /* out: largest, and its first place (0 where the largest is NaN). */
-KERNEL solvent_row_max(record in, uint32_t step) {
+KERNEL solvent_row_max(record in, pass on) {
     struct lane l = lane_of(in.size[0], in.size[1]);
     const float *x = input<float>(in, 0) + l.row * in.size[1];
     float largest = largest_of(l, x, 1.0f, in.size[1]);
@@ -93,12 +103,12 @@ KERNEL solvent_row_max(record in, uint32_t step) {
 }
 
 /* out: max, log of the total, log-probabilities. */
-KERNEL solvent_log_softmax(record in, uint32_t step) {
+KERNEL solvent_log_softmax(record in, pass on) {
     struct lane l = lane_of(in.size[0], in.size[1]);
     const float *x = input<float>(in, 0) + l.row * in.size[1];
     float largest = largest_of(l, x, 1.0f, in.size[1]), sum = 0.0f;
-    EACH_COLUMN(l) sum = sum + exp_one(x[c] - largest);
-    float total = log_one(sum_lanes(l, sum));
+    EACH_COLUMN(l) sum = sum + exp_estimated(x[c] - largest);
+    float total = log_defined(sum_lanes(l, sum));
     EACH_COLUMN(l) output<float>(in, 2)[l.row * in.size[1] + c] = canonical((x[c] - largest) - total);
     if (!l.exists || l.number != 0) return;
     output<float>(in, 0)[l.row] = largest;
@@ -106,18 +116,18 @@ KERNEL solvent_log_softmax(record in, uint32_t step) {
 }
 
 /* in: grad, log-probabilities; out: total of grad, grad - exp(out) * total. */
-KERNEL solvent_log_softmax_backward(record in, uint32_t step) {
+KERNEL solvent_log_softmax_backward(record in, pass on) {
     struct lane l = lane_of(in.size[0], in.size[1]);
     const float *grad = input<float>(in, 0) + l.row * in.size[1], *log_p = input<float>(in, 1) + l.row * in.size[1];
     float sum = 0.0f;
     EACH_COLUMN(l) sum = sum + grad[c];
     float total = sum_lanes(l, sum);
-    EACH_COLUMN(l) output<float>(in, 1)[l.row * in.size[1] + c] = canonical(grad[c] - exp_one(log_p[c]) * total);
+    EACH_COLUMN(l) output<float>(in, 1)[l.row * in.size[1] + c] = canonical(grad[c] - exp_estimated(log_p[c]) * total);
     if (l.exists && l.number == 0) output<float>(in, 0)[l.row] = total;
 }
 
 /* scalar: scale, causal flag; size[2]: rows of a matrix. out: max, total, probabilities. */
-KERNEL solvent_softmax(record in, uint32_t step) {
+KERNEL solvent_softmax(record in, pass on) {
     struct lane l = lane_of(in.size[0], in.size[1]);
     const float *x = input<float>(in, 0) + l.row * in.size[1];
     float *out = output<float>(in, 2) + l.row * in.size[1], scale = from_bits(in.scalar[0]), sum = 0.0f;
@@ -125,7 +135,7 @@ KERNEL solvent_softmax(record in, uint32_t step) {
     if (seen > l.columns) seen = l.columns;
     float largest = largest_of(l, x, scale, seen);
     for (int64_t c = l.number; c < seen; c += LANE_COUNT) {
-        float power = exp_one(x[c] * scale - largest);
+        float power = exp_estimated(x[c] * scale - largest);
         sum = sum + power;
         out[c] = power; /* out may be x itself: a lane writes only where it alone reads, after the exchange of the largest */
     }
@@ -137,7 +147,7 @@ KERNEL solvent_softmax(record in, uint32_t step) {
 }
 
 /* in: grad, probabilities. scalar: scale. out: dot, gradient. */
-KERNEL solvent_softmax_backward(record in, uint32_t step) {
+KERNEL solvent_softmax_backward(record in, pass on) {
     struct lane l = lane_of(in.size[0], in.size[1]);
     const float *grad = input<float>(in, 0) + l.row * in.size[1], *p = input<float>(in, 1) + l.row * in.size[1];
     float scale = from_bits(in.scalar[0]), sum = 0.0f;
@@ -148,7 +158,7 @@ KERNEL solvent_softmax_backward(record in, uint32_t step) {
 }
 
 /* in: x, weight, bias. scalar: epsilon, number of inputs. out: mean, rstd, normalised. */
-KERNEL solvent_layer_norm(record in, uint32_t step) {
+KERNEL solvent_layer_norm(record in, pass on) {
     struct lane l = lane_of(in.size[0], in.size[1]);
     const float *x = input<float>(in, 0) + l.row * in.size[1];
     float count = (float)in.size[1], sum = 0.0f, squares = 0.0f;
@@ -168,7 +178,7 @@ KERNEL solvent_layer_norm(record in, uint32_t step) {
 }
 
 /* in: grad, x, mean, rstd, weight. scalar: number of inputs. out: mean of g, mean of g xhat, gradient of x. */
-KERNEL solvent_layer_norm_backward(record in, uint32_t step) {
+KERNEL solvent_layer_norm_backward(record in, pass on) {
     struct lane l = lane_of(in.size[0], in.size[1]);
     const float *grad = input<float>(in, 0) + l.row * in.size[1], *x = input<float>(in, 1) + l.row * in.size[1];
     bool weighted = in.scalar[0] == 5;

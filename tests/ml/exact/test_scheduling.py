@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 import numpy as np
 import pytest
 
@@ -17,7 +15,6 @@ from solvent.ml.training.replay import replay
 from solvent.runtime.commitments import tensor_root
 from solvent.runtime.vm.blocks import SOFTMAXES, find_blocked
 from solvent.runtime.vm.schedule import BLOCK_ELEMENTS, Schedule, find_schedule
-from tests.ml.exact.cuda_host import host_backend
 from tests.ml.exact.long_rows import KINDS, Captured, capture
 
 pytestmark = pytest.mark.extended
@@ -46,10 +43,9 @@ def test_blocks_and_recomputation_change_no_bit(kind: str, block_elements: int) 
     assert ends[0] == ends[1]
 
 
-@pytest.mark.parametrize("open_other", [NumpyBackend, host_backend], ids=["numpy", "cuda on the host"])
-def test_other_backends_follow_a_schedule_too(open_other: Callable[[], Backend]) -> None:
+def test_numpy_follows_a_schedule_too() -> None:
     case = capture("dropout", 259, 1, 1)
-    assert_same_bits(case, case.schedule(), open_other())
+    assert_same_bits(case, case.schedule(), NumpyBackend())
 
 
 def test_dropout_draws_the_same_numbers_in_blocks_that_begin_inside_a_counter() -> None:

@@ -1,0 +1,131 @@
+"""GPU memory, lost contexts and several GPUs, as workers meet them."""
+
+from __future__ import annotations
+
+import gc
+import os
+import pickle
+import subprocess
+import sys
+
+import numpy as np
+import pytest
+
+from solvent.ml.exact.backend import Backend, Instruction, Machine, Placement
+from solvent.ml.exact.cuda import driver
+from solvent.ml.exact.cuda.driver import CudaContextLost, CudaError, CudaOutOfMemory
+from solvent.ml.exact.cuda.machine import CudaBackend, required_bytes
+from solvent.ml.exact.devices import DeviceMissing, open_backend
+from solvent.runtime.vm.types import TensorType
+from tests.gpu.stand_in import StandIn
+
+PLACEMENT = Placement([0, 4096], 8192, [Instruction("neg", (1024,), (0,), (1,))])
+SIZE = required_bytes(PLACEMENT)
+
+
+def open_machine(backend: Backend, number: float = 1) -> Machine:
+    machine = backend.open(PLACEMENT, [TensorType("f32", (1024,))] * 2)
+    machine.write(0, np.array(number, np.float32))
+    return machine
+
+
+def negate(machine: Machine) -> set[float]:
+    machine.run(0, 1, 0)
+    return set(machine.read(1).tolist())
+
+
+def test_each_gpu_has_its_own_name_and_memory(gpu: StandIn) -> None:
+    first, second = open_backend("cuda"), open_backend("cuda:1")
+    assert first is open_backend("cuda:0")
+    assert (first.name, second.name, driver.count_gpus()) == ("cuda:0 Stand-in sm_85", "cuda:1 Stand-in sm_85", 2)
+    machines = [open_machine(second, 2), open_machine(first, 3), open_machine(second, 4)]
+    assert [negate(machine) for machine in machines] == [{-2}, {-3}, {-4}]
+    assert (gpu.used(0), gpu.used(1)) == (SIZE, 2 * SIZE)
+    machines.clear()
+    assert (gpu.used(0), gpu.used(1), gpu.controls.modules) == (0, 0, 0)
+    with pytest.raises(DeviceMissing, match="no CUDA device 2: invalid device ordinal"):
+        open_backend("cuda:2")
+
+
+def test_a_gpu_that_ran_out_of_memory_stays_usable(gpu: StandIn, backend: CudaBackend) -> None:
+    gpu.set_memory(SIZE + 100)
+    machine = open_machine(backend)
+    assert backend.device.memory() == (100, SIZE + 100)
+    with pytest.raises(CudaOutOfMemory, match=f"cannot allocate {SIZE:,} bytes on cuda:0 .* 100 of .* free") as found:
+        open_machine(backend)
+    assert type(pickle.loads(pickle.dumps(found.value))) is CudaOutOfMemory
+    assert negate(machine) == {-1}
+    assert not backend.device.is_lost
+
+
+def test_other_libraries_empty_their_caches_before_an_allocation_fails(
+    gpu: StandIn, backend: CudaBackend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    gpu.set_memory(SIZE)
+    cache = [open_machine(backend)]
+    monkeypatch.setattr(driver, "CACHES", {lambda: cache.clear()})
+    assert negate(open_machine(backend)) == {-1}
+
+
+def test_reserved_memory_serves_only_the_reservation(gpu: StandIn, backend: CudaBackend) -> None:
+    gpu.set_memory(2 * SIZE)
+    reserved = backend.reserve(2 * SIZE)
+    with pytest.raises(CudaOutOfMemory):
+        backend.reserve(1)
+    with pytest.raises(CudaOutOfMemory):
+        open_machine(backend)
+    machines = [open_machine(reserved, 2), open_machine(reserved, 3)]
+    with pytest.raises(CudaOutOfMemory):
+        open_machine(reserved)
+    del machines[0]
+    machines.append(open_machine(reserved, 4))
+    reserved.release()
+    assert [negate(machine) for machine in machines] == [{-3}, {-4}]
+    machines.clear()
+    gc.collect()
+    assert gpu.used() == 0
+
+
+@pytest.mark.parametrize("error", [214, 700, 702, 719])
+def test_a_lost_context_stays_lost_and_spares_other_gpus(gpu: StandIn, backend: CudaBackend, error: int) -> None:
+    machine = open_machine(backend)
+    gpu.lose_context(0, error)
+    with pytest.raises(CudaContextLost, match="cuda:0"):
+        negate(machine)
+    gpu.lose_context(0, 0)
+    with pytest.raises(CudaContextLost):
+        backend.reserve(1)
+    assert backend.device.is_lost
+    del machine
+    gc.collect()  # a finalizer that raises fails the test
+    assert negate(open_machine(open_backend("cuda:1"))) == {-1}
+
+
+def test_another_process_finds_the_driver_by_its_name(gpu: StandIn) -> None:
+    gpu.controls.gpus = 3
+    code = "from solvent.ml.exact.cuda.driver import count_gpus; exit(count_gpus())"
+    assert subprocess.run([sys.executable, "-c", code], env=os.environ | gpu.environment(), check=False).returncode == 3
+
+
+def test_what_the_driver_reports_is_an_error_in_words(backend: CudaBackend) -> None:
+    with pytest.raises(CudaError, match="cuda:0 Stand-in sm_85: invalid argument"):
+        backend.device.allocate(0)
+    with pytest.raises(CudaError, match="solvent_nothing: named symbol not found"):
+        backend.device.find_function(backend.load("// empty"), "solvent_nothing")
+
+
+@pytest.mark.parametrize(
+    ("release", "advice"),
+    [
+        ((12, 9), r"driver supports CUDA 12.4, .* 12.9: install a driver .*, or run `pip install '.*-cu12==12.4.\*'`$"),
+        ((13, 1), r"driver supports CUDA 12.4, .* 13.1: install a driver for that version or a newer one$"),
+        ((12, 4), r"unsupported toolchain.$"),
+    ],
+)
+def test_a_driver_that_refuses_newer_ptx_is_named_with_what_helps(
+    release: tuple[int, int], advice: str, gpu: StandIn, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(driver, "version", lambda: release)
+    gpu.controls.version = 12040
+    with pytest.raises(CudaError, match="sm_85 cannot load the kernels: .*" + advice):
+        driver.CudaDevice().load("// empty")
