@@ -25,6 +25,8 @@ SAVERS = ("PreTrainedModel", "PeftModel")
 """The base classes whose ``save_pretrained`` takes a ``state_dict``."""
 SETS, PATHS = ("target_modules", "exclude_modules"), ("base_model_name_or_path", "_name_or_path")
 """Entries of a configuration whose order is arbitrary, and those that may be paths on the submitter's machine."""
+UNSAVED = "_solvent_unsaved"
+"""A module's attribute that names the children which are no part of the result, such as a reference model."""
 FIRST_MARKER = 2**20
 """The value of the first tensor's marker. No real tensor is likely to look like one."""
 
@@ -32,13 +34,23 @@ FIRST_MARKER = 2**20
 def describe_format(model: nn.Module, names: Collection[str]) -> ModelFormat | None:
     """Return the format of a model whose task has the tensors ``names``; None if it saves all under these names."""
     own = {id(one): name for name, one in (*model.named_parameters(), *model.named_buffers())}
-    persistent = {id(one) for one in model.state_dict(keep_vars=True).values()} & own.keys()
+    persistent = {id(one) for one in _list_persistent(model)} & own.keys()
     plain = ModelFormat(digest_names(names), sorted(own[key] for key in own.keys() - persistent))
     saver = _find_saver(model, persistent) if set(own.values()) == set(names) else None
     found = None if saver is None else _watch_saving(saver, own, plain)
     candidates = (found, replace(found, files={})) if found else ()
     fitting = (one for one in (*candidates, plain) if len(one.encode()) <= MAX_ENCODED)
     return next(fitting, None) if found or plain.transient else None
+
+
+def _list_persistent(module: nn.Module) -> Iterator[Tensor]:
+    """Yield the tensors of a ``state_dict``, without that method: its overrides may copy them, or take no arguments."""
+    yield from module.parameters(recurse=False)
+    buffers = module.named_buffers(recurse=False, remove_duplicate=False)
+    yield from (one for name, one in buffers if name not in module._non_persistent_buffers_set)
+    for name, child in module._modules.items():
+        if child is not None and name not in vars(module).get(UNSAVED, ()):
+            yield from _list_persistent(child)
 
 
 def _find_saver(model: nn.Module, persistent: set[int]) -> Any:
@@ -65,7 +77,8 @@ def _save_markers(
     saver: Any, own: dict[int, str], folder: Path, plain: ModelFormat, options: dict[str, bool]
 ) -> ModelFormat:
     """Save markers to a folder, and read the format from it. Raises `KeyError` if a saved tensor is not a marker."""
-    tensors = {name: one for name, one in saver.state_dict(keep_vars=True).items() if id(one) in own}
+    kept = {key for key, name in own.items() if name not in plain.transient}
+    tensors = {name: one for name, one in saver.state_dict(keep_vars=True).items() if id(one) in kept}
     numbers = {id(one): FIRST_MARKER + place for place, one in enumerate(tensors.values())}
     markers = {id(one): torch.full((1,) * one.dim(), float(numbers[id(one)]), device="cpu") for one in tensors.values()}
     with _keeping_configuration(saver), warnings.catch_warnings(action="ignore"), redirect_stderr(io.StringIO()):

@@ -12,7 +12,6 @@ from contextlib import contextmanager, suppress
 from typing import Any
 
 import torch
-from torch import nn
 
 from solvent.amounts import show_amount
 from solvent.client import Client
@@ -57,7 +56,7 @@ def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any
             print(SPARSE)
         return losses
 
-    with _undoing_on_error(loop.model, loop.optimizer):
+    with _undoing_on_error(loop):
         result = loop.replay(advance)
     call.finish()
     _report(run, loop, loaded)
@@ -80,15 +79,17 @@ def read_losses(client: Client, task: bytes, steps: Sequence[int]) -> tuple[list
 
 
 @contextmanager
-def _undoing_on_error(model: nn.Module, optimizer: torch.optim.Optimizer) -> Iterator[None]:
+def _undoing_on_error(loop: LibraryLoop) -> Iterator[None]:
     """If this block fails, undo the parts that it has loaded. Or the repeated call would start from the latest part,
     and pay for the rest of the training twice."""
+    model, optimizer, undo = loop.model, loop.optimizer, loop.prepare_undo()
     tensors = [*(one for one in model.parameters() if one.requires_grad), *model.buffers()]
     values, state = [one.detach().to("cpu", copy=True) for one in tensors], dict(optimizer.state)
     groups = [dict(group) for group in optimizer.param_groups]
     try:
         yield
     except BaseException:
+        undo()
         with torch.no_grad():
             for tensor, value in zip(tensors, values, strict=True):
                 tensor.copy_(value)

@@ -7,10 +7,12 @@ from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
 from typing import Any
+from unittest import mock
 
 import lightning
 import pytest
 import torch
+import transformers
 from datasets import Dataset
 from safetensors.torch import load_file
 from torch import Tensor, nn
@@ -134,8 +136,11 @@ def test_early_stopping_pays_for_no_further_part_and_loads_the_best(
 def test_the_limit_covers_all_parts_and_an_interrupted_call_pays_once(
     notebook: Notebook, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    (plain := make(tmp_path / "plain", **EVERY_TWO)).train()
-    trainer = make(tmp_path / "ours", Reporter(interrupts=3), **EVERY_TWO)
+    plain, trainer = make(tmp_path / "plain", **EVERY_TWO), make(tmp_path / "ours", Reporter(interrupts=3), **EVERY_TWO)
+    for one in (plain, trainer):  # a schedule of the user's own, which the trainer does not create again
+        one.lr_scheduler = torch.optim.lr_scheduler.ExponentialLR(one.create_optimizer(), 0.8)
+    transformers.set_seed(plain.args.seed)
+    plain.train()
     with pytest.raises(WrongRequest, match="`batch_size` is for a plain model"):
         solvent.train(trainer, batch_size=2, **notebook.terms)
     with pytest.raises(TooDear, match="in 3 parts may cost"):
@@ -175,15 +180,21 @@ class Lit(lightning.LightningModule):
 
 
 @pytest.mark.filterwarnings("ignore")  # Lightning's advice on loaders
-def test_lightning_validates_between_parts_and_a_rerun_pays_nothing(notebook: Notebook) -> None:
+def test_lightning_validates_between_parts_and_an_interrupted_call_pays_once(notebook: Notebook) -> None:
+    def train_twice(trainer: Any, module: Lit, *loaders: Any, **terms: Any) -> None:
+        second_fails = [([1.0, 1.0], True), ZeroDivisionError]
+        with mock.patch.object(loops, "read_losses", side_effect=second_fails), pytest.raises(ZeroDivisionError):
+            solvent.train(trainer, module, *loaders, **terms)
+        solvent.train(trainer, module, *loaders, **terms)
+
     def fit(train: Any, **terms: Any) -> Any:
         trainer = lightning.Trainer(max_epochs=2, logger=False, enable_checkpointing=False, enable_progress_bar=False)
         loader = DataLoader(TensorDataset(X, Y), batch_size=8)
         train(trainer, module := Lit(), loader, loader, **terms)
         return module.state_dict(), trainer.callback_metrics["val_loss"], trainer.optimizers[0].state_dict()["state"]
 
-    for _ in range(2):
-        ours, theirs = fit(solvent.train, **notebook.terms), fit(lightning.Trainer.fit)
+    for train in (train_twice, solvent.train):
+        ours, theirs = fit(train, **notebook.terms), fit(lightning.Trainer.fit)
         torch.testing.assert_close(ours, theirs, rtol=1e-3, atol=1e-5)
         assert len(notebook.tasks) == 2
 

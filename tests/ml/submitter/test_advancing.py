@@ -155,15 +155,16 @@ def test_local_steps_and_a_layer_that_is_unfrozen_between_rounds_are_carried(not
 
 
 def test_a_model_in_half_precision_keeps_its_dtype_and_continues_from_the_tasks_state(notebook: Notebook) -> None:
-    model = build().bfloat16()
+    model = nn.Sequential(nn.Linear(6, 200).requires_grad_(False), nn.Linear(200, 3)).bfloat16()
     optimizer = optim.Adam(model.parameters(), lr=0.05)
     for _ in range(2):
         solvent.train(model, LOSS, optimizer, (X, Y), steps=2, advance=True, **notebook.terms)
-    kept = [optimizer.state[one] for one in model.parameters()]
+    kept = [optimizer.state[one] for one in model[1].parameters()]
     assert {one.dtype for one in (*model.parameters(), *(entry["exp_avg"] for entry in kept))} == {torch.bfloat16}
     assert {int(entry["step"]) for entry in kept} == {4}
     (first, _), (_, second) = notebook.tasks.items()
     assert (second.base, second.init_program) == (first, b"")
+    assert "model.0.weight:bf16" in notebook.me.task(list(notebook.tasks)[1]).result().state
 
 
 @pytest.mark.parametrize("has_generator", [False, True])

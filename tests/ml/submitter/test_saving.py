@@ -32,6 +32,10 @@ class Tied(nn.Module):
         self.head.weight = self.embedding.weight
         self.register_buffer("table", torch.arange(4.0).cos(), persistent=False)
 
+    def state_dict(self) -> dict[str, Tensor]:  # type: ignore[override]
+        """Take no arguments, as some models' do."""
+        return super().state_dict()
+
     def forward(self, tokens: Tensor) -> Tensor:
         logits: Tensor = self.head(self.embedding(tokens) * self.table)
         return logits

@@ -21,6 +21,7 @@ from solvent.ml.capture.frontends.trainers.loop import (
     list_overridden,
 )
 from solvent.ml.capture.frontends.trainers.metrics import UNLOGGED
+from solvent.ml.capture.saving import UNSAVED
 from solvent.ml.capture.trace.fused_heads import with_plain_heads
 from solvent.ml.capture.trace.python_state import PythonState
 from solvent.ml.capture.trace.wrappers import unwrap
@@ -82,6 +83,20 @@ class TransformersLoop(LibraryLoop):
         found |= {"load_best_model_at_end": True} if arguments.load_best_model_at_end else {}
         found |= {"eval_strategy": False} if arguments.eval_strategy != "no" else {}
         return found | {name: False for name in ("report_to", "push_to_hub") if getattr(arguments, name)}
+
+    def prepare_undo(self) -> Callable[[], None]:
+        scheduler, callbacks = self.trainer.lr_scheduler, self.trainer.callback_handler.callbacks
+        state = copy.deepcopy(scheduler.state_dict()) if scheduler else {}
+        stopping = [one for one in callbacks if isinstance(one, EarlyStoppingCallback)]
+        counts = [(one, one.early_stopping_patience_counter) for one in stopping]
+
+        def undo() -> None:
+            if scheduler:
+                scheduler.load_state_dict(state)
+            for callback, count in counts:
+                callback.early_stopping_patience_counter = count
+
+        return undo
 
     def _fit(self, step: Step, is_quiet: bool) -> Any:
         trainer, own = self.trainer, self.trainer.compute_loss
@@ -223,5 +238,5 @@ def _with_companions(model: nn.Module, trainer: Any) -> nn.Module:
         return model
     view: nn.Module = object.__new__(type(model))
     vars(view).update(vars(model), _modules={**model._modules, **{f"trainer_{key}": others[key] for key in others}})
-    vars(view)["state_dict"] = model.state_dict  # the others are no part of the saved result
+    vars(view)[UNSAVED] = view._modules.keys() - model._modules.keys()
     return view

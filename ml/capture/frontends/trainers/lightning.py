@@ -118,6 +118,24 @@ class LightningLoop(LibraryLoop):
         own = [one for one in self._list_callbacks() if not self._is(one, harmless) or getattr(one, "monitor", None)]
         return {type(one).__name__: self._is(one, DECIDING) for one in own}
 
+    def prepare_undo(self) -> Callable[[], None]:
+        trainer = self.trainer
+        held = self._copy(vars(trainer), trainer)
+        states = [(one, copy.deepcopy(one.state_dict())) for one in trainer.callbacks if self._is(one, DECIDING)]
+
+        def undo() -> None:
+            vars(trainer).update(held)
+            for callback, state in states:
+                callback.load_state_dict(state)
+
+        return undo
+
+    def _copy(self, value: Any, *kept: Any) -> Any:
+        """Copy the trainer or its attributes, but not the user's objects in them."""
+        module, trainer = self.module, self.trainer
+        shared = (module, *module.parameters(), *self.data, *trainer.callbacks, *trainer.loggers, trainer.profiler)
+        return copy.deepcopy(value, {id(one): one for one in (*shared, *kept)})
+
     def _fit(self, step: Step, is_quiet: bool) -> Any:
         module, own = self.module, self.module.training_step
 
@@ -161,8 +179,7 @@ class LightningLoop(LibraryLoop):
     def _quiet(self) -> Iterator[Any]:
         """Yield a copy of the trainer that only trains, in float32 on the CPU. Restore the module afterwards."""
         module, library, callbacks = self.module, self.library, self._list_callbacks()
-        shared = (module, *module.parameters(), *self.data, *self.trainer.callbacks, *self.trainer.loggers)
-        trainer = copy.deepcopy(self.trainer, {id(one): one for one in (*shared, self.trainer.profiler)})
+        trainer = self._copy(self.trainer)
         trainer.callbacks = [*(one for one in callbacks if self._is(one, OF_THE_LOOP)), self._watch(callbacks)]
         trainer.loggers, trainer.num_sanity_val_steps = [], 0
         trainer.fit_loop.min_epochs = trainer.fit_loop.epoch_loop.min_steps = 0  # or it would not stop early

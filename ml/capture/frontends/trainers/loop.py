@@ -98,6 +98,10 @@ class LibraryLoop(ABC):
         """Name what only `replay` honours, each with whether it decides which weights are the result."""
 
     @abstractmethod
+    def prepare_undo(self) -> Callable[[], None]:
+        """Return a function that resets the trainer's progress to what it is now, for after a `replay` that fails."""
+
+    @abstractmethod
     def _fit(self, step: Step, is_quiet: bool) -> Any:
         """Run the loop with ``step`` as its loss and in `_watching`. A quiet run leaves the trainer as it was."""
 
