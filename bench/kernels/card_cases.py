@@ -25,6 +25,7 @@ class Case(NamedTuple):
     words: str
     """Operator, attributes and shapes."""
     compute: Callable[[Backend], list[Array]]
+    is_self_test: bool = False
 
 
 def all_cases() -> list[Case]:
@@ -44,7 +45,9 @@ def all_cases() -> list[Case]:
 def _instruction(one: Instruction) -> Case:
     details = {"scalars": one.scalars, "strides": one.strides, "offsets": one.offsets, "code": one.code}
     words = ", ".join(f"{name} {list(value)}" for name, value in details.items() if value)
-    return Case(one.op, f"{one.op} of sizes {list(one.sizes)}{words and ', '}{words}", partial(_run, one))
+    return Case(
+        one.op, f"{one.op} of sizes {list(one.sizes)}{words and ', '}{words}", partial(_run, one), one in selftest.CASES
+    )
 
 
 def _run(one: Instruction, backend: Backend) -> list[Array]:
