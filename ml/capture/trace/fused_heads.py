@@ -7,7 +7,7 @@ that has hundreds of operators, so it is replaced by one matmul and a cross-entr
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from types import SimpleNamespace
 from typing import Any
@@ -43,7 +43,7 @@ def compute_log_probabilities(
     logits = logits if scale == 1 else logits * scale
     logits = logits if cap is None else cap * torch.tanh(logits / cap)
     logits = logits if temperature == 1 else logits / temperature
-    statistics = {
+    statistics: dict[str, Callable[[], Tensor]] = {
         "entropy": lambda: -(logits.softmax(-1) * logits.log_softmax(-1)).sum(-1),
         "log_sum_sq_probs": lambda: (2 * logits.detach().log_softmax(-1)).logsumexp(-1),
         "mean_logits": lambda: logits.detach().mean(-1),
