@@ -190,7 +190,7 @@ class LightningLoop(LibraryLoop):
         trainer.fit_loop.epoch_loop.val_loop.run = self._note_read
         generators = {getattr(one, "generator", None) for data in self.data for one in (data, _sampler_of(data))}
         with ExitStack() as stack:
-            for generator in generators - {None}:
+            for generator in filter(None, generators):
                 stack.callback(generator.set_state, generator.get_state())
             stack.enter_context(PythonState([module, *map(_sampler_of, self.data)]).putting_back())
             stack.enter_context(assigning(module, configure_callbacks=list))
