@@ -7,8 +7,8 @@ exactly, node by node, so only rounding differs.
 from __future__ import annotations
 
 import threading
-from collections.abc import Callable
-from contextlib import nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from typing import NamedTuple
 
 import numpy as np
@@ -16,7 +16,8 @@ import torch
 from torch import Tensor
 
 from solvent.ml.exact.backend import DTYPES
-from solvent.ml.exact.devices import DeviceMissing
+from solvent.ml.exact.cuda.driver import CACHES, CudaContextLost, CudaOutOfMemory
+from solvent.ml.exact.devices import DeviceMissing, gpu_number
 from solvent.ml.exact.executor import ExecutorError
 from solvent.ml.tolerant.operators import OPERATORS, PRODUCTS
 from solvent.ml.tolerant.places import Function, uniform
@@ -53,28 +54,30 @@ class TorchRunner:
 
     ``precision`` is one of `PRECISIONS` and applies to matmuls; everything else is f32. On a CPU, tf32 is emulated by
     rounding operands. Raises `ExecutorError` for an unknown precision or a missing state, and `DeviceMissing` if the
-    device does not support the precision.
+    device does not support the precision. A GPU's failures are `CudaOutOfMemory` and `CudaContextLost`.
     """
 
     def __init__(self, checked: CheckedProgram, job: Job, inputs: Inputs, precision: str, device: str = "cpu") -> None:
         warn_if_torch_is_untested()
         if precision not in PRECISIONS:
             raise ExecutorError(f"precision {precision!r} is not one of {', '.join(PRECISIONS)}")
-        if device == "cuda":
-            _require_card(precision)
+        if (gpu := gpu_number(device)) is not None:
+            _require_card(precision, gpu)
+            CACHES.add(torch.cuda.empty_cache)  # exact replays need the memory that PyTorch keeps after a step
         self.checked = checked
         self.job = job
         self.inputs = inputs
         self.precision = precision
         self.device = device
         self._given = JobInputs(job, inputs.fields, inputs.scalars)
-        self._keys = {
-            value: torch.tensor(key_words(job.seed if source.kind == "key" else job.noise), device=device)
-            for value, source in enumerate(checked.program.inputs)
-            if source.kind in ("key", "noise")
-        }
         self._state: dict[str, Tensor] = {}
-        self._steps = _prepare(checked, device)
+        with self._on_device():
+            self._keys = {
+                value: torch.tensor(key_words(job.seed if source.kind == "key" else job.noise), device=device)
+                for value, source in enumerate(checked.program.inputs)
+                if source.kind in ("key", "noise")
+            }
+            self._steps = _prepare(checked, device)
         self._round = _rounding(precision, device)
 
     def load(self, state: State) -> None:
@@ -84,13 +87,13 @@ class TorchRunner:
                 raise ExecutorError(
                     f"the program needs state {name} of type {kind}, which is missing or has another type"
                 )
-        self._state = {name: self._tensor(state[name]) for name, _, _ in self.checked.start_state}
+        self._state = {}  # so that the device never holds two states
+        with self._on_device():
+            self._state = {name: self._tensor(state[name]) for name, _, _ in self.checked.start_state}
 
     def advance(self, number: int) -> Tensors:
         """Run step ``number`` on the resident state; returns the step's metrics."""
-        with torch.inference_mode(), _CARD if self.device == "cuda" else nullcontext():
-            if self.device == "cuda":
-                _use_tensor_cores(self.precision == "tf32")
+        with torch.inference_mode(), self._on_device():
             values = self._read(number)
             for index, step in enumerate(self._steps):
                 self._run(index, step, number, values)
@@ -100,11 +103,30 @@ class TorchRunner:
     def state(self, room: Tensors | None = None) -> Tensors:
         """Copy the resident state, into the arrays of ``room`` if given."""
         places = room or {}
-        return {name: self._array(value, self._state[name], places.get(name)) for name, value, _ in self.checked.state}
+        with self._on_device():
+            return {name: self._array(at, self._state[name], places.get(name)) for name, at, _ in self.checked.state}
 
     def batch(self, number: int) -> Tensors:
         """Return the samples of a step by field."""
         return self._given.batch(number)
+
+    @contextmanager
+    def _on_device(self) -> Iterator[None]:
+        """On a GPU, set PyTorch's precision for this runner, and raise its CUDA errors as Solvent's."""
+        if self.device == "cpu":
+            yield
+            return
+        try:
+            with _CARD:
+                _use_tensor_cores(self.precision == "tf32")
+                yield
+        except RuntimeError as error:
+            words = str(error).partition("\n")[0]
+            if isinstance(error, torch.OutOfMemoryError) or "out of memory" in words or "ALLOC_FAILED" in words:
+                raise CudaOutOfMemory(f"PyTorch on {self.device}: {words}") from None
+            if isinstance(error, torch.AcceleratorError) or words.startswith(("CUDA error", "cuDNN error")):
+                raise CudaContextLost(f"PyTorch on {self.device}: {words}") from None
+            raise
 
     def _read(self, number: int) -> dict[int, Tensor]:
         """Return the values of a step's inputs."""
@@ -169,16 +191,18 @@ def _prepare(checked: CheckedProgram, device: str) -> list[_Step]:
     return steps
 
 
-def _require_card(precision: str) -> None:
+def _require_card(precision: str, number: int) -> None:
     """Raise `DeviceMissing` unless PyTorch has a GPU for this precision. An older GPU would silently use another."""
     if not torch.cuda.is_available():
         raise DeviceMissing(
             f"PyTorch {torch.__version__} finds no GPU: install NVIDIA's driver and a build of PyTorch with CUDA"
         )
-    major, minor = torch.cuda.get_device_capability()
+    if number and number >= torch.cuda.device_count():
+        raise DeviceMissing(f"no CUDA device {number}: PyTorch finds {torch.cuda.device_count()}")
+    major, minor = torch.cuda.get_device_capability(number)
     if precision != "fp32" and major < TENSOR_CORES:
         raise DeviceMissing(
-            f"{torch.cuda.get_device_name()} does not support {precision} matmuls: they need compute capability "
+            f"{torch.cuda.get_device_name(number)} does not support {precision} matmuls: they need compute capability "
             f"{TENSOR_CORES}.0, but it has {major}.{minor}"
         )
 
@@ -200,7 +224,12 @@ def round_to_tf32(x: Tensor) -> Tensor:
 
 
 def _use_tensor_cores(wanted: bool) -> None:
-    """Set PyTorch's process-wide tf32 flags. By default it rounds convolutions to tf32."""
+    """Set PyTorch's process-wide flags.
+
+    By default it rounds convolutions to tf32, and may add a bf16 matmul's partial sums in bf16. The tolerance assumes
+    that the sum is rounded once.
+    """
+    torch.backends.cuda.matmul.allow_bf16_reduced_precision_reduction = False
     precision = "tf32" if wanted else "ieee"
     torch.backends.cuda.matmul.fp32_precision = precision
     torch.backends.cudnn.fp32_precision = precision

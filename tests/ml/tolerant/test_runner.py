@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
+from unittest.mock import Mock
 
 import numpy as np
 import pytest
@@ -11,6 +13,7 @@ from torch import nn
 
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.task import capture_task
+from solvent.ml.exact.cuda import driver
 from solvent.ml.exact.devices import DeviceMissing
 from solvent.ml.exact.executor import Executor, ExecutorError
 from solvent.ml.tolerant.places import truncate
@@ -148,8 +151,39 @@ def test_a_graphics_card_that_cannot_do_a_precision_is_refused_with_what_it_take
     with pytest.raises(DeviceMissing, match="finds no GPU"):
         TorchRunner(task.checked, task.job, task.inputs, "tf32", "cuda")
     monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
-    monkeypatch.setattr(torch.cuda, "get_device_capability", lambda: (7, 5))
-    monkeypatch.setattr(torch.cuda, "get_device_name", lambda: "Tesla T4")
+    monkeypatch.setattr(torch.cuda, "get_device_capability", lambda number: (7, 5))
+    monkeypatch.setattr(torch.cuda, "get_device_name", lambda number: "Tesla T4")
     for precision in ("tf32", "bf16"):
         with pytest.raises(DeviceMissing, match=f"Tesla T4 does not support {precision} .* 8.0, .* 7.5"):
             TorchRunner(task.checked, task.job, task.inputs, precision, "cuda")
+    with pytest.raises(DeviceMissing, match="no CUDA device 99: PyTorch finds"):
+        TorchRunner(task.checked, task.job, task.inputs, "fp32", "cuda:99")
+
+
+@pytest.mark.parametrize(
+    ("error", "raised"),
+    [
+        (torch.OutOfMemoryError("CUDA out of memory. Tried to allocate 2 GiB"), driver.CudaOutOfMemory),
+        (RuntimeError("CUDA error: CUBLAS_STATUS_ALLOC_FAILED when calling `cublasCreate`"), driver.CudaOutOfMemory),
+        (torch.AcceleratorError("CUDA error: an illegal memory access was encountered"), driver.CudaContextLost),
+        (RuntimeError("shapes do not match"), RuntimeError),
+    ],
+)
+def test_on_a_gpu_sums_keep_their_precision_and_failures_have_solvents_types(
+    error: Exception, raised: type[Exception], monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
+    torch.manual_seed(3)
+    task, matmul = perceptron(), torch.backends.cuda.matmul
+    reduced = "allow_bf16_reduced_precision_reduction"
+    for flags, name in ((matmul, "fp32_precision"), (torch.backends.cudnn, "fp32_precision"), (matmul, reduced)):
+        request.addfinalizer(partial(setattr, flags, name, getattr(flags, name)))
+    setattr(matmul, reduced, True)
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+    monkeypatch.setattr(torch.cuda, "get_device_capability", lambda number: (8, 0))
+    monkeypatch.setattr("solvent.ml.tolerant.runner.CACHES", caches := set())
+    monkeypatch.setattr("solvent.ml.tolerant.runner._prepare", Mock(side_effect=error))
+    monkeypatch.setattr(torch, "tensor", Mock(side_effect=error))
+    with pytest.raises(raised, match=str(error)):
+        TorchRunner(task.checked, task.job, task.inputs, "bf16", "cuda:0")
+    assert not matmul.allow_bf16_reduced_precision_reduction
+    assert caches == {torch.cuda.empty_cache}
