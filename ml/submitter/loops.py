@@ -93,7 +93,8 @@ def _undoing_on_error(loop: LibraryLoop) -> Iterator[None]:
         with torch.no_grad():
             for tensor, value in zip(tensors, values, strict=True):
                 tensor.copy_(value)
-        for held, before in zip((optimizer.state, *optimizer.param_groups), (state, *groups), strict=False):
+        pairs: list[Any] = [(optimizer.state, state), *zip(optimizer.param_groups, groups, strict=False)]
+        for held, before in pairs:
             held.clear()
             held.update(before)
         raise

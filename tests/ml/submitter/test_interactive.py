@@ -179,6 +179,7 @@ def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
     me: Submitter, capsys: pytest.CaptureFixture[str]
 ) -> None:
     loader = DataLoader(TensorDataset(X[:39], torch.cat([X[:20, :1], -X[20:39, :1]])), batch_size=8)
+    before = {one.name for one in me.tasks()}
     models = [nn.Linear(6, 1, bias=False) for _ in range(3)]
     for model in models:
         nn.init.zeros_(model.weight)
@@ -190,7 +191,7 @@ def test_a_loader_in_order_trains_as_in_pytorch_and_is_paid_once(
     for model, optimizer in zip(models[1:], optimizers[1:], strict=True):
         solvent.train(model, nn.MSELoss(), optimizer, loader, epochs=1, limit=2)
         torch.testing.assert_close(model.weight, models[0].weight)
-    (task,) = me.tasks()
+    (task,) = (one for one in me.tasks() if one.name not in before)
     told = capsys.readouterr().out
     assert "Its 5 updates take 7 steps of the program." in told
     assert "5/5" in told
