@@ -95,6 +95,20 @@ def large(quick: bool, as_json: bool, **options: Any) -> None:
 
 @command.command()
 @bench_options
+@click.option(
+    "--steps", "lengths", multiple=True, type=click.IntRange(2),
+    help="Train this many steps; repeatable. Default: 100 and 10.",
+)  # fmt: skip
+def finetune(quick: bool, as_json: bool, **options: Any) -> None:
+    """Fine-tune SmolLM2-135M-Instruct with a Trainer and LoRA: each role's CPU time, compared with PyTorch.
+
+    It needs the huggingface extra, downloads 270 MB for itself and for each worker, and takes about half an hour.
+    """
+    measure("training.finetune", quick, as_json, is_long=True, **options)
+
+
+@command.command()
+@bench_options
 def functions(quick: bool, as_json: bool) -> None:
     """Time exp, GELU, sigmoid and other element-wise functions against PyTorch, in ns per element."""
     measure("kernels.functions", quick, as_json)

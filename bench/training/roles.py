@@ -1,0 +1,102 @@
+"""Running a training's roles as processes on a development chain, and measuring each one's CPU time and peak memory."""
+
+from __future__ import annotations
+
+import json
+import os
+import subprocess
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from importlib.util import find_spec
+from pathlib import Path
+from tempfile import TemporaryFile
+from typing import Any, NamedTuple
+
+from solvent.bench.processor import list_children, peak_bytes_of, seconds_of
+from solvent.bench.report import Progress
+from solvent.cli.node.workers import WORKERS
+from solvent.cli.processes import NODE, Family, die_with_parent, free_port, solvent_command
+from solvent.client import Client
+from solvent.runtime.errors import SolventError
+
+PYTORCH, SUBMITTER = "PyTorch", "submitter"
+LOGGERS = (NODE, *WORKERS)
+
+
+class BenchFailed(SolventError):
+    """A library is missing, or a process of the benchmark failed."""
+
+
+class Usage(NamedTuple):
+    """What a role took. A role of several commands has their total time and their highest peak."""
+
+    cpu_seconds: float = 0.0
+    peak_bytes: int = 0
+
+
+class Case:
+    """One training in a folder of its own, and the usage of its roles. Mutable."""
+
+    def __init__(self, folder: Path, progress: Progress, **environment: str) -> None:
+        self.folder, self.progress = folder, progress
+        self.usage: dict[str, Usage] = {}
+        self.environment = {"XDG_DATA_HOME": str(folder / "home"), "USE_HUB_KERNELS": "0"} | environment
+        """What all its processes get besides this one's environment."""
+        self.url = f"http://127.0.0.1:{(port := free_port())}"
+        self.node = ("--draft-runtime", "dev", "--base-path", str(folder / "chain"), "--rpc-port", str(port))
+
+    def execute(self, role: str, command: Sequence[str]) -> str:
+        """Run a command to its end, add its usage to the role's, and return its output."""
+        with TemporaryFile("w+") as output, TemporaryFile("w+") as errors:
+            process = subprocess.Popen(
+                command, stdout=output, stderr=errors, env=os.environ | self.environment, preexec_fn=die_with_parent()
+            )
+            _, status, used = os.wait4(process.pid, 0)
+            process.returncode = os.waitstatus_to_exitcode(status)
+            output.seek(0), errors.seek(0)
+            if process.returncode:
+                raise BenchFailed(f"the {role} exited with {process.returncode}: {errors.read()[-2000:]}")
+            seconds, peak = self.usage.get(role, Usage())
+            self.usage[role] = Usage(seconds + used.ru_utime + used.ru_stime, max(peak, used.ru_maxrss * 1024))
+            return output.read()
+
+    def ask(self, *arguments: str) -> Any:
+        """Run a ``solvent task`` command as the submitter, and return its JSON."""
+        self.progress(f"  solvent task {arguments[0]}")
+        command = solvent_command("--draft-runtime", "task", *arguments, "--json")
+        return json.loads(self.execute(SUBMITTER, command))
+
+    def submit(self) -> str:
+        """Submit the compiled task, and return its id."""
+        self._await_node()
+        given = (str(self.folder / "task"), "--suri", "//Submitter", "--yes", "--url", self.url)
+        return str(self.ask("submit", *given)["task"])
+
+    def _await_node(self) -> None:
+        with Client(self.url, patience=120.0) as client:
+            client.head()
+
+    @contextmanager
+    def developing(self) -> Iterator[None]:
+        """Run a development chain with its workers, and record their usage at the end."""
+        with Family(self.folder) as family:
+            inside = ("env", *(f"{name}={value}" for name, value in self.environment.items()))
+            node = family.start(NODE, *self.node, "--workers", inside=inside).process.pid
+            self._await_node()
+            yield
+            commands = list_children(node)
+            self.note({role: pid for role in WORKERS for pid in commands if role in commands[pid]} | {NODE: node})
+
+    def count_in_log(self, words: str) -> int:
+        """Return how often the development chain and its workers have logged these words."""
+        return sum(path.read_text("utf-8").count(words) for path in self.folder.rglob("*.log") if path.stem in LOGGERS)
+
+    def note(self, processes: dict[str, int]) -> None:
+        """Record the usage of processes that still run."""
+        self.usage |= {role: Usage(seconds_of(pid), peak_bytes_of(pid)) for role, pid in processes.items()}
+
+
+def require_libraries(*names: str) -> None:
+    """Raise `BenchFailed` unless these libraries are installed."""
+    if missing := [name for name in names if find_spec(name) is None]:
+        raise BenchFailed(f"this benchmark needs more libraries: pip install {' '.join(missing)}")
