@@ -15,7 +15,7 @@ MOST_ACTIVATIONS = 512 * 2**20
 """The bytes of a forward pass's values above which a shorter batch is compared."""
 LARGE_MODEL = 50_000_000
 """The number of parameters from which trial passes take few samples."""
-TRIAL_TOKENS, FEWEST_TOKENS = 1024, 16
+TRIAL_TOKENS, FEWEST_TOKENS = 256, 16
 
 
 def find_length(data: Dataset) -> int:
