@@ -1,12 +1,15 @@
 """``solvent bench padding``: the gas of fine-tuning on chats, compared with batches that are each padded by themselves.
 
 No program can have the latter's varying shapes. Their gas is that of a program for each shape, which is quadratic in
-the length, so three programs give it. The model is on the meta device. It needs ``transformers`` and ``peft``.
+the length, so three programs give it. Gas is linear in the layers, so the batches are arranged for the whole model, and
+compiled for one layer and for two. The model is on the meta device. It needs ``transformers`` and ``peft``.
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
+from dataclasses import replace
+from functools import cache
 from importlib import import_module
 from pathlib import Path
 from tempfile import TemporaryDirectory
@@ -18,6 +21,7 @@ import torch
 from solvent.bench.report import Progress, Report, Table
 from solvent.bench.training.llama import CONFIGURATIONS, FIELDS
 from solvent.ml.capture.compiler import compile_task
+from solvent.ml.capture.config import Supervised
 from solvent.ml.capture.frontends.recordings import from_recording
 from solvent.ml.samples.recording import Recorder
 from solvent.runtime.pallets.tasks.programs import check_bytes
@@ -36,13 +40,20 @@ def collate(lengths: Sequence[int]) -> dict[str, torch.Tensor]:
     return {"input_ids": mask, "attention_mask": mask, "labels": mask.where((places >= ends // 2) & (mask > 0), -100)}
 
 
+@cache
+def build(name: str, layers: int | None = None) -> tuple[Any, torch.optim.Optimizer]:
+    """Return a model with LoRA, optionally with fewer layers, and its optimizer."""
+    peft, transformers = import_module("peft"), import_module("transformers")
+    config = transformers.LlamaConfig(**dict(zip(FIELDS, CONFIGURATIONS[name], strict=True)))
+    config.max_position_embeddings, config.num_hidden_layers = 8192, layers or config.num_hidden_layers
+    with torch.device("meta"):
+        adapters = peft.LoraConfig(task_type="CAUSAL_LM", r=8, target_modules="all-linear")
+        model = peft.get_peft_model(transformers.LlamaForCausalLM(config), adapters)
+    return model, torch.optim.AdamW([one for one in model.parameters() if one.requires_grad])
+
+
 def compile_gas(name: str, lengths: np.ndarray) -> tuple[int, float]:
     """Return the gas and the share of padding of chats whose ``lengths`` are by update, micro-batch and row."""
-    peft, transformers = import_module("peft"), import_module("transformers")
-    sizes = dict(zip(FIELDS, CONFIGURATIONS[name], strict=True))
-    with torch.device("meta"):
-        base = transformers.LlamaForCausalLM(transformers.LlamaConfig(**sizes, max_position_embeddings=8192))
-        model = peft.get_peft_model(base, peft.LoraConfig(task_type="CAUSAL_LM", r=8, target_modules="all-linear"))
     with Recorder(len(lengths)) as recorder:
         for update in lengths.tolist():
             batches = [collate(rows) for rows in update]
@@ -51,11 +62,17 @@ def compile_gas(name: str, lengths: np.ndarray) -> tuple[int, float]:
                 recorder.add(batch | {"num_items_in_batch": labels})
             recorder.end_update()
         recording = recorder.finish()
-    optimizer = torch.optim.AdamW([one for one in model.parameters() if one.requires_grad])
+    (model, optimizer), gas = build(name), []
     config = from_recording(recording, model, lambda model, batch: model(**batch).loss, optimizer, clip_norm=1.0)
-    with TemporaryDirectory() as folder:
-        bundle = compile_task(config, Path(folder))
-        return check_bytes(bundle.record.train).gas * bundle.record.steps, bundle.padding
+    assert isinstance(config.trainer, Supervised)
+    for short, optimizer in (build(name, 1), build(name, 2)):
+        with TemporaryDirectory() as folder:
+            bundle = compile_task(
+                replace(config, trainer=Supervised(short, config.trainer.loss, optimizer)), Path(folder)
+            )
+            gas.append(check_bytes(bundle.record.train).gas * bundle.record.steps)
+            padding = bundle.padding
+    return gas[0] + (model.config.num_hidden_layers - 1) * (gas[1] - gas[0]), padding
 
 
 def run(quick: bool, progress: Progress) -> Report:

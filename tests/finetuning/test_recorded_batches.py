@@ -2,6 +2,8 @@
 
 import pytest
 import torch
+import trl
+from datasets import Dataset
 from torch import nn
 from torch.nn.utils.rnn import pad_sequence
 from torch.utils.data import DataLoader
@@ -18,6 +20,8 @@ from transformers import (
 
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.frontends.recordings import from_recording
+from solvent.ml.capture.frontends.trainers import find_loop
+from tests.finetuning import tiny
 from tests.ml.capture.batches.recorded import assert_same_training, given, record, train_in_pytorch
 
 pytestmark = pytest.mark.extended
@@ -125,3 +129,17 @@ def test_in_batch_negatives_are_padded_exactly_and_a_short_batch_is_named():
     config = from_recording(record(group(pair, 4, 1)), model, contrast, torch.optim.SGD(model.parameters()))
     assert config.arrangement.inexact == {3}
     assert ["not a mean or a sum over single rows" in note for note in config.arrangement.notes] == [True]
+
+
+@pytest.mark.usefixtures("library_warnings", "elsewhere")
+def test_the_batches_of_trl_are_packed_or_filled_exactly():
+    options = {"use_cpu": True, "bf16": False, "per_device_train_batch_size": 4, "num_train_epochs": 1}
+    named = {"processing_class": tiny.build_tokenizer()}
+    chats = Dataset.from_list([{"text": " ".join(f"w{word}" for word in text.tolist())} for text in TEXTS])
+    wanted = trl.SFTConfig("out", gradient_accumulation_steps=2, **options)
+    arranged = find_loop(trl.SFTTrainer(tiny.build_llama(), wanted, None, chats, **named)).record().arrangement
+    assert arranged.is_packed
+    named |= {"ref_model": tiny.build_llama(), "train_dataset": Dataset.from_list(tiny.list_rows("preferences", 7))}
+    trainer = trl.DPOTrainer(tiny.build_llama(), args=trl.DPOConfig("out", **options), **named)
+    arranged = find_loop(trainer).record().arrangement
+    assert (arranged.notes, arranged.steps.updates.tolist()) == ((), [0, 1, 1])

@@ -6,7 +6,8 @@ from torch import nn
 
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.recordings import from_recording
-from solvent.runtime.vm.check import decode_program
+from solvent.runtime.pallets.system import FIRST_RULES
+from solvent.runtime.vm.check import check_program, decode_program
 from tests.ml.capture.batches.recorded import assert_same_training, given, record, train_in_pytorch
 
 pytestmark = pytest.mark.extended
@@ -52,4 +53,5 @@ def test_the_program_does_not_depend_on_the_number_of_micro_batches(tmp_path):
         config = from_recording(record(updates), model, squares, optimizer, compare=False)
         programs[count] = decode_program(compile_task(config, tmp_path / str(count)).record.train)
     assert programs[2] == programs[16]
+    assert check_program(programs[16]).newest.since == FIRST_RULES
     assert not [one.name for one in programs[1].state if one.name.startswith("accumulated")]
