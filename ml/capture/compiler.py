@@ -13,7 +13,7 @@ import numpy as np
 
 from solvent.ml.capture.batches.arrangement import BatchObjective
 from solvent.ml.capture.batches.arranging import describe_batches
-from solvent.ml.capture.batches.split_step import split_step
+from solvent.ml.capture.batches.split_step import fits, split_step, unroll_roughly
 from solvent.ml.capture.builder import UnsupportedOperator, WrittenParameter
 from solvent.ml.capture.config import CustomStep, Supervised, TrainingConfig
 from solvent.ml.capture.devices import on_cpu as on_cpu
@@ -60,10 +60,7 @@ from solvent.ml.training.updates import RECORDED, WEIGHT
 from solvent.runtime.codec import encode
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import check_program
-from solvent.runtime.vm.program import MAX_NODES, MAX_PROGRAM_BYTES
 
-UPDATE_NODES = 4
-"""The most nodes that accumulate, clip and update a parameter."""
 NOT_COMPARED = "The program was not compared with PyTorch, because a cache outside the model holds traced tensors."
 ON_META = "The model is on the meta device: it was not compared with PyTorch, and all its weights count as uploaded."
 STAY_HALF = "Frozen weights stay as they are stored, in exact mode on networks with runtime version 4."
@@ -257,10 +254,9 @@ class _Capture:
             return loop, self._trace_loop(loop, train), train, test
         size, steps = self.batch_size // parts, MicroSteps.of([[1] * parts] * config.steps, bool(config.arrangement))
         split = self._capture(training, train, size, NO_EVALUATION, steps)
-        updating = UPDATE_NODES * sum(one.requires_grad for one in loop.tensors.values())
-        if parts * (len(split.train.nodes) - updating) <= MAX_NODES:
+        if fits(unroll_roughly(split.train, parts)):
             whole = self._trace_loop(loop, train)
-            if len(whole.train.nodes) <= MAX_NODES and len(encode(whole.train)) <= MAX_PROGRAM_BYTES:
+            if fits(whole.train):
                 return loop, whole, train, test
         self.batch_size = size
         with putting_back(loop):

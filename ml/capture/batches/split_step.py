@@ -27,6 +27,10 @@ from solvent.ml.capture.trace.eager_step import Loop, answering_steps, unheard
 from solvent.ml.capture.trace.objective import Argument, Objective
 from solvent.ml.capture.trace.side_effects import AsTraced
 from solvent.ml.training.data import Dataset
+from solvent.ml.training.updates import ACCUMULATED
+from solvent.runtime.codec import encode, replace
+from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.program import MAX_NODES, MAX_PROGRAM_BYTES, Node, Program
 
 CHECKED_BATCHES = 2
 
@@ -142,6 +146,25 @@ def split_step(loop: Loop, data: Dataset, batch_size: int) -> Training | None:
                 return None
     course = loop.courses[0]
     return Training(loop.model, objective, optimizer, watch.clip_norm, course.rates, course.changing_momenta)
+
+
+def unroll_roughly(split: Program, parts: int) -> Program:
+    """Return a little less than the step traced whole, to measure: the nodes before the update, once for each part."""
+    checked, passes = check_program(split), list[Node]()
+    updating = {value for value, source in enumerate(split.inputs) if source.kind == "scalar"}
+    ends = (*checked.node_starts[1:], len(checked.values))
+    for node, start, end in zip(split.nodes, checked.node_starts, ends, strict=False):
+        if updating.isdisjoint(node.inputs):
+            passes.append(node)
+        else:
+            updating.update(range(start, end))
+    inputs = tuple(one for one in split.inputs if not one.name.startswith(ACCUMULATED))
+    return replace(split, inputs=inputs, nodes=tuple(passes * parts), state=())
+
+
+def fits(program: Program) -> bool:
+    """Return whether a program is within the chain's limits of size."""
+    return len(program.nodes) <= MAX_NODES and len(encode(program)) <= MAX_PROGRAM_BYTES
 
 
 def _cut(batch: Batch, parts: int) -> Iterator[Batch]:

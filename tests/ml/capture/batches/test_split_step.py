@@ -6,7 +6,6 @@ import torch
 from torch import nn
 from torch.nn.utils import clip_grad_norm_
 
-from solvent.ml.capture import compiler
 from solvent.ml.capture.batches.split_step import split_step
 from solvent.ml.capture.task_file import from_settings
 from solvent.ml.capture.trace.eager_step import Loop
@@ -45,7 +44,7 @@ def accumulating(weigh=lambda part, whole: 1 / 4, finish=lambda model: clip_grad
 def test_it_trains_as_the_step_does_that_is_traced_whole(tmp_path, monkeypatch):
     names = {"DATA": DATA, "BATCH_SIZE": 8, "STEPS": 6, "build": build, "step": accumulating()}
     whole, wanted, _ = train_in_solvent(from_settings(names, tmp_path), tmp_path / "whole")
-    monkeypatch.setattr(compiler, "MAX_NODES", 60)
+    monkeypatch.setattr("solvent.ml.capture.batches.split_step.MAX_NODES", 60)
     split, weights, _ = train_in_solvent(from_settings(names, tmp_path), tmp_path / "split")
     assert [(one.record.batch_size, one.record.steps) for one in (whole, split)] == [(8, 6), (2, 24)]
     assert split.compared_steps
