@@ -11,7 +11,7 @@ KERNEL_SOURCES := $(wildcard ml/exact/csrc/* runtime/blake2b.*)
 unexport PYTHONDONTWRITEBYTECODE
 
 .DEFAULT_GOAL := help
-.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-gpu test-finetuning test-stories test-join test-s3 test-links test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
+.PHONY: help install format check docs seal compat-quick test-all test-extended test-newest-torch test test-browser test-clients test-deploy test-gpu test-finetuning test-cluster test-stories test-join test-s3 test-links test-slow compat demo testnet faults sim sim-ci bench cuda cross exhaustive wheel sanitize clean
 
 help:  ## List the targets
 	@./run
@@ -63,6 +63,10 @@ test-newest-torch: $(STAMP)  ## The capture tests against the newest PyTorch, in
 test-gpu: $(STAMP)  ## The GPU kernels without a GPU: NVRTC's PTX on a stand-in for the driver, and counts in the machine code
 	@$(INSTALL) --quiet $(CUDA_TOOLS) nvidia-cuda-runtime-cu12
 	$(BIN)/python -m pytest -n 2 --dist worksteal -m "not slow" tests/gpu
+
+test-cluster: $(STAMP)  ## Workers on a Dask scheduler with worker processes, which it installs
+	@$(INSTALL) --quiet --editable '.[cluster]'
+	$(BIN)/python -m pytest tests/cluster
 
 test-stories: $(STAMP)  ## Nodes, workers and people as processes of their own: some minutes
 	$(BIN)/python -m pytest -m story

@@ -10,6 +10,7 @@ from typing import Any
 import click
 
 from solvent.cli.checks import tell
+from solvent.cli.worker.cluster import require_cluster_options
 
 
 class SolverFirst(click.Group):
@@ -44,6 +45,7 @@ def _check_of(role: click.Command, work_dir: Callable[[], Path]) -> click.Comman
     def look(as_json: bool, **options: Any) -> None:
         from solvent.cli.worker.readiness import check_worker
 
+        require_cluster_options(options)
         checks = check_worker(str(role.name), options, options["work_dir"] or work_dir())
         tell(checks, f"solvent worker {role.name}", as_json)
 

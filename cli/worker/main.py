@@ -5,6 +5,7 @@ from __future__ import annotations
 import signal
 import sys
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
 from types import FrameType
@@ -17,6 +18,7 @@ from solvent.cli.output import ACCOUNT, AMOUNT, print_json, say
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.url_options import take_reach, url_options
 from solvent.cli.worker.check import build_check
+from solvent.cli.worker.cluster import open_cluster, require_cluster_options
 from solvent.cli.worker.config import read_config
 from solvent.keys import ProxySeed, account_of
 from solvent.ml.adversaries.strategies import HONEST, SENTENCES, SILENT, STAGES
@@ -176,6 +178,19 @@ _offer_options = combine(
         help="Accept private tasks whose allowlist includes this worker.",
     ),
     click.option(
+        "--cluster",
+        metavar="ADDRESS",
+        help="Train, replay and trace disputes on the Dask cluster with this scheduler, such as tls://10.0.0.1:8786. "
+        "The key stays in this process. --device, --threads and --capacity then apply to each Dask worker. Needs the "
+        "extra `cluster`, and --cluster-storage.",
+    ),
+    click.option(
+        "--cluster-storage",
+        metavar="FOLDER|URL",
+        help="With --cluster: pass data and states through this folder, which every machine has at the same path, or "
+        "through s3://BUCKET/PREFIX.",
+    ),
+    click.option(
         "--max-window",
         type=click.IntRange(0),
         metavar="BLOCKS",
@@ -188,7 +203,10 @@ def _read_offer(options: dict[str, Any]) -> Offer:
     from solvent.ml.workers.registration import Offer
 
     names = ("price", "bond", "capacity", "max_stake", "private_tasks", "max_window")
-    return replace(Offer(*(options[name] for name in names)), speed=_choose_speed(options))
+    offer = Offer(*(options[name] for name in names))
+    if options["cluster"] and options["speed"] is None:
+        return replace(offer, measures_speed=True)
+    return replace(offer, speed=_choose_speed(options))
 
 
 def _count_jobs(options: dict[str, Any]) -> int:
@@ -413,6 +431,7 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.caching import CachingClient
     from solvent.client import Client
     from solvent.ml.adversaries.silence import with_silence
+    from solvent.ml.exact import selftest
     from solvent.ml.exact.devices import open_backend
     from solvent.ml.workers.common.jobs import ThreadedJobs
     from solvent.ml.workers.common.journal import Journal
@@ -423,11 +442,12 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.runtime.crypto import to_ss58
     from solvent.runtime.errors import SolventError
 
+    require_cluster_options(options)
     stopped = _heed_signals()
     journal = Journal(role, options["log_format"] == "json")
     try:
         seed = read_secret(options["suri"], options["password_file"])
-        open_backend(options["device"])
+        selftest.check(open_backend("cpu" if options.get("cluster") else options["device"]))
         account = to_ss58(account_of(seed))
         folder = (options["work_dir"] or default_work_dir()) / role / account
         folder.mkdir(parents=True, exist_ok=True)
@@ -435,12 +455,14 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
         jobs = ThreadedJobs(_count_jobs(options), journal, waking)
         limits = Limits(options["max_memory"] or default_memory(), usable_disk(folder, options["max_disk"]))
         hold_memory(limits.memory)
-        with claim_folder(folder):
+        cluster = open_cluster(options, f"{role}/{account}", journal, jobs.ring)
+        with claim_folder(folder), cluster.running() if cluster else nullcontext():
             client = CachingClient(Client(options["url"]))
             reach = take_reach(options)
             session = Session(
                 client, seed, folder, journal, jobs, threads, options["device"], stopped, limits,
                 reach=None if options["no_urls"] else reach, waking=waking, news=News(client, jobs.ring),
+                cluster=cluster,
             )  # fmt: skip
             journal.event("started", account=account, url=options["url"], folder=str(folder), jobs=jobs.limit)
             if limits.disk < options["max_disk"]:

@@ -15,6 +15,7 @@ from solvent.cli.checks import Check, find_disk, refused, size_of
 from solvent.cli.output import format_amount, show_amount
 from solvent.cli.paths import default_keystore
 from solvent.cli.suri import is_address, read_secret
+from solvent.cli.worker.cluster import check_cluster
 from solvent.client import Client, ClientError, NodeUnreachable
 from solvent.errors import BadArgument, TooPoor
 from solvent.keys import account_of
@@ -65,7 +66,10 @@ def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[C
             )
     yield _check_disk(folder, options["max_disk"])
     yield _check_memory(options["max_memory"])
-    yield from _check_computing(options["device"], options["threads"], gas_per_second)
+    if options.get("cluster"):
+        yield from check_cluster(options, f"{role}/check")
+    else:
+        yield from _check_computing(options["device"], options["threads"], gas_per_second)
 
 
 def _open_key(suri: str | None, password_file: Path | None) -> tuple[bytes, bytes]:

@@ -128,6 +128,10 @@ class Executor:
         with self._exclusive():
             return self._resident().state(self._resident().homes, room)
 
+    def release(self) -> None:
+        """Free the buffers, and with them the resident state. The next call allocates them again."""
+        self._compact = self._open = None
+
     # -- Single -----------------------------------------------------------------------------------------------------
 
     def run_step(

@@ -19,6 +19,7 @@ from solvent.ml.tolerant.measuring import Meter
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, State
 from solvent.ml.training.tensors import Tensors
+from solvent.ml.workers.common.compute import Allocation
 from solvent.ml.workers.common.journal import Journal
 from solvent.runtime.codec import replace
 from solvent.runtime.errors import SolventError
@@ -75,7 +76,10 @@ class TooCoarse(SolventError):
 class CautiousLearner:
     """Trains with ordinary kernels, and judges some of its own segments. Mutable. `advance` raises `TooCoarse`."""
 
-    def __init__(self, learner: Runner, meter: Meter, spec: TaskSpec, journal: Journal) -> None:
+    def __init__(
+        self, learner: Runner, meter: Meter, spec: TaskSpec, journal: Journal, allocation: Allocation | None = None
+    ) -> None:
+        self._allocation = allocation or Allocation()
         self.learner, self.meter, self.spec, self.journal = learner, meter, spec, journal
         self._ends = frozenset(checkpoint_steps(spec))
         self._start: Tensors | None = None
@@ -107,7 +111,8 @@ class CautiousLearner:
         """Measure the segment that ends at step ``end`` with local noise. Return whether it is near the tolerance."""
         replays = len(self.meter.states) - 3
         job = replace(self.meter.exact.job, first_step=first, steps=end - first)
-        found = self.meter.measure(job, start, self.state(), [secrets.randbits(64) for _ in range(replays)])
+        noises = [secrets.randbits(64) for _ in range(replays)]
+        found = self._allocation.run(self.meter.measure, job, start, self.state(), noises)
         judged = judge_figures(found.figures, len(start), replays, self.spec.tau_max)
         distance, most = judged.distance / PARTS, judged.threshold / PARTS / MARGIN * min(1, SHORT / job.steps)
         self.journal.event("compared_with_exact", step=end, distance=distance, most=most)

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from solvent.amounts import format_amount
 from solvent.errors import TooPoor
 from solvent.means import require_means
+from solvent.ml.exact.speed import promise_speed
+from solvent.ml.workers.common.compute import Supply
+from solvent.ml.workers.common.jobs import ThreadedJobs
 from solvent.ml.workers.common.limits import UNLIKELY_REACHED
 from solvent.ml.workers.common.session import CallFailed, Chain, HasLeft, Session
 from solvent.proxies import find_proxy
@@ -34,7 +37,8 @@ class Offer:
     """What a worker asks for and stakes: price for a unit of gas, bond in units of balance, jobs held at once, or 0 to
     finish those at hand. It stakes at most ``max_stake`` units on one job, and takes ``private`` tasks that name it.
     It takes no task that asks for a challenge window of more than ``max_window`` blocks, or for more than its
-    ``speed``, in scalar operations per second."""
+    ``speed``, in scalar operations per second. On a cluster, ``capacity`` is for each machine, and if it
+    ``measures_speed``, the promise follows that of the machines."""
 
     price: int
     bond: int
@@ -43,18 +47,21 @@ class Offer:
     private: bool = True
     max_window: int | None = None
     speed: int = 0
+    measures_speed: bool = False
 
 
 def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     """Register, top up the bond and set the ask, as far as the chain differs from the offer. Returns the record. Raises
     `HasLeft` where the worker is to take no more tasks, and is on none."""
     known: Worker | None = session.chain.read(workers.WORKERS, (session.account, role))
+    supply = session.compute.supply
+    offer = _follow(session, supply, offer)
     most = consent.ANY_STAKE if offer.max_stake is None else min(offer.max_stake, consent.ANY_STAKE)
     window = consent.ANY_WINDOW if offer.max_window is None else min(offer.max_window, consent.ANY_WINDOW)
     speed = speed_in_gas(offer.speed, session.chain.read(system.PARAMETERS).block)
     terms = session.figures.terms = workers.SetTerms(role, most, offer.private, window, speed)
     is_paused = _is_paused(session, known)
-    if _is_leaving(session, None if is_paused else known, offer):
+    if _is_leaving(session, None if is_paused or _has_paused(session, known) else known, offer):
         if known is None or not known.jobs:
             raise HasLeft(f"{session.address} has no open task as a {role}, and takes no new ones")
         if not known.capacity:
@@ -63,6 +70,14 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
         _state_terms(session, terms)
         declare_rules(session, role)
     limits = _limits_to_state(session, role)
+    if supply.pause:
+        offer = replace(offer, capacity=0)
+        if session.figures.paused is None:
+            session.journal.warn("ask_paused", reason=supply.pause)
+            session.figures.paused = offer.bond if known is None or not known.bond else known.bond + known.slashed
+    elif session.figures.paused is not None and known is not None and known.capacity:
+        session.figures.paused = None
+        session.journal.event("ask_resumed", reason="the worker can compute again")
     if known is None or known.bond == 0:
         _require_bond(session, offer.bond, offer.bond)
         require_place(session.chain, role, offer)
@@ -79,12 +94,25 @@ def ensure_registered(session: Session, role: str, offer: Offer) -> Worker:
     return found
 
 
+def _follow(session: Session, supply: Supply, offer: Offer) -> Offer:
+    """Fit the worker's limits and job slots to its cluster, and return the offer for all machines."""
+    if not supply.slots:
+        return offer
+    room = session.room
+    room.limits, room.pooled_memory = replace(room.limits, memory=supply.largest_memory), supply.total_memory
+    if isinstance(session.jobs, ThreadedJobs):
+        session.jobs.limit = supply.slots
+    capacity = min(offer.capacity * supply.machines, session.chain.read(system.PARAMETERS).market.maximum_capacity)
+    promised = promise_speed(min(supply.slots / max(capacity, 1), 1) * supply.speed)
+    return replace(offer, capacity=capacity, speed=promised if offer.measures_speed else offer.speed)
+
+
 def _renew(session: Session, known: Worker, offer: Offer, limits: Sequence[workers.SetLimits]) -> bool:
     """Update what differs from the offer, and return whether anything did. It takes one turn and sets the ask last: a
     pause that lasted to the next turn would be taken for the operator's wish."""
     if limits:
         session.call_all("workers", limits)
-        session.journal.event("limits_stated", memory=session.limits.memory, disk=session.limits.disk)
+        session.journal.event("limits_stated", memory=limits[0].memory, disk=limits[0].disk)
     wants_more = known.bond < offer.bond and known.slashed == 0 and offer.capacity > 0
     if is_raised := wants_more and _can_raise(session, known, offer):
         session.call("workers", workers.BondMore(known.role, offer.bond - known.bond))
@@ -109,6 +137,12 @@ def _is_paused(session: Session, known: Worker | None) -> bool:
     if known is None or known.capacity:
         return False
     return session.chain.read(workers.PAUSED, (known.account, known.role)) is not None
+
+
+def _has_paused(session: Session, known: Worker | None) -> bool:
+    """Return whether this program has paused the ask, and the worker's owner has not unbonded since."""
+    bonded = session.figures.paused
+    return known is not None and bonded is not None and known.bond + known.slashed >= bonded
 
 
 def _state_terms(session: Session, terms: workers.SetTerms) -> None:
@@ -139,8 +173,9 @@ def _limits_to_state(session: Session, role: str) -> tuple[workers.SetLimits, ..
     """Return the call that declares this worker's memory and disk limits, unless the chain has them. Runtime version 1
     has no such call."""
     stated: workers.Limits | None = session.chain.read(workers.LIMITS, (session.account, role))
-    limits = workers.Limits(min(session.limits.memory, MAXIMUM_AMOUNT), min(session.limits.disk, MAXIMUM_AMOUNT))
-    if stated == limits or (stated is None and session.limits is UNLIKELY_REACHED):
+    own = session.room.limits if session.cluster else session.limits
+    limits = workers.Limits(min(own.memory, MAXIMUM_AMOUNT), min(own.disk, MAXIMUM_AMOUNT))
+    if stated == limits or (stated is None and own is UNLIKELY_REACHED):
         return ()
     is_possible = session.chain.read(system.RUNTIME_VERSION) > system.FIRST_RULES
     return (workers.SetLimits(role, limits.memory, limits.disk),) if is_possible else ()
@@ -200,7 +235,7 @@ def attend(session: Session, role: str, offer: Offer) -> tuple[bytes, ...]:
     session.figures.record = record
     session.prefetch(tasks.TASKS, record.jobs)
     session.prefetch(workers.LOCKS, ((session.account, name) for name in record.jobs))
-    session.room.hold(record.jobs)
+    session.hold(record.jobs)
     for name in session.figures.note_jobs(record.jobs):
         report_end(session, name)
     return record.jobs

@@ -10,7 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack
 from dataclasses import replace
 from functools import cache, partial
-from itertools import count
+from itertools import count, pairwise
 
 import numpy as np
 
@@ -19,7 +19,7 @@ from solvent.client import ClientError
 from solvent.ml.dispute import Defender
 from solvent.ml.dispute.fast_tracer import ExecutorTracer
 from solvent.ml.exact.devices import DeviceMissing
-from solvent.ml.tolerant.magnitudes import Ruler, measure_path, to_float
+from solvent.ml.tolerant.magnitudes import Ruler, to_float
 from solvent.ml.training.checkpoints import Manifest
 from solvent.ml.training.full_checkpoints import list_whole, put_whole
 from solvent.ml.training.loss_log import LOSS_FILE
@@ -160,7 +160,7 @@ class Solver(HasStrategy):
         return self.materials(name, self.session.chain.read(tasks.TASKS, name)).find(wanted)
 
     def _accept(self, name: bytes, task: Task) -> bool:
-        fetch, decline = partial(self.materials, name, task), tasks.Decline(name)
+        fetch, decline = lambda: self.materials(name, task).reserve(), tasks.Decline(name)
         if not prepare_or_decline(self.session, ACCEPT_TASK, task.deadline, fetch, "tasks", decline):
             return True
         self.session.call("tasks", tasks.Accept(name))
@@ -195,8 +195,10 @@ class Solver(HasStrategy):
                 stack.callback(publisher.stop)
                 for step, root in store.roots().items():
                     publisher.add(step, store.path(step, root))
-                trainer = Trainer(materials, exact, session.journal, heartbeat, session.stopped, publisher.add)
-                is_trained = self._train_cautiously(trainer, task) if exact is materials.trainer else trainer.train()
+                runner = materials.allocation.wrap(exact, checkpoint_steps(materials.spec))
+                trainer = Trainer(materials, runner, session.journal, heartbeat, session.stopped, publisher.add)
+                train = partial(self._train_cautiously, trainer, task) if exact is materials.trainer else trainer.train
+                is_trained = materials.allocation.retry(train)
             if is_trained:
                 if jobs and heartbeats:
                     jobs.free_slot(name)
@@ -255,7 +257,8 @@ class Solver(HasStrategy):
             return trainer.train()
         meter = self.auditor.reporter.meter(name, spec)
         try:
-            learner = CautiousLearner(materials.learner, meter, spec, self.session.journal)
+            ordinary = materials.allocation.wrap(materials.learner, checkpoint_steps(spec))
+            learner = CautiousLearner(ordinary, meter, spec, self.session.journal, materials.allocation)
             return replace(trainer, runner=learner).train()
         except DeviceMissing as error:
             self.session.journal.warn("training_exactly", task=name.hex(), reason=str(error))
@@ -339,7 +342,7 @@ class Solver(HasStrategy):
         store, known = materials.store, materials.store.roots()
         ruler = Ruler(materials.program, materials.trainer.executor.backend)
         states = (store.load(step, known[step]) for step in checkpoint_steps(materials.spec))
-        return measure_path(ruler, states)
+        return tuple(materials.allocation.run(ruler.measure, start, end) for start, end in pairwise(states))
 
     def _answer(self, name: bytes, task: Task) -> bool:
         """Dispute what verifiers falsely report of a tolerant task."""

@@ -143,7 +143,7 @@ class Verifier(HasStrategy):
     def _act(self, name: bytes, task: Task, audit: Audit) -> bool:
         secret = self.secret(name, task.attempt)
         if audit.status == DRAWN:
-            fetch, decline = partial(self.auditor.reserve_states, name, task.spec), proofs.Decline(name)
+            fetch, decline = partial(self._prepare, name, task), proofs.Decline(name)
             if not prepare_or_decline(self.session, ACCEPT_AUDIT, audit.deadline, fetch, "proofs", decline):
                 return True
             commitment = proofs.draw_commitment(secret, self.session.account, name)
@@ -170,6 +170,10 @@ class Verifier(HasStrategy):
             self.auditor.open_dispute(name, audit.failed[0])
             return True
         return audit.status in (DISPUTING, ACCUSING) and self.auditor.play(name, task.spec, proof)
+
+    def _prepare(self, name: bytes, task: Task) -> None:
+        self.auditor.reserve_states(name, task.spec)
+        self.auditor.materials_of(name, task.spec).reserve()
 
     def _defend(self, name: bytes, task: Task, proof: Proof) -> bool:
         """Move in the disputes about this verifier's reports and witness; returns whether it did."""

@@ -86,7 +86,7 @@ class Whistleblower(HasStrategy):
             if task.status in LIVE_STATUSES and self.session.jobs.run(name, partial(self._work, name), heavy):
                 return True
         self.auditor.forget(live)
-        self.session.room.hold(live)
+        self.session.hold(live)
         for name in self.session.figures.note_jobs(proved):
             report_end(self.session, name)
         return False

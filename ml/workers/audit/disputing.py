@@ -61,8 +61,13 @@ def play_disputes(session: Session, task: bytes, player_of: PlayerOf) -> bool:
     turns = sorted(
         _turns(session, task, header_hash(head)), key=lambda turn: (turn.takes_replay, turn.dispute.deadline)
     )
+    allocation = session.compute.allocation(task)
+
+    def answer(turn: Turn) -> Move | None:
+        return allocation.run(player_of(turn.dispute, turn.game).next_move, turn.game)
+
     for chosen in ([turn for turn in turns if not turn.takes_replay], *([turn] for turn in turns if turn.takes_replay)):
-        moves = [(turn, move) for turn in chosen[:MOST_AT_ONCE] if (move := _move(turn, player_of)) is not None]
+        moves = [(turn, move) for turn in chosen[:MOST_AT_ONCE] if (move := answer(turn)) is not None]
         if moves:
             _play(session, head, moves)
             return True
@@ -77,10 +82,6 @@ def _turns(session: Session, task: bytes, head: bytes) -> Iterator[Turn]:
         game: Game | None = read(disputes.GAMES, number)
         if dispute is not None and game is not None and disputes.is_turn_of(dispute, session.account):
             yield Turn(number, dispute, game)
-
-
-def _move(turn: Turn, player_of: PlayerOf) -> Move | None:
-    return player_of(turn.dispute, turn.game).next_move(turn.game)
 
 
 def _play(session: Session, head: Header, moves: Sequence[tuple[Turn, Move]]) -> None:

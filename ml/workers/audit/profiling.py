@@ -43,7 +43,8 @@ class Profiler:
         if data is None:
             meter, job, start = self.reporter.meter(name, spec), _job(spec), self._start(name, spec)
             first, *others = profiles.noises(profile.beacon, key.verifier, len(meter.states) - 3)
-            found = meter.measure(job, start, meter.replay_noisily(job, start, first), others)
+            claimed = self.replayer.run(name, meter.replay_noisily, job, start, first)
+            found = self.replayer.run(name, meter.measure, job, start, claimed, others)
             data = encode(Noted(found.tensors, found.inner, found.figures))
             notebook.write(name, note, data)
             worst = judge_noise(found.figures, len(start), len(others), spec.tau_max)
@@ -69,7 +70,7 @@ class Profiler:
         start = self.replayer.materials_of(name, spec).start()
         if not spec.init_program:
             return start
-        return replay(self.replayer.runner(name, spec, 0), segment_job(spec, (), 0), start)
+        return self.replayer.run(name, replay, self.replayer.runner(name, spec, 0), segment_job(spec, (), 0), start)
 
     def tracer(self, name: bytes, spec: TaskSpec, dispute: Dispute, job: Job) -> ExecutorTracer:
         """Return the tracer for a dispute about a claim of a profile."""
@@ -89,8 +90,8 @@ class Profiler:
         meter, job = self.reporter.meter(name, spec), _job(spec)
         profile: Profile = self.replayer.session.chain.read(profiles.PROFILES, ProfileKey(name, dispute.defender))
         noises = profiles.noises(profile.beacon, dispute.defender, len(meter.states) - 3)
-        first, *others = (meter.replay_noisily(job, start, noise) for noise in noises)
-        return meter.name_states((start, first, replay(meter.exact, job, start), *others))
+        first, *others = (self.replayer.run(name, meter.replay_noisily, job, start, noise) for noise in noises)
+        return meter.name_states((start, first, self.replayer.run(name, replay, meter.exact, job, start), *others))
 
 
 def _job(spec: TaskSpec) -> Job:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from typing import Any, TypeVar
 
 from solvent.ml.training.hashing import hash_tensors
 from solvent.ml.training.partial_checkpoints import pack_listing
@@ -23,6 +24,7 @@ from solvent.runtime.pallets.tasks.pricing import count_audited
 
 __getattr__ = forward(__name__)
 
+T = TypeVar("T")
 RunnerOf = Callable[[Materials, int], StepRunner]
 """How an auditor computes a segment."""
 
@@ -45,6 +47,10 @@ class Replayer:
         """Fetch what a replay needs, before accepting the job. Raises `TaskRefused` if it does not fit."""
         self.materials_of(name, spec)
 
+    def run(self, name: bytes, function: Callable[..., T], *arguments: Any) -> T:
+        """Compute something for a task on its allocation (`Allocation.run`)."""
+        return self.session.compute.allocation(name).run(function, *arguments)
+
     def holds(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int) -> bool:
         """Return whether replaying a segment ends in the registered checkpoint."""
         return self._replay(name, spec, proof, segment)[-1] == proof.checkpoints[segment]
@@ -59,7 +65,7 @@ class Replayer:
         if noted is None:
             job = claim_of(spec, proof.checkpoints, segment).job
             start, runner = self.state_before(name, spec, proof, segment), self.runner(name, spec, segment)
-            end, inner = replay_roots(runner, job, start, proofs.inner_steps(job.steps))
+            end, inner = self.run(name, replay_roots, runner, job, start, proofs.inner_steps(job.steps))
             noted = self.note_roots(name, proof, segment, (*inner, end))
             same = end == proof.checkpoints[segment]
             self.keep_state(name, spec, proof, segment, start, is_disputed=not same and spec.mode == tasks.EXACT)

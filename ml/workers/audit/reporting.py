@@ -102,7 +102,7 @@ class Reporter:
                 self.replayer.keep_state(name, spec, proof, number, state)
             noises = reports.noises(audit.beacon, audit.verifier, segment, len(meter.states) - 3)
             self.surveyor.check(name, spec, proof, segment, start, claimed)
-            found = meter.measure(job, start, claimed, noises, proofs.inner_steps(job.steps))
+            found = self.replayer.run(name, meter.measure, job, start, claimed, noises, proofs.inner_steps(job.steps))
             data = encode(Noted(found.tensors, found.inner, found.figures))
             notebook.write(name, note, data)
             self.replayer.note_roots(name, proof, segment, (*found.inner, self._root_of(name, spec, found.tensors[2])))
@@ -139,8 +139,9 @@ class Reporter:
         job = segment_job(spec, proof.checkpoints, segment)
         claimed = self.replayer.state_before(name, spec, proof, segment + 1)
         noises = reports.noises(board.audits[place].beacon, dispute.defender, segment, len(meter.states) - 3)
-        replayed = replay(meter.exact, job, start)
-        return [start, claimed, replayed, *(meter.replay_noisily(job, start, noise) for noise in noises)]
+        replayed = self.replayer.run(name, replay, meter.exact, job, start)
+        noisy = (self.replayer.run(name, meter.replay_noisily, job, start, noise) for noise in noises)
+        return [start, claimed, replayed, *noisy]
 
     def meter(self, name: bytes, spec: TaskSpec) -> Meter:
         """Return the meter that measures a task's segments."""

@@ -54,7 +54,10 @@ class Surveyor:
 
     def check(self, name: bytes, spec: TaskSpec, proof: Proof, segment: int, start: State, end: State) -> None:
         """Compare a segment's claimed magnitude with its states, and cache the first that is wrong."""
-        said, found = proof.magnitudes[segment - 1], self._ruler(name, spec).measure(start, end)
+        said, found = (
+            proof.magnitudes[segment - 1],
+            self.replayer.run(name, self._ruler(name, spec).measure, start, end),
+        )
         if said == found or self.find(name, proof.attempt) is not None:
             return
         for number, state in ((segment, start), (segment + 1, end)):

@@ -32,7 +32,7 @@ def continue_profile(auditor: Auditor, name: bytes, stage: str) -> bool:
     if stage == profiles.DRAWN:
 
         def fetch() -> None:
-            auditor.prepare(name, task.spec)
+            auditor.materials_of(name, task.spec).reserve()
             auditor.materials_of(name, task.spec).start()  # nobody should promise to measure what cannot be had
 
         decline = profiles.Decline(name)

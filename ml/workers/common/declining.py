@@ -14,6 +14,7 @@ from contextlib import AbstractContextManager
 from solvent.amounts import format_amount
 from solvent.blobs import limit_downloads
 from solvent.client import NodeUnreachable
+from solvent.ml.workers.common.compute import NoGpuMemory
 from solvent.ml.workers.common.limits import NoRoom
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.runtime.errors import SolventError
@@ -70,9 +71,12 @@ def prepare_or_decline(
         raise
     except (SolventError, OSError, MemoryError) as error:
         half = duty.blocks(session.chain.read(system.PARAMETERS)) // 2
-        is_lasting = isinstance(error, NotAgreed) or (isinstance(error, NoRoom) and error.is_lasting)
+        is_lasting = isinstance(error, NotAgreed) or (isinstance(error, NoRoom | NoGpuMemory) and error.is_lasting)
         may_pass = not is_lasting and session.clock() < deadline - half
-        if may_pass or session.chain.read(system.RUNTIME_VERSION) < DECLINED_SINCE:
+        can_decline = session.chain.read(system.RUNTIME_VERSION) >= DECLINED_SINCE
+        if isinstance(error, NoGpuMemory) and not can_decline:
+            return True  # the CPU is better than a fine
+        if may_pass or not can_decline:
             raise
         session.call(pallet, decline)
         session.journal.event("declined", task=decline.task.hex(), reason=f"{type(error).__name__}: {error}")

@@ -56,6 +56,8 @@ class Figures:
     """What the chain says of the worker; whistleblowers have no record."""
     terms: SetTerms | None = None
     """What the worker's offer agrees to, whether the chain knows that or not."""
+    paused: int | None = None
+    """While the worker has paused its own ask: its bond and past slashes together when it did, in units."""
     node_is_away: bool = False
     cap_is_near: bool = False
     refusal: str = ""

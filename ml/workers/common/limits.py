@@ -118,6 +118,8 @@ class Room:
     """Tasks whose files must stay, whether or not anything is reserved for them."""
     unload: Callable[[bytes], bool] = lambda task: False
     """Frees a task's arrays, unless a dispute needs them, and returns whether it did."""
+    pooled_memory: int = 0
+    """The memory of all machines of a cluster together. The limit is then that of one task."""
     _working: set[bytes] = field(default_factory=set)
     _needs: dict[bytes, Need] = field(default_factory=dict)
     _lock: threading.RLock = field(default_factory=threading.RLock)
@@ -141,8 +143,9 @@ class Room:
             if not is_taken:
                 self._spill_for(need)
                 taken = self.reserved_memory()
-                if taken + need.memory > self.limits.memory:
-                    raise NoRoom("memory", need.memory, taken, self.limits.memory, len(self._needs))
+                most = self._total_memory if need.memory <= self.limits.memory else self.limits.memory
+                if taken + need.memory > most:
+                    raise NoRoom("memory", need.memory, taken, most, len(self._needs))
                 self._make_room(need)
             self._needs[task] = need
             self.held.add(task)
@@ -159,6 +162,10 @@ class Room:
             SPILL_FOLDER.reset(token)
             self._working.discard(task)
 
+    @property
+    def _total_memory(self) -> int:
+        return max(self.limits.memory, self.pooled_memory)
+
     def _is_spilled(self, task: bytes) -> bool:
         return (self.folder / task.hex() / SPILLED).exists()
 
@@ -167,7 +174,7 @@ class Room:
         idle = [(one.stake, task) for task, one in self._needs.items() if one.memory and task not in self._working]
         left = need.stake if need.memory <= self.limits.memory else 0
         for stake, task in sorted(idle):
-            if stake >= left or self.reserved_memory() + need.memory <= self.limits.memory:
+            if stake >= left or self.reserved_memory() + need.memory <= self._total_memory:
                 return
             self._make_room(replace(need, disk=need.disk + self._needs[task].memory))
             if self.unload(task):

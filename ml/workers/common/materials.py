@@ -9,7 +9,7 @@ first byte is read; `solvent.ml.workers.common.limits` counts what they take.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from pathlib import Path
 from typing import Protocol
@@ -17,7 +17,6 @@ from typing import Protocol
 import numpy as np
 
 from solvent.blobs import root_of_file
-from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.ml.training.checkpoints import CheckpointStore
 from solvent.ml.training.data import data_root_of
@@ -29,7 +28,9 @@ from solvent.ml.training.tensor_files import file_limit, map_tensors
 from solvent.ml.training.tensors import ArtifactError, Layout, Tensors
 from solvent.ml.workers.common.activations import choose_schedule
 from solvent.ml.workers.common.closed import blobs_of
+from solvent.ml.workers.common.compute import Allocation
 from solvent.ml.workers.common.hosted import HostedBlobs
+from solvent.ml.workers.common.learner import Learner
 from solvent.ml.workers.common.limits import BLOBS, TaskRefused, compute_need, data_layout
 from solvent.ml.workers.common.session import Session, read_options
 from solvent.ml.workers.common.starts import StartState, fetch_cached
@@ -65,7 +66,7 @@ class Materials:
     inputs: Inputs
     folder: Path
     threads: int = 1
-    device: str = "cpu"
+    allocation: Allocation = field(default_factory=Allocation)
     replays: int = 0
     start_state: StartState | None = None
     may_be_lean: bool = False
@@ -115,18 +116,19 @@ class Materials:
         """The runner that a solver trains with: ordinary PyTorch kernels if the task allows them."""
         if self.spec.mode != tasks.TOLERANT:
             return self.trainer
-        from solvent.ml.tolerant.runner import (
-            TorchRunner,  # PyTorch takes hundreds of megabytes, and nobody else here needs it
-        )
+        return Learner(self.program, self._job(1), self.inputs, self.spec.precision, self.allocation)
 
-        return TorchRunner(self.program, self._job(1), self.inputs, self.spec.precision, self.device)
+    def reserve(self) -> None:
+        """Set GPU memory aside for training or replaying, before the job is accepted. Raises `NoGpuMemory`."""
+        segments = (1, 0) if self.init_program else (1,)
+        self.allocation.reserve(lambda: [self.runner(segment).executor for segment in segments])
 
     def runner(self, segment: int) -> StepRunner:
         return self.trainer if segment else self.initializer
 
     def _runner(self, program: CheckedProgram, segment: int, threads: int) -> StepRunner:
         recompute = self.schedule if segment and self.schedule else self.schedule is not None
-        executor = Executor(program, backend=open_backend(self.device, threads), recompute=recompute)
+        executor = Executor(program, backend=self.allocation.backend(threads), recompute=recompute)
         return StepRunner(program, self._job(segment), self.inputs, executor=executor)
 
     def _job(self, segment: int) -> Job:
@@ -199,9 +201,9 @@ def fetch_materials(
     if start and not is_taken and (trains or init is not None):
         start.read()  # nobody should promise to go on from what cannot be had
     is_newer = needed > system.FIRST_RULES
-    return Materials(
-        task, spec, program, init, inputs, folder, threads, session.device, replays, start, is_newer, schedule
-    )
+    allocation = session.compute.allocation(task)
+    allocation.memory = need.memory
+    return Materials(task, spec, program, init, inputs, folder, threads, allocation, replays, start, is_newer, schedule)
 
 
 def _read_program(session: Session, root: bytes) -> CheckedProgram:

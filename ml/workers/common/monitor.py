@@ -28,7 +28,8 @@ from solvent.ml.workers.common.session import Session
 from solvent.ml.workers.common.status_file import STATUS_FILE, WRITE_SECONDS, Obstacle, read_status
 
 RATE_LIMITED, REFUSED, JOB_FAILED, NOT_RUNNING = "rate_limited", "refused", "job_failed", "not_running"
-CAUSES = (UNREACHABLE, NO_PEERS, SYNCING, STALLED, RATE_LIMITED, REFUSED, JOB_FAILED)
+HARDWARE = "hardware"
+CAUSES = (UNREACHABLE, NO_PEERS, SYNCING, STALLED, RATE_LIMITED, REFUSED, JOB_FAILED, HARDWARE)
 LOOK_SECONDS, HEALTH_SECONDS, FINES_SECONDS = 1.0, 15.0, 60.0
 """How often it looks at the worker, checks the node, and asks for fines."""
 INDEX_SECONDS = 30.0
@@ -128,6 +129,8 @@ class Monitor:
         found = {(JOB_FAILED, task[:32].hex()): message for task, message in self._jobs.failures.items()}
         if figures.refusal:
             found[REFUSED, ""] = figures.refusal
+        if pause := self._session.compute.supply.pause:
+            found[HARDWARE, ""] = pause
         if node.pacer.is_limiting:
             found[RATE_LIMITED, ""] = f"{node.url} limits the rate of calls; the nearest deadlines go first"
         if self._client.outage:

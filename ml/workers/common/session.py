@@ -21,6 +21,7 @@ from solvent.caching import CachingClient
 from solvent.client import ExtrinsicExpired, NodeUnreachable, Outcome, SubmissionRefused, WaitTimedOut
 from solvent.errors import WouldFail
 from solvent.keys import account_of
+from solvent.ml.workers.common.compute import Compute
 from solvent.ml.workers.common.figures import Figures, Unseen
 from solvent.ml.workers.common.jobs import Jobs
 from solvent.ml.workers.common.journal import Journal
@@ -99,6 +100,8 @@ class Session:
     waking: Waking = field(default_factory=Waking)
     news: News | None = None
     """Without them the worker looks for new blocks."""
+    cluster: Compute | None = None
+    """The machines that compute for it, if its own process does not."""
 
     def __post_init__(self, silent_at: str, garble: object) -> None:
         if silent_at:
@@ -108,6 +111,16 @@ class Session:
     def room(self) -> Room:
         """The memory and disk reservations of this worker's tasks."""
         return Room(self.folder, self.limits)
+
+    @cached_property
+    def compute(self) -> Compute:
+        """The hardware on which this worker's tasks compute."""
+        return self.cluster or Compute(self.device)
+
+    def hold(self, names: Collection[bytes]) -> None:
+        """Keep the memory, disk and allocations of these tasks, and release those of all others."""
+        self.room.hold(names)
+        self.compute.hold(names)
 
     @cached_property
     def account(self) -> bytes:

@@ -1,0 +1,66 @@
+"""The options ``--cluster`` and ``--cluster-storage`` of solvers and verifiers."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable, Iterator
+from importlib.util import find_spec
+from typing import TYPE_CHECKING, Any
+
+import click
+
+from solvent.cli.checks import Check
+from solvent.runtime.errors import SolventError
+
+if TYPE_CHECKING:
+    from solvent.ml.workers.cluster.coordinator import Cluster
+    from solvent.ml.workers.common.journal import Journal
+
+
+def require_cluster_options(options: dict[str, Any]) -> None:
+    """Raise `click.UsageError` unless the options describe a cluster that this installation can use, or none."""
+    if bool(options.get("cluster")) != bool(options.get("cluster_storage")):
+        raise click.UsageError("--cluster and --cluster-storage must be used together")
+    if not options.get("cluster"):
+        return
+    if options["jobs"]:
+        raise click.UsageError("--jobs does not apply to a cluster: give each Dask worker --nthreads instead")
+    if options["device"] not in ("cpu", "cuda"):
+        raise click.UsageError("with --cluster, use --device cuda, and give each Dask worker CUDA_VISIBLE_DEVICES")
+    if find_spec("distributed") is None:
+        raise click.UsageError("--cluster needs Dask: run `pip install '.[cluster]'` in a clone")
+
+
+def open_cluster(options: dict[str, Any], name: str, journal: Journal, changed: Callable[[], None]) -> Cluster | None:
+    """Return the options' cluster, not yet connected. ``name`` is the worker's folder in the shared storage."""
+    if not options.get("cluster"):
+        return None
+    from solvent.ml.workers.cluster.coordinator import Cluster
+    from solvent.ml.workers.cluster.storage import Storage
+
+    storage = Storage(options["cluster_storage"]) / name
+    cluster = Cluster(options["cluster"], storage, journal, options["device"], options["threads"])
+    cluster.changed = changed
+    return cluster
+
+
+def check_cluster(options: dict[str, Any], name: str) -> Iterator[Check]:
+    """Check the scheduler, and the release, storage and kernels of each machine."""
+    from solvent.ml.workers.common.journal import Journal
+
+    journal = Journal("check", stream=io.StringIO())
+    try:
+        cluster = open_cluster(options, name, journal, lambda: None)
+    except SolventError as error:
+        yield Check("cluster", str(error), "correct --cluster-storage")
+        return
+    assert cluster is not None
+    with cluster.running():
+        supply = cluster.supply
+    for fields in (fields for event, fields in journal.recent if event == "machine_unusable"):
+        yield Check("machine", f"{fields['machine']}: {fields['reason']}", "repair it, or stop its Dask worker")
+    if supply.pause:
+        yield Check("cluster", supply.pause, "start the scheduler and Dask workers, or correct the options")
+    else:
+        found = f"usable machines: {supply.machines}; the largest offers {supply.largest_memory / 2**30:,.1f} GiB"
+        yield Check("cluster", f"{found}, and the slowest does {supply.speed / 1e9:,.1f} billion operations per second")

@@ -1,0 +1,244 @@
+"""The worker's side of a cluster: it submits computations to Dask, and follows the machines that come and go.
+
+Training is one Dask task for each segment, from checkpoint to checkpoint, so checkpoints, heartbeats and the proof are
+handled as without a cluster. Dask chooses the machine, and runs a task again if its machine dies. What the cluster
+cannot compute is computed in the worker's own process, since deadlines keep running.
+"""
+
+from __future__ import annotations
+
+import inspect
+import math
+import threading
+import time
+from collections.abc import Callable, Collection, Iterator, Sequence
+from concurrent.futures import CancelledError
+from contextlib import contextmanager, suppress
+from importlib.metadata import version
+from typing import Any, NamedTuple, TypeVar, cast
+from uuid import uuid4
+from weakref import WeakKeyDictionary
+
+import numpy as np
+from distributed import Client, KilledWorker
+
+from solvent.ml.training.replay import Runner, StepRunner
+from solvent.ml.workers.cluster.machine import MEMORY, PLAYERS, Resident, Setup, prepare
+from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
+from solvent.ml.workers.cluster.segments import SegmentRunner
+from solvent.ml.workers.cluster.storage import Storage, StorageFailed
+from solvent.ml.workers.common.compute import Allocation, Compute, Supply
+from solvent.ml.workers.common.journal import Journal
+from solvent.ml.workers.common.learner import Learner
+from solvent.runtime.errors import SolventError
+
+T = TypeVar("T")
+LOOK_SECONDS, CONNECT_SECONDS = 1.0, 30.0
+RETEST_SECONDS = 60.0
+"""When an unfit machine is tested again."""
+SILENCE_SECONDS = 60.0
+"""How long a scheduler may not answer before its machines count as gone. A busy one still runs their tasks."""
+GRACE_SECONDS = 30.0
+"""How long after the last change of the cluster a computation waits for a machine that fits it."""
+
+
+class ClusterFailed(SolventError):
+    """The cluster cannot do a computation."""
+
+
+class Machine(NamedTuple):
+    """A Dask worker that has passed its test: its threads, its Dask resources, and its operations per second."""
+
+    slots: int
+    resources: dict[str, float]
+    speed: float
+
+
+class Cluster(Compute):
+    """The machines of the Dask scheduler at ``address``. Mutable: while it is `running`, a thread follows them.
+
+    ``storage`` is for this worker alone. ``changed`` is called when the `supply` may have changed.
+    """
+
+    def __init__(self, address: str, storage: Storage, journal: Journal, device: str = "cpu", threads: int = 1) -> None:
+        super().__init__(device)
+        self.address, self.storage, self.journal = address, storage, journal
+        self.setup = Setup(version("solvent"), device, threads)
+        self.machines: dict[str, Machine] = {}
+        self.changed: Callable[[], None] = lambda: None
+        self.changed_at = self._answered_at = time.monotonic()
+        self.client: Any = None
+        self._speeds: dict[str, float] = {}
+        self._unfit: dict[str, tuple[str, float]] = {}
+        """Machine -> why it failed its test, and when."""
+        self._trouble = ""
+        self._held: frozenset[bytes] | None = None
+        self._cleaned: frozenset[bytes] | None = None
+        self._stop = threading.Event()
+
+    @property
+    def supply(self) -> Supply:
+        machines = list(self.machines.values())
+        if not machines:
+            return Supply(pause=self._trouble or f"the cluster at {self.address} has no usable machine")
+        memory = [int(one.resources[MEMORY]) for one in machines]
+        slots, speed = sum(one.slots for one in machines), min(one.speed for one in machines)
+        return Supply(len(machines), slots, speed, max(memory), sum(memory), self._trouble)
+
+    def hold(self, tasks: Collection[bytes]) -> None:
+        super().hold(tasks)
+        self._held = frozenset(tasks)
+
+    def _allocate(self, task: bytes) -> Allocation:
+        return RemoteAllocation(self, task)
+
+    @contextmanager
+    def running(self) -> Iterator[None]:
+        """Connect, and follow the cluster until the block ends."""
+        self.look()
+        thread = threading.Thread(target=self._follow, name="cluster", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            self._stop.set()
+            thread.join(CONNECT_SECONDS)
+            if self.client is not None:
+                self.client.close()
+
+    @property
+    def is_stopped(self) -> bool:
+        return self._stop.is_set()
+
+    def _follow(self) -> None:
+        while not self._stop.wait(LOOK_SECONDS):
+            self.look()
+
+    def look(self) -> None:
+        """Update the machines, test the new ones, and delete the tensors of tasks that have ended."""
+        machines, trouble = self.machines, ""
+        try:
+            machines, self._answered_at = self._survey(), time.monotonic()
+            self._clean()
+        except StorageFailed as error:
+            trouble = str(error)
+        except Exception as error:  # Dask passes on the errors of its transports, and those of other processes
+            if machines and time.monotonic() < self._answered_at + SILENCE_SECONDS:
+                return
+            machines, trouble = {}, f"cannot use the Dask scheduler at {self.address}: {type(error).__name__}: {error}"
+        if (machines, trouble) != (self.machines, self._trouble):
+            if machines != self.machines:
+                self.changed_at = time.monotonic()
+                self.journal.event("cluster_changed", machines=len(machines))
+            self.machines, self._trouble = machines, trouble
+            self.changed()
+
+    def _survey(self) -> dict[str, Machine]:
+        if self.client is None or self.client.status == "closed":
+            self.client = Client(self.address, timeout=CONNECT_SECONDS, set_as_default=False, direct_to_workers=False)
+        workers, now = self._list_workers(), time.monotonic()
+        self._speeds = {at: speed for at, speed in self._speeds.items() if MEMORY in _resources_of(workers, at)}
+        self._unfit = {at: found for at, found in self._unfit.items() if at in workers}
+        untested = workers.keys() - self._speeds.keys()
+        if due := [at for at in untested if now > self._unfit.get(at, ("", -math.inf))[1] + RETEST_SECONDS]:
+            self._test(due)
+            workers = self._list_workers()
+        fit = {at: speed for at, speed in self._speeds.items() if MEMORY in _resources_of(workers, at)}
+        return {at: Machine(workers[at]["nthreads"], workers[at]["resources"], speed) for at, speed in fit.items()}
+
+    def _list_workers(self) -> dict[str, Any]:
+        if self.client.status != "running":
+            raise ConnectionError("the connection was lost")
+        found = self.client.sync(self.client.scheduler.identity, n_workers=-1, callback_timeout=CONNECT_SECONDS)
+        return dict(found["workers"])
+
+    def _test(self, addresses: list[str]) -> None:
+        probes = self.storage / "probes"
+        probe = probes.put(np.frombuffer(uuid4().bytes, np.uint8))
+        found = self.client.run(prepare, self.setup, probes.url, probe, workers=addresses, on_error="return")
+        probes.delete()
+        for address, result in found.items():
+            if isinstance(result, float):
+                self._speeds[address] = result
+                continue
+            if self._unfit.get(address, ("",))[0] != str(result):
+                self.journal.warn("machine_unusable", machine=address, reason=str(result))
+            self._unfit[address] = str(result), time.monotonic()
+
+    def _clean(self) -> None:
+        held = self._held
+        if held is not None and (held != self._cleaned or self._trouble):
+            for task in self.storage.list_tasks() - held - set(self._allocations):
+                (self.storage / task.hex()).delete()
+            self._cleaned = held
+
+
+def _resources_of(workers: dict[str, Any], address: str) -> Collection[str]:
+    return workers[address]["resources"] or () if address in workers else ()
+
+
+class RemoteAllocation(Allocation):
+    """A task whose computations run on a cluster. What stays in this process uses the CPU. Mutable."""
+
+    def __init__(self, cluster: Cluster, task: bytes) -> None:
+        super().__init__()
+        self._cluster, self._task = cluster, task
+        self._storage = cluster.storage / task.hex()
+        self._residents = WeakKeyDictionary[object, tuple[dict[str, float], Any]]()
+        """Runner, meter or player -> the resources that were asked for it, and the future of its `Resident`."""
+        self._failure = ""
+
+    def wrap(self, runner: Runner, checkpoints: Sequence[int]) -> Runner:
+        return SegmentRunner(self, cast(StepRunner | Learner, runner), checkpoints)
+
+    def run(self, function: Callable[..., T], *arguments: Any) -> T:
+        if inspect.ismethod(function):
+            function, arguments = function.__func__, (function.__self__, *arguments)
+        try:
+            result = self._submit(function, arguments[0], pack(arguments[1:], self._storage))
+            found: T = Unpacker(result, self._storage, self).load()
+        except (ClusterFailed, StorageFailed, KilledWorker) as error:
+            self._residents.clear()
+            self._storage = self._cluster.storage / self._task.hex()  # what it remembers may be gone
+            if self._failure != str(error):
+                self._cluster.journal.warn("computing_locally", task=self._task.hex(), reason=str(error))
+            self._failure = str(error)
+            return super().run(function, *arguments)
+        self._failure = ""
+        return found
+
+    def _submit(self, function: Callable[..., object], subject: object, arguments: Message) -> Message:
+        """Wait for a call's result. It is submitted again if the scheduler forgets it, or no machine fits any more."""
+        cluster, name = self._cluster, f"{function.__name__}-{self._task.hex()[:8]}"
+        while not cluster.is_stopped:
+            client, resources = cluster.client, self._choose_resources()
+            if resources is None or client.status != "running":
+                if time.monotonic() > cluster.changed_at + GRACE_SECONDS:
+                    raise ClusterFailed(cluster.supply.pause or f"no machine with {self.memory:,} bytes is connected")
+                time.sleep(LOOK_SECONDS)
+                continue
+            options = {"resources": resources, "priority": int(isinstance(subject, PLAYERS)), "pure": False}
+            asked, resident = self._residents.get(subject, (None, None))
+            if asked != resources or resident.client is not client or resident.cancelled():
+                message = pack(subject, self._storage)
+                resident = client.submit(Resident, cluster.setup, self._storage.url, message, **options)
+                self._residents[subject] = resources, resident
+            future = client.submit(Resident.call, resident, function, arguments, key=f"{name}-{uuid4().hex}", **options)
+            done = threading.Event()
+            future.add_done_callback(lambda _, done=done: done.set())
+            with suppress(CancelledError):
+                while self._choose_resources() == resources and not cluster.is_stopped:
+                    with suppress(TimeoutError):
+                        if done.wait(LOOK_SECONDS):
+                            return cast(Message, future.result(SILENCE_SECONDS))
+            del self._residents[subject]
+        raise SolventError("the worker is stopping")
+
+    def _choose_resources(self) -> dict[str, float] | None:
+        """Return the Dask resources that a computation asks for; None if no machine has them."""
+        wanted = {MEMORY: float(max(self.memory, 1))}
+        return wanted if self._fits(wanted) else None
+
+    def _fits(self, wanted: dict[str, float]) -> bool:
+        machines = self._cluster.machines.values()
+        return any(all(one.resources.get(name, 0) >= amount for name, amount in wanted.items()) for one in machines)

@@ -1,0 +1,109 @@
+"""What runs on the machines of a cluster. Each Dask worker process counts as one machine."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import cache
+from importlib.metadata import version
+from typing import Any, NamedTuple
+
+from solvent.ml.dispute import Challenger, Defender
+from solvent.ml.exact.devices import open_backend
+from solvent.ml.exact.speed import measure_speed
+from solvent.ml.training.partial_checkpoints import Elsewhere
+from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
+from solvent.ml.workers.cluster.storage import Storage
+from solvent.ml.workers.common.compute import Allocation
+from solvent.ml.workers.common.learner import Learner
+from solvent.resources import count_cores, total_memory
+from solvent.runtime.errors import SolventError
+
+MEMORY = "solvent-memory"
+"""The Dask resource for bytes of memory. A machine gets it, and with it work, when it has passed `prepare`."""
+PLAYERS = (Defender, Challenger)
+
+
+class MachineUnfit(SolventError):
+    """A machine of the cluster cannot work for this worker."""
+
+
+class Setup(NamedTuple):
+    """What a worker expects of its machines: its own release, a device, and the kernels' threads in each job."""
+
+    release: str
+    device: str
+    threads: int
+
+
+async def prepare(setup: Setup, url: str, probe: Elsewhere, dask_worker: Any) -> float | str:
+    """Test this machine and declare its resources. Return its operations per second, or why it is unfit.
+
+    :param probe: a tensor that the worker has put into the shared storage at ``url``.
+    """
+    try:
+        speed = await asyncio.to_thread(_test, setup, url, probe)
+    except SolventError as error:
+        return str(error)
+    # Dask starts to evict at 70 % of its limit.
+    resources = {MEMORY: (dask_worker.memory_manager.memory_limit or total_memory()) * 2 // 3}
+    if missing := {name: value for name, value in resources.items() if name not in dask_worker.state.total_resources}:
+        await dask_worker.set_resources(**missing)
+    return speed
+
+
+def _test(setup: Setup, url: str, probe: Elsewhere) -> float:
+    if version("solvent") != setup.release:
+        raise MachineUnfit(f"it runs Solvent {version('solvent')}, and the worker {setup.release}: install the same")
+    storage = Storage(url)
+    storage.put(~storage.get(probe))
+    return _measure(setup)
+
+
+@cache
+def _measure(setup: Setup) -> float:
+    """Run the self-test of the kernels, and measure their speed."""
+    return measure_speed(open_backend(setup.device, min(setup.threads, count_cores())))
+
+
+@dataclass(eq=False)
+class Resident:
+    """A runner, meter or dispute player in Dask's memory. Mutable: it is unpacked at its first call on a machine.
+
+    Calls depend on it, so Dask prefers the machine that has it, and a dispute's replay serves all its moves. If Dask
+    moves or spills it, only the message goes along.
+    """
+
+    setup: Setup
+    url: str
+    message: Message
+
+    def __post_init__(self) -> None:
+        self._lock = threading.Lock()
+        self._unpacker: Unpacker | None = None
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return Resident, (self.setup, self.url, self.message)
+
+    def call(self, function: Callable[..., object], arguments: Message) -> Message:
+        """Return the packed result of ``function(subject, *arguments)``."""
+        with self._lock:
+            unpacker = self._unpack()
+            given = Unpacker(arguments, self._storage, self._allocation).load()
+            try:
+                # While the result is kept, the next segment need not read its start from the storage.
+                self._result = self._allocation.run(function, self._subject, *given)
+            finally:
+                if not isinstance(self._subject, PLAYERS):  # Dask counts memory only while a task runs
+                    for one in (*unpacker.executors, *([self._subject] if isinstance(self._subject, Learner) else ())):
+                        one.release()
+            return pack(self._result, self._storage, freezes=True)
+
+    def _unpack(self) -> Unpacker:
+        if self._unpacker is None:
+            self._storage, self._allocation = Storage(self.url), Allocation(self.setup.device)
+            unpacker = Unpacker(self.message, self._storage, self._allocation, min(self.setup.threads, count_cores()))
+            self._subject, self._unpacker = unpacker.load(), unpacker
+        return self._unpacker

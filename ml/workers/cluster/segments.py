@@ -1,0 +1,40 @@
+"""Training in calls of one segment each, so that a machine that dies loses only the steps since the last checkpoint."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+
+from solvent.ml.training.replay import State, StepRunner, keep_unchanged
+from solvent.ml.training.tensors import Tensors
+from solvent.ml.workers.common.compute import Allocation
+from solvent.ml.workers.common.learner import Learner
+
+
+class SegmentRunner:
+    """A `Runner` that computes all steps up to the next checkpoint in one call. Mutable. It has a state only at
+    checkpoints."""
+
+    def __init__(self, allocation: Allocation, runner: StepRunner | Learner, checkpoints: Sequence[int]) -> None:
+        self._allocation, self._runner, self._checkpoints = allocation, runner, checkpoints
+        self.load({})
+
+    def load(self, state: State) -> None:
+        self._state, self._metrics = dict(state), deque[Tensors]()
+
+    def advance(self, number: int) -> Tensors:
+        if not self._metrics:
+            steps = range(number, next(step for step in self._checkpoints if step > number))
+            self._state, self._metrics = self._allocation.run(train_steps, self._runner, self._state, steps)
+        return self._metrics.popleft()
+
+    def state(self, room: Tensors | None = None) -> Tensors:
+        assert not self._metrics, "a state exists only at a checkpoint"
+        return dict(self._state)
+
+
+def train_steps(runner: StepRunner | Learner, start: State, steps: range) -> tuple[Tensors, deque[Tensors]]:
+    """Return the state after these steps, and the metrics of each."""
+    runner.load(start)
+    metrics = deque(runner.advance(number) for number in steps)
+    return runner.state(keep_unchanged(runner.checked, start, len(steps))), metrics

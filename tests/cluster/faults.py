@@ -1,0 +1,33 @@
+"""Preloaded into the tests' Dask workers: logs steps and dispute moves, and kills the process at one on request."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Callable
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+from solvent.ml.dispute import Challenger, Defender
+from solvent.ml.training.replay import StepRunner
+
+
+def watch(owner: type, method: str, describe: Callable[[Any], str]) -> None:
+    original = getattr(owner, method)
+
+    def watched(self: Any, argument: Any) -> Any:
+        with Path("events").open("a") as events:
+            events.write(f"{os.getpid()} {describe(argument)}\n")
+        with suppress(FileNotFoundError):
+            Path(f"kill at {describe(argument)}").unlink()
+            os.kill(os.getpid(), signal.SIGKILL)
+        return original(self, argument)
+
+    setattr(owner, method, watched)
+
+
+def dask_setup(worker: Any) -> None:
+    watch(StepRunner, "advance", lambda number: f"step {number}")
+    watch(Defender, "next_move", lambda game: f"defend {game.phase.name}")
+    watch(Challenger, "next_move", lambda game: f"challenge {game.phase.name}")
