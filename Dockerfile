@@ -1,6 +1,7 @@
-# Two images from one file:
+# Three images from one file:
 #   docker build --target node   -t solvent-node .     a node, without any machine learning
 #   docker build --target worker -t solvent-worker .   a worker, with PyTorch for the CPU
+#   docker build --target worker-gpu -t solvent-worker-gpu .   a worker for NVIDIA GPUs; run it with --gpus all
 
 FROM python:3.11-slim-bookworm AS tools
 RUN apt-get update \
@@ -15,7 +16,7 @@ COPY constraints.txt .
 FROM tools AS requirements
 COPY pyproject.toml .
 RUN python -c 'import tomllib; toml = tomllib.load(open("pyproject.toml", "rb")); project = toml["project"]; \
-lists = {"build": toml["build-system"]["requires"], "node": project["dependencies"], "ml": project["optional-dependencies"]["ml"]}; \
+lists = {"build": toml["build-system"]["requires"], "node": project["dependencies"], **{name: project["optional-dependencies"][name] for name in ("ml", "cuda")}}; \
 [print(*names, sep="\n", file=open(f"{name}.txt", "w"), flush=True) for name, names in lists.items()]'
 
 FROM tools AS node-dependencies
@@ -29,6 +30,12 @@ ARG PIP_EXTRA_INDEX_URL
 RUN pip install --constraint constraints.txt torch
 COPY --from=requirements /source/node.txt /source/ml.txt ./
 RUN pip install --constraint constraints.txt --requirement node.txt --requirement ml.txt
+
+# Exact kernels need NVRTC, and tolerant ones PyTorch's CUDA wheels. The NVIDIA Container Toolkit mounts the driver.
+FROM tools AS worker-gpu-dependencies
+RUN pip install --constraint constraints.txt torch
+COPY --from=requirements /source/node.txt /source/ml.txt /source/cuda.txt ./
+RUN pip install --constraint constraints.txt --requirement node.txt --requirement ml.txt --requirement cuda.txt
 
 FROM tools AS builder
 COPY --from=requirements /source/build.txt .
@@ -61,13 +68,20 @@ WORKDIR /data
 VOLUME /data
 ENTRYPOINT ["solvent"]
 
-FROM base AS worker
-COPY --from=worker-dependencies /opt/solvent /opt/solvent
-COPY --from=package /package /opt/solvent
+FROM base AS worker-base
 ENV SOLVENT_URL=http://127.0.0.1:9944
 HEALTHCHECK --interval=10s --timeout=15s --start-period=120s --retries=6 \
     CMD ["python", "-c", "import os; from urllib.request import urlopen; urlopen(os.environ['SOLVENT_URL'] + '/health', timeout=12)"]
 CMD ["worker", "--help"]
+
+FROM worker-base AS worker
+COPY --from=worker-dependencies /opt/solvent /opt/solvent
+COPY --from=package /package /opt/solvent
+
+FROM worker-base AS worker-gpu
+COPY --from=worker-gpu-dependencies /opt/solvent /opt/solvent
+COPY --from=package /package /opt/solvent
+ENV NVIDIA_DRIVER_CAPABILITIES=compute,utility XDG_CACHE_HOME=/data/cache
 
 FROM base AS node
 COPY --from=node-dependencies /opt/solvent /opt/solvent

@@ -44,16 +44,24 @@ services:
 
   solver-setup:
     <<: *setup
-    profiles: [solver]
+    profiles: [solver, solver-gpu]
     command: [setup, worker, solver, /keys/solver.key, --out, /worker/key]
     volumes: ["accounts:/keys", "solver-key:/worker"]
 
-  solver:
+  solver: &solver
     <<: *worker
     profiles: [solver]
     command: [worker, solver, --suri, "@/worker/key"]
     depends_on: {solver-setup: {condition: service_completed_successfully}}
     volumes: ["solver:/data", "solver-key:/worker:ro"]
+
+  solver-gpu: # instead of `solver`, with the same account; needs the NVIDIA Container Toolkit
+    <<: *solver
+    image: solvent-worker-gpu
+    build: {context: ., target: worker-gpu}
+    profiles: [solver-gpu]
+    command: [worker, solver, --suri, "@/worker/key", --device, "${SOLVENT_GPUS:-cuda}"]
+    deploy: {resources: {reservations: {devices: [{driver: nvidia, count: all, capabilities: [gpu]}]}}}
 
   verifier-setup:
     <<: *setup

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import io
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
@@ -31,7 +31,7 @@ def require_cluster_options(options: dict[str, Any]) -> None:
         raise click.UsageError("--cluster needs Dask: run `pip install '.[cluster]'` in a clone")
 
 
-def open_cluster(options: dict[str, Any], name: str, journal: Journal, changed: Callable[[], None]) -> Cluster | None:
+def open_cluster(options: dict[str, Any], name: str, journal: Journal) -> Cluster | None:
     """Return the options' cluster, not yet connected. ``name`` is the worker's folder in the shared storage."""
     if not options.get("cluster"):
         return None
@@ -39,9 +39,7 @@ def open_cluster(options: dict[str, Any], name: str, journal: Journal, changed: 
     from solvent.ml.workers.cluster.storage import Storage
 
     storage = Storage(options["cluster_storage"]) / name
-    cluster = Cluster(options["cluster"], storage, journal, options["device"], options["threads"])
-    cluster.changed = changed
-    return cluster
+    return Cluster(options["cluster"], storage, journal, options["device"], options["threads"])
 
 
 def check_cluster(options: dict[str, Any], name: str) -> Iterator[Check]:
@@ -50,7 +48,7 @@ def check_cluster(options: dict[str, Any], name: str) -> Iterator[Check]:
 
     journal = Journal("check", stream=io.StringIO())
     try:
-        cluster = open_cluster(options, name, journal, lambda: None)
+        cluster = open_cluster(options, name, journal)
     except SolventError as error:
         yield Check("cluster", str(error), "correct --cluster-storage")
         return

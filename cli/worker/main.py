@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import signal
 import sys
 from collections.abc import Callable
@@ -26,6 +27,7 @@ from solvent.places import data_path
 from solvent.resources import count_cores
 
 if TYPE_CHECKING:
+    from solvent.ml.workers.common.session import Session
     from solvent.ml.workers.registration import Offer
 
 
@@ -50,6 +52,17 @@ def command() -> None:
     (--work-dir). It can be killed at any time, and resumes when restarted with the same key and folder. See
     docs/running-a-worker.md.
     """
+
+
+class Devices(click.Choice[str]):
+    """A kind of device, or a list of numbered GPUs."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        if re.fullmatch(r"cuda:[0-9]{1,4}(,cuda:[0-9]{1,4})*", str(value)):
+            return ",".join(dict.fromkeys(f"cuda:{int(number)}" for number in re.findall("[0-9]+", value)))
+        if value not in self.choices:
+            self.fail(f"{value!r} is not one of 'cpu', 'cuda', or GPUs such as 'cuda:0,cuda:1'", param, ctx)
+        return str(value)
 
 
 SPEED = click.FloatRange(0, 1e9)
@@ -77,8 +90,10 @@ _options = combine(
         "--device",
         default="cpu",
         show_default=True,
-        type=click.Choice(["cpu", "cuda"]),
-        help="Compute on the CPU or on an NVIDIA GPU. Exact tasks give the same bits on both.",
+        type=Devices(["cpu", "cuda"]),
+        metavar="cpu|cuda|cuda:N,...",
+        help="Compute on the CPU or on NVIDIA GPUs: cuda is the first, and cuda:0,cuda:1 are two, numbered among those "
+        "in CUDA_VISIBLE_DEVICES. Exact tasks give the same bits on all.",
     ),
     click.option(
         "--threads", default=1, show_default=True, type=click.IntRange(1, 256), help="Use this many CPU cores per job."
@@ -87,7 +102,7 @@ _options = combine(
         "--jobs",
         type=click.IntRange(1, 256),
         help="Run at most this many trainings or replays at once; others wait for up to a quarter of their time. "
-        "Default: cores / --threads, counting only the cores that CPU affinity and cgroups allow.",
+        "Default: one for each GPU, or cores / --threads, counting only the cores that CPU affinity and cgroups allow.",
     ),
     click.option(
         "--speed",
@@ -199,30 +214,33 @@ _offer_options = combine(
 )
 
 
-def _read_offer(options: dict[str, Any]) -> Offer:
+def _read_offer(session: Session, options: dict[str, Any]) -> Offer:
     from solvent.ml.workers.registration import Offer
 
     names = ("price", "bond", "capacity", "max_stake", "private_tasks", "max_window")
     offer = Offer(*(options[name] for name in names))
     if options["cluster"] and options["speed"] is None:
         return replace(offer, measures_speed=True)
-    return replace(offer, speed=_choose_speed(options))
+    return replace(offer, speed=_choose_speed(session, options))
 
 
 def _count_jobs(options: dict[str, Any]) -> int:
-    return int(options["jobs"] or max(1, count_cores() // options["threads"]))
+    gpus = options["device"].count("cuda")
+    return int(options["jobs"] or gpus or max(1, count_cores() // options["threads"]))
 
 
-def _choose_speed(options: dict[str, Any]) -> int:
+def _choose_speed(session: Session, options: dict[str, Any]) -> int:
     """Return the operations per second to promise. At worst, all of a worker's tasks share its cores."""
     from solvent.ml.exact.devices import open_backend
     from solvent.ml.exact.speed import measure_speed, promise_speed
+    from solvent.ml.workers.common.gpus import Gpus
 
     if options["speed"] is not None:
         return int(options["speed"] * 10**9)
-    slots = _count_jobs(options) if options["device"] == "cpu" else 1
+    gpus = list(session.compute.backends) if isinstance(session.compute, Gpus) else []
+    slots = min(len(gpus), _count_jobs(options)) or _count_jobs(options)
     share = min(slots / max(options.get("capacity", 1), 1), 1)
-    return promise_speed(share * measure_speed(open_backend(options["device"], options["threads"])))
+    return promise_speed(share * min(measure_speed(open_backend(one, options["threads"])) for one in gpus or ["cpu"]))
 
 
 class WorkerCommand(click.Command):
@@ -283,7 +301,7 @@ def solver(states_url: str, corrupt_step: int | None, corrupt_value: int | None,
     from solvent.ml.workers.solver import Solver
 
     strategy = solver_strategy(options["strategy"], corrupt_step, corrupt_value)
-    _serve("solver", options, lambda session: Solver(session, _read_offer(options), strategy, states_url))
+    _serve("solver", options, lambda session: Solver(session, _read_offer(session, options), strategy, states_url))
 
 
 @command.command(cls=WorkerCommand)
@@ -304,7 +322,7 @@ def verifier(friend: bytes | None, **options: Any) -> None:
     if (options["strategy"] == "accomplice") != (friend is not None):
         raise click.UsageError("--strategy accomplice and --friend must be used together")
     strategy = verifier_strategy(options["strategy"], friend or b"")
-    _serve("verifier", options, lambda session: Verifier(session, _read_offer(options), strategy))
+    _serve("verifier", options, lambda session: Verifier(session, _read_offer(session, options), strategy))
 
 
 @command.command(cls=WorkerCommand)
@@ -340,7 +358,7 @@ def whistleblower(extra_segments: int, price: int, private_tasks: bool, **option
     from solvent.ml.workers.whistleblower import Whistleblower
 
     terms = extra_segments, price, whistleblower_strategy(options["strategy"]), private_tasks
-    _serve("whistleblower", options, lambda session: Whistleblower(session, *terms, _choose_speed(options)))
+    _serve("whistleblower", options, lambda session: Whistleblower(session, *terms, _choose_speed(session, options)))
 
 
 @command.command()
@@ -431,8 +449,6 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     from solvent.caching import CachingClient
     from solvent.client import Client
     from solvent.ml.adversaries.silence import with_silence
-    from solvent.ml.exact import selftest
-    from solvent.ml.exact.devices import open_backend
     from solvent.ml.workers.common.jobs import ThreadedJobs
     from solvent.ml.workers.common.journal import Journal
     from solvent.ml.workers.common.limits import Limits, default_memory, hold_memory, usable_disk
@@ -447,15 +463,15 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
     journal = Journal(role, options["log_format"] == "json")
     try:
         seed = read_secret(options["suri"], options["password_file"])
-        selftest.check(open_backend("cpu" if options.get("cluster") else options["device"]))
         account = to_ss58(account_of(seed))
         folder = (options["work_dir"] or default_work_dir()) / role / account
+        _test_devices(options, folder)
         folder.mkdir(parents=True, exist_ok=True)
         threads, waking = options["threads"], Waking()
         jobs = ThreadedJobs(_count_jobs(options), journal, waking)
         limits = Limits(options["max_memory"] or default_memory(), usable_disk(folder, options["max_disk"]))
         hold_memory(limits.memory)
-        cluster = open_cluster(options, f"{role}/{account}", journal, jobs.ring)
+        cluster = open_cluster(options, f"{role}/{account}", journal)
         with claim_folder(folder), cluster.running() if cluster else nullcontext():
             client = CachingClient(Client(options["url"]))
             reach = take_reach(options)
@@ -484,6 +500,16 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
         journal.warn("failed", error=f"{type(error).__name__}: {error}")
         sys.exit(1)
     journal.event("stopped")
+
+
+def _test_devices(options: dict[str, Any], folder: Path) -> None:
+    """Run the self-tests. A failed GPU stops only a new worker: one that has had tasks may have to finish some."""
+    from solvent.ml.exact import selftest
+    from solvent.ml.exact.devices import open_backend
+
+    is_new = not options.get("cluster") and not any(folder.glob("?" * 64))
+    for device in {"cpu", *(options["device"].split(",") if is_new else ())}:
+        selftest.check(open_backend(device))
 
 
 def _heed_signals() -> Callable[[], bool]:

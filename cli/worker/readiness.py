@@ -69,7 +69,8 @@ def check_worker(role: str, options: dict[str, Any], folder: Path) -> Iterator[C
     if options.get("cluster"):
         yield from check_cluster(options, f"{role}/check")
     else:
-        yield from _check_computing(options["device"], options["threads"], gas_per_second)
+        for device in options["device"].split(","):
+            yield from _check_computing(device, options["threads"], gas_per_second)
 
 
 def _open_key(suri: str | None, password_file: Path | None) -> tuple[bytes, bytes]:
@@ -223,14 +224,14 @@ def _check_computing(device: str, threads: int, gas_per_second: float) -> Iterat
     from solvent.ml.exact.numpy.backend import NumpyBackend
     from solvent.ml.exact.speed import measure_speed
 
-    name = "card" if device == "cuda" else "kernels"
+    name = "card" if device != "cpu" else "kernels"
     try:
         with warnings.catch_warnings():
             warnings.simplefilter("ignore")
             backend = open_backend(device, threads)
         speed = measure_speed(backend)
     except SolventError as error:
-        advice = "install what is missing, or leave out --device" if device == "cuda" else "reinstall Solvent"
+        advice = "install what is missing, or leave out --device" if device != "cpu" else "reinstall Solvent"
         yield Check(name, str(error), advice)
         return
     if isinstance(backend, NumpyBackend):

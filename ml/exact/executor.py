@@ -26,6 +26,7 @@ import numpy as np
 
 from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import DTYPES, Array, Backend, Placement, copy_array
+from solvent.ml.exact.cuda.driver import CudaError
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.masks import leave_out_masked
@@ -128,6 +129,12 @@ class Executor:
         with self._exclusive():
             return self._resident().state(self._resident().homes, room)
 
+    def plan(self) -> Placement:
+        """Return the memory plan of resident steps, without allocating it."""
+        if self.schedule is not None:
+            return unroll(self.checked, self.schedule, self._instructions).placement
+        return place_compactly(self.checked, leave_out_masked(self.checked, self._instructions))
+
     def release(self) -> None:
         """Free the buffers, and with them the resident state. The next call allocates them again."""
         self._compact = self._open = None
@@ -180,8 +187,7 @@ class Executor:
             unrolled = unroll(self.checked, self.schedule, self._instructions)
             self._compact = _ScheduledRun(self.checked, self.schedule, unrolled, self.backend)
         if self._compact is None:
-            placement = place_compactly(self.checked, leave_out_masked(self.checked, self._instructions))
-            self._compact = _Run(self.checked, placement, self.backend)
+            self._compact = _Run(self.checked, self.plan(), self.backend)
         return self._compact
 
     def _opened(self) -> _Run:
@@ -196,6 +202,9 @@ class Executor:
             raise ExecutorError("this executor is already running in another thread; give each thread its own")
         try:
             yield
+        except CudaError:
+            self.release()  # its memory may be gone, and the backend may have another place for it
+            raise
         finally:
             self._lock.release()
 

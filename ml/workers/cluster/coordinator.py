@@ -23,11 +23,12 @@ import numpy as np
 from distributed import Client, KilledWorker
 
 from solvent.ml.training.replay import Runner, StepRunner
-from solvent.ml.workers.cluster.machine import MEMORY, PLAYERS, Resident, Setup, prepare
+from solvent.ml.workers.cluster.machine import GPU, GPU_MEMORY, MEMORY, PLAYERS, Resident, Setup, prepare
 from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
 from solvent.ml.workers.cluster.segments import SegmentRunner
 from solvent.ml.workers.cluster.storage import Storage, StorageFailed
-from solvent.ml.workers.common.compute import Allocation, Compute, Supply
+from solvent.ml.workers.common.compute import CPU, Allocation, Compute, Executors, NoGpuMemory, Supply
+from solvent.ml.workers.common.gpus import measure_reservation
 from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.learner import Learner
 from solvent.runtime.errors import SolventError
@@ -57,15 +58,14 @@ class Machine(NamedTuple):
 class Cluster(Compute):
     """The machines of the Dask scheduler at ``address``. Mutable: while it is `running`, a thread follows them.
 
-    ``storage`` is for this worker alone. ``changed`` is called when the `supply` may have changed.
+    ``storage`` is for this worker alone.
     """
 
-    def __init__(self, address: str, storage: Storage, journal: Journal, device: str = "cpu", threads: int = 1) -> None:
+    def __init__(self, address: str, storage: Storage, journal: Journal, device: str = CPU, threads: int = 1) -> None:
         super().__init__(device)
         self.address, self.storage, self.journal = address, storage, journal
         self.setup = Setup(version("solvent"), device, threads)
         self.machines: dict[str, Machine] = {}
-        self.changed: Callable[[], None] = lambda: None
         self.changed_at = self._answered_at = time.monotonic()
         self.client: Any = None
         self._speeds: dict[str, float] = {}
@@ -89,7 +89,7 @@ class Cluster(Compute):
         super().hold(tasks)
         self._held = frozenset(tasks)
 
-    def _allocate(self, task: bytes) -> Allocation:
+    def allocate(self, task: bytes) -> Allocation:
         return RemoteAllocation(self, task)
 
     @contextmanager
@@ -186,7 +186,14 @@ class RemoteAllocation(Allocation):
         self._storage = cluster.storage / task.hex()
         self._residents = WeakKeyDictionary[object, tuple[dict[str, float], Any]]()
         """Runner, meter or player -> the resources that were asked for it, and the future of its `Resident`."""
-        self._failure = ""
+        self._gpu_memory, self._complaint = 0, ""
+
+    def reserve(self, executors: Executors) -> None:
+        """Check that some GPU is large enough. Dask sets its memory aside for each computation."""
+        if self._cluster.device != CPU:
+            self._gpu_memory = measure_reservation(executors)
+            if not self._fits({GPU_MEMORY: self._gpu_memory}):
+                raise NoGpuMemory(f"no GPU of the cluster has {self._gpu_memory:,} bytes free", is_lasting=True)
 
     def wrap(self, runner: Runner, checkpoints: Sequence[int]) -> Runner:
         return SegmentRunner(self, cast(StepRunner | Learner, runner), checkpoints)
@@ -195,19 +202,22 @@ class RemoteAllocation(Allocation):
         if inspect.ismethod(function):
             function, arguments = function.__func__, (function.__self__, *arguments)
         try:
-            result = self._submit(function, arguments[0], pack(arguments[1:], self._storage))
+            result, failure = self._submit(function, arguments[0], pack(arguments[1:], self._storage))
             found: T = Unpacker(result, self._storage, self).load()
         except (ClusterFailed, StorageFailed, KilledWorker) as error:
             self._residents.clear()
             self._storage = self._cluster.storage / self._task.hex()  # what it remembers may be gone
-            if self._failure != str(error):
+            if self._complaint != str(error):
                 self._cluster.journal.warn("computing_locally", task=self._task.hex(), reason=str(error))
-            self._failure = str(error)
+            self._complaint = str(error)
             return super().run(function, *arguments)
-        self._failure = ""
+        if failure and not self.failure:
+            self.failure = failure
+            self._cluster.journal.warn("gpu_failed", task=self._task.hex(), error=failure)
+        self._complaint = ""
         return found
 
-    def _submit(self, function: Callable[..., object], subject: object, arguments: Message) -> Message:
+    def _submit(self, function: Callable[..., object], subject: object, arguments: Message) -> tuple[Message, str]:
         """Wait for a call's result. It is submitted again if the scheduler forgets it, or no machine fits any more."""
         cluster, name = self._cluster, f"{function.__name__}-{self._task.hex()[:8]}"
         while not cluster.is_stopped:
@@ -221,7 +231,7 @@ class RemoteAllocation(Allocation):
             asked, resident = self._residents.get(subject, (None, None))
             if asked != resources or resident.client is not client or resident.cancelled():
                 message = pack(subject, self._storage)
-                resident = client.submit(Resident, cluster.setup, self._storage.url, message, **options)
+                resident = client.submit(Resident, cluster.setup, self._task, self._storage.url, message, **options)
                 self._residents[subject] = resources, resident
             future = client.submit(Resident.call, resident, function, arguments, key=f"{name}-{uuid4().hex}", **options)
             done = threading.Event()
@@ -230,14 +240,15 @@ class RemoteAllocation(Allocation):
                 while self._choose_resources() == resources and not cluster.is_stopped:
                     with suppress(TimeoutError):
                         if done.wait(LOOK_SECONDS):
-                            return cast(Message, future.result(SILENCE_SECONDS))
+                            return cast(tuple[Message, str], future.result(SILENCE_SECONDS))
             del self._residents[subject]
         raise SolventError("the worker is stopping")
 
     def _choose_resources(self) -> dict[str, float] | None:
         """Return the Dask resources that a computation asks for; None if no machine has them."""
         wanted = {MEMORY: float(max(self.memory, 1))}
-        return wanted if self._fits(wanted) else None
+        on_gpu = [] if self._cluster.device == CPU else [wanted | {GPU: 1, GPU_MEMORY: max(self._gpu_memory, 1)}]
+        return next(filter(self._fits, (*on_gpu, wanted)), None)
 
     def _fits(self, wanted: dict[str, float]) -> bool:
         machines = self._cluster.machines.values()

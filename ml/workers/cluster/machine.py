@@ -6,7 +6,7 @@ import asyncio
 import threading
 from collections.abc import Callable
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from importlib.metadata import version
 from typing import Any, NamedTuple
 
@@ -16,13 +16,17 @@ from solvent.ml.exact.speed import measure_speed
 from solvent.ml.training.partial_checkpoints import Elsewhere
 from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
 from solvent.ml.workers.cluster.storage import Storage
-from solvent.ml.workers.common.compute import Allocation
+from solvent.ml.workers.common.compute import Compute
+from solvent.ml.workers.common.gpus import Gpus, open_compute
+from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.learner import Learner
 from solvent.resources import count_cores, total_memory
 from solvent.runtime.errors import SolventError
 
 MEMORY = "solvent-memory"
 """The Dask resource for bytes of memory. A machine gets it, and with it work, when it has passed `prepare`."""
+GPU, GPU_MEMORY = "solvent-gpu", "solvent-gpu-memory"
+"""The resources of a machine with a GPU: one computation at a time, and the bytes that were free at its test."""
 PLAYERS = (Defender, Challenger)
 
 
@@ -44,22 +48,40 @@ async def prepare(setup: Setup, url: str, probe: Elsewhere, dask_worker: Any) ->
     :param probe: a tensor that the worker has put into the shared storage at ``url``.
     """
     try:
-        speed = await asyncio.to_thread(_test, setup, url, probe)
+        speed, resources = await asyncio.to_thread(_test, setup, url, probe)
     except SolventError as error:
         return str(error)
     # Dask starts to evict at 70 % of its limit.
-    resources = {MEMORY: (dask_worker.memory_manager.memory_limit or total_memory()) * 2 // 3}
+    resources[MEMORY] = (dask_worker.memory_manager.memory_limit or total_memory()) * 2 // 3
     if missing := {name: value for name, value in resources.items() if name not in dask_worker.state.total_resources}:
         await dask_worker.set_resources(**missing)
+    if GPU in resources:
+        _open(setup.device).changed = partial(_restart_if_lost, _open(setup.device), dask_worker)
     return speed
 
 
-def _test(setup: Setup, url: str, probe: Elsewhere) -> float:
+def _restart_if_lost(compute: Compute, dask_worker: Any) -> None:
+    """Hand this machine's work to others if its GPU is lost, and have its nanny start a new process."""
+    if compute.supply.pause:
+        dask_worker.loop.add_callback(dask_worker.close_gracefully, restart=True, reason="solvent-gpu-lost")
+
+
+@cache
+def _open(device: str) -> Compute:
+    return open_compute(device, Journal("machine"))
+
+
+def _test(setup: Setup, url: str, probe: Elsewhere) -> tuple[float, dict[str, int]]:
     if version("solvent") != setup.release:
         raise MachineUnfit(f"it runs Solvent {version('solvent')}, and the worker {setup.release}: install the same")
     storage = Storage(url)
     storage.put(~storage.get(probe))
-    return _measure(setup)
+    compute = _open(setup.device)
+    if not isinstance(compute, Gpus):
+        return _measure(setup), {}
+    if not compute.backends:
+        raise MachineUnfit(compute.loss)
+    return _measure(setup), {GPU: 1, GPU_MEMORY: compute.backends[setup.device].device.memory().free}
 
 
 @cache
@@ -77,6 +99,7 @@ class Resident:
     """
 
     setup: Setup
+    task: bytes
     url: str
     message: Message
 
@@ -85,10 +108,10 @@ class Resident:
         self._unpacker: Unpacker | None = None
 
     def __reduce__(self) -> tuple[Any, ...]:
-        return Resident, (self.setup, self.url, self.message)
+        return Resident, (self.setup, self.task, self.url, self.message)
 
-    def call(self, function: Callable[..., object], arguments: Message) -> Message:
-        """Return the packed result of ``function(subject, *arguments)``."""
+    def call(self, function: Callable[..., object], arguments: Message) -> tuple[Message, str]:
+        """Return the packed result of ``function(subject, *arguments)``, and why it left the GPU, if it did."""
         with self._lock:
             unpacker = self._unpack()
             given = Unpacker(arguments, self._storage, self._allocation).load()
@@ -99,11 +122,11 @@ class Resident:
                 if not isinstance(self._subject, PLAYERS):  # Dask counts memory only while a task runs
                     for one in (*unpacker.executors, *([self._subject] if isinstance(self._subject, Learner) else ())):
                         one.release()
-            return pack(self._result, self._storage, freezes=True)
+            return pack(self._result, self._storage, freezes=True), self._allocation.failure
 
     def _unpack(self) -> Unpacker:
         if self._unpacker is None:
-            self._storage, self._allocation = Storage(self.url), Allocation(self.setup.device)
+            self._storage, self._allocation = Storage(self.url), _open(self.setup.device).allocate(self.task)
             unpacker = Unpacker(self.message, self._storage, self._allocation, min(self.setup.threads, count_cores()))
             self._subject, self._unpacker = unpacker.load(), unpacker
         return self._unpacker

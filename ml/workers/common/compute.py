@@ -17,6 +17,7 @@ from solvent.ml.training.replay import Runner
 from solvent.ml.workers.common.limits import TaskRefused
 
 T = TypeVar("T")
+CPU = "cpu"
 Executors = Callable[[], Iterable[Executor]]
 """Returns the executors that a task needs for training or replaying."""
 
@@ -47,8 +48,10 @@ class Supply(NamedTuple):
 class Allocation:
     """One task's place to compute. Mutable."""
 
-    def __init__(self, device: str = "cpu") -> None:
+    def __init__(self, device: str = CPU) -> None:
         self.device = device
+        self.failure = ""
+        """Why the task has left its GPU, if it has."""
         self.memory = 0
         """The most bytes that one of the task's computations takes."""
 
@@ -58,6 +61,9 @@ class Allocation:
 
     def reserve(self, executors: Executors) -> None:
         """Set GPU memory aside before the task is accepted. Raises `NoGpuMemory`."""
+
+    def unreserve(self) -> None:
+        """Free the reserved GPU memory for PyTorch, which has an allocator of its own."""
 
     def run(self, function: Callable[..., T], *arguments: Any) -> T:
         """Call a function of a runner, or a method of a meter, ruler or dispute player.
@@ -78,8 +84,10 @@ class Allocation:
 class Compute:
     """A worker's hardware, and its tasks' allocations. Mutable; any thread may use it."""
 
-    def __init__(self, device: str = "cpu") -> None:
+    def __init__(self, device: str = CPU) -> None:
         self.device = device
+        self.changed: Callable[[], None] = lambda: None
+        """Called when the `supply` may have changed."""
         self._allocations: dict[bytes, Allocation] = {}
 
     @property
@@ -88,12 +96,13 @@ class Compute:
 
     def allocation(self, task: bytes) -> Allocation:
         """Return a task's allocation, which is made on first use."""
-        return self._allocations.get(task) or self._allocations.setdefault(task, self._allocate(task))
+        return self._allocations.get(task) or self._allocations.setdefault(task, self.allocate(task))
 
     def hold(self, tasks: Collection[bytes]) -> None:
         """Keep the allocations of these tasks, and release all others."""
         for task in [task for task in list(self._allocations) if task not in tasks]:
             del self._allocations[task]
 
-    def _allocate(self, task: bytes) -> Allocation:
+    def allocate(self, task: bytes) -> Allocation:
+        """Make an allocation that only the caller keeps."""
         return Allocation(self.device)

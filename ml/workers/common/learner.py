@@ -28,6 +28,7 @@ class Learner:
         from solvent.ml.tolerant.runner import TorchRunner
 
         self.release()
+        self.allocation.unreserve()
         self._runner: Runner = TorchRunner(self.checked, self.job, self.inputs, self.precision, self.allocation.device)
         self._runner.load(state)
 

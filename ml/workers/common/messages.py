@@ -19,6 +19,8 @@ SENTENCES = {
     "terms_stated": "Published the terms. Maximum stake per job: {max_stake}. Private tasks: {private}.",
     "rules_declared": "Declared support for runtime version {version}.",
     "ask_paused": "Taking no new jobs: {reason}",
+    "gpu_failed": "Task {task} continues on the CPU, with the same bits: {error}",
+    "gpu_lost": "Cannot use {device} until its process restarts: {error}",
     "cluster_changed": "Usable machines in the cluster: {machines}.",
     "machine_unusable": "Cannot use the machine {machine}: {reason}",
     "computing_locally": "Computing task {task} in this process: {reason}",

@@ -23,7 +23,8 @@ from solvent.errors import WouldFail
 from solvent.keys import account_of
 from solvent.ml.workers.common.compute import Compute
 from solvent.ml.workers.common.figures import Figures, Unseen
-from solvent.ml.workers.common.jobs import Jobs
+from solvent.ml.workers.common.gpus import open_compute
+from solvent.ml.workers.common.jobs import Jobs, ThreadedJobs
 from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.limits import UNLIKELY_REACHED, Limits, Room
 from solvent.ml.workers.common.waking import News, Waking
@@ -115,7 +116,10 @@ class Session:
     @cached_property
     def compute(self) -> Compute:
         """The hardware on which this worker's tasks compute."""
-        return self.cluster or Compute(self.device)
+        compute = self.cluster or open_compute(self.device, self.journal)
+        if isinstance(self.jobs, ThreadedJobs):
+            compute.changed = self.jobs.ring
+        return compute
 
     def hold(self, names: Collection[bytes]) -> None:
         """Keep the memory, disk and allocations of these tasks, and release those of all others."""

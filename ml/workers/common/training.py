@@ -101,7 +101,9 @@ def initial_state(materials: Materials) -> Tensors:
     if materials.init_program is None:
         return start
     room = keep_unchanged(materials.init_program, start, 1)
-    return replay(materials.initializer, segment_job(materials.spec, (), 0), start, room)
+    state = replay(materials.initializer, segment_job(materials.spec, (), 0), start, room)
+    materials.initializer.executor.release()
+    return state
 
 
 def loss_of(metrics: dict[str, np.ndarray]) -> float:

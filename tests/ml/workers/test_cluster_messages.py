@@ -41,9 +41,9 @@ def test_a_runner_that_dask_moves_gives_the_same_bits(tmp_path: Path, recomputes
     runner, storage = StepRunner(TINY.program, JOB, TINY.inputs, executor=executor), Storage(str(tmp_path))
     start = start_state()
     expected = compute_state_root(replay(runner, JOB, start))
-    resident = Resident(Setup("", "cpu", 1), storage.url, pack(runner, storage))
+    resident = Resident(Setup("", "cpu", 1), b"task", storage.url, pack(runner, storage))
     for _ in range(2):
-        result = resident.call(train_steps, pack((start, range(4)), storage))
+        result, _ = resident.call(train_steps, pack((start, range(4)), storage))
         state, metrics = Unpacker(result, Storage(storage.url), Allocation()).load()
         assert (compute_state_root(state), len(metrics)) == (expected, 4)
         resident = pickle.loads(pickle.dumps(resident))

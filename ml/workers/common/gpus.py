@@ -1,0 +1,153 @@
+"""A worker's GPUs, and the fallback to the CPU that keeps their failures from costing a stake.
+
+A task's GPU memory is reserved before the task is accepted. If a computation does not fit after all, as a dispute may
+not, or if the GPU's context is lost, the task continues on the CPU with the same bits. The worker then takes no new
+tasks until that one has ended, nor once all its GPUs are lost: a lost context stays lost until the process restarts.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Sequence
+from typing import TypeVar, cast
+
+from solvent.ml.exact import selftest
+from solvent.ml.exact.backend import Backend, Machine, Placement
+from solvent.ml.exact.cuda.compiler import CudaCompilerError
+from solvent.ml.exact.cuda.driver import CudaContextLost, CudaError, CudaOutOfMemory
+from solvent.ml.exact.cuda.machine import CudaBackend, required_bytes
+from solvent.ml.exact.devices import open_backend
+from solvent.ml.workers.common.compute import CPU, Allocation, Compute, Executors, NoGpuMemory, Supply
+from solvent.ml.workers.common.journal import Journal
+from solvent.runtime.errors import SolventError
+from solvent.runtime.vm.types import TensorType
+
+T = TypeVar("T")
+GPU_ERRORS = (CudaError, CudaCompilerError)
+ATTEMPTS = 8
+"""Each executor that a task has on a failed GPU fails once, and a task has fewer than this."""
+
+
+def open_compute(device: str, journal: Journal) -> Compute:
+    """Open ``cpu``, or GPUs such as ``cuda`` or ``cuda:0,cuda:2``."""
+    return Compute() if device == CPU else Gpus(device, journal)
+
+
+def measure_reservation(executors: Executors) -> int:
+    """Return the bytes of GPU memory in which a task's executors train or replay."""
+    return sum(required_bytes(executor.plan()) for executor in executors())
+
+
+class Gpus(Compute):
+    """The GPUs of one process, each of which runs the self-test first. Mutable; any thread may use it."""
+
+    def __init__(self, device: str, journal: Journal) -> None:
+        super().__init__(device)
+        self.journal = journal
+        self.backends: dict[str, CudaBackend] = {}
+        """The usable GPUs."""
+        self.loss = ""
+        """Why the last GPU to become unusable did."""
+        for name in device.split(","):
+            try:
+                selftest.check(backend := open_backend(name))
+                self.backends[name] = cast(CudaBackend, backend)
+            except SolventError as error:
+                self.lose(name, error)
+
+    @property
+    def supply(self) -> Supply:
+        if not self.backends:
+            return Supply(pause=f"no GPU is usable ({self.loss}); open tasks use the CPU. Restart the worker")
+        for task, one in list(self._allocations.items()):
+            if one.failure:
+                return Supply(pause=f"task {task.hex()[:12]} uses the CPU until it ends: {one.failure}")
+        return Supply()
+
+    def rank(self, asking: Allocation | None = None) -> list[tuple[str, CudaBackend, int]]:
+        """List the usable GPUs with the number of other tasks that each has, fewest first."""
+        counts = Counter(one.device for one in list(self._allocations.values()) if one is not asking)
+        found = [(name, backend, counts[name]) for name, backend in list(self.backends.items())]
+        return sorted(found, key=lambda gpu: gpu[2])
+
+    def lose(self, name: str, error: Exception) -> None:
+        """Stop using a GPU."""
+        self.loss = str(error)
+        self.backends.pop(name, None)
+        self.journal.warn("gpu_lost", device=name, error=self.loss)
+        self.changed()
+
+    def allocate(self, task: bytes) -> Allocation:
+        return GpuAllocation(self, task)
+
+
+class GpuAllocation(Allocation):
+    """A task on one GPU, or on the CPU once that has failed. Mutable."""
+
+    def __init__(self, gpus: Gpus, task: bytes) -> None:
+        self.gpu: CudaBackend | None
+        device, self.gpu, _ = next(iter(gpus.rank()), (CPU, None, 0))
+        super().__init__(device)
+        self._gpus, self._task, self._is_reserved = gpus, task, False
+
+    def backend(self, threads: int) -> Backend:
+        return _Fallback(self, open_backend(CPU, threads))
+
+    def reserve(self, executors: Executors) -> None:
+        if self._is_reserved:
+            return
+        size, refusals, is_lasting = measure_reservation(executors), [], True
+        for name, backend, others in self._gpus.rank(self):
+            try:
+                self.device, self.gpu, self._is_reserved = name, backend.reserve(size), True
+                return
+            except CudaOutOfMemory as error:
+                refusals.append(str(error))
+                is_lasting = is_lasting and not others
+            except CudaError as error:
+                self._gpus.lose(name, error)
+        raise NoGpuMemory("; ".join(refusals) or f"no GPU is usable: {self._gpus.loss}", is_lasting)
+
+    def unreserve(self) -> None:
+        if self.gpu is not None:
+            self.gpu.release()
+
+    def retry(self, work: Callable[[], T]) -> T:
+        for _ in range(ATTEMPTS):
+            try:
+                return work()
+            except GPU_ERRORS as error:
+                self.note_failure(error)
+                self.device, self.gpu = CPU, None
+        return work()
+
+    def note_failure(self, error: Exception) -> None:
+        """Log the task's first GPU failure, which pauses the ask, and give up a GPU whose context is lost."""
+        if isinstance(error, CudaContextLost):
+            if self.device in self._gpus.backends:
+                self._gpus.lose(self.device, error)
+            self.device, self.gpu = CPU, None
+        if not self.failure:
+            self.failure = str(error)
+            self._gpus.journal.warn("gpu_failed", task=self._task.hex(), error=self.failure)
+            self._gpus.changed()
+
+
+class _Fallback:
+    """A backend that opens a machine on its task's GPU if that works, and otherwise on the CPU."""
+
+    def __init__(self, allocation: GpuAllocation, cpu: Backend) -> None:
+        selftest.check(cpu)
+        self._allocation, self._cpu = allocation, cpu
+
+    @property
+    def name(self) -> str:
+        return (self._allocation.gpu or self._cpu).name
+
+    def open(self, placement: Placement, types: Sequence[TensorType]) -> Machine:
+        if (gpu := self._allocation.gpu) is not None:
+            try:
+                return gpu.open(placement, types)
+            except GPU_ERRORS as error:
+                self._allocation.note_failure(error)
+        return self._cpu.open(placement, types)

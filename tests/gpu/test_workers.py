@@ -1,0 +1,214 @@
+"""An honest worker whose GPU is too small, or fails, keeps its stake."""
+
+from __future__ import annotations
+
+import asyncio
+from dataclasses import replace
+from functools import cache
+from importlib.metadata import version
+from pathlib import Path
+from typing import Any
+from unittest.mock import ANY, AsyncMock, Mock, patch
+
+import numpy as np
+import pytest
+from click.testing import CliRunner
+
+from solvent.cli.worker import main as command
+from solvent.ml.exact import selftest
+from solvent.ml.exact.backend import KernelMismatch
+from solvent.ml.exact.executor import Executor
+from solvent.ml.training.replay import StepRunner, replay
+from solvent.ml.workers.cluster import machine
+from solvent.ml.workers.cluster.messages import pack
+from solvent.ml.workers.cluster.storage import Storage
+from solvent.ml.workers.common.gpus import measure_reservation
+from solvent.ml.workers.registration import Offer
+from solvent.ml.workers.solver import Solver
+from solvent.ml.workers.verifier import Verifier
+from solvent.runtime.pallets import disputes, workers
+from solvent.runtime.pallets.tasks import segment_job
+from tests.gpu.stand_in import StandIn
+from tests.scenarios.market import BOND, Market
+from tests.scenarios.tiny import STEPS, tiny_task
+from tests.support.chain import account
+
+SOLVER = account("//Solver1")
+
+
+@pytest.fixture
+def market(tmp_path: Path, gpu: StandIn) -> Market:
+    return Market(tmp_path)
+
+
+def training_bytes() -> int:
+    return measure_reservation(lambda: map(Executor, (tiny_task().program, tiny_task().init_program)))
+
+
+def join(market: Market, device: str = "cuda", name: str = "//Solver1", kind: Any = Solver) -> Any:
+    session = replace(market.session(name, kind.__name__.lower()), device=device)
+    return market._join(name, kind(session, Offer(10, BOND)))
+
+
+def capacity(market: Market) -> int:
+    return int(market.chain.read(workers.WORKERS, (SOLVER, workers.SOLVER)).capacity)
+
+
+def said(worker: Solver, event: str) -> list[dict[str, Any]]:
+    return [fields for name, fields in worker.session.journal.recent if name == event]
+
+
+def assert_whole(market: Market) -> None:
+    record = market.chain.read(workers.WORKERS, (SOLVER, workers.SOLVER))
+    assert (record.bond, record.slashed) == (BOND, 0)
+
+
+def win_a_dispute(market: Market) -> bytes:
+    market.verifier("//Mallory", "accuse")
+    name = market.submit(tiny_task())
+    market.run(lambda: bool(market.task(name).slashes))
+    assert market.dispute().status == disputes.DEFENDER_WON
+    market.verifier("//Verifier1")
+    return name
+
+
+def test_with_room_for_all_a_false_accusation_is_refuted_on_the_gpu(market: Market, gpu: StandIn) -> None:
+    solver = join(market)
+    name = win_a_dispute(market)
+    assert market.run_until(name, "settled").solver == SOLVER
+    assert_whole(market)
+    assert gpu.graph_launches > STEPS
+    assert not said(solver, "gpu_failed")
+
+
+def test_with_room_only_to_train_a_false_accusation_is_refuted_on_the_cpu(market: Market, gpu: StandIn) -> None:
+    gpu.set_memory(training_bytes())
+    solver = join(market)
+    name = win_a_dispute(market)
+    assert gpu.graph_launches > STEPS
+    assert "cannot allocate" in said(solver, "gpu_failed")[0]["error"]
+    assert capacity(market) == 0
+    assert "uses the CPU" in said(solver, "ask_paused")[0]["reason"]
+    assert market.run_until(name, "settled").solver == SOLVER
+    market.run(lambda: bool(said(solver, "ask_resumed")), 5)
+    assert capacity(market) == 4
+    assert_whole(market)
+
+
+def test_a_task_that_the_gpu_cannot_train_is_declined(market: Market, gpu: StandIn) -> None:
+    gpu.set_memory(training_bytes() // 2)
+    solver = join(market)
+    market.verifier("//Verifier1")
+    name = market.submit(tiny_task())
+    market.run(lambda: bool(said(solver, "declined")))
+    assert "NoGpuMemory" in said(solver, "declined")[0]["reason"]
+    market.solver("//Solver2")
+    assert not market.run_until(name, "settled").slashes
+    assert not said(solver, "accepted")
+    assert_whole(market)
+
+
+def test_a_context_that_is_lost_before_a_task_comes_pauses_the_ask(market: Market, gpu: StandIn) -> None:
+    solver = join(market)
+    market.verifier("//Verifier1")
+    gpu.lose_context(error=214)
+    name = market.submit(tiny_task())
+    market.run(lambda: bool(said(solver, "declined")))
+    market.solver("//Solver2")
+    assert not market.run_until(name, "settled").slashes
+    assert (capacity(market), len(said(solver, "gpu_lost"))) == (0, 1)
+    assert_whole(market)
+
+
+def test_a_context_that_is_lost_in_training_leaves_the_rest_to_the_cpu(
+    market: Market, gpu: StandIn, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    advance = StepRunner.advance
+
+    def failing(runner: StepRunner, number: int) -> Any:
+        if number == 6:
+            gpu.lose_context()
+        return advance(runner, number)
+
+    monkeypatch.setattr(StepRunner, "advance", failing)
+    solver = join(market)
+    name = win_a_dispute(market)
+    assert market.run_until(name, "settled").solver == SOLVER
+    assert [one["step"] for one in said(solver, "resumed")] == [4]
+    solver.turn()
+    assert capacity(market) == 0
+    assert "Restart the worker" in said(solver, "ask_paused")[0]["reason"]
+    assert_whole(market)
+
+
+def test_a_verifier_whose_context_is_lost_after_it_accepted_replays_on_the_cpu(market: Market, gpu: StandIn) -> None:
+    verifier = join(market, name="//Verifier1", kind=Verifier)
+    market.solver("//Solver1")
+    name = market.submit(tiny_task())
+    market.run(lambda: bool(said(verifier, "audit_accepted")))
+    assert gpu.used() == training_bytes()
+    gpu.lose_context()
+    assert not market.run_until(name, "settled").slashes
+    assert said(verifier, "gpu_failed")
+
+
+def test_tasks_are_spread_over_the_gpus_and_their_memory_is_held_from_acceptance(market: Market, gpu: StandIn) -> None:
+    solver = join(market, "cuda:0,cuda:1")
+    market.verifier("//Verifier1")
+    names = [market.submit(tiny_task(salt)) for salt in range(2)]
+    market.run(lambda: len(said(solver, "accepted")) == 2)
+    assert [gpu.used(0), gpu.used(1)] == [training_bytes()] * 2
+    gpu.lose_context(0)
+    market.run(lambda: all(market.task(name).status == "settled" for name in names))
+    market.run(lambda: capacity(market) == 4 and len(said(solver, "task_over")) == 2, 5)
+    assert gpu.used(1) == 0
+    assert_whole(market)
+
+
+def test_a_gpu_that_fails_the_self_test_stops_only_a_new_worker(
+    market: Market, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    check = selftest.check
+
+    def failing(backend: Any) -> None:
+        if backend.name.startswith("cuda:1"):
+            raise KernelMismatch("not bit-exact")
+        check(backend)
+
+    monkeypatch.setattr(selftest, "check", failing)
+    options, folder = {"device": "cuda:0,cuda:1"}, tmp_path / "work"
+    with pytest.raises(KernelMismatch):
+        command._test_devices(options, folder)
+    (folder / bytes(32).hex()).mkdir(parents=True)
+    command._test_devices(options, folder)
+    solver = join(market, "cuda:1")
+    assert (capacity(market), said(solver, "gpu_lost")) == (0, [{"device": "cuda:1", "error": "not bit-exact"}])
+
+
+def test_the_option_names_gpus_and_each_gets_one_job() -> None:
+    options = command.solver.make_context("solver", ["--suri", "//Solver", "--device", "cuda:2,cuda:00,cuda:2"]).params
+    assert (options["device"], command._count_jobs(options)) == ("cuda:2,cuda:0", 2)
+    refused = CliRunner().invoke(command.command, ["solver", "--suri", "//Solver", "--device", "cuda:0,cpu"])
+    assert "or GPUs such as" in refused.output
+
+
+def test_a_machine_of_a_cluster_declares_its_gpu_and_restarts_when_that_is_lost(gpu: StandIn, tmp_path: Path) -> None:
+    storage, dask_worker, tiny = Storage(str(tmp_path)), AsyncMock(), tiny_task()
+    dask_worker.memory_manager.memory_limit, dask_worker.state.total_resources, dask_worker.loop = 300, {}, Mock()
+    setup, job = machine.Setup(version("solvent"), "cuda", 1), segment_job(tiny.spec, (), 0)
+    runner = StepRunner(tiny.init_program, job, tiny.inputs)
+    with (
+        patch.object(machine, "_measure", lambda _: 1.0),
+        patch.object(machine, "_open", cache(machine._open.__wrapped__)),
+    ):
+        assert asyncio.run(machine.prepare(setup, storage.url, storage.put(np.zeros(4, "u1")), dask_worker)) == 1.0
+        declared = {machine.MEMORY: 200, machine.GPU: 1, machine.GPU_MEMORY: 2**30}
+        dask_worker.set_resources.assert_awaited_once_with(**declared)
+        resident, arguments = machine.Resident(setup, b"", storage.url, pack(runner, storage)), pack((job, {}), storage)
+        on_gpu, failure = resident.call(replay, arguments)
+        assert (failure, gpu.graph_launches, gpu.used()) == ("", 1, 0)
+        gpu.lose_context()
+        on_cpu, failure = resident.call(replay, arguments)
+    assert failure
+    assert on_cpu.tensors == on_gpu.tensors
+    dask_worker.loop.add_callback.assert_called_with(dask_worker.close_gracefully, restart=True, reason=ANY)
