@@ -83,7 +83,7 @@ def s3() -> Iterator[str]:
     server = ThreadedMotoServer(ip_address="127.0.0.1", port=0, verbose=False)
     server.start()
     endpoint = "http://{}:{}".format(*server.get_host_and_port())
-    httpx.put(f"{endpoint}/states", trust_env=False).raise_for_status()
+    httpx.put(f"{endpoint}/states", trust_env=False, timeout=120).raise_for_status()
     settings = {"ENDPOINT_URL": endpoint, "ACCESS_KEY_ID": "test", "SECRET_ACCESS_KEY": "test"}
     with pytest.MonkeyPatch.context() as patches:
         for name, value in (settings | {"EC2_METADATA_DISABLED": "true", "CONFIG_FILE": os.devnull}).items():

@@ -221,19 +221,19 @@ class RemoteAllocation(Allocation):
         """Wait for a call's result. It is submitted again if the scheduler forgets it, or no machine fits any more."""
         cluster, name = self._cluster, f"{function.__name__}-{self._task.hex()[:8]}"
         while not cluster.is_stopped:
-            client, resources = cluster.client, self._choose_resources()
-            if resources is None or client.status != "running":
+            dask, resources = cluster.client, self._choose_resources()
+            if resources is None or dask.status != "running":
                 if time.monotonic() > cluster.changed_at + GRACE_SECONDS:
                     raise ClusterFailed(cluster.supply.pause or f"no machine with {self.memory:,} bytes is connected")
                 time.sleep(LOOK_SECONDS)
                 continue
             options = {"resources": resources, "priority": int(isinstance(subject, PLAYERS)), "pure": False}
             asked, resident = self._residents.get(subject, (None, None))
-            if asked != resources or resident.client is not client or resident.cancelled():
+            if asked != resources or resident.client is not dask or resident.cancelled():
                 message = pack(subject, self._storage)
-                resident = client.submit(Resident, cluster.setup, self._task, self._storage.url, message, **options)
+                resident = dask.submit(Resident, cluster.setup, self._task, self._storage.url, message, **options)
                 self._residents[subject] = resources, resident
-            future = client.submit(Resident.call, resident, function, arguments, key=f"{name}-{uuid4().hex}", **options)
+            future = dask.submit(Resident.call, resident, function, arguments, key=f"{name}-{uuid4().hex}", **options)
             done = threading.Event()
             future.add_done_callback(lambda _, done=done: done.set())
             with suppress(CancelledError):
