@@ -35,9 +35,11 @@ from solvent.ml.capture.trace.float32_models import as_float32
 from solvent.ml.capture.trace.objective import ObjectiveError, find_objective
 from solvent.ml.capture.trace.step_arguments import find_parts
 from solvent.ml.capture.trace.wrappers import seeing_through, unwrap
+from solvent.ml.capture.validate.as_given import AsGiven
 from solvent.ml.capture.validate.coercion import fit_data, types_of
 from solvent.ml.capture.validate.comparison import Compared, compare_training, comparing_once
 from solvent.ml.capture.validate.model_checks import describe_dropped, find_surprises, validate_built
+from solvent.ml.capture.validate.own_loop import compare_recording
 from solvent.ml.capture.validate.samples import check_samples
 from solvent.ml.capture.validate.short_batches import describe_shorter, list_shorter
 from solvent.ml.progress import stage
@@ -116,7 +118,12 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
         if config.compare and has_weights:
             compare = partial(capture.compare, captured, training, train, halves)
             compared = comparing_once(record, scalars, start, config.source_file, compare)
-        notes = [batches, *find_surprises(training, train), capture.dropped, compared.note]
+        notes = [
+            batches,
+            *find_surprises(training, train, config.arrangement and config.arrangement.recording),
+            capture.dropped,
+            compared.note,
+        ]
     notes += [seen.note, STAY_HALF if halves else "", *(rest.note for rest in capture.local[-1:])]
     with stage("writing the compiled task"):
         record = save_format(folder, record, describe_format(training.model, captured.model_tensors.values()))
@@ -168,7 +175,7 @@ class _Capture:
             training = begin(train)
             objective = training.objective
             train, test = train.select(objective.fields), test.select(objective.fields)
-            self.dropped = describe_dropped(config.train, objective.fields)
+            self.dropped = describe_dropped(config, objective.fields)
             self.takes_samples = self.has_weights and check_samples(training, train, self.batch_size)
         if config.features is not None:
             self.local.append(keep_at_home(model, loss, objective, (train, test), config.features))
@@ -231,7 +238,7 @@ class _Capture:
         validate_built(trainer.parts)
         parts = find_parts(trainer.parts, step, list(config.train.fields), config.preprocess, types_of(config.train))
         train, test = config.train.select(parts.fields), config.test.select(parts.fields)
-        self.dropped = describe_dropped(config.train, parts.fields)
+        self.dropped = describe_dropped(config, parts.fields)
         first = {name: array[: self.batch_size] for name, array in train.fields.items()}
         with stage("checking the samples"):
             try:
@@ -264,9 +271,19 @@ class _Capture:
         return training, replace(split, evaluation=evaluation), train, test
 
     def compare(self, captured: CapturedTask, training: Trainable, train: Dataset, halves: Halves) -> Compared:
+        """Compare the program with the user's own loop, or else on single batches of the stored samples."""
+        if self.config.arrangement is None or isinstance(self.config.trainer, CustomStep):
+            return self._compare_batches(captured, training, train, halves)
+        own = compare_recording(self.config, captured, training, train, halves)
+        if own.steps:
+            return own
+        stored = self._compare_batches(captured, training, train, halves)
+        return Compared(stored.steps, f"{own.note} {stored.note}".strip())
+
+    def _compare_batches(self, captured: CapturedTask, training: Trainable, train: Dataset, halves: Halves) -> Compared:
         """Compare the program with PyTorch, or the same model's program for a shorter batch if memory requires it."""
         shorter = list_shorter(check_program(captured.train), train, self.batch_size) if self.takes_samples else ()
-        note = ""
+        note, given = "", AsGiven.of(self.config, training)
         for rows, short in shorter:
             again = _Capture(self.config, rows, NO_EVALUATION)
             with suppress(UnsupportedOperator, ObjectiveError), stage("tracing a shorter batch"):  # or it needs all
@@ -276,9 +293,10 @@ class _Capture:
                     captured = again._trace_loop(cast(Loop, training), short)
                 captured = with_quick_gelu(captured) if self.config.quick_gelu else captured
                 note, train = describe_shorter(rows, short, self.batch_size, train), short
+                given = given and given.cut_to(short)
                 break
         captured = replace(captured, scalars=without_accumulation(captured.scalar_names, captured.scalars))
-        steps = compare_training(captured, training, train, halves)
+        steps = compare_training(captured, training, train, halves, given)
         return Compared(steps, note if steps else NOT_COMPARED)
 
     def _trace_loop(self, loop: Loop, train: Dataset) -> CapturedTask:

@@ -52,6 +52,15 @@ class CustomStep:
     parts: Any
 
 
+@dataclass(frozen=True)
+class Given:
+    """The user's training ``data`` as it was passed, and of a recorded loader also its ``seed`` and the ``loss``."""
+
+    data: Any = None
+    seed: int = 0
+    loss: Loss | None = None
+
+
 @dataclass(frozen=True, kw_only=True)
 class TrainingConfig:
     """The model, data and length of a training. Raises `TaskFileError` if the values are inconsistent.
@@ -89,6 +98,8 @@ class TrainingConfig:
     quick_gelu: bool = False
     compare: bool = True
     """Whether a few steps of the program are compared with PyTorch."""
+    given: Given | None = None
+    """What the comparison reads by itself, instead of ``train``."""
     source_file: str | None = None
     """The file with the user's code. While it is unchanged, the comparison with PyTorch is not repeated."""
 

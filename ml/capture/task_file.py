@@ -19,6 +19,7 @@ from solvent.ml.capture.config import (
     DEFAULT_BATCH_SIZE,
     DEFAULT_STEPS,
     CustomStep,
+    Given,
     Supervised,
     TrainingConfig,
     validate_sizes,
@@ -36,7 +37,7 @@ from solvent.ml.capture.trace.step_arguments import find_all
 from solvent.ml.capture.trace.wrappers import seeing_through, unwrap, widen
 from solvent.ml.capture.validate.model_checks import _has_weights, validate_built
 from solvent.ml.progress import stage
-from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data
+from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data, split_source
 
 RECORDING_SEED = 0
 """The seed under which a task file's loader is recorded, so that the file always compiles to the same task."""
@@ -112,7 +113,8 @@ def from_settings(
             steps = steps or (epochs or 0) * epoch
             validate_sizes(steps, batch_size, len(train))  # before a large model is built
             train = train if "DATA" in names else replace(train, note=NO_DATA)
-            configure = partial(TrainingConfig, train=train, test=test, steps=steps, batch_size=batch_size)
+            given = Given(split_source(source)[0])
+            configure = partial(TrainingConfig, train=train, test=test, steps=steps, batch_size=batch_size, given=given)
     interval = read_interval(names, steps, epoch)
     with stage("building the model"), seeing_through(), leaving_room():
         built = run_build(names["build"])

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -22,8 +22,11 @@ from solvent.ml.training.large_arrays import GrowingArray
 
 ALIGNMENT = 16
 """The multiple of bytes at which each recorded array starts."""
-OwnLoop = Callable[[int, Callable[[float], None]], None]
-"""Trains the model for so many updates in the user's own loop, and calls the function with the loss after each."""
+OwnLoop = Callable[[int, Callable[[float], None], Callable[[], AbstractContextManager[None]]], None]
+"""Trains the model for so many updates in the user's own loop, and calls the first function with the loss after each.
+
+It computes the loss of each micro-batch within a context from the second function, and everything else outside.
+"""
 
 
 @dataclass(frozen=True, slots=True)

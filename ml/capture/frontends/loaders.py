@@ -13,7 +13,7 @@ from torch.utils.data import DataLoader
 from solvent.ml.capture.batches.arrangement import Arrangement, BatchObjective, Fields, count_rows
 from solvent.ml.capture.batches.arranging import arrange, arrange_unchecked
 from solvent.ml.capture.batches.packing import without_cache
-from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, CustomStep, Supervised, TrainingConfig, validate_sizes
+from solvent.ml.capture.config import DEFAULT_BATCH_SIZE, CustomStep, Given, Supervised, TrainingConfig, validate_sizes
 from solvent.ml.capture.trace.eager import Training, as_tensors
 from solvent.ml.capture.trace.objective import Preprocess, find_objective
 from solvent.ml.capture.trace.wrappers import unwrap
@@ -34,6 +34,7 @@ class Recorded:
     recording: Recording
     epoch: int
     held_out: Recording | Dataset | None
+    given: Given
 
     @property
     def steps(self) -> int:
@@ -46,7 +47,7 @@ class Recorded:
 
     def configure(self, trainer: Supervised | CustomStep, **settings: Any) -> TrainingConfig:
         """Return the training on these batches. ``settings`` are further fields of `TrainingConfig`."""
-        test = self.held_out
+        test, given = self.held_out, replace(self.given, loss=getattr(trainer, "loss", None))
         held_out = (
             [one.fields for one in test.batches] if isinstance(test, Recording) else [test.fields] if test else []
         )
@@ -65,7 +66,7 @@ class Recorded:
         train, test = agreeing(arranged.data, _as_test(arranged, held_out))
         return TrainingConfig(
             trainer=trainer, train=train, test=test, steps=self.steps, batch_size=arranged.batch_size,
-            arrangement=arranged, **settings,
+            arrangement=arranged, given=given, **settings,
         )  # fmt: skip
 
 
@@ -87,12 +88,13 @@ def record_source(
             f"the batch size is set to {batch_size}, but the loader's sampler makes batches of {rows}: set it there"
         )
     if isinstance(test, DataLoader):
-        return Recorded(recording, epoch, record_loader(test, seed, None, 1)[0])
+        return Recorded(recording, epoch, record_loader(test, seed, None, 1)[0], Given(loader, seed))
     with seeded(seed):
         return Recorded(
             recording,
             epoch,
             as_dataset(test) if test is not None and not (isinstance(test, dict) and not test) else None,
+            Given(loader, seed),
         )
 
 

@@ -145,9 +145,13 @@ class Training(Trainable):
         with HandedDraws(draws):
             return self.objective.compute(self.model, as_tensors(batch))
 
-    def step(self, number: int, batch: Batch, draws: Draws, roundings: int = 0) -> float:
+    def place(self, number: int) -> None:
+        """Set the optimizer to update ``number`` of its schedule."""
         rates, momenta = self.rates and self.rates[number], self.momenta and self.momenta[number]
         place_in_schedule(self.optimizer, number, rates, momenta)
+
+    def step(self, number: int, batch: Batch, draws: Draws, roundings: int = 0) -> float:
+        self.place(number)
         self.optimizer.zero_grad()
         before = nudge(self.model, roundings, number)
         value = self.compute_loss(batch, draws)
@@ -195,7 +199,10 @@ class HandedDraws(TorchDispatchMode):
         result = func(*args, **(kwargs or {}))
         if torch.Tag.nondeterministic_seeded not in func.tags or not isinstance(result, Tensor):
             return result
-        name = func._schema.name.removeprefix("aten::").rstrip("_")
+        return self.hand(func._schema.name.removeprefix("aten::").rstrip("_"), func, args, kwargs, result)
+
+    def hand(self, name: str, func: Any, args: Any, kwargs: Any, result: Tensor) -> Tensor:
+        """Overwrite the result of the random call ``name`` with what the next numbers give."""
         if name in ("_standard_gamma", "_sample_dirichlet") and len(self.draws) > 1:
             normals, uniforms = (torch.from_numpy(one) for one in (normal_of(self.draws.pop(0)), self.draws.pop(0)))
             drawn = gamma_of(args[0], normals, uniforms)

@@ -1,6 +1,7 @@
 """Comparison of the captured program with PyTorch.
 
-Both run a few steps from the same weights, with the same batches and random numbers. To calibrate rounding noise,
+Both run a few steps from the same weights, with the same batches and random numbers. PyTorch's side is the user's
+model on the user's data (`as_given`), or for a recording the user's own loop (`own_loop`). To calibrate rounding noise,
 PyTorch trains again with gradients from weights perturbed by one rounding error. The program may differ by `MARGIN`
 times the resulting drift.
 
@@ -20,9 +21,11 @@ import math
 import os
 import sys
 import warnings
-from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field
+from dataclasses import replace as replace_fields
+from functools import cache, partial
 from itertools import islice
 from pathlib import Path
 from typing import NamedTuple
@@ -33,14 +36,16 @@ from torch import Tensor
 
 from solvent.half_names import join_name
 from solvent.ml.capture.half_weights import Halves, formats_of
-from solvent.ml.capture.task import KEY, CapturedTask, training_mode
+from solvent.ml.capture.task import KEY, CapturedTask, keeping_modes, training_mode
 from solvent.ml.capture.trace.eager import Batch, Draws, Trainable, putting_back
 from solvent.ml.capture.trace.lazy_weights import (
     as_state_array,
     find_stored,
 )
 from solvent.ml.capture.trace.tracer import TORCH_DTYPES
+from solvent.ml.capture.validate.as_given import AsGiven
 from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
+from solvent.ml.capture.validate.samples import take_trial
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
@@ -75,6 +80,14 @@ LOOKS = (1, 4, 16, 64, 64, 256, 256, 1024, 1024, 1024)
 The first usually suffices. The others catch values so close to a kink, as in ReLU, that they fall on either side.
 """
 
+NEAR = {"loss": 1e-5, "model": 1e-2, "": 1e-3}
+"""For long updates, the differences of the loss, a weight's change and optimizer state that need no perturbed run.
+
+Adam turns the rounding of a gradient near 0 into a whole step, so weights differ more than gradients.
+"""
+
+State = Mapping[str, Tensor]
+Observe = Callable[[State], None]
 Distances = list[dict[str, float]]
 """For every step and tensor ("loss" too), the largest difference of an element."""
 
@@ -86,28 +99,56 @@ class DifferentTraining(SolventError):
     """The program does not match PyTorch, or PyTorch cannot train the model at all."""
 
 
+class PyTorchFails(DifferentTraining):
+    """PyTorch's side of a comparison has raised an error."""
+
+
 @dataclass(frozen=True)
 class Course:
-    """The inputs of both runs: step numbers in the schedule, with a batch and random numbers for each."""
+    """The inputs of both runs: step numbers in the schedule, with samples and random numbers for each."""
 
     steps: Sequence[int]
+    rows: Sequence[np.ndarray]
     batches: Sequence[Batch]
     draws: Sequence[Draws]
+
+
+@dataclass(frozen=True)
+class Sides:
+    """Two ways to run ``count`` updates from the present state of ``training``. Both show each update's state."""
+
+    training: Trainable
+    captured: CapturedTask
+    count: int
+    pytorch: Callable[[int, Observe], None]
+    """Trains with weights that are perturbed by so many rounding errors."""
+    program: Callable[[Collection[str], Observe], None]
+    """Shows the tensors with these names."""
+    is_long: bool
+    """Whether an update takes so long that a small difference is accepted without a perturbed run."""
 
 
 @dataclass
 class Reference:
     """PyTorch's reference run: the loss and a copy of the state after every step. Mutable while it is recorded."""
 
-    states: list[dict[str, Tensor]] = field(default_factory=list)
+    states: list[State] = field(default_factory=list)
 
-    def measure(self, steps: Iterator[dict[str, Tensor]], what: str = "another run") -> Distances:
+    def measure(
+        self, run: Callable[[Observe], None], what: str, also: Callable[[State, State], None] | None = None
+    ) -> Distances:
         """How far another training of the same steps is from this one. ``what`` names it in progress reports."""
         distances: Distances = []
+
+        def observe(found: State) -> None:
+            wanted = self.states[len(distances)]
+            distances.append({name: _distance(one, found[name]) for name, one in wanted.items() if name in found})
+            if also:
+                also(wanted, found)
+            advance(len(distances))
+
         with stage(f"comparing {what} with PyTorch", len(self.states), "steps") as advance:
-            for wanted, found in zip(self.states, steps, strict=True):
-                distances.append({name: _distance(one, found[name]) for name, one in wanted.items() if name in found})
-                advance(len(distances))
+            run(observe)
         return distances
 
 
@@ -130,68 +171,122 @@ def _largest_element(tensor: Tensor) -> float:
     return max(-float(least), float(most))
 
 
-def compare_training(captured: CapturedTask, training: Trainable, data: Dataset, halves: Halves | None = None) -> int:
+def compare_training(
+    captured: CapturedTask, training: Trainable, data: Dataset, halves: Halves | None = None,
+    given: AsGiven | None = None,
+) -> int:  # fmt: skip
     """Compare the program with PyTorch, and return the number of matching steps. Raises `DifferentTraining`.
 
-    The program reads the weights ``halves`` in half precision, as it will on the network.
+    The program reads the weights ``halves`` in half precision, as it will on the network. PyTorch trains as ``given``,
+    unless that fails without Solvent's conversions.
     """
+    course = _plan(captured, training, data)
+    is_long = step_time(check_program(captured.train)) > LONG_STEP
+    steps = [(step, batch, True) for step, batch in zip(course.steps, course.batches, strict=True)]
+    program = partial(run_program, captured, training, steps, halves or {})
+
+    def compare(plain: Trainable, batches: Sequence[Batch]) -> str | None:
+        pytorch = partial(_by_pytorch, plain, replace_fields(course, batches=batches))
+        return find_difference(Sides(training, captured, len(steps), pytorch, program, is_long), validate)
+
+    @cache
+    def validate() -> None:
+        if is_long:
+            return validate_static(training, take_trial(training, Dataset(dict(course.batches[0]), data.types)), ())
+        return validate_static(training, course.batches[0], course.draws[0])
+
+    misread = None
     with stage("comparing with PyTorch"):
-        return _compare(captured, training, _plan(captured, training, data), halves or {})
+        try:
+            with suppress(PyTorchFails):
+                misread = given and compare(given.training, [given.read(rows) for rows in course.rows])
+                if given and misread is None:
+                    return len(steps)
+            difference = compare(training, course.batches)
+        except LeftByTheCapture:
+            return 0
+        except PyTorchFails as error:
+            whole = {name: array for name, array in course.batches[0].items() if array.dtype == np.int32}
+            held = "".join(f"; {name} holds {array.min()} to {array.max()}" for name, array in whole.items())
+            raise DifferentTraining(f"{error}{held}") from error.__cause__
+        if difference is not None:
+            cause = find_cause(training, course.batches[0], course.draws[0])
+            raise DifferentTraining(f"{OTHERWISE}: {difference}; {cause}")
+    if given and misread:
+        raise DifferentTraining(f"{OTHERWISE}: {misread}; {given.describe(data.fields)}")
+    return len(steps)
 
 
-def _compare(captured: CapturedTask, training: Trainable, course: Course, halves: Halves) -> int:
-    try:
-        reference = _record(training, course, find_untouched(check_program(captured.train)))
-    except LeftByTheCapture:
-        return 0
-    first = course.batches[0], course.draws[0]
-    frozen = find_frozen(training, *first)
-    if frozen is not None:
+def validate_static(training: Trainable, batch: Batch, draws: Draws) -> None:
+    """Raise `DifferentTraining` if a step depends on Python state, which a few steps may not show."""
+    if (frozen := find_frozen(training, batch, draws)) is not None:
         raise DifferentTraining(f"{OTHERWISE}: {frozen}")
-    ours = reference.measure(_by_program(captured, training, course, halves, reference.states[-1]), "the program")
-    drift = list[dict[str, float]]()
-    difference, enough = Difference("", 0.0), 0.0
+
+
+def find_difference(sides: Sides, validate: Callable[[], None]) -> str | None:
+    """Describe the first difference that rounding does not explain, if any. ``validate`` runs once PyTorch has.
+
+    Perturbed runs are made only while a difference is unexplained. Raises `PyTorchFails` or `LeftByTheCapture`.
+    """
+    reference = _record(sides, find_untouched(check_program(sides.captured.train)))
+    validate()
+    start, near = sides.training.state(), list[bool]()
+    ours = reference.measure(
+        partial(sides.program, reference.states[-1]),
+        "the program",
+        lambda wanted, found: near.append(sides.is_long and _is_near(start, wanted, found)),
+    )
+    drift = [dict.fromkeys(one, 0.0) for one in ours]
+    found, enough = None if all(near) else _first_difference(reference, ours, drift), 0.0
     for roundings in LOOKS:
-        if roundings < enough:
-            continue  # it would explain nothing more
-        with _running(training):
-            nudged = reference.measure(_by_pytorch(training, course, roundings), "a perturbed run")
-        drift = [_largest(*both) for both in zip(drift or nudged, nudged, strict=True)]
-        found = _first_difference(reference, ours, drift)
-        if found is None:
-            return len(course.steps)
-        difference, enough = found, min(roundings * found.excess, LOOKS[-1])
-    cause = find_cause(training, *first)
-    raise DifferentTraining(f"{OTHERWISE}: {difference.what}; {cause}")
+        if found is not None and roundings >= enough:  # fewer would explain nothing more
+            with _running(sides.training):
+                nudged = reference.measure(partial(sides.pytorch, roundings), "a perturbed run")
+            drift = [_largest(*both) for both in zip(drift, nudged, strict=True)]
+            found = _first_difference(reference, ours, drift)
+            enough = min(roundings * found.excess, LOOKS[-1]) if found else 0.0
+    return found.what if found else None
+
+
+def _is_near(start: State, wanted: State, found: State) -> bool:
+    """Return whether every tensor is within `NEAR` of its change in PyTorch, by the Euclidean norm."""
+
+    def is_near(name: str, one: Tensor) -> bool:
+        one = one.float()
+        change = torch.dist(one, start[name].float()) if name.startswith("model.") else one.norm()
+        return bool(torch.dist(one, found[name].float()) <= NEAR.get(name.partition(".")[0], NEAR[""]) * change)
+
+    return all(is_near(name, one) for name, one in wanted.items() if name in found)
 
 
 class LeftByTheCapture(Exception):
     """Something outside of the model, such as a cache, holds tensors of the capture, so that PyTorch cannot run."""
 
 
-def _record(training: Trainable, course: Course, frozen: Collection[str]) -> Reference:
-    """PyTorch's own training. Raises `DifferentTraining` where it fails, or warns of a target of another shape.
+def _record(sides: Sides, frozen: Collection[str]) -> Reference:
+    """PyTorch's own training. Raises `PyTorchFails` where it fails, or warns of a target of another shape.
 
     A lazy weight that is ``frozen`` in the program, and that PyTorch has not written either, needs no comparison.
     """
     reference = Reference()
-    with stage("running PyTorch for comparison", len(course.steps), "steps") as advance, _running(training) as warned:
+
+    def observe(state: State) -> None:
+        changed = {name: one for name, one in state.items() if name not in frozen or find_stored(one) is None}
+        reference.states.append(_copy(changed))
+        advance(len(reference.states))
+
+    with stage("running PyTorch for comparison", sides.count, "steps") as advance, _running(sides.training) as warned:
         try:
-            for state in _by_pytorch(training, course):
-                changed = {name: one for name, one in state.items() if name not in frozen or find_stored(one) is None}
-                reference.states.append(_copy(changed))
-                advance(len(reference.states))
+            sides.pytorch(0, observe)
         except Exception as error:  # whatever the user's code or PyTorch raises
             if "FakeTensor" in str(error):
                 raise LeftByTheCapture from error
-            whole = {name: array for name, array in course.batches[0].items() if array.dtype == np.int32}
-            held = "".join(f"; {name} holds {array.min()} to {array.max()}" for name, array in whole.items())
             reason = (str(error) or "no reason given").splitlines()[0]
-            raise DifferentTraining(f"PyTorch cannot train this: {type(error).__name__}: {reason}{held}") from error
+            raise PyTorchFails(f"PyTorch cannot train this: {type(error).__name__}: {reason}") from error
     for warning in warned:
         if "different to the input size" in str(warning.message):
             sizes = str(warning.message).partition(". ")[0]
-            raise DifferentTraining(
+            raise PyTorchFails(
                 f"the loss broadcasts every output against every target: {sizes}; give both the same shape"
             )
     return reference
@@ -222,7 +317,7 @@ def _first_difference(reference: Reference, ours: Distances, drift: Distances) -
     """Return the first tensor that rounding does not explain, with its step."""
     for number, (wanted, apart, rounding) in enumerate(zip(reference.states, ours, drift, strict=True), 1):
         sizes = _sizes(wanted)
-        if not np.isfinite([*sizes.values()]).all():
+        if not np.isfinite([size for name, size in sizes.items() if name != "loss"]).all():  # NaN without labels
             return None  # PyTorch's own training has broken; so may the program's
         for name, distance in apart.items():
             explained = MARGIN * rounding[name] + FLOOR * sizes[name]
@@ -248,17 +343,21 @@ def _sizes(state: Mapping[str, Tensor]) -> dict[str, float]:
 # -- Both sides -------------------------------------------------------------------------------------------------------
 
 
-def _by_pytorch(training: Trainable, course: Course, roundings: int = 0) -> Iterator[dict[str, Tensor]]:
-    """Return the state after every step."""
-    for step, batch, draws in zip(course.steps, course.batches, course.draws, strict=True):
-        loss = training.step(step, batch, draws, roundings)
-        yield {"loss": torch.tensor(loss), **training.state()}
+def _by_pytorch(training: Trainable, course: Course, roundings: int, observe: Observe) -> None:
+    with training_mode(training.model):
+        for step, batch, draws in zip(course.steps, course.batches, course.draws, strict=True):
+            loss = training.step(step, batch, draws, roundings)
+            observe({"loss": torch.tensor(loss), **training.state()})
 
 
-def _by_program(
-    captured: CapturedTask, training: Trainable, course: Course, halves: Halves, wanted: Collection[str]
-) -> Iterator[dict[str, Tensor]]:
-    """Run the same steps with the captured program and the exact kernels, and yield the ``wanted`` tensors."""
+def run_program(
+    captured: CapturedTask, training: Trainable, steps: Iterable[tuple[int, Batch, bool]], halves: Halves,
+    wanted: Collection[str], observe: Observe,
+) -> None:  # fmt: skip
+    """Run the program with the exact kernels, and show the ``wanted`` tensors after each update.
+
+    :param steps: for each step its number, its batch, and whether it ends an update.
+    """
     formats = formats_of(halves)
     checked = check_program(narrow_program(check_program(captured.train), formats) if formats else captured.train)
     executor, job = Executor(checked), standalone_job(checked, captured.scalar_names)
@@ -273,11 +372,13 @@ def _by_program(
     executor.load(start)
     plain = {name.partition(":")[0] for name in wanted}
     read = [source.name for source in captured.train.inputs if source.kind == "batch"]
-    for step, batch in zip(course.steps, course.batches, strict=True):
+    for step, batch, ends in steps:
         metrics = executor.advance(job, step, {name: batch[name] for name in read}, captured.scalars[step])
+        if not ends:
+            continue
         found = (widen_tensor(*one) for one in executor.state().items() if one[0].partition(":")[0] in plain)
         state = {name: torch.from_numpy(np.require(array, requirements="W")) for name, array in found}
-        yield {"loss": torch.from_numpy(metrics["loss"]), **state}
+        observe({"loss": torch.from_numpy(metrics["loss"]), **state})
 
 
 # -- What both are given ----------------------------------------------------------------------------------------------
@@ -286,7 +387,7 @@ def _by_program(
 @contextmanager
 def _running(training: Trainable) -> Iterator[list[warnings.WarningMessage]]:
     """Run as the capture traces, with recurrent layers unrolled and warnings recorded. Restores all state."""
-    with putting_back(training), training_mode(training.model), warnings.catch_warnings(record=True) as warned:
+    with putting_back(training), keeping_modes(training.model), warnings.catch_warnings(record=True) as warned:
         warnings.simplefilter("always")
         with torch.backends.mkldnn.flags(enabled=False):
             yield warned
@@ -302,17 +403,19 @@ def _plan(captured: CapturedTask, training: Trainable, data: Dataset) -> Course:
     spare = (step for step in range(first, first + 2 * top) if step not in wanted)  # the highest rate may be the first
     steps = sorted(step for step in (*wanted, *islice(spare, first + top - len(wanted))) if step < total)
     size = next(source.shape[0] for source in captured.train.inputs if source.kind == "batch")
-    return Course(steps, [_take(data, size, step) for step in range(len(steps))], _draw(captured.train, steps))
+    rows = [_pick_rows(data, size, step) for step in range(len(steps))]
+    batches = [{name: array[some] for name, array in data.fields.items()} for some in rows]
+    return Course(steps, rows, batches, _draw(captured.train, steps))
 
 
-def _take(data: Dataset, size: int, step: int) -> Batch:
+def _pick_rows(data: Dataset, size: int, step: int) -> np.ndarray:
     """Take samples from across the data. The first step includes those with the smallest and largest integers."""
     rows = np.random.default_rng(step).integers(0, len(data), size)
     if step == 0:
         columns = [array.reshape(len(data), -1) for array in data.fields.values() if array.dtype == np.int32]
         ends = [int(end(column)) // column.shape[1] for column in columns for end in (np.argmin, np.argmax)]
         rows[: len(ends)] = ends[:size]
-    return {name: array[rows] for name, array in data.fields.items()}
+    return rows
 
 
 def _draw(train: Program, steps: Sequence[int]) -> list[Draws]:

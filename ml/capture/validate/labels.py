@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
 
 import numpy as np
 
 from solvent.ml.capture.trace.objective import TARGETS
-from solvent.ml.training.data import Dataset
 
 IGNORED = -100
 """The label that PyTorch's losses ignore by default."""
@@ -15,23 +14,30 @@ ROWS_AT_ONCE, MOST_NAMED = 4096, 5
 NOTHING_LEARNED = "Warning: nothing can be learned"
 
 
-def find_unlabelled(data: Dataset, targets: list[str], ignored: int = IGNORED) -> Iterator[str]:
+def find_unlabelled(
+    batches: Sequence[Mapping[str, np.ndarray]], targets: list[str], ignored: int = IGNORED
+) -> Iterator[str]:
     """Yield a note if some samples have only ``ignored`` in all fields of labels: ``targets``, or those so named."""
-    names = [name for name in data.fields if name in targets or name in TARGETS or name.endswith("_labels")]
-    if not names or any(data.fields[name].dtype != np.int32 for name in names):
+    first = batches[0]
+    names = [name for name in first if name in targets or name in TARGETS or name.endswith("_labels")]
+    if len({first[name].shape[:1] for name in names}) != 1:
         return
-    is_masked = np.ones(len(data), bool)
-    for name in names:
-        for first in range(0, len(data), ROWS_AT_ONCE):
-            part = data.fields[name][first : first + ROWS_AT_ONCE]
-            is_masked[first : first + len(part)] &= (part.reshape(len(part), -1) == ignored).all(axis=1)
+    if any(first[name].dtype.kind != "i" or not first[name].ndim for name in names):
+        return
+    parts = (
+        [batch[name][row : row + ROWS_AT_ONCE] for name in names]
+        for batch in batches
+        for row in range(0, len(batch[names[0]]), ROWS_AT_ONCE)
+    )
+    masks = ([(one.reshape(len(one), -1) == ignored).all(axis=1) for one in part] for part in parts)
+    is_masked = np.concatenate([np.logical_and.reduce(mask) for mask in masks])
     rows, what = np.flatnonzero(is_masked), f"{' and '.join(names)} is {ignored}"
     advice = "If truncation cut off the answers, allow longer samples."
-    if len(rows) == len(data):
+    if len(rows) == len(is_masked):
         yield f"{NOTHING_LEARNED}, because every value of {what}. {advice}"
     elif len(rows):
         listed = ", ".join(map(str, rows[:MOST_NAMED])) + (", ..." if len(rows) > MOST_NAMED else "")
         yield (
-            f"Every value of {what} in {len(rows):,} of {len(data):,} samples (rows {listed}), so they teach nothing. "
-            f"As in PyTorch, a batch of only such samples reports a loss of nan. {advice}"
+            f"Every value of {what} in {len(rows):,} of {len(is_masked):,} samples (rows {listed}), so they teach "
+            f"nothing. As in PyTorch, a batch of only such samples reports a loss of nan. {advice}"
         )

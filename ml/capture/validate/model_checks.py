@@ -2,18 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from typing import Any
 
 import numpy as np
 import torch
 from torch.nn.modules.batchnorm import _BatchNorm
 from torch.nn.modules.dropout import _DropoutNd
+from torch.utils.data import DataLoader, default_collate
 
+from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.trace.eager import Trainable, Training
 from solvent.ml.capture.trace.objective import LABELS, TARGETS
 from solvent.ml.capture.trace.step_arguments import find_all
 from solvent.ml.capture.validate.labels import IGNORED, NOTHING_LEARNED, find_unlabelled
+from solvent.ml.samples.recording import Recording
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.data import Dataset
 
@@ -40,8 +43,9 @@ def _has_weights(model: torch.nn.Module) -> bool:
     return any(True for _ in model.parameters())
 
 
-def find_surprises(training: Trainable, data: Dataset) -> Iterator[str]:
-    """Yield notes about settings that may be oversights."""
+def find_surprises(training: Trainable, data: Dataset, recording: Recording | None = None) -> Iterator[str]:
+    """Yield notes about settings that may be oversights. A ``recording`` has the samples before they were padded."""
+    samples = [batch.fields for batch in recording.batches] if recording else [data.fields]
     layers = dict(training.model.named_modules())
     still = [name for name, layer in layers.items() if not layer.training and _has_modes(layer)]
     if still and any(layer.training for layer in layers.values()):
@@ -53,13 +57,13 @@ def find_surprises(training: Trainable, data: Dataset) -> Iterator[str]:
     if rates and not any(map(np.any, rates)):
         yield f"{NOTHING_LEARNED}, because the learning rate is 0 at every step."
     if not isinstance(training, Training):
-        yield from find_unlabelled(data, [])
+        yield from find_unlabelled(samples, [])
         return
     group, objective = training.optimizer.param_groups[0], training.objective
     labels = [one.field for one in objective.targets] or [
         one.field for one in objective.inputs if one.parameter in LABELS
     ]
-    yield from find_unlabelled(data, labels, getattr(objective.loss, "ignore_index", IGNORED))
+    yield from find_unlabelled(samples, labels, getattr(objective.loss, "ignore_index", IGNORED))
     if training.rates is None and "initial_lr" in group:
         yield (
             "The optimizer has a scheduler that was not passed to Solvent, so the learning rate stays "
@@ -75,10 +79,21 @@ def find_surprises(training: Trainable, data: Dataset) -> Iterator[str]:
         yield f"uint8 inputs ({', '.join(scaled)}) are divided by 255; int32, floats and targets are not scaled."
 
 
-def describe_dropped(given: Dataset, used: Collection[str]) -> str:
+def describe_dropped(config: TrainingConfig, used: Collection[str]) -> str:
     """Return a note that names the fields of the user's data which the training does not use; empty if none."""
-    dropped = ", ".join(name for name in given.fields if name not in used)
+    names = dict.fromkeys((*config.train.fields, *_list_texts(config.given and config.given.data)))
+    dropped = ", ".join(name for name in names if name not in used)
     return dropped and f"Fields that the training does not read are dropped: {dropped}."
+
+
+def _list_texts(source: Any) -> list[str]:
+    """Return the columns of text in a tokenized dataset, unless a ``collate_fn`` may read them."""
+    if isinstance(source, DataLoader) and source.collate_fn is default_collate:
+        source = source.dataset
+    kinds = getattr(source, "features", None)  # of a `datasets.Dataset`, whose rows need not be read
+    if not isinstance(kinds, Mapping) or "input_ids" not in kinds:
+        return []
+    return [name for name, kind in kinds.items() if "string" in repr(kind)]
 
 
 def _has_modes(layer: torch.nn.Module) -> bool:

@@ -17,9 +17,7 @@ import torch
 
 from solvent.ml.capture.task import keeping_modes
 from solvent.ml.capture.trace.eager import Trainable, Training, putting_back
-from solvent.ml.capture.validate.short_batches import (
-    count_trial_rows,
-)
+from solvent.ml.capture.validate.short_batches import FEWEST_TOKENS, count_trial_rows, cut_rows, find_length
 from solvent.ml.training.data import DataMalformed, Dataset
 from solvent.ml.training.dtypes import describe
 
@@ -65,6 +63,13 @@ def _check_in_batches(training: Trainable, data: Dataset, batch_size: int) -> bo
                 what = describe(name, data.fields[name], place)
                 raise DataMalformed(f"{what}, for which {trouble.rstrip('.')}; {advice}")
     return True
+
+
+def take_trial(training: Trainable, batch: Dataset) -> dict[str, np.ndarray]:
+    """Return the least of a batch that model and loss take: two rows, of a few tokens if they are texts."""
+    few = batch.take(slice(2))
+    shorter = [cut_rows(few, FEWEST_TOKENS)] if find_length(few) > FEWEST_TOKENS else []
+    return next((one for one in (*shorter, few) if is_taken(training, one)), batch).fields
 
 
 def is_taken(training: Trainable, batch: Dataset) -> bool:

@@ -16,6 +16,8 @@ MOST_ACTIVATIONS = 512 * 2**20
 LARGE_MODEL = 50_000_000
 """The number of parameters from which trial passes take few samples."""
 TRIAL_TOKENS, FEWEST_TOKENS = 256, 16
+COUNTED_ROWS = 1024
+"""The samples in which labels are counted, to choose the tokens that a shorter row keeps."""
 
 
 def find_length(data: Dataset) -> int:
@@ -63,7 +65,7 @@ def list_shorter(train: CheckedProgram, data: Dataset, batch_size: int) -> Itera
 def cut_rows(data: Dataset, tokens: int) -> Dataset:
     """Return so many consecutive tokens of each sample: the first, unless only later ones have labels."""
     rows = [array for array in data.fields.values() if array.ndim > 1]
-    is_labelled = np.logical_and.reduce([array[:TRIAL_TOKENS] >= 0 for array in rows])
+    is_labelled = np.logical_and.reduce([array[:COUNTED_ROWS] >= 0 for array in rows])
     counts = np.convolve(is_labelled.sum(axis=0), np.ones(tokens, int), "valid")
     kept = slice(first := int(counts.argmax()), first + tokens)
     return replace(data, fields={name: x[:, kept] if x.ndim > 1 else x for name, x in data.fields.items()})

@@ -101,6 +101,14 @@ def test_fields_reach_a_wrapped_model_beside_a_loss_function(tmp_path: Path) -> 
     assert_trains_as(bundle, model, data, lambda one, x: loss(one(x["tokens"], kinds=x["kinds"]), x["tags"]))
 
 
+@pytest.mark.extended
+def test_an_unused_field_is_not_taken_for_the_target(tmp_path: Path) -> None:
+    def loss(output: Any, wanted: Tensor) -> Tensor:
+        return (output.logits.mean() - wanted.float().mean()) ** 2
+
+    assert compiled(tmp_path, Tagger(), ROWS | DATA, loss).compared_steps == 5
+
+
 @dataclass
 class Output:
     scores: Tensor

@@ -271,12 +271,17 @@ class LibraryLoop(ABC):
 
     # -- The user's own loop ------------------------------------------------------------------------------------------
 
-    def run_own(self, updates: int, after_update: Callable[[float], None]) -> None:
+    def run_own(
+        self,
+        updates: int,
+        after_update: Callable[[float], None],
+        around: Callable[[], AbstractContextManager[None]] = nullcontext,
+    ) -> None:
         """Train the model for the first ``updates`` of the loop itself, and report the loss after each."""
         losses: list[float] = []
 
         def step(_: Any, own: Callable[[], Tensor]) -> Tensor:
-            with seeded(self.seed + 1 + self._updates + len(losses) * updates):  # or dropout would change later batches
+            with seeded(self.seed + 1 + self._updates + len(losses) * updates), around():  # or dropout changes batches
                 loss = own()
             value = float(loss.detach().sum())
             return _with_weight(loss, lambda weight: losses.append(weight * value))

@@ -1,0 +1,72 @@
+"""The reference side for shuffled samples: the user's model, called plainly, on every field of the user's data."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from dataclasses import dataclass, replace
+from typing import Any
+
+import numpy as np
+from torch import Tensor
+
+from solvent.ml.capture.config import Supervised, TrainingConfig
+from solvent.ml.capture.trace.eager import Batch, Draws, HandedDraws, Trainable, Training
+from solvent.ml.capture.validate.plain_call import PlainCall, read_rows
+from solvent.ml.capture.validate.short_batches import find_length
+from solvent.ml.training.data import Dataset
+
+
+@dataclass(frozen=True)
+class _PlainTraining(Training):
+    """A training whose loss comes from ``call``, and not from its objective."""
+
+    call: PlainCall | None = None
+
+    def compute_loss(self, batch: Batch, draws: Draws) -> Tensor:
+        assert self.call is not None
+        with HandedDraws(draws):
+            return self.call(batch)
+
+
+@dataclass(frozen=True)
+class AsGiven:
+    """A plain ``training`` on the user's ``source``. ``loaded`` has all its fields, as Solvent read them."""
+
+    training: Training
+    source: Any
+    loaded: Dataset
+
+    @classmethod
+    def of(cls, config: TrainingConfig, training: Trainable) -> AsGiven | None:
+        """Return the reference; None for a custom step, a recording, or samples that Solvent scales or transforms."""
+        trainer, loaded = config.trainer, config.train
+        if not isinstance(trainer, Supervised) or not isinstance(training, Training) or config.arrangement:
+            return None
+        is_scaled = any(one.dtype == np.uint8 and name not in loaded.types for name, one in loaded.fields.items())
+        if is_scaled or config.features is not None or config.mapped:
+            return None
+        call = PlainCall(training.model, trainer.loss, config.preprocess)
+        return cls(_PlainTraining(**vars(training), call=call), config.given and config.given.data, loaded)
+
+    def cut_to(self, short: Dataset) -> AsGiven:
+        """Return the reference for shorter rows. Fields that the task drops are cut to the same length."""
+        length, fields = find_length(short), self.loaded.fields
+        if all(fields[name].shape == one.shape for name, one in short.fields.items()):
+            return self
+        cut = {name: short.fields.get(name, one[:, :length] if one.ndim > 1 else one) for name, one in fields.items()}
+        return replace(self, source=None, loaded=replace(self.loaded, fields=cut))
+
+    def read(self, rows: np.ndarray) -> Batch:
+        """Return the batch of these samples."""
+        fields, types = self.loaded.fields, self.loaded.types
+        own = read_rows(self.source, rows.tolist(), fields)
+        return own or {name: one[rows].astype(types.get(name, one.dtype)) for name, one in fields.items()}
+
+    def describe(self, used: Collection[str]) -> str:
+        """Explain a difference that only the plain call shows."""
+        dropped = ", ".join(name for name in self.read(np.zeros(1, int)) if name not in used)
+        how = f"it does not pass {dropped} to the model" if dropped else "it reads or passes the fields differently"
+        return (
+            f"Solvent's reading of the set-up differs from a plain loop over your data: {how}; name each field after "
+            "the argument of forward() or of the loss that takes it, and remove unused fields"
+        )

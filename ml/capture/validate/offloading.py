@@ -1,0 +1,76 @@
+"""Offloading of activations to a temporary file, so that the user's own batches fit in memory beside a large model."""
+
+from __future__ import annotations
+
+import tempfile
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager, nullcontext
+from functools import partial
+from typing import Any
+
+import torch
+from torch import Tensor
+from torch.utils._python_dispatch import TorchDispatchMode
+
+MOST_KEPT = 128 * 2**20
+"""The bytes of a forward pass's saved tensors that stay in memory."""
+LEAST_MOVED = 2**16
+"""The bytes from which a tensor is worth moving."""
+LARGEST_ACTIVATION = 256 * 2**20
+"""The most bytes of a matmul's result, usually the logits, of which a loss holds four copies at once."""
+MATMULS = (torch.ops.aten.mm.default, torch.ops.aten.addmm.default, torch.ops.aten.bmm.default)
+
+
+class TooLarge(Exception):
+    """An activation would not fit in memory, and so was not computed."""
+
+    def __init__(self, size: int) -> None:
+        super().__init__(f"one of its activations takes {size / 1e6:,.0f} MB")
+
+
+class _Bounded(TorchDispatchMode):
+    def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
+        if func in MATMULS and (size := 4 * args[-2].shape[:-1].numel() * args[-1].shape[-1]) > LARGEST_ACTIVATION:
+            raise TooLarge(size)
+        return func(*args, **(kwargs or {}))
+
+
+class Offloader:
+    """Mutable; a context manager. Each `saving` block reuses the file, so a backward pass must follow it."""
+
+    def __init__(self, weights: Iterable[Tensor], is_large: bool) -> None:
+        self._is_large = is_large  # hooks rule out `torch.func`, so small models go without
+        self._weights = {one.untyped_storage()._cdata for one in weights if one.layout == torch.strided}
+        self._file = tempfile.TemporaryFile(prefix="solvent-")  # noqa: SIM115 - __exit__ closes it
+        self._kept = self._end = 0
+
+    def __enter__(self) -> Offloader:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._file.close()
+
+    @contextmanager
+    def saving(self) -> Iterator[None]:
+        """Move what autograd saves in this block to the file, except the first `MOST_KEPT` bytes. Raises `TooLarge`."""
+        self._kept = self._end = 0
+        hooks = torch.autograd.graph.saved_tensors_hooks(self._pack, lambda read: read())
+        with hooks if self._is_large else nullcontext(), _Bounded():  # type: ignore[no-untyped-call]
+            yield
+
+    def _pack(self, tensor: Tensor) -> Callable[[], Tensor]:
+        tensor = tensor.detach()
+        is_plain = type(tensor) is Tensor and tensor.layout == torch.strided and tensor.dtype == torch.float32
+        if is_plain and tensor.nbytes >= LEAST_MOVED and tensor.untyped_storage()._cdata not in self._weights:
+            self._kept += tensor.nbytes
+            if self._kept > MOST_KEPT:
+                start = self._file.seek(self._end)
+                self._end += self._file.write(tensor.contiguous().numpy().data)
+                return partial(self._read, start, tensor.shape)
+        return lambda: tensor
+
+    def _read(self, start: int, shape: torch.Size) -> Tensor:
+        tensor = torch.empty(shape, dtype=torch.float32)
+        self._file.seek(start)
+        self._file.readinto(tensor.numpy().data)
+        return tensor

@@ -1,0 +1,258 @@
+"""Comparison of a recorded training with the user's own loop: ``trainer.train()``, or a plain loop over the loader.
+
+The loop runs its first updates on its own batches. The program runs as a solver runs it, from the stored samples in the
+task's order. So whatever recording, padding, packing, weighting or tracing get wrong shows as a difference.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from functools import partial
+from itertools import chain, islice, repeat
+from typing import Any
+
+import numpy as np
+import torch
+from torch import nn
+from torch.utils.data import BatchSampler, DataLoader
+
+from solvent.ml.capture.batches.arrangement import Arrangement
+from solvent.ml.capture.config import TrainingConfig
+from solvent.ml.capture.half_weights import Halves
+from solvent.ml.capture.task import CapturedTask, training_mode
+from solvent.ml.capture.trace.eager import Trainable, Training, nudge
+from solvent.ml.capture.trace.eager_step import unheard
+from solvent.ml.capture.validate.comparison import (
+    FIRST_STEPS,
+    LONG_STEP,
+    OTHERWISE,
+    STEPS_AT_THE_TOP,
+    Compared,
+    DifferentTraining,
+    LeftByTheCapture,
+    Observe,
+    PyTorchFails,
+    Sides,
+    find_difference,
+    run_program,
+    validate_static,
+)
+from solvent.ml.capture.validate.diagnosis import find_cause
+from solvent.ml.capture.validate.offloading import Offloader, TooLarge
+from solvent.ml.capture.validate.plain_call import Fields, PlainCall, name_fields
+from solvent.ml.capture.validate.same_draws import SameDraws, with_same_draws
+from solvent.ml.capture.validate.samples import take_trial
+from solvent.ml.progress import stage
+from solvent.ml.samples.loaders import repeatable
+from solvent.ml.samples.recording import MicroBatch, OwnLoop, Recording, seeded
+from solvent.ml.training.data import Dataset
+from solvent.ml.training.job import JobInputs, standalone_job
+from solvent.ml.training.updates import RECORDED_ORDER, find_update_ends
+from solvent.runtime import codec
+from solvent.runtime.vm.check import CheckedProgram, check_program
+from solvent.runtime.vm.gas import step_time
+from solvent.runtime.vm.job import DataSource
+
+MOST_OPERATIONS = 1e13
+"""The scalar operations of the updates above which the loop is not run: they would take many minutes."""
+LARGEST_VALUE = 512 * 2**20
+"""The bytes of one of the program's activations above which it is not run on whole batches."""
+SHARE_OF_TRAINING = 10
+"""Of long updates, at most one in so many is compared."""
+NOT_RUN = "Your own loop was not run, because {}: the comparison used single batches as they are stored."
+UNKNOWN = "the cause is unknown"
+
+
+def compare_recording(
+    config: TrainingConfig, captured: CapturedTask, training: Trainable, data: Dataset, halves: Halves
+) -> Compared:
+    """Compare a recorded training with the user's loop. If that cannot run, return 0 steps and the reason.
+
+    :raises DifferentTraining: if they differ, or a trainer's own loop fails.
+    """
+    arranged = config.arrangement
+    assert arranged is not None
+    updates, own = _count_updates(captured, training, arranged), arranged.recording.own_loop
+    if config.features is not None or config.mapped or not isinstance(training, Training):
+        return Compared(0)
+    if obstacle := _find_obstacle(captured, arranged, updates):
+        return Compared(0, NOT_RUN.format(obstacle))
+    try:
+        loop = own or _build_plain_loop(config, training, arranged.recording, updates)
+        return Compared(_compare(captured, training, data, halves, loop, updates))
+    except LeftByTheCapture:
+        return Compared(0)
+    except PyTorchFails as error:
+        if isinstance(error.__cause__, TooLarge):
+            return Compared(0, NOT_RUN.format(error.__cause__))
+        if own:
+            raise
+        return Compared(0, NOT_RUN.format("a plain call of model and loss fails without Solvent's conversions"))
+
+
+def _count_updates(captured: CapturedTask, training: Trainable, arranged: Arrangement) -> int:
+    """Return how many updates to compare. They reach past a warm-up's rate of 0, and end before any inexact one."""
+    total, work = len(arranged.recording.updates), step_time(check_program(captured.train))
+    count = FIRST_STEPS + STEPS_AT_THE_TOP
+    if work * len(arranged.steps.steps_of(0)) > LONG_STEP:
+        rates = training.rates or [1.0]
+        count = 2 if total >= 2 * SHARE_OF_TRAINING or not np.any(rates[0]) else 1
+    return min(count, total, *arranged.inexact)
+
+
+def _find_obstacle(captured: CapturedTask, arranged: Arrangement, updates: int) -> str:
+    """Return why the user's loop is not run for so many updates; empty if it can be."""
+    if not updates:
+        return "its first update differs from the task's"
+    train, steps = check_program(captured.train), arranged.steps.steps_of(updates - 1).stop
+    if (operations := step_time(train) * steps) > MOST_OPERATIONS:
+        return f"its first updates take {operations:.1e} operations"
+    if (largest := _measure_largest(train)) > LARGEST_VALUE:
+        return str(TooLarge(largest))
+    return ""
+
+
+def _measure_largest(train: CheckedProgram) -> int:
+    """Return the bytes of the largest value of a step that is not shaped like a weight."""
+    weights = {kind.bytes for _, _, kind in train.start_state}
+    return max((kind.bytes for kind in train.values if kind.bytes not in weights), default=0)
+
+
+def _compare(
+    captured: CapturedTask, training: Trainable, data: Dataset, halves: Halves, loop: OwnLoop, updates: int
+) -> int:
+    """Compare the first ``updates`` of a loop with the program, and return their number. Raises `DifferentTraining`."""
+    size = next(source.shape[0] for source in captured.train.inputs if source.kind == "batch")
+    checked = check_program(captured.train)
+    job = standalone_job(checked, captured.scalar_names)
+    source = DataSource(RECORDED_ORDER, len(data), data.layout, RECORDED_ORDER, size)
+    inputs = JobInputs(
+        codec.replace(job, data=source, scalar_rows=len(captured.scalars)), data.fields, captured.scalars
+    )
+    ends = find_update_ends(captured.scalar_names, captured.scalars.astype("<f4").tobytes())[:updates]
+    steps = [(step, inputs.batch(step), step + 1 in ends) for step in range(ends[-1])]
+    fixed = replace(captured, train=with_same_draws(captured.train))
+    is_long = step_time(checked) * ends[0] > LONG_STEP
+    sides = Sides(
+        training, captured, updates, partial(_run_loop, training, loop, updates, is_long),
+        partial(run_program, fixed, training, steps, halves), is_long,
+    )  # fmt: skip
+    with stage("comparing with PyTorch"):
+        trial = take_trial(training, Dataset(dict(steps[0][1]), data.types)) if sides.is_long else steps[0][1]
+        difference = find_difference(sides, partial(validate_static, training, trial, ()))
+        if difference is None:
+            return updates
+        cause = find_cause(training, trial, ())
+    if cause.startswith(UNKNOWN):
+        cause = (
+            "your loop does something that its recording lacks, or yields other batches each time, as with a random "
+            "generator of its own or a stream that can be read only once; compare=False, or COMPARE = False in a task "
+            "file, trains on the recorded batches anyway"
+        )
+    raise DifferentTraining(f"{OTHERWISE}: compared with your own loop, {difference}; {cause}")
+
+
+def _run_loop(
+    training: Trainable, loop: OwnLoop, updates: int, is_long: bool, roundings: int, observe: Observe
+) -> None:
+    """Run a loop with constant random numbers, on weights that are perturbed by ``roundings`` rounding errors."""
+    moved: list[tuple[torch.Tensor, torch.Tensor]] = []
+
+    def perturb(seed: int) -> None:
+        moved[:] = [(weight, weight.detach() - before) for weight, before in nudge(training.model, roundings, seed)]
+
+    def after_update(loss: float) -> None:
+        with torch.no_grad():
+            for weight, noise in moved:
+                weight.sub_(noise)
+        done.append(loss)
+        observe({"loss": torch.tensor(loss), **training.state()})
+        perturb(len(done))
+
+    @contextmanager
+    def around() -> Iterator[None]:
+        with seeded(0), offloader.saving(), SameDraws():  # the loader's later draws are those of the recording
+            yield
+
+    done: list[float] = []
+    with Offloader(training.tensors.values(), is_long) as offloader, unheard():
+        perturb(0)
+        loop(updates, after_update, around)
+    if len(done) != updates:
+        raise DifferentTraining(f"your loop ends after {len(done)} updates, but its recording has {updates} or more")
+
+
+# -- The plain loop over a loader -------------------------------------------------------------------------------------
+
+
+def _build_plain_loop(config: TrainingConfig, training: Training, recording: Recording, count: int) -> OwnLoop:
+    """Return the loop over a loader's batches, or over those of a recording that has only its own loss."""
+    optimizer, model, objective = training.optimizer, training.model, training.objective
+    updates = [update.batches for update in recording.updates[:count]]
+
+    def call(fields: Mapping[str, np.ndarray]) -> torch.Tensor:
+        if config.given:
+            return PlainCall(model, config.given.loss, config.preprocess)(fields)
+        assert objective.loss is not None
+        return objective.loss(model, recording.as_given(fields))
+
+    if config.given:
+        updates = [
+            (MicroBatch(one),) for one in _read_first_batches(config.given.data, config.given.seed, recording, count)
+        ]
+
+    def loop(_: int, after_update: Callable[[float], None], around: Callable[[], Any]) -> None:
+        with training_mode(model), torch.enable_grad():
+            for number, batches in enumerate(updates):
+                training.place(number)
+                optimizer.zero_grad()
+                total = 0.0
+                for batch in batches:
+                    with around():
+                        loss = call(batch.fields) * batch.weight
+                    loss.backward()  # type: ignore[no-untyped-call]
+                    total += float(loss.detach())
+                if training.clip_norm is not None:
+                    trained = [one for group in optimizer.param_groups for one in group["params"]]
+                    nn.utils.clip_grad_norm_(trained, training.clip_norm)
+                optimizer.step()
+                after_update(total)
+
+    return loop
+
+
+def _read_first_batches(loader: Any, seed: int, recording: Recording, count: int) -> list[Fields]:
+    """Return a loader's first batches: read again if it repeats them, or else as they were recorded, before padding."""
+    recorded = [dict(update.batches[0].fields) for update in recording.updates[:count]]
+    if not isinstance(loader, DataLoader) or not _is_stateless(loader):
+        return recorded
+
+    def read() -> list[Fields]:
+        with repeatable(loader, seed):
+            batches = islice(chain.from_iterable(repeat(loader, count)), count)
+            return [name_fields(batch, list(recorded[0])) or {} for batch in batches]
+
+    try:
+        own = read()
+    except (TypeError, RuntimeError):  # PyTorch cannot collate what Solvent converts, such as images
+        return recorded
+    is_usable = all(own) and (_are_equal(own, recorded) or _are_equal(own, read()))
+    return own if is_usable else recorded
+
+
+def _is_stateless(loader: DataLoader[Any]) -> bool:
+    """Return whether nothing but a loader's dataset and ``collate_fn`` can remember an earlier pass."""
+    is_torchs = isinstance(loader.sampler, list | range) or type(loader.sampler).__module__.endswith("data.sampler")
+    return (
+        type(loader) is DataLoader
+        and is_torchs
+        and type(loader.batch_sampler) is BatchSampler
+        and not loader.persistent_workers
+    )
+
+
+def _are_equal(one: Sequence[Fields], other: Sequence[Fields]) -> bool:
+    pairs = zip(one, other, strict=False)
+    return all(x.keys() == y.keys() and all(np.array_equal(x[name], y[name]) for name in x) for x, y in pairs)

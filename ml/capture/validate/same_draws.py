@@ -1,0 +1,52 @@
+"""Constant random numbers for both sides of a comparison, whose batches may differ in shape.
+
+Every uniform draw is `SHARE` of its range. So dropout keeps every element and scales it, whatever the padding.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+import numpy as np
+from torch import Tensor
+
+from solvent.ml.capture.builder import float_bits
+from solvent.ml.capture.trace.eager import HandedDraws
+from solvent.ml.capture.trace.gamma import TRIES
+from solvent.runtime.codec import replace
+from solvent.runtime.vm.program import Node, Program
+
+SHARE = 0.375
+NORMALS = ("randn", "randn_like", "normal")
+
+
+def with_same_draws(program: Program) -> Program:
+    """Return the program with the range of each random node narrowed to one number."""
+
+    def narrow(node: Node) -> Node:
+        stream, *bounds = node.attributes[:3]
+        low, high = np.array(bounds, np.uint32).view(np.float32).tolist()
+        number = float_bits(low + SHARE * (high - low))
+        return replace(node, attributes=(stream, number, number, *node.attributes[3:]))
+
+    return replace(program, nodes=tuple(narrow(node) if node.op == "uniform" else node for node in program.nodes))
+
+
+class SameDraws(HandedDraws):
+    """Gives PyTorch's random calls the numbers that `with_same_draws` gives a program."""
+
+    def __init__(self) -> None:
+        super().__init__(())
+
+    def hand(self, name: str, func: Any, args: Any, kwargs: Any, result: Tensor) -> Tensor:
+        low, high = (-1.0, 1.0) if name in NORMALS else (0.0, 1.0)
+        if name == "uniform":
+            low, high = (*args[1:], *(low, high)[len(args) - 1 :])
+        elif name.startswith("randint"):
+            *lowest, high = (number for number in args if isinstance(number, int))
+            high -= sum(lowest)
+        self.draws = [np.full(result.shape, low + SHARE * (high - low), np.float32)]
+        if name in ("_standard_gamma", "_sample_dirichlet"):
+            sides = (TRIES, 2 * SHARE - 1), (TRIES + 1, SHARE)
+            self.draws = [np.full((count, *result.shape), number, np.float32) for count, number in sides]
+        return super().hand(name, func, args, kwargs, result)

@@ -1,0 +1,170 @@
+"""The comparison's PyTorch side is the user's own loop, so a misreading in the capture is refused before payment."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+import torch
+from torch import Tensor, nn
+from torch.utils.data import DataLoader
+
+from solvent.ml.capture import compiler
+from solvent.ml.capture.batches import arrangement
+from solvent.ml.capture.optim.accumulation import MicroSteps
+from solvent.ml.capture.trace import objective
+from solvent.ml.capture.validate import comparison, offloading, own_loop
+from solvent.ml.capture.validate.comparison import DifferentTraining
+from solvent.ml.samples import loaders, sources
+from tests.ml.capture.by_hand import compiled
+
+pytestmark = pytest.mark.extended
+RANDOM = torch.Generator().manual_seed(0)
+FIXED = {
+    "tokens": torch.randint(1, 9, (14, 6), generator=RANDOM),
+    "kinds": torch.randint(2, (14, 6), generator=RANDOM),
+    "labels": torch.randint(2, (14,), generator=RANDOM),
+}
+ROWS = [
+    {name: field[row, : 2 + row // 3] if field.ndim > 1 else field[row] for name, field in FIXED.items()}
+    for row in range(14)
+]
+
+
+class Reader(nn.Module):
+    """Ignores padding, and draws random numbers whose shape depends on it."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        torch.manual_seed(0)
+        self.words, self.kinds, self.head = nn.Embedding(9, 4), nn.Embedding(2, 4), nn.Linear(4, 2)
+
+    def forward(self, tokens: Tensor, labels: Tensor, **others: Tensor) -> Tensor:
+        x = self.words(tokens) + self.kinds(others.get("kinds", torch.zeros_like(tokens)))
+        x = nn.functional.dropout(x + torch.randn_like(x) / 9, 0.2, self.training) * (tokens > 0)[..., None]
+        return nn.functional.cross_entropy(self.head(x.sum(1)), labels)
+
+
+def pad(rows: list[dict[str, Tensor]]) -> dict[str, Tensor]:
+    padded = {name: nn.utils.rnn.pad_sequence([row[name] for row in rows], True) for name in ("tokens", "kinds")}
+    return padded | {"labels": torch.stack([row["labels"] for row in rows])}
+
+
+def in_order() -> Any:
+    """Batches of different lengths, the fourth of them short."""
+    return DataLoader(ROWS, 4, collate_fn=pad)  # type: ignore[arg-type]
+
+
+def drop_in_the_objective(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(objective, "_offer_rest", lambda found, _: found)
+
+
+def drop_as_unread(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("solvent.ml.capture.validate.coercion.find_unread", lambda *_: {"kinds"})
+
+
+def drop_in_loading(monkeypatch: pytest.MonkeyPatch) -> None:
+    build = sources.build_fields  # type: ignore[attr-defined]
+    monkeypatch.setattr(sources, "build_fields", lambda *given: build(*given).select(["tokens", "labels"]))
+
+
+def drop_in_recording(monkeypatch: pytest.MonkeyPatch) -> None:
+    read = loaders.read_batches
+
+    def misread(loader: Any) -> Iterator[Any]:
+        return ({name: one[name] for name in ("tokens", "labels")} for one in read(loader))
+
+    monkeypatch.setattr(loaders, "read_batches", misread)
+
+
+def record_backwards(monkeypatch: pytest.MonkeyPatch) -> None:
+    read = loaders.read_batches
+    monkeypatch.setattr(loaders, "read_batches", lambda loader: reversed(list(read(loader))))
+
+
+def store_in_another_order(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(arrangement, "RECORDED_ORDER", bytes(32))
+
+
+def weigh_wrongly(monkeypatch: pytest.MonkeyPatch) -> None:
+    spread = MicroSteps.spread
+    monkeypatch.setattr(MicroSteps, "spread", lambda one, x: spread(replace(one, weights=one.weights * 1.02), x))
+
+
+Misreading = Callable[[pytest.MonkeyPatch], None]
+
+
+@pytest.mark.parametrize("data", [lambda: FIXED, in_order], ids=["shuffled", "recorded"])
+def test_a_right_reading_agrees_and_leaves_the_model_alone(data: Any, tmp_path: Path) -> None:
+    model = Reader()
+    assert compiled(tmp_path, model, data()).compared_steps == 5
+    assert all(map(torch.equal, model.parameters(), Reader().parameters()))
+
+
+@pytest.mark.parametrize("misread", [drop_in_the_objective, drop_as_unread, drop_in_loading])
+def test_a_dropped_field_is_refused(misread: Misreading, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    misread(monkeypatch)
+    with pytest.raises(DifferentTraining, match="does not pass kinds to the model"):
+        compiled(tmp_path, Reader(), FIXED)
+
+
+@pytest.mark.parametrize(
+    "misread", [drop_in_the_objective, drop_in_recording, record_backwards, store_in_another_order, weigh_wrongly]
+)
+def test_a_misread_loader_is_refused(misread: Misreading, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    misread(monkeypatch)
+    with pytest.raises(DifferentTraining, match="compared with your own loop, after step 1"):
+        compiled(tmp_path, Reader(), in_order())
+
+
+def test_a_loader_that_never_repeats_is_compared_on_what_it_yielded(tmp_path: Path) -> None:
+    own = torch.Generator().manual_seed(0)
+
+    def scramble(rows: list[dict[str, Tensor]]) -> dict[str, Tensor]:
+        return pad(rows) | {"labels": torch.randint(2, (len(rows),), generator=own)}
+
+    assert compiled(tmp_path, Reader(), DataLoader(ROWS, 4, collate_fn=scramble)).compared_steps == 5  # type: ignore[arg-type]
+
+
+@pytest.fixture
+def long_steps(monkeypatch: pytest.MonkeyPatch) -> list[int]:
+    """Treat the model as a large one. Has the perturbation of each run of the loop."""
+    runs, run = list[int](), own_loop._run_loop
+    for module in (comparison, own_loop):
+        monkeypatch.setattr(module, "LONG_STEP", 0)
+    monkeypatch.setattr(offloading, "MOST_KEPT", 0)
+    monkeypatch.setattr(offloading, "LEAST_MOVED", 8)
+    monkeypatch.setattr(own_loop, "_run_loop", lambda *given: runs.append(given[-2]) or run(*given))  # type: ignore[func-returns-value]
+    return runs
+
+
+@pytest.mark.parametrize(("first_rate", "updates"), [(0.1, 1), (0.0, 2)])
+def test_a_large_model_runs_once_and_past_its_warm_up(
+    first_rate: float, updates: int, long_steps: list[int], tmp_path: Path
+) -> None:
+    bundle = compiled(tmp_path, Reader(), in_order(), learning_rates=lambda step: 0.1 if step else first_rate)
+    assert (bundle.compared_steps, long_steps) == (updates, [0])
+
+
+def test_a_large_models_wrong_rate_is_refused(
+    long_steps: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    capture = compiler.capture_task  # type: ignore[attr-defined]
+    monkeypatch.setattr(
+        compiler, "capture_task", lambda *x, **y: capture(*x, **y | {"learning_rates": [0, *[0.11] * 5]})
+    )
+    with pytest.raises(DifferentTraining, match="after step 2"):
+        compiled(tmp_path, Reader(), in_order(), learning_rates=lambda step: 0.1 if step else 0.0)
+
+
+@pytest.mark.parametrize("limit", ["own_loop.LARGEST_VALUE", "offloading.LARGEST_ACTIVATION"])
+def test_it_is_said_if_the_loop_is_too_large_to_run(
+    limit: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(f"solvent.ml.capture.validate.{limit}", 0)
+    bundle = compiled(tmp_path, Reader(), in_order())
+    assert bundle.compared_steps == 5
+    assert "Your own loop was not run, because one of its activations" in bundle.comparison_note
