@@ -128,20 +128,23 @@ def cross(quick: bool, as_json: bool) -> None:
 @click.option(
     "--keep",
     type=click.Path(file_okay=False, path_type=Path),
-    help="Also write the results to cuda-<GPU name>.json in this folder.",
+    help="Write the report cuda-<GPU name>.json to this folder, not the current one, and fail without a GPU.",
 )
 def card(quick: bool, as_json: bool, keep: Path | None) -> None:
-    """Check that the GPU kernels match the CPU bit for bit, and time them against cuBLAS.
+    """Check that the GPU kernels match the CPU bit for bit, and time them against cuBLAS and PyTorch.
 
-    Needs an NVIDIA GPU. Takes about eight minutes.
+    Also counts registers, spills and instructions in their machine code, which needs the extra `cuda-tools` but no GPU.
     """
     from solvent.bench.kernels.card import faults
 
     report = measure("kernels.card", quick, as_json, keep=keep)
-    if report.figures["error"]:
-        fail(report.figures["error"])
+    counts, has_gpu = report.figures["counts"], report.figures["card"] is not None
+    if report.figures["error"] and (keep or has_gpu or counts["error"]):
+        fail("; ".join(filter(None, (report.figures["error"], counts["error"]))))
     if wrong := faults(report.figures):
         fail(f"the GPU's results differ from the CPU's (see above): {', '.join(wrong)}")
+    if counts["missed"] and not has_gpu:
+        fail(f"the kernels miss their targets: {'; '.join(counts['missed'])}")
 
 
 @command.command()

@@ -1,5 +1,5 @@
 """GPU benchmark: check that an NVIDIA GPU matches the CPU bit for bit, kernel by kernel, and compare its speed with
-cuBLAS.
+cuBLAS and PyTorch. With or without a GPU, count what the compiler made (`solvent.bench.kernels.card_counts`).
 
 The most important checks run first, and the run ends on time whatever the GPU does: a kernel that fails, hangs or
 crashes the driver loses only its own row (`solvent.bench.kernels.card_process`). Results are saved after every stage.
@@ -13,14 +13,15 @@ from itertools import groupby
 from pathlib import Path
 from typing import Any
 
-from solvent.bench.kernels.card_cases import all_cases
+from solvent.bench.kernels import card_counts
+from solvent.bench.kernels.card_cases import Case, all_cases
 from solvent.bench.kernels.card_process import CardError, CardProcess, Sizes, TimeUp
 from solvent.bench.report import Progress, Report, Table, silent
 from solvent.bench.training.architectures import ARCHITECTURES, LARGE
 
 Row = dict[str, Any]
-LIMIT_SECONDS, QUICK_SECONDS = 400.0, 50.0
-"""With an installation before it, everything ends within ten minutes."""
+LIMIT_SECONDS, QUICK_SECONDS = 600.0, 180.0
+"""The time for everything on the GPU, including the compilation of its kernels."""
 CASE_SECONDS, PRODUCT_SECONDS = 20.0, 60.0
 PRODUCTS: tuple[Sizes, ...] = (
     (512, 512, 512), (2048, 2048, 2048), (4096, 4096, 4096),
@@ -33,8 +34,11 @@ SAME, DIFFERENT, FAILED, NOT_TRIED = "same", "DIFFERENT", "FAILED", "not tried"
 def run(
     quick: bool = False, progress: Progress = silent, keep: Path | None = None, process: CardProcess | None = None
 ) -> Report:
-    """Compare the kernels, then measure their speed. With ``keep``, also write the results to that folder."""
-    figures: Row = {"card": None, "error": "", "kernels": [], "products": [], "training": []}
+    """Compare the kernels, then measure their speed. Last, count in their machine code.
+
+    :param keep: the folder for the report. By default, a report is written only of a GPU, to the working directory.
+    """
+    figures: Row = {"card": None, "error": "", "kernels": [], "products": [], "training": [], "counts": None}
     with process or CardProcess(QUICK_SECONDS if quick else LIMIT_SECONDS) as card:
         try:
             found = card.describe()
@@ -45,23 +49,36 @@ def run(
             card.ask("compile", seconds=CASE_SECONDS)
         except CardError as error:
             figures["error"] = str(error)
-            return _report(figures, keep)
-        figures["kernels"] = compare_kernels(card, progress)
-        _report(figures, keep)
-        for sizes in PRODUCTS[:1] if quick else PRODUCTS:
-            progress("matmul of {} x {}, inner dimension {}".format(*sizes))
-            figures["products"].append(measure_product(card, sizes))
-        _report(figures, keep)
-        for architecture in ARCHITECTURES[:1] if quick else (*ARCHITECTURES, *LARGE):
-            progress(f"training {architecture.name}")
-            figures["training"].append(measure_training(card, architecture.name))
-            _report(figures, keep)
+        keep = keep or (Path() if figures["card"] else None)
+        if not figures["error"]:
+            _measure(card, figures, quick, progress, keep)
+    figures["counts"] = card_counts.count(
+        card_counts.ARCHITECTURES[1:2] if quick else card_counts.ARCHITECTURES, progress
+    )
     return _report(figures, keep)
+
+
+def _measure(card: CardProcess, figures: Row, quick: bool, progress: Progress, keep: Path | None) -> None:
+    figures["kernels"] = compare_kernels(card, progress)
+    _report(figures, keep)
+    for sizes in PRODUCTS[:1] if quick else PRODUCTS:
+        progress("matmul of {} x {}, inner dimension {}".format(*sizes))
+        figures["products"].append(measure_product(card, sizes))
+    _report(figures, keep)
+    for architecture in ARCHITECTURES[:1] if quick else (*ARCHITECTURES, *LARGE):
+        progress(f"training {architecture.name}")
+        figures["training"].append(measure_training(card, architecture.name))
+        _report(figures, keep)
+
+
+def number_cases() -> list[tuple[int, Case]]:
+    """List the cases to compare, with the numbers that the GPU subprocess knows them by."""
+    return list(enumerate(all_cases()))
 
 
 def compare_kernels(card: CardProcess, progress: Progress) -> list[Row]:
     """One row for each kernel: the same bits in all cases, or the first that failed."""
-    cases = list(enumerate(all_cases()))
+    cases = number_cases()
     progress(f"comparing {len({case.kernel for _, case in cases})} kernels with the CPU in {len(cases)} cases")
     rows = []
     for kernel, group in groupby(cases, lambda one: one[1].kernel):
@@ -92,12 +109,13 @@ def measure_product(card: CardProcess, sizes: Sizes) -> Row:
 
 
 def measure_training(card: CardProcess, model: str) -> Row:
-    """Return a training step's milliseconds on the GPU and on the CPU, and whether they end in the same state."""
+    """Return a training step's milliseconds on the GPU, the CPU and in PyTorch, and whether the bits match."""
     try:
         found = card.ask("train", model, seconds=LIMIT_SECONDS)
     except CardError as error:
         return {"model": model, "result": NOT_TRIED if isinstance(error, TimeUp) else FAILED, "error": str(error)}
     times = {"card_ms": 1e3 * found["card_s"], "cpu_ms": 1e3 * found["cpu_s"]}
+    times["torch_ms"] = found["torch_s"] and 1e3 * found["torch_s"]
     return {"model": model, **times, **_judge(found["difference"])}
 
 
@@ -137,11 +155,17 @@ def _report(figures: Row, keep: Path | None) -> Report:
     remarks = sorted({row["cublas"] for row in figures["products"] if row["cublas"]})
     if figures["products"]:
         remarks.append("Matmuls are in float32 (cuBLAS without TF32). A CPU step uses all cores.")
+        remarks.append("PyTorch runs eagerly in float32 without TF32, and only if it was built with CUDA.")
+    if counts := figures["counts"]:
+        tables += card_counts.build_tables(counts)
+        remarks.append(counts["error"] or "The counts come from the compiler. They are not measurements of speed.")
+    if figures["card"] is None:
+        remarks.append(f"Nothing ran on a GPU: {figures['error']}")
     file = None
     if keep is not None:
         model = figures["card"]["model"] if figures["card"] else "no card"
         file = keep / f"cuda-{re.sub(r'[^A-Za-z0-9]+', '-', model).strip('-')}.json"
-        remarks.append(f"Results were saved to {file}")
+        remarks.append(f"Results were saved to {file}. Please send it to Solvent's maintainers.")
     report = Report("card", figures, tuple(tables), tuple(remarks))
     if file is not None:
         file.parent.mkdir(parents=True, exist_ok=True)
@@ -171,8 +195,9 @@ def _training(figures: Row) -> Table:
     for row in figures["training"]:
         card, processor = row.get("card_ms"), row.get("cpu_ms")
         ratio = f"{processor / card:.1f}" if card and processor else "-"
-        rows.append((row["model"], _figure(card), _figure(processor), ratio, row["result"], describe(row)))
-    columns = ("model", ">GPU ms", ">CPU ms", ">times faster", "bits", "where")
+        times = _figure(card), _figure(row.get("torch_ms")), _figure(processor)
+        rows.append((row["model"], *times, ratio, row["result"], describe(row)))
+    columns = ("model", ">GPU ms", ">PyTorch GPU ms", ">CPU ms", ">vs CPU", "bits", "where")
     return Table("A training step", columns, tuple(rows))
 
 

@@ -138,12 +138,12 @@ def _resnet() -> nn.Module:
     return nn.Sequential(*stem, *blocks, nn.AdaptiveAvgPool2d(1), nn.Flatten(), nn.Linear(64, 10))
 
 
-def _resnet50() -> nn.Module:
+def resnet50(depths: tuple[int, ...] = (3, 4, 6, 3)) -> nn.Module:
     """ResNet-50 (25.6 million parameters) for images of 224 x 224 and a thousand classes."""
     layers: list[nn.Module] = [nn.Conv2d(3, 64, 7, 2, 3, bias=False), nn.BatchNorm2d(64), nn.ReLU()]
     layers.append(nn.MaxPool2d(3, 2, 1))
     inner = 64
-    for width, blocks in ((64, 3), (128, 4), (256, 6), (512, 3)):
+    for width, blocks in zip((64, 128, 256, 512), depths, strict=True):
         for number in range(blocks):
             layers.append(Bottleneck(inner, width, 2 if number == 0 and width > 64 else 1))
             inner = 4 * width
@@ -193,7 +193,7 @@ ARCHITECTURES = (
     Architecture("GPT 4x128, 128 tokens", lambda: Gpt(96, 128, 128, 4), lambda: _texts(128), _next_token, _adamw, 8, 2),
 )
 LARGE = (
-    Architecture("ResNet-50, 224x224", _resnet50, lambda: _images(3, 224, 32), _CLASSES, _sgd, 4, 1, 5),
+    Architecture("ResNet-50, 224x224", resnet50, lambda: _images(3, 224, 32), _CLASSES, _sgd, 4, 1, 5),
     Architecture(
         "GPT-2 small, 128 tokens",
         lambda: Gpt(50257, 128, 768, 12, 64, True),

@@ -62,7 +62,7 @@ class CudaBackend:
 
     def allocate(self, size: int) -> Allocation:
         """Return zeroed memory, from the reservation if it fits."""
-        found = None
+        found: Allocation | None = None
         if (reservation := self._reservation) and not (found := reservation.take(size)):
             gc.collect()  # a machine that is garbage may still hold its part
             found = reservation.take(size)

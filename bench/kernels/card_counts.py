@@ -1,0 +1,154 @@
+"""What can be counted about the GPU kernels of GPT-2 small and ResNet-50 without a GPU, and the targets for it.
+
+These are properties of the compiler's output and of the launches. They are not measurements of speed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
+from functools import cache
+from typing import Any
+
+from solvent.bench.kernels.card_assembly import Assembly, DisassemblerError, disassemble
+from solvent.bench.report import Progress, Table, silent
+from solvent.bench.training.architectures import LARGE, Architecture, Gpt, resnet50
+from solvent.ml.capture.initial import Normal
+from solvent.ml.capture.task import capture_task
+from solvent.ml.exact.backend import Instruction, Placement
+from solvent.ml.exact.cuda import products
+from solvent.ml.exact.cuda.compiler import CudaCompilerError, version
+from solvent.ml.exact.cuda.machine import Layout
+from solvent.ml.exact.cuda.maps import join_sources, plan_map
+from solvent.ml.exact.cuda.plan import Kernel, Launch, ceil_div
+from solvent.ml.exact.instructions import build_instruction
+from solvent.ml.exact.masks import leave_out_masked
+from solvent.ml.exact.placement import place_compactly
+from solvent.runtime.vm.instructions import BLOCK
+
+Row = dict[str, Any]
+ARCHITECTURES = (75, 80, 89, 90)
+MIN_RESIDENT_BLOCKS, MIN_FFMA_SHARE, MAX_PER_ADDITION, MIN_BLOCKS = 2, 0.8, 15, 108
+ADDITIONS = (
+    Instruction("add", (512 * 768,), (0, 1), (2,), strides=((1,), (1,))),
+    Instruction("add", (512, 768), (0, 1), (2,), strides=((768, 1), (0, 1))),
+    Instruction("add", (50257,), (0, 1), (2,), strides=((1,), (1,))),
+)
+"""Two tensors, a bias, and a size that rules out vector accesses."""
+
+
+@cache
+def list_steps() -> dict[str, Placement]:
+    """Return a training step of each large model. Layers that only repeat the shapes of others are left out."""
+    builders = (lambda: resnet50((2, 2, 2, 2)), lambda: Gpt(50257, 128, 768, 1, 64, True))
+    return {one.name: _place(replace(one, build=build)) for one, build in zip(LARGE, builders, strict=True)}
+
+
+def _place(architecture: Architecture) -> Placement:
+    model = architecture.build()
+    initial = {name: Normal(0.0, 0.02) for name, _ in model.named_parameters()}
+    task = capture_task(
+        model, architecture.loss, architecture.optimizer(model), architecture.data().layout,
+        batch_size=architecture.batch, steps=1, initial=initial,
+    )  # fmt: skip
+    checked = task.check()[0]
+    instructions = [build_instruction(checked, node) for node in range(len(checked.program.nodes))]
+    return place_compactly(checked, leave_out_masked(checked, instructions))
+
+
+def count(architectures: Sequence[int] = ARCHITECTURES, progress: Progress = silent) -> Row:
+    """Return all counts, and which targets they miss. If a tool is missing, ``error`` says so."""
+    try:
+        compiler = "NVRTC {}.{}".format(*version())
+        progress("compiling a step of GPT-2 and of ResNet-50")
+        layouts = {name: Layout(placement) for name, placement in list_steps().items()}
+        code = []
+        for architecture in architectures:
+            progress(f"counting in the machine code for sm_{architecture}")
+            code.append(count_code(layouts.values(), architecture))
+    except (CudaCompilerError, DisassemblerError) as error:
+        return {"error": f"nothing was counted: {error}", "code": [], "steps": [], "missed": []}
+    steps = [{"model": name, **count_launches(layout)} for name, layout in layouts.items()]
+    return {"error": "", "compiler": compiler, "code": code, "steps": steps, "missed": list(_missed(code, steps))}
+
+
+def count_code(layouts: Iterable[Layout], architecture: int) -> Row:
+    """Return the worst counts among the kernels of these steps and of ``kernels.cu``."""
+    used = {launch.kernel: launch for layout in layouts for some in layout.launches for launch in some}
+    tiled = [launch for kernel, launch in used.items() if kernel.name.startswith(("solvent_matmul", "solvent_conv2d"))]
+    found = disassemble(Kernel("").source, architecture, with_lines=False)
+    found |= disassemble(join_sources([kernel for kernel in used if kernel.is_map]), architecture, with_lines=False)
+    for launch in tiled:
+        found |= disassemble(launch.kernel.source, architecture, with_lines="matmul" in launch.kernel.name)
+    adding = [plan_map(one, (0, 0, 0)).kernel for one in ADDITIONS]
+    additions: Iterable[Assembly] = disassemble(join_sources(adding), architecture).values()
+    return {
+        "architecture": architecture,
+        "kernels": len(found),
+        "spilling": sorted(name for name, kernel in found.items() if kernel.local_bytes),
+        "registers": max(found[launch.kernel.name].registers for launch in tiled),
+        "resident_blocks": min(found[launch.kernel.name].count_resident_blocks(launch.threads) for launch in tiled),
+        "ffma_share": min(kernel.compute_ffma_share() for kernel in found.values() if kernel.lines),
+        "per_addition": max(kernel.count_instructions() for kernel in additions) / 4,
+    }
+
+
+def count_launches(layout: Layout) -> Row:
+    """Count the blocks that matmuls and convolutions launch.
+
+    A shape is *small* if even the smallest tile, with every block of 256 terms on its own, gives too few blocks.
+    """
+    blocks, small = [], []
+    for one, some in zip(layout.instructions, layout.launches, strict=True):
+        if one.op in products.OPERATORS:
+            sizes = products.describe_product(one)
+            if sizes.count_tiles(products.SMALL) * ceil_div(sizes.inner, BLOCK) < MIN_BLOCKS:
+                small.append(list(sizes))
+            else:
+                blocks.append(_fewest_blocks(some))
+    return {"matmuls": len(blocks) + len(small), "fewest_blocks": min(blocks), "small": small}
+
+
+def _fewest_blocks(launches: Sequence[Launch]) -> int:
+    return min(launch.blocks for launch in launches if launch.kernel.name != "solvent_add_blocks")
+
+
+def _missed(code: Sequence[Row], steps: Sequence[Row]) -> Iterator[str]:
+    for row in code:
+        targets = {
+            f"spills in {', '.join(row['spilling'])}": not row["spilling"],
+            f"{row['resident_blocks']} blocks per SM": row["resident_blocks"] >= MIN_RESIDENT_BLOCKS,
+            f"{row['ffma_share']:.1%} FFMA": row["ffma_share"] >= MIN_FFMA_SHARE,
+            f"{row['per_addition']} instructions per addition": row["per_addition"] <= MAX_PER_ADDITION,
+        }
+        yield from (f"sm_{row['architecture']} has {words}" for words, is_met in targets.items() if not is_met)
+    for row in steps:
+        if row["fewest_blocks"] < MIN_BLOCKS:
+            yield f"{row['model']} has a matmul of {row['fewest_blocks']} blocks"
+
+
+def build_tables(counts: Row) -> list[Table]:
+    """Return the tables of `count`, each with a last row of targets."""
+    if counts["error"]:
+        return []
+    code = [
+        (
+            f"sm_{row['architecture']}", f"{row['kernels']}", f"{len(row['spilling'])}", f"{row['registers']}",
+            f"{row['resident_blocks']}", f"{row['ffma_share']:.1%}", f"{row['per_addition']:.1f}",
+        )
+        for row in counts["code"]
+    ]  # fmt: skip
+    code.append(
+        ("target", "", "0", "", f">= {MIN_RESIDENT_BLOCKS}", f">= {MIN_FFMA_SHARE:.0%}", f"<= {MAX_PER_ADDITION}")
+    )
+    steps = [
+        (row["model"], f"{row['matmuls']}", f"{len(row['small'])}", f"{row['fewest_blocks']}", "1")
+        for row in counts["steps"]
+    ]
+    steps.append(("target", "", "", f">= {MIN_BLOCKS}", "1"))
+    of_code = (">kernels", ">with spills", ">matmul registers", ">blocks per SM", ">inner loop FFMA", ">per addition")
+    of_steps = (">matmuls, convolutions", ">too small", ">fewest blocks of the others", ">graph launches")
+    return [
+        Table("Counts in the machine code", (counts["compiler"], *of_code), tuple(code)),
+        Table("Launches of a training step", ("model, without repeated layers", *of_steps), tuple(steps)),
+    ]

@@ -1,0 +1,120 @@
+"""``solvent bench card`` on the stand-in for the driver: what it finds, and what it survives."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from pathlib import Path
+
+import numpy as np
+import pytest
+from click.testing import CliRunner
+from torch import nn
+
+from solvent.bench.kernels import card, card_cases, card_counts, card_process, cublas
+from solvent.bench.kernels.card_process import CardProcess, CardWorker, TimeUp
+from solvent.bench.training import architectures
+from solvent.bench.training.architectures import Architecture
+from solvent.cli.bench import command
+from solvent.ml.exact.backend import Instruction, Placement
+from solvent.ml.exact.cuda import driver
+from solvent.ml.exact.instructions import KERNELS
+from solvent.ml.training.data import Dataset
+from tests.gpu.stand_in import StandIn
+
+STEP = Placement([0, 0, 0], schedule=[Instruction("matmul", (512, 768, 768), (0, 1), (2,), (0, 1))])
+
+
+@pytest.fixture(autouse=True)
+def _short(gpu: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(card_process, "SHORTEST_SECONDS", 0.01)
+    monkeypatch.setattr(card_counts, "list_steps", lambda: {"small": STEP})
+
+
+def test_every_kernel_is_compared() -> None:
+    assert {case.kernel for case in card_cases.all_cases()} == set(KERNELS)
+
+
+def test_faults_of_a_card_are_told_kernel_by_kernel_and_kept(
+    gpu: StandIn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(card, "CASE_SECONDS", 5.0)
+    monkeypatch.setattr(card, "PRODUCTS", ((33, 65, 70),))
+    monkeypatch.setattr(card, "ARCHITECTURES", ())
+    gpu.controls.wrong, gpu.controls.crashing = b"solvent_softmax", b"solvent_layer_norm"
+    gpu.controls.hanging = b"solvent_pad"
+    wanted = ("layer_norm", "pad", "row_sum", "softmax")
+    cases = [one for one in enumerate(card_cases.all_cases()) if one[1].kernel in wanted]
+    monkeypatch.setattr(card, "number_cases", lambda: cases)
+    lines: list[str] = []
+    report = card.run(True, lines.append, tmp_path, CardProcess(200))
+    rows = {row["kernel"]: row for row in report.figures["kernels"]}
+    assert card.faults(report.figures) == ["layer_norm", "pad", "softmax"]
+    assert card.describe(rows["softmax"]).startswith("softmax of sizes [100, 70, 20], scalars [1056964608, 1]: output")
+    assert card.describe(rows["softmax"]).endswith("1 of 9,600 elements differ")
+    assert rows["layer_norm"]["error"] == "cuda:0 Stand-in sm_85: an illegal memory access was encountered"
+    assert rows["pad"]["error"] == "timed out after 5 seconds"
+    assert any(line.startswith("pad: pad of sizes") for line in lines)
+    (product,) = report.figures["products"]
+    assert product["result"] == card.SAME
+    assert product["solvent_gflops"] > 0
+    assert {table.title for table in report.tables} == {
+        "Bit-exactness of the GPU against the CPU",
+        "Matmuls on the GPU",
+        "Counts in the machine code",
+        "Launches of a training step",
+    }
+    assert all(len(row) == len(table.columns) for table in report.tables for row in table.rows)
+    assert json.loads((tmp_path / "cuda-Stand-in.json").read_text()) == report.to_document()
+
+
+def test_a_product_is_measured_beside_cublas(gpu: StandIn, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    library = tmp_path / "libcublas.so"
+    source = Path(__file__).with_name("cublas.c")
+    subprocess.run(["gcc", "-O1", "-fPIC", "-shared", "-o", str(library), source, gpu.library], check=True, timeout=60)
+    worker = CardWorker()
+    monkeypatch.setattr(cublas, "find_libraries", lambda name: ["libnothing.so", str(library)])
+    found = worker.multiply((7, 20, 33))
+    assert found.pop("solvent_s") > 0
+    assert found.pop("cublas_s") > 0
+    assert found == {"cublas": ""}
+    del worker.cublas
+    monkeypatch.setattr(cublas, "find_libraries", lambda name: ["libnothing.so"])
+    assert "pip install nvidia-cublas-cu12" in worker.multiply((7, 20, 33))["cublas"]
+
+
+def test_a_training_step_is_measured_and_compared(monkeypatch: pytest.MonkeyPatch) -> None:
+    samples = {"x": np.ones((8, 5), np.float32), "label": np.zeros(8, np.int32)}
+    small = Architecture(
+        "small", lambda: nn.Linear(5, 3), lambda: Dataset(samples), nn.functional.cross_entropy,
+        architectures.ARCHITECTURES[0].optimizer, 4, 1,
+    )  # fmt: skip
+    monkeypatch.setattr(architectures, "ARCHITECTURES", (small,))
+    found = CardWorker().train("small")
+    assert found.pop("card_s") > 0
+    assert found.pop("cpu_s") > 0
+    assert found == {"torch_s": None, "difference": None}
+
+
+def test_nothing_is_asked_after_the_time() -> None:
+    with CardProcess(0) as process, pytest.raises(TimeUp, match="not tried"):
+        process.describe()
+
+
+def test_a_machine_without_a_card_keeps_that_too(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(driver, "LIBRARY", "libcuda-that-is-not-there.so.1")
+    result = CliRunner().invoke(command, ["card", "--quick", "--keep", str(tmp_path)])
+    assert result.exit_code == 1
+    assert "no CUDA device: libcuda-that-is-not-there" in result.output
+    assert "no CUDA device" in json.loads((tmp_path / "cuda-no-card.json").read_text())["figures"]["error"]
+
+
+def test_the_counts_need_no_gpu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(driver, "LIBRARY", "libcuda-that-is-not-there.so.1")
+    monkeypatch.chdir(tmp_path)
+    result = CliRunner().invoke(command, ["card", "--quick"])
+    assert result.exit_code == 0, result.output
+    assert all(words in result.output for words in ("sm_80", "not measurements of speed", "Nothing ran on a GPU"))
+    assert list(tmp_path.iterdir()) == []
+    monkeypatch.setattr(card_counts, "MIN_FFMA_SHARE", 0.99)
+    assert "miss their targets: sm_80" in CliRunner().invoke(command, ["card", "--quick"]).output

@@ -1,0 +1,79 @@
+"""What NVIDIA's compiler makes of the kernels: the arithmetic in the PTX, and the counts in the machine code."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from solvent.bench.kernels import card_counts
+from solvent.bench.kernels.card_assembly import Assembly, Line, disassemble
+from solvent.ml.exact import selftest
+from solvent.ml.exact.backend import Placement
+from solvent.ml.exact.cuda import compiler, launches
+from solvent.ml.exact.cuda.machine import Layout
+from solvent.ml.exact.cuda.maps import join_sources
+from solvent.ml.exact.cuda.plan import Kernel
+
+
+def list_sources() -> list[str]:
+    """Return the sources that the self-test compiles."""
+    kernels = Layout(Placement([0] * len(selftest.buffers()), schedule=list(selftest.CASES))).list_kernels()
+    others = {kernel.source for kernel in kernels if not kernel.is_map}
+    return [join_sources([kernel for kernel in kernels if kernel.is_map]), *sorted(others)]
+
+
+def test_the_assembly_holds_every_kernel() -> None:
+    assembly = compiler.compile_kernels(80, False, Kernel("").source).decode()
+    assert sorted(re.findall(r"\.entry (\w+)\(", assembly)) == launches.kernels()
+
+
+def test_nothing_in_the_assembly_is_approximate_contracted_or_flushed() -> None:
+    assembly = "".join(compiler.compile_kernels(80, False, text).decode() for text in list_sources())
+    operations = re.findall(r"^\s+(?:@!?%p\d+ )?([a-z][\w.]*\.f(?:32|64)[\w.]*)", assembly, re.MULTILINE)
+    assert len(operations) > 1000
+    assert [name for name in operations if ".approx" in name or ".ftz" in name or ".sat" in name] == []
+    rounded = [name for name in operations if re.match(r"(add|sub|mul|div|sqrt|rcp|fma|mad)\.", name)]
+    assert [name for name in rounded if ".rn." not in name or name.startswith("mad")] == []
+    bodies = re.findall(r"\.(entry|func) +(?:\(.*?\) )?(\w+)\((.*?)\n}", assembly, re.DOTALL)
+    assert {name.split("_")[1] for _, name, body in bodies if "fma.rn.f32" in body} == {"matmul", "conv2d"}
+    definitions = [body for kind, _, body in bodies if kind == "func"]
+    assert len(definitions) >= 9
+    assert not any("fma." in body for body in definitions), "in float64, only estimates may fuse"
+
+
+def test_matmuls_and_convolutions_fill_a_gpu_where_their_shapes_allow() -> None:
+    resnet, gpt = (card_counts.count_launches(Layout(step)) for step in card_counts.list_steps().values())
+    assert min(resnet["fewest_blocks"], gpt["fewest_blocks"]) >= 108
+    assert gpt["small"] == []
+    assert resnet["small"] == [[1, 256, 784, 256], [1, 64, 64, 12544]], "these launch 100 and 98 blocks"
+
+
+@pytest.mark.parametrize("architecture", [75, 80, 89, 90])
+def test_the_machine_code_meets_its_targets(architecture: int) -> None:
+    found = card_counts.count_code(map(Layout, card_counts.list_steps().values()), architecture)
+    assert found["kernels"] > 50
+    assert found["spilling"] == []
+    assert found["resident_blocks"] >= 2
+    assert found["ffma_share"] >= 0.8
+    assert found["per_addition"] <= 15
+
+
+def test_local_memory_is_noticed() -> None:
+    text = 'extern "C" __global__ void k(int *x) { int a[99]; for (int i = 0; i < 99; i++) a[x[i]] = i; *x = a[*x]; }'
+    assert disassemble(text, 80, with_lines=False)["k"].local_bytes >= 396
+
+
+def test_the_inner_loop_and_resident_blocks_are_counted_as_by_hand() -> None:
+    opcodes = ["FFMA", "FADD", "LDS", "FFMA", "FFMA", "BRA 0x20", "FFMA", "BRA 0x10", "EXIT", "BRA 0x90", "NOP"]
+    lines = [Line(16 * number, *opcode.partition(" ")[::2]) for number, opcode in enumerate(opcodes)]
+    kernel = Assembly(80, 168, 0, 8320, lines)
+    assert (kernel.compute_ffma_share(), kernel.count_instructions()) == (0.5, 9)
+    assert [kernel.count_resident_blocks(threads) for threads in (256, 128)] == [1, 3]
+    assert kernel._replace(architecture=75, shared_bytes=40000).count_resident_blocks(128) == 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("architecture", [70, 86, 100, 120])
+def test_the_kernels_compile_for_other_architectures(architecture: int) -> None:
+    assert {compiler.compile_kernels(architecture, True, text)[:4] for text in list_sources()} == {b"\x7fELF"}
