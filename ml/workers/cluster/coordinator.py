@@ -200,7 +200,7 @@ class RemoteAllocation(Allocation):
 
     def run(self, function: Callable[..., T], *arguments: Any) -> T:
         if inspect.ismethod(function):
-            function, arguments = function.__func__, (function.__self__, *arguments)
+            arguments, function = (function.__self__, *arguments), function.__func__
         try:
             result, failure = self._submit(function, arguments[0], pack(arguments[1:], self._storage))
             found: T = Unpacker(result, self._storage, self).load()
@@ -229,7 +229,7 @@ class RemoteAllocation(Allocation):
                 continue
             options = {"resources": resources, "priority": int(isinstance(subject, PLAYERS)), "pure": False}
             asked, resident = self._residents.get(subject, (None, None))
-            if asked != resources or resident.client is not dask or resident.cancelled():
+            if resident is None or asked != resources or resident.client is not dask or resident.cancelled():
                 message = pack(subject, self._storage)
                 resident = dask.submit(Resident, cluster.setup, self._task, self._storage.url, message, **options)
                 self._residents[subject] = resources, resident
