@@ -67,6 +67,8 @@ class Judge:
         self._before = self._wealth()
         self._fees, self._wages, self._sums = Counter[str](), Counter[str](), Counter[str]()
         self._unpaid: dict[tuple[bytes, str], int] = {}
+        self._audited: dict[tuple[bytes, bytes], Sequence[int]] = {}
+        """Task and verifier -> the segments of its last verdict. A void proof has no audits in the state."""
         self._demanders: dict[tuple[bytes, int], str] = {}
         self._demand_fees = Counter[str]()
         self._causes: dict[str, str] = {}
@@ -100,6 +102,8 @@ class Judge:
 
     def _note(self, event: Any) -> None:
         kind = type(event).__name__
+        if kind == "VerdictGiven":
+            self._audited[event.task, event.verifier] = event.segments
         if kind in DRAWS:
             self._note_draw(DRAWS[kind], event)
         elif kind == "Paid":
@@ -194,8 +198,7 @@ class Judge:
         """Return the part of its audit that a member has really replayed."""
         if not any(map(self.coalition.does, SKIPPING)):
             return 1
-        audits = self.rules.proofs.AUDITS.get(self.market.state, payment.task).audits
-        segments = [segment for one in audits if one.verifier == payment.account for segment in one.segments if segment]
+        segments = [segment for segment in self._audited.get((payment.task, payment.account), ()) if segment]
         return 0 if self.coalition.does("no replay") else sum(one % 2 == 0 for one in segments) / max(len(segments), 1)
 
     def _note_demand(self, event: Any) -> None:
