@@ -93,7 +93,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
     if config.arrangement and shards > 1:
         if isinstance(trainer, Supervised) and isinstance(trainer.loss, BatchObjective):
             raise TaskFileError(NO_SHARDS)
-        config, batches = replace(config, arrangement=None), SHARDS_SHUFFLE
+        config, batches = replace(config, arrangement=None, given=None), SHARDS_SHUFFLE
     with ExitStack() as stack:
         if isinstance(trainer, Supervised):
             stack.enter_context(on_cpu(trainer.model, trainer.loss))
@@ -120,7 +120,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             compared = comparing_once(record, scalars, start, config.source_file, compare)
         notes = [
             batches,
-            *find_surprises(training, train, config.arrangement and config.arrangement.recording),
+            *find_surprises(training, train, config.arrangement.recording if config.arrangement else None),
             capture.dropped,
             compared.note,
         ]

@@ -11,6 +11,7 @@ from torch import Tensor
 
 from solvent.ml.capture.config import Supervised, TrainingConfig
 from solvent.ml.capture.trace.eager import Batch, Draws, HandedDraws, Trainable, Training
+from solvent.ml.capture.trace.objective import Objective
 from solvent.ml.capture.validate.plain_call import PlainCall, read_rows
 from solvent.ml.capture.validate.short_batches import find_length
 from solvent.ml.training.data import Dataset
@@ -43,7 +44,7 @@ class AsGiven:
         if not isinstance(trainer, Supervised) or not isinstance(training, Training) or config.arrangement:
             return None
         is_scaled = any(one.dtype == np.uint8 and name not in loaded.types for name, one in loaded.fields.items())
-        if is_scaled or config.features is not None or config.mapped:
+        if is_scaled or config.features is not None or config.mapped or isinstance(trainer.loss, Objective):
             return None
         call = PlainCall(training.model, trainer.loss, config.preprocess)
         return cls(_PlainTraining(**vars(training), call=call), config.given and config.given.data, loaded)

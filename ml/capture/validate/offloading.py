@@ -28,7 +28,7 @@ class TooLarge(Exception):
         super().__init__(f"one of its activations takes {size / 1e6:,.0f} MB")
 
 
-class _Bounded(TorchDispatchMode):
+class _Bounded(TorchDispatchMode):  # type: ignore[no-untyped-call]
     def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         if func in MATMULS and (size := 4 * args[-2].shape[:-1].numel() * args[-1].shape[-1]) > LARGEST_ACTIVATION:
             raise TooLarge(size)

@@ -144,8 +144,7 @@ def name_fields(batch: Any, names: Sequence[str]) -> Fields | None:
         batch = dict(zip(names, batch, strict=True))
     if not isinstance(batch, Mapping):
         return None
-    fields = {name: one for name, one in batch.items() if isinstance(one, Tensor | np.ndarray)}
-    fields = {name: _as_array(one) for name, one in fields.items()}
+    fields = {name: _as_array(one) for name, one in batch.items() if isinstance(one, Tensor | np.ndarray)}
     return fields if fields.keys() >= {*names} else None
 
 

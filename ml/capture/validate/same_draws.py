@@ -32,7 +32,7 @@ def with_same_draws(program: Program) -> Program:
     return replace(program, nodes=tuple(narrow(node) if node.op == "uniform" else node for node in program.nodes))
 
 
-class SameDraws(HandedDraws):
+class SameDraws(HandedDraws):  # type: ignore[no-untyped-call]
     """Gives PyTorch's random calls the numbers that `with_same_draws` gives a program."""
 
     def __init__(self) -> None:
@@ -43,8 +43,8 @@ class SameDraws(HandedDraws):
         if name == "uniform":
             low, high = (*args[1:], *(low, high)[len(args) - 1 :])
         elif name.startswith("randint"):
-            *lowest, high = (number for number in args if isinstance(number, int))
-            high -= sum(lowest)
+            bounds = [number for number in args if isinstance(number, int)]
+            high = bounds[-1] - sum(bounds[:-1])
         self.draws = [np.full(result.shape, low + SHARE * (high - low), np.float32)]
         if name in ("_standard_gamma", "_sample_dirichlet"):
             sides = (TRIES, 2 * SHARE - 1), (TRIES + 1, SHARE)
