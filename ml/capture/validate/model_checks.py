@@ -48,7 +48,8 @@ def find_surprises(training: Trainable, data: Dataset, recording: Recording | No
     samples = [batch.fields for batch in recording.batches] if recording else [data.fields]
     layers = dict(training.model.named_modules())
     still = [name for name, layer in layers.items() if not layer.training and _has_modes(layer)]
-    if still and any(layer.training for layer in layers.values()):
+    sets_modes = recording is not None and recording.own_loop is not None
+    if still and not sets_modes and any(layer.training for layer in layers.values()):
         others = f" and {len(still) - 1:,} more" if len(still) > 1 else ""
         yield (
             f"Dropout or batch norm stays in eval(): {still[0]}{others}. Call model.train() first to train all layers."
