@@ -178,11 +178,11 @@ class _Capture:
             self.dropped = describe_dropped(config, objective.fields)
             self.takes_samples = self.has_weights and check_samples(training, train, self.batch_size)
         if config.features is not None:
-            self.local.append(keep_at_home(model, loss, objective, (train, test), config.features))
+            self.local.append(keep_at_home(model, objective.loss, objective, (train, test), config.features))
             objective, train, test = self.local[-1].objective, self.local[-1].train, self.local[-1].test
         if config.mapped:
             with stage("mapping the samples"):
-                self.local.append(map_samples(model, loss, objective, (train, test)))
+                self.local.append(map_samples(model, objective.loss, objective, (train, test)))
             objective, train, test = self.local[-1].objective, self.local[-1].train, self.local[-1].test
         with stage("reading the schedule"):
             rates, momenta = learning_rates(config.learning_rates, config.steps), config.momenta

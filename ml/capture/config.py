@@ -108,6 +108,9 @@ class TrainingConfig:
         clip_norm(self.clip_norm)
         validate_switch("MAPPED", self.mapped)
         validate_switch("QUICK_GELU", self.quick_gelu)
+        is_library = isinstance(self.trainer, Supervised) and isinstance(self.trainer.loss, Objective)
+        if is_library and (self.features is not None or self.mapped):
+            raise TaskFileError("FEATURES and MAPPED need a model and a loss of samples, not a loss of whole batches")
         for name, instead in INSTEAD if isinstance(self.trainer, CustomStep) else ():
             value = getattr(self, name.lower())
             if value is not None and value is not False:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
@@ -119,12 +119,12 @@ def pad(recording: Recording, shapes: Mapping[str, Shape], probe: Probe | None, 
         for batch in update.batches:
             fields, rows = batch.fields, count_rows(batch.fields)
             if rows == size:
-                full, steps = fields, [(1.0, fields.copy)]
+                full, steps = fields, list[Step]([(1.0, partial(dict, fields))])
             elif filling := fillings.get(_kind(rows, size)):
                 steps, repeated = filling.apply(fields, size), repeated + bool(has_norms)
             else:
                 steps, borrowed = [(1.0, partial(_borrow, padding, fields, full))], borrowed + 1
-            updates[-1] += [(batch.weight * weight, lambda make=make: padding.apply(make())) for weight, make in steps]
+            updates[-1] += [(batch.weight * weight, partial(_padded, padding, make)) for weight, make in steps]
             is_padded = any(fields[name].shape[1:] != shape for name, shape in shapes.items())
             if (is_padded and not checked) or (rows < size and (has_norms or not fillings.get(_kind(rows, size)))):
                 inexact.add(number)
@@ -143,6 +143,10 @@ def pad(recording: Recording, shapes: Mapping[str, Shape], probe: Probe | None, 
     return replace(
         arranged, as_samples=padding.apply, padding=share, notes=tuple(filter(None, notes)), inexact=frozenset(inexact)
     )
+
+
+def _padded(padding: Padding, make: Callable[[], Fields]) -> Fields:
+    return padding.apply(make())
 
 
 def _borrow(padding: Padding, short: Fields, full: Fields) -> Fields:

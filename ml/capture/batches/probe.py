@@ -98,6 +98,9 @@ def probing(
 class SameDraws(TorchDispatchMode):
     """Makes every random float a half, so that dropout and noise do not depend on a batch's shape."""
 
+    def __init__(self) -> None:
+        super().__init__()  # type: ignore[no-untyped-call]
+
     def __torch_dispatch__(self, func: Any, types: Any, args: Any = (), kwargs: Any = None) -> Any:
         result = func(*args, **(kwargs or {}))
         is_drawn = torch.Tag.nondeterministic_seeded in func.tags and isinstance(result, Tensor)

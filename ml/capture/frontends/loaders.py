@@ -48,7 +48,7 @@ class Recorded:
     def configure(self, trainer: Supervised | CustomStep, **settings: Any) -> TrainingConfig:
         """Return the training on these batches. ``settings`` are further fields of `TrainingConfig`."""
         test, given = self.held_out, replace(self.given, loss=getattr(trainer, "loss", None))
-        held_out = (
+        held_out: list[Fields] = (
             [one.fields for one in test.batches] if isinstance(test, Recording) else [test.fields] if test else []
         )
         if isinstance(trainer, CustomStep):

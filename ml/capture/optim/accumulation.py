@@ -44,7 +44,7 @@ class MicroSteps:
     @property
     def accumulates(self) -> bool:
         """Whether any update takes more than one step."""
-        return len(self) > self.updates[-1] + 1
+        return len(self) > int(self.updates[-1]) + 1
 
     def steps_of(self, update: int) -> range:
         """Return the steps of an update."""
