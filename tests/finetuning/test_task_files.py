@@ -39,6 +39,7 @@ def capture(text: str, **options: Any) -> tuple[int, list[str]]:
     capture_file(Path("task.py"), Path("bundle"), on_warning=warned.append, **options)
     bundle = Bundle.open(Path("bundle"))
     assert bundle.compared_steps > 0
+    assert "stays in eval()" not in bundle.comparison_note
     return len(bundle.update_ends), warned
 
 
@@ -47,12 +48,13 @@ def capture(text: str, **options: Any) -> tuple[int, list[str]]:
     [
         (TRAINER + "build = make", {}, 6),
         (TRAINER + "build = make", {"steps": 4}, 4),
+        (TRAINER + "def build():\n    trainer = make()\n    trainer.model.bert.eval()\n    return trainer", {}, 6),
         (TRAINER + PARTS + "BATCH_SIZE, DATA = 4, ROWS", {}, 6),
         (TRAINER + PARTS + "DATA = lambda: make().get_train_dataloader()", {}, 6),
         (LIGHTNING + "build, DATA, EPOCHS = Classifier, LOADER, 2", {}, 10),
         (LIGHTNING + "build = lambda: (build_trainer(), Classifier(), LOADER)", {}, 15),
     ],
-    ids=["trainer", "other length", "parts", "parts and loader", "module", "module and trainer"],
+    ids=["trainer", "other length", "pretrained", "parts", "parts and loader", "module", "module and trainer"],
 )
 def test_it_compiles_without_a_warning(text: str, options: dict[str, Any], updates: int) -> None:
     assert capture(text, **options) == (updates, [])
