@@ -45,6 +45,7 @@ from solvent.ml.capture.trace.lazy_weights import (
 from solvent.ml.capture.trace.tracer import TORCH_DTYPES
 from solvent.ml.capture.validate.as_given import AsGiven
 from solvent.ml.capture.validate.diagnosis import find_cause, find_frozen
+from solvent.ml.capture.validate.offloading import release_memory
 from solvent.ml.capture.validate.samples import take_trial
 from solvent.ml.exact.executor import Executor
 from solvent.ml.progress import stage
@@ -230,6 +231,8 @@ def find_difference(sides: Sides, validate: Callable[[], None]) -> str | None:
     """
     reference = _record(sides, find_untouched(check_program(sides.captured.train)))
     validate()
+    if sides.is_long:
+        release_memory()
     start, near = sides.training.state(), list[bool]()
     ours = reference.measure(
         partial(sides.program, reference.states[-1]),

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import ctypes
+import sys
 import tempfile
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
@@ -12,13 +14,21 @@ import torch
 from torch import Tensor
 from torch.utils._python_dispatch import TorchDispatchMode
 
-MOST_KEPT = 128 * 2**20
+MOST_KEPT = 32 * 2**20
 """The bytes of a forward pass's saved tensors that stay in memory."""
 LEAST_MOVED = 2**16
 """The bytes from which a tensor is worth moving."""
+RELEASED_EVERY = 128 * 2**20
+"""The bytes that are moved between two calls of `release_memory`."""
 LARGEST_ACTIVATION = 256 * 2**20
 """The most bytes of a matmul's result, usually the logits, of which a loss holds four copies at once."""
 MATMULS = (torch.ops.aten.mm.default, torch.ops.aten.addmm.default, torch.ops.aten.bmm.default)
+
+
+def release_memory() -> None:
+    """Return freed memory to the system. glibc keeps the holes that activations leave between small objects."""
+    if sys.platform == "linux" and (trim := getattr(ctypes.CDLL(None), "malloc_trim", None)):
+        trim(0)
 
 
 class TooLarge(Exception):
@@ -66,6 +76,8 @@ class Offloader:
             if self._kept > MOST_KEPT:
                 start = self._file.seek(self._end)
                 self._end += self._file.write(tensor.contiguous().numpy().data)
+                if self._end // RELEASED_EVERY > start // RELEASED_EVERY:
+                    release_memory()
                 return partial(self._read, start, tensor.shape)
         return lambda: tensor
 
