@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
+import mmap
 from collections.abc import Iterable, Iterator
 from contextlib import ExitStack, contextmanager
 from typing import Any
 
-import numpy as np
 import torch
 from torch import Tensor, nn
 
@@ -16,6 +16,8 @@ from solvent.ml.capture.trace.wrappers import Seen
 
 LEAST_LAZY = 1 << 18
 """The number of elements from which a frozen float32 parameter is lazy too, so that trials do not copy it."""
+MAP_NORESERVE = 0x4000
+"""Linux's flag for a mapping that may be larger than the machine's memory. Python has it from 3.13."""
 
 
 @contextmanager
@@ -58,7 +60,8 @@ def _make_stand_ins(tensors: Iterable[Tensor], seen: Seen) -> dict[int, Tensor]:
     """Return what replaces some of the tensors, by their identity."""
     tensors, found = list(tensors), {}
     unknown = max((one.numel() * 8 for one in tensors if one.is_meta), default=0)
-    zeros = torch.from_numpy(np.zeros(unknown, np.uint8))  # never written, so it takes no memory
+    unreserved = mmap.mmap(-1, max(unknown, 8), flags=mmap.MAP_PRIVATE | MAP_NORESERVE)
+    zeros = torch.frombuffer(unreserved, dtype=torch.uint8)  # never written, so it takes no memory
     for own in tensors:
         is_frozen = isinstance(own, nn.Parameter) and not own.requires_grad
         if own.is_meta:

@@ -17,7 +17,9 @@ from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.file import capture_file
 from solvent.ml.capture.frontends.objects import from_objects
+from solvent.ml.capture.trace.float32_models import as_float32
 from solvent.ml.capture.trace.lazy_weights import LazyWeight, Numbers, find_stored
+from solvent.ml.capture.trace.wrappers import Seen
 from solvent.ml.capture.validate import short_batches
 from solvent.ml.capture.validate.comparison import DifferentTraining
 from solvent.ml.training.bundle import Bundle
@@ -213,3 +215,9 @@ def test_a_lazy_weight_is_copied_only_when_it_is_written_and_its_views_follow() 
     assert weight.stored.data_ptr() == stored.data_ptr()
     weight.data = torch.ones(2)
     assert weight.numpy().tolist() == [1, 1]
+
+
+def test_a_tensor_on_the_meta_device_may_be_larger_than_this_machines_memory() -> None:
+    model = nn.Linear(1 << 17, 1 << 17, device="meta")
+    with as_float32(model, Seen()) as has_weights:
+        assert (has_weights, model.weight.shape, model.weight.is_meta) == (False, (1 << 17, 1 << 17), False)
