@@ -16,14 +16,19 @@ from solvent.runtime.parameters import TOKEN
 
 def _describe_work(offers: Sequence[Offer]) -> str:
     """Say what the parts of a training are made of; for recorded batches, with their size and padding."""
-    bundle, last = offers[0].bundle, offers[-1].spec
-    steps = range(offers[0].spec.first_step, last.first_step + last.steps)
+    bundle, first = offers[0].bundle, offers[0].spec.first_step
+    steps = range(first, first + sum(one.spec.steps for one in offers))
     parts = f" in {len(offers):,} parts" if offers[1:] else ""
     if RECORDED not in bundle.record.scalar_names:
         return f"{len(steps):,} steps of {bundle.record.batch_size:,} samples{parts}"
     updates, padding = sum(end - 1 in steps for end in bundle.update_ends), bundle.padding
     size = f"{bundle.data_file.stat().st_size / 1e6:,.2f} MB" + (f", {padding:.0%} padding" if padding else "")
     return f"{updates:,} steps on recorded batches ({size}){parts}"
+
+
+def describe_cost(run: Run) -> str:
+    """Say what a run has cost, without a full stop."""
+    return f"It cost {show_amount(run.journal.paid)}, and {show_amount(run.journal.fees)} in transaction fees"
 
 
 def agree(run: Run, most: int | None, chosen: Chosen | None) -> None:

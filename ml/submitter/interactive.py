@@ -13,8 +13,8 @@ from functools import wraps
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, ParamSpec, TypedDict, TypeVar, Unpack
 
-from solvent.amounts import show_amount
 from solvent.client import Client
+from solvent.ml.submitter.agreeing import describe_cost
 from solvent.ml.submitter.errors import NothingTrained, WrongRequest
 from solvent.ml.submitter.events import Display
 from solvent.ml.submitter.results import Trained
@@ -162,7 +162,7 @@ def _train_objects(
         scores.append(f"loss {held_out:.4g}")
     scores += [f"{one} {value:.4g}" for one, value in setup.measure(metrics).items()]
     scored = f"; on {len(config.test):,} held-out samples: {', '.join(scores)}" if scores else ""
-    print(f"{run.name!r} is trained and loaded. It cost {show_amount(run.journal.paid)}{scored}.")
+    print(f"{run.name!r} is trained and loaded. {describe_cost(run)}{scored}.")
     if trained.name in call.origin.tasks and not call.advances:
         warnings.warn(f"the model already held the result of {run.name!r}, {UNCHANGED}", NothingTrained, stacklevel=4)
     elif call.origin.tasks and not call.advances:

@@ -13,11 +13,11 @@ from typing import Any
 
 import torch
 
-from solvent.amounts import show_amount
 from solvent.client import Client
 from solvent.errors import RpcFailed
 from solvent.following import fetch_losses
 from solvent.ml.capture.frontends.trainers.loop import LibraryLoop
+from solvent.ml.submitter.agreeing import describe_cost
 from solvent.ml.submitter.calls import TrainingCall, follow_round
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.events import Display
@@ -103,7 +103,7 @@ def _undoing_on_error(loop: LibraryLoop) -> Iterator[None]:
 def _report(run: Run, loop: LibraryLoop, loaded: Sequence[bytes]) -> None:
     """Print the cost, and which part the model holds if that is not the end of the training."""
     early = f" It stopped after {len(loaded):,} of {len(loop.stops):,} parts." if loop.stops[len(loaded) :] else ""
-    print(f"{run.name!r} is trained and loaded. It cost {show_amount(run.journal.paid)}.{early}")
+    print(f"{run.name!r} is trained and loaded. {describe_cost(run)}.{early}")
     notes = [note for note in map(read_note, loaded) if note is not None]
     if notes[1:] and notes[-1].model != (weights := digest_of(loop.model)):
         for note in [one for one in notes if one.model == weights][-1:]:

@@ -138,7 +138,7 @@ def test_the_guides_first_program_trains_a_table(
     told = capsys.readouterr().out
     assert told.startswith("The target is 'kind' (0 iris, 1 lily, 2 rose).\n")
     assert "steps agree.\n75 steps of 64 samples cost at most 0.1" in told
-    assert "on 30 held-out samples: accuracy " in told
+    assert "SOLV in transaction fees; on 30 held-out samples: accuracy " in told
 
 
 def test_a_mistake_is_told_without_the_frames_that_led_to_it(me: Submitter) -> None:
