@@ -82,6 +82,7 @@ def _refute(case: Case) -> dict[str, Any]:
         for role, options in (("solver", lie), ("verifier", ())):
             arguments = worker_arguments(case.folder / "chain", role, case.url)
             family.start(role, "--draft-runtime", *arguments, "--threads", str(os.cpu_count() or 1), *options)
+        case.await_workers(family)
         began, task = time.monotonic(), case.submit()
         while not (record := client.read(tasks.TASKS, bytes.fromhex(task[2:]))).slashes:
             if family.dead() or record.status in tasks.OVER:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from importlib.util import find_spec
@@ -17,6 +18,7 @@ from solvent.bench.report import Progress
 from solvent.cli.node.workers import WORKERS
 from solvent.cli.processes import NODE, Family, die_with_parent, free_port, solvent_command
 from solvent.client import Client
+from solvent.ml.submitter.market import going_price
 from solvent.runtime.errors import SolventError
 
 PYTORCH, SUBMITTER = "PyTorch", "submitter"
@@ -76,13 +78,20 @@ class Case:
         with Client(self.url, patience=120.0) as client:
             client.head()
 
+    def await_workers(self, family: Family) -> None:
+        """Wait until the workers have registered, because the default price limit follows their asks."""
+        self._await_node()
+        with Client(self.url) as client:
+            while going_price(client) is None and not family.dead():
+                time.sleep(0.5)
+
     @contextmanager
     def developing(self) -> Iterator[None]:
         """Run a development chain with its workers, and record their usage at the end."""
         with Family(self.folder) as family:
             inside = ("env", *(f"{name}={value}" for name, value in self.environment.items()))
             node = family.start(NODE, *self.node, "--workers", inside=inside).process.pid
-            self._await_node()
+            self.await_workers(family)
             yield
             commands = list_children(node)
             self.note({role: pid for role in WORKERS for pid in commands if role in commands[pid]} | {NODE: node})

@@ -160,9 +160,10 @@ def find_obstacle(client: Client, spec: TaskSpec, estimate: Estimate, reserves: 
         if (price := sorted(one.price for one in members.values())[wanted - 1]) > spec.price_limit:
             return f"{waits}: they ask {price:,} nano-SOLV per gas or more, and the limit is {spec.price_limit:,}."
         if (bond := sorted(one.bond for one in members.values() if one.price <= spec.price_limit)[-wanted]) < lock:
+            remedy = "A lower price limit locks less" if spec.price_limit > price else "Fewer steps per task lock less"
             return (
                 f"{waits}: it locks {show_amount(lock, 'up')} of a bond, and theirs are at most "
-                f"{show_amount(bond, 'down')}. A lower price limit locks less."
+                f"{show_amount(bond, 'down')}. {remedy}."
             )
         if (able := sum(stated.get(key, needed).covers(needed) for key in members)) < wanted:
             memory, disk = (-(-one // 2**20) for one in (needed.memory, needed.disk))
@@ -183,7 +184,8 @@ def _find_too_slow(client: Client, spec: TaskSpec, speed: int) -> str:
             needed, there = (speed_in_operations(one, block) / 1e9 for one in (speed, promised))
             return (
                 f"It would wait for a {role}: it needs {needed:,g} GFLOP/s, and they promise {there:,g}. "
-                "Fewer steps per task need less (`task train` divides a training into parts)."
+                "Lower the minimum speed if you set it, or else the steps per task (`task train` divides a training "
+                "into parts). Workers promise more with `--speed`."
             )
     return ""
 

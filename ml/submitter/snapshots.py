@@ -19,6 +19,7 @@ from solvent.runtime.pallets import disputes, profiles, proofs, system, tasks
 from solvent.runtime.pallets.profiles import Finding
 from solvent.runtime.pallets.proofs import Board
 from solvent.runtime.pallets.tasks import Task
+from solvent.runtime.pallets.tasks.speed import speed_in_operations
 from solvent.runtime.pallets.tasks.storage import ASSIGNED, EXPIRED, FAILED, LIVE, POOLED, PROFILING, TRAINING
 
 AUDIT_STAGES = {"opened": "replaying", "sealed": "committed", "called": "revealing", "confirmed": "refuted the proof"}
@@ -42,6 +43,8 @@ class Snapshot:
     """Whether a demand for the model is open."""
     update_ends: Sequence[int] = ()
     """If gradients are accumulated: the steps of the schedule after which the optimizer has updated, if known."""
+    min_speed: float = 0.0
+    """The GFLOP/s that its workers must promise, while it waits for a solver."""
 
     def count_updates(self, steps: int) -> int:
         """Return the number of optimizer updates in the task's first ``steps``."""
@@ -73,7 +76,8 @@ class Snapshot:
 
     @property
     def _version(self) -> str:
-        return f" with runtime version {self.rules}" if self.rules > system.FIRST_RULES else ""
+        version = f" with runtime version {self.rules}" if self.rules > system.FIRST_RULES else ""
+        return version + (f" that promises {self.min_speed:,g} GFLOP/s" if self.min_speed else "")
 
     @property
     def stage(self) -> str:
@@ -137,7 +141,10 @@ def take_snapshot(client: Client, name: bytes, at: bytes | None = None) -> Snaps
         blocks = max(0, deadline - client.read(system.CLOCK, at=at))
         left = blocks * client.read(system.PARAMETERS).block.slot_milliseconds // 1000
     loss = struct.unpack("<f", struct.pack("<I", progress.loss_bits))[0] if progress else None
-    return Snapshot(task, progress.step if progress else 0, loss, board, found, rules, left, is_demanded)
+    options = client.read(tasks.OPTIONS, name, at) if task.status == POOLED and rules >= tasks.OPTIONS_SINCE else None
+    speed = speed_in_operations(options.minimum_speed, client.read(system.PARAMETERS).block) / 1e9 if options else 0.0
+    step = progress.step if progress else 0
+    return Snapshot(task, step, loss, board, found, rules, left, is_demanded, min_speed=speed)
 
 
 def look(client: Client, name: bytes) -> Snapshot | None:

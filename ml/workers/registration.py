@@ -18,7 +18,7 @@ from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks import Task
 from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
-from solvent.runtime.pallets.tasks.speed import speed_in_gas
+from solvent.runtime.pallets.tasks.speed import speed_in_gas, speed_in_operations
 from solvent.runtime.pallets.workers import consent
 from solvent.runtime.pallets.workers.storage import Worker
 from solvent.runtime.releases.versions import worker_version
@@ -156,7 +156,8 @@ def _state_terms(session: Session, terms: workers.SetTerms) -> None:
     ):
         session.call("workers", terms)
         most = None if terms.maximum_stake == consent.ANY_STAKE else terms.maximum_stake
-        session.journal.event("terms_stated", max_stake=most, private=terms.private)
+        gflops = speed_in_operations(terms.speed, session.chain.read(system.PARAMETERS).block) / 1e9
+        session.journal.event("terms_stated", max_stake=most, private=terms.private, gflops=round(gflops, 2))
 
 
 def declare_rules(session: Session, role: str) -> None:

@@ -16,7 +16,8 @@ SENTENCES = {
     "bonded": "Raised the bond to {bond}.",
     "bond_not_raised": "The bond stays at {bond}: {reason}",
     "limits_stated": "Published limits of {memory} of memory and {disk} of disk.",
-    "terms_stated": "Published the terms. Maximum stake per job: {max_stake}. Private tasks: {private}.",
+    "terms_stated": "Published the terms. Maximum stake per job: {max_stake}. Private tasks: {private}. "
+    "Promised speed: {gflops} GFLOP/s.",
     "rules_declared": "Declared support for runtime version {version}.",
     "ask_paused": "Taking no new jobs: {reason}",
     "gpu_failed": "Task {task} continues on the CPU, with the same bits: {error}",
