@@ -15,7 +15,7 @@ from mkdocs.structure.files import File, Files
 from mkdocs.structure.pages import Page
 
 ROOT = Path(__file__).resolve().parent.parent
-INCLUDED = ("*.md", "LICENSE", "examples/*.py", "docs/**/*.*")
+INCLUDED = ("*.md", "LICENSE", "examples/**/*.py", "docs/**/*.*")
 EXTERNAL = re.compile(r'<(?:script|link|img|iframe)\b[^>]*\b(?:src|href)="((?:https?:)?//[^"]*)"')
 
 

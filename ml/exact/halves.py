@@ -19,4 +19,5 @@ def narrow_floats(wide: np.ndarray, suffix: str) -> np.ndarray:
         with np.errstate(over="ignore", invalid="ignore"):
             return flat.astype("<f2").view("u1").reshape(*wide.shape, 2)
     bits = flat.view("<u4")
-    return ((bits + 0x7FFF + (bits >> 16 & 1)) >> 16).astype("<u2").view("u1").reshape(*wide.shape, 2)
+    rounded: np.ndarray = (bits + 0x7FFF + (bits >> 16 & 1)) >> 16
+    return rounded.astype("<u2").view("u1").reshape(*wide.shape, 2)

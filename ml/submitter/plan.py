@@ -110,12 +110,13 @@ class Rule(NamedTuple):
         """Raise `NotMeasurable` if the bundle's test set cannot provide this rule's metric."""
         if self == (None, None):
             return
-        score, record = self.measure(bundle, bundle.blank_state(), threads), bundle.record
+        record = bundle.record
         if self.loss is not None and record.test_samples < record.batch_size:
             raise NotMeasurable(
                 f"`loss` needs a test set of at least one batch; this file has {record.test_samples} samples in "
                 f"it, and batches of {record.batch_size}"
             )
+        score = self.measure(bundle, bundle.blank_state(), threads)
         if self.accuracy is not None and score.accuracy is None:
             instead = "; `loss=LOSS` works here" if score.loss is not None else ""
             raise NotMeasurable(f"`accuracy` needs a test set with class labels, and this file has none{instead}")

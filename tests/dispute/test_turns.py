@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from typing import Any, cast
 
 from solvent.ml.workers.audit.disputing import MOST_AT_ONCE, play_disputes
+from solvent.ml.workers.common.compute import Allocation
 from solvent.ml.workers.common.session import Session
 from solvent.runtime.codec import Record
 from solvent.runtime.pallets import disputes
@@ -22,6 +23,7 @@ class Desk:
     def __init__(self, court: Court) -> None:
         self.court, self.sent = court, list[Sequence[disputes.Play]]()
         self.account, self.chain = account(court.accused), self
+        self.compute = SimpleNamespace(allocation=lambda _: Allocation())
         self.journal = SimpleNamespace(event=lambda *_, **__: None)
 
     def head(self) -> Any:

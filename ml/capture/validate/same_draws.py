@@ -41,7 +41,8 @@ class SameDraws(HandedDraws):  # type: ignore[no-untyped-call]
     def hand(self, name: str, func: Any, args: Any, kwargs: Any, result: Tensor) -> Tensor:
         low, high = (-1.0, 1.0) if name in NORMALS else (0.0, 1.0)
         if name == "uniform":
-            low, high = (*args[1:], *(low, high)[len(args) - 1 :])
+            given = tuple(args[1:])
+            low, high = given + (low, high)[len(given) :]
         elif name.startswith("randint"):
             bounds = [number for number in args if isinstance(number, int)]
             high = bounds[-1] - sum(bounds[:-1])

@@ -105,13 +105,12 @@ def test_what_cannot_be_kept_is_refused(hub: Any, columns: dict[str, Any], words
         load_data(hub.Dataset.from_dict(columns), tmp_path)
 
 
-def test_streams_and_missing_labels_are_refused(hub: Any, tmp_path: Path) -> None:
+def test_missing_labels_are_refused_and_streams_are_read(hub: Any, tmp_path: Path) -> None:
     data = hub.Dataset.from_dict({"x": [1, 2], "label": [0, -1]}).cast_column("label", hub.ClassLabel(num_classes=2))
     with pytest.raises(DataMalformed, match=r"label\[1\] is -1, which marks a sample without a label"):
         load_data(data, tmp_path)
     for source in (data.to_iterable_dataset(), hub.IterableDatasetDict(train=data.to_iterable_dataset())):
-        with pytest.raises(DataMalformed, match="is a stream"):
-            load_data(source, tmp_path)
+        assert load_data(source, tmp_path)[0].fields["x"].tolist() == [1, 2]
     with pytest.raises(DataMalformed, match=r"\(a, b\) is called train"):
         load_data(hub.DatasetDict(a=data, b=data), tmp_path)
 
