@@ -44,7 +44,7 @@ def test_a_wrong_password_and_a_damaged_box_do_not_open(tmp_path: Path) -> None:
         keys.open(address, "wrong")
     path = keys.folder / f"{address}.json"
     document = json.loads(path.read_text())
-    document["box"] = "00" + document["box"][2:]
+    document["box"] = f"{int(document['box'][:2], 16) ^ 1:02x}{document['box'][2:]}"
     path.write_text(json.dumps(document))
     with pytest.raises(WrongPassword):
         keys.open(address, "right")
