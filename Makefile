@@ -61,7 +61,8 @@ test-newest-torch: $(STAMP)  ## The capture tests against the newest PyTorch, in
 	$(NEWEST)/bin/python -m pytest -n 2 --dist worksteal -m "not slow" tests/ml/capture
 
 test-gpu: $(STAMP)  ## The GPU kernels without a GPU: NVRTC's PTX on a stand-in for the driver, and counts in the machine code
-	@$(INSTALL) --quiet $(CUDA_TOOLS) nvidia-cuda-runtime-cu12
+	@$(INSTALL) --quiet $(CUDA_TOOLS) nvidia-cuda-runtime-cu12 nvidia-cuda-cccl-cu12
+	@$(INSTALL) --quiet --no-deps nvidia-cutlass  # only its headers and one example are read
 	$(BIN)/python -m pytest -n 2 --dist worksteal -m "not slow" tests/gpu
 
 test-cluster: $(STAMP)  ## Workers on a Dask scheduler with worker processes, which it installs

@@ -17,6 +17,7 @@ def gpu(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatc
     """A new stand-in with two GPUs, which `open_backend` opens. They count as self-tested."""
     stand_in = StandIn(tmp_path_factory.mktemp("gpu"))
     monkeypatch.setattr(driver, "LIBRARY", str(stand_in.library))
+    monkeypatch.delenv("CUDA_VISIBLE_DEVICES", raising=False)
     names = {f"cuda:{number} Stand-in sm_{CAPABILITY}" for number in range(2)}
     monkeypatch.setattr(selftest, "_passed", selftest._passed | names)
     devices._card.cache_clear()

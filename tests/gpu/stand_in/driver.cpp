@@ -33,6 +33,7 @@ struct CUgraph_st { std::vector<Launch> launches; };
 struct CUgraphExec_st { std::vector<Launch> launches; CUcontext context; };
 
 static Controls *controls;
+static std::vector<int> visible;
 static CUctx_st contexts[MAX_GPUS];
 static std::map<const Module *, CUcontext> loaded;
 static std::mutex mutex;
@@ -107,9 +108,17 @@ static void execute(CUctx_st &context, const Launch &launch) try {
 
 CUresult cuGetErrorString(CUresult, const char **text) { return *text = message.c_str(), CUDA_SUCCESS; }
 
+// The GPUs of CUDA_VISIBLE_DEVICES, up to its first entry that is not the number of one.
+static std::vector<int> list_visible() {
+    std::vector<int> found;
+    const char *at = getenv("CUDA_VISIBLE_DEVICES");
+    for (at = at ? at : "0,1,2,3,4,5,6,7"; isdigit(*at) && atoi(at) < controls->gpus; at += strspn(at, ",")) found.push_back(strtol(at, (char **)&at, 10));
+    return found;
+}
+
 CUresult cuInit(unsigned) {
     std::lock_guard lock(mutex);
-    if (controls) return CUDA_SUCCESS;
+    if (!visible.empty()) return CUDA_SUCCESS;
     Dl_info library;
     dladdr(contexts, &library);
     string path = library.dli_fname;
@@ -117,18 +126,19 @@ CUresult cuInit(unsigned) {
     if (file < 0) return message = "no CUDA-capable device is detected", CUDA_ERROR_NO_DEVICE;
     controls = (Controls *)mmap(nullptr, sizeof(Controls), PROT_READ | PROT_WRITE, MAP_SHARED, file, 0);
     close(file);
+    if ((visible = list_visible()).empty()) return message = "no CUDA-capable device is detected", CUDA_ERROR_NO_DEVICE;
     define_instructions();
     return CUDA_SUCCESS;
 }
 
 CUresult cuDriverGetVersion(int *version) { return guarded([&] { *version = controls->version; }); }
-CUresult cuDeviceGetCount(int *count) { return guarded([&] { *count = controls->gpus; }); }
+CUresult cuDeviceGetCount(int *count) { return guarded([&] { *count = visible.size(); }); }
 CUresult cuDeviceGetName(char *name, int size, CUdevice) { return guarded([&] { strncpy(name, "Stand-in", size); }); }
 
 CUresult cuDeviceGet(CUdevice *device, int number) {
     return guarded([&] {
-        require(number >= 0 && number < controls->gpus, "invalid device ordinal", CUDA_ERROR_INVALID_DEVICE);
-        *device = number;
+        require(number >= 0 && number < (int)visible.size(), "invalid device ordinal", CUDA_ERROR_INVALID_DEVICE);
+        *device = visible[number];
     });
 }
 

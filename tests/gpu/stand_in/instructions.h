@@ -174,9 +174,34 @@ constexpr auto permute_bytes = [](uint32_t low, uint32_t high, uint32_t choices)
     return result;
 };
 
+// sum + the dot product of four signed bytes.
+constexpr auto dot_bytes = [](uint32_t a, uint32_t b, int32_t sum) {
+    for (int shift = 0; shift < 32; shift += 8) sum += (int8_t)(a >> shift) * (int8_t)(b >> shift);
+    return sum;
+};
+
+// D = A B + C on signed bytes, with `tall` x 8 rows, 8 columns and `deep` x 16 terms. Lane 4 g + t holds, of each 8 x 16 part, the
+// terms 4 t to 4 t + 3 of row g of A and of column g of B, and columns 2 t and 2 t + 1 of row g of C and D. test_cutlass.py
+// confirms this layout with NVIDIA's own kernel.
+template <int tall, int deep> constexpr auto multiply_fragments = [](Thread *warp, const Instruction &i) {
+    const int *d = i.operands.data(), *a = d + 2 * tall, *b = a + tall * deep, *c = b + deep;
+    int32_t sums[WARP][2 * tall];
+    for (int lane = 0; lane < WARP; lane++)
+        for (int n = 0; n < 2 * tall; n++) {
+            const Thread *row = warp + lane / 4 * 4, *column = warp + (lane % 4 * 2 + n % 2) * 4;
+            int32_t &sum = sums[lane][n] = warp[lane].get<int32_t>(c[n]);
+            for (int part = 0; part < deep; part++)
+                for (int t = 0; t < 4; t++) sum = dot_bytes(row[t].get<uint32_t>(a[part * tall + n / 2]), column[t].get<uint32_t>(b[part]), sum);
+        }
+    for (int lane = 0; lane < WARP; lane++)
+        for (int n = 0; n < 2 * tall; n++) warp[lane].set(d[n], sums[lane][n]);
+};
+
 inline void define_control() {
     handlers["bra"] = handlers["bra.uni"] = [](Thread &t, const Instruction &i) { t.next = i.target; };
     handlers["bar.sync"] = [](Thread &t, const Instruction &) { t.status = Status::AT_BARRIER; };
+    // Operands: result, barrier, predicate.
+    handlers["bar.red.or.pred"] = [](Thread &t, const Instruction &i) { t.status = Status::AT_BARRIER, t.vote = &i; };
     handlers["call.uni"] = [](Thread &t, const Instruction &i) { t.returns.push_back(t.next), t.next = i.target; };
     handlers["ret"] = [](Thread &t, const Instruction &) {
         if (t.returns.empty()) t.status = Status::EXITED;
@@ -214,5 +239,8 @@ inline void define_instructions() {
         return ((uint64_t)high << 32 | low) << by % 32 >> 32;
     });
     define<uint32_t, uint32_t, uint32_t, uint32_t>("prmt.b32", permute_bytes);
+    define<int32_t, uint32_t, uint32_t, int32_t>("dp4a.s32.s32", dot_bytes);
+    define_collective("mma.sync.aligned.m8n8k16.row.col.s32.s8.s8.s32", multiply_fragments<1, 1>);
+    define_collective("mma.sync.aligned.m16n8k32.row.col.s32.s8.s8.s32", multiply_fragments<2, 2>);
     handlers["cvta.to.global.u64"] = handlers["mov.u64"];
 }

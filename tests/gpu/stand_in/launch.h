@@ -54,7 +54,14 @@ private:
             for (size_t first = 0; first < threads.size(); first += WARP) run_warp(first, std::min<size_t>(WARP, threads.size() - first));
             clock.barrier += threads.size();
             require_together(threads.data(), threads.size(), Status::AT_BARRIER, "divergent barrier");
+            if (threads[0].vote) count_votes(threads[0].vote->operands);
         } while (threads[0].status == Status::AT_BARRIER);
+    }
+
+    void count_votes(const std::vector<int> &operands) {
+        bool any = false;
+        for (const Thread &t : threads) any |= t.get<bool>(operands[2]);
+        for (Thread &t : threads) t.set(operands[0], any), t.vote = nullptr;
     }
 
     void run_warp(size_t first, size_t count) {

@@ -33,6 +33,7 @@ private:
     std::unordered_map<string, Function> functions;
     std::unordered_map<uint64_t, int> constants;
     std::vector<std::pair<int, string>> jumps;
+    std::vector<std::pair<string, int>> hidden;  // registers whose names an inner { scope } uses
     int registers = SPECIAL_REGISTERS, function_registers = SPECIAL_REGISTERS;
 
     // -- Tokens
@@ -95,6 +96,7 @@ private:
         take();
         do {
             string name = take();
+            if (names.count(name)) hidden.push_back(*names.find(name));
             if (!accept("<")) names[name] = registers++;
             else for (size_t count = take_number(), n = (expect(">"), 0); n < count; n++) names[name + std::to_string(n)] = registers++;
         } while (accept(","));
@@ -108,7 +110,7 @@ private:
     }
 
     void begin_body() {
-        names = {{"%tid.x", THREAD_INDEX}, {"%ctaid.x", BLOCK_INDEX}, {"%ntid.x", BLOCK_SIZE}, {"_", DISCARDED}};
+        names = {{"%tid.x", THREAD_INDEX}, {"%ctaid.x", BLOCK_INDEX}, {"%ntid.x", BLOCK_SIZE}, {"%ctaid.y", constant(0)}, {"_", DISCARDED}};
         names.insert(globals.begin(), globals.end());
         registers = function_registers;
     }
@@ -145,6 +147,7 @@ private:
     }
 
     void parse_body(Kernel *kernel) {
+        size_t outer = hidden.size();
         expect("{");
         while (!accept("}")) {
             if (token == "{") parse_body(kernel);
@@ -157,6 +160,7 @@ private:
             else if (accept("call.uni")) parse_call();
             else parse_instruction();
         }
+        for (; hidden.size() > outer; hidden.pop_back()) names[hidden.back().first] = hidden.back().second;
     }
 
     // -- Instructions

@@ -62,6 +62,7 @@ struct Thread {
     Block *block;
     uint64_t turn;                                  // see Clock
     void (*collective)(Thread *, const Instruction &);  // what the warp does once all its threads have arrived
+    const Instruction *vote = nullptr;                  // the barrier that it waits at, if that combines predicates
 
     template <class T> T get(int number) const {
         T value;
