@@ -5,6 +5,7 @@ These are properties of the compiler's output and of the launches. They are not 
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cache
@@ -16,15 +17,14 @@ from solvent.bench.training.architectures import LARGE, Architecture, Gpt, resne
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.task import capture_task
 from solvent.ml.exact.backend import Instruction, Placement
-from solvent.ml.exact.cuda import products
 from solvent.ml.exact.cuda.compiler import CudaCompilerError, version
-from solvent.ml.exact.cuda.machine import Layout
+from solvent.ml.exact.cuda.driver import CudaDevice, declare_driver
+from solvent.ml.exact.cuda.machine import CudaBackend, Layout
 from solvent.ml.exact.cuda.maps import join_sources, plan_map
-from solvent.ml.exact.cuda.plan import Kernel, Launch, ceil_div
+from solvent.ml.exact.cuda.plan import Kernel
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.masks import leave_out_masked
 from solvent.ml.exact.placement import place_compactly
-from solvent.runtime.vm.instructions import BLOCK
 
 Row = dict[str, Any]
 ARCHITECTURES = (75, 80, 89, 90)
@@ -61,21 +61,21 @@ def count(architectures: Sequence[int] = ARCHITECTURES, progress: Progress = sil
     try:
         compiler = "NVRTC {}.{}".format(*version())
         progress("compiling a step of GPT-2 and of ResNet-50")
-        layouts = {name: Layout(placement) for name, placement in list_steps().items()}
+        layouts = [Layout(placement) for placement in list_steps().values()]
         code = []
         for architecture in architectures:
             progress(f"counting in the machine code for sm_{architecture}")
-            code.append(count_code(layouts.values(), architecture))
+            code.append(count_code(layouts, architecture))
     except (CudaCompilerError, DisassemblerError) as error:
         return {"error": f"nothing was counted: {error}", "code": [], "steps": [], "missed": []}
-    steps = [{"model": name, **count_launches(layout)} for name, layout in layouts.items()]
+    steps = [{"model": name, **count_launches(placement)} for name, placement in list_steps().items()]
     return {"error": "", "compiler": compiler, "code": code, "steps": steps, "missed": list(_missed(code, steps))}
 
 
 def count_code(layouts: Iterable[Layout], architecture: int) -> Row:
     """Return the worst counts among the kernels of these steps and of ``kernels.cu``."""
     used = {launch.kernel: launch for layout in layouts for some in layout.launches for launch in some}
-    tiled = [launch for kernel, launch in used.items() if kernel.name.startswith(("solvent_matmul", "solvent_conv2d"))]
+    tiled = [launch for kernel, launch in used.items() if _is_tiled(kernel)]
     found = disassemble(Kernel("").source, architecture, with_lines=False)
     found |= disassemble(join_sources([kernel for kernel in used if kernel.is_map]), architecture, with_lines=False)
     for launch in tiled:
@@ -93,24 +93,38 @@ def count_code(layouts: Iterable[Layout], architecture: int) -> Row:
     }
 
 
-def count_launches(layout: Layout) -> Row:
-    """Count the blocks that matmuls and convolutions launch.
+def count_launches(placement: Placement) -> Row:
+    """Count the blocks that matmuls and convolutions launch, and the driver calls that launch a step."""
+    layout = Layout(placement)
+    matmuls = [blocks for some in layout.launches if (blocks := [one.blocks for one in some if _is_tiled(one.kernel)])]
+    device = _CountingDevice()
+    machine = CudaBackend(device).open(placement, ())
+    device.calls.clear()
+    machine.run(0, len(placement.schedule), 0)
+    return {
+        "matmuls": len(matmuls),
+        "fewest_blocks": min(map(min, matmuls)),
+        "step_kernels": device.calls["cuGraphAddKernelNode_v2"] + device.calls["cuLaunchKernel"],
+        "graph_launches": device.calls["cuGraphLaunch"],
+        "other_launches": device.calls["cuLaunchKernel"],
+    }
 
-    A shape is *small* if even the smallest tile, with every block of 256 terms on its own, gives too few blocks.
-    """
-    blocks, small = [], []
-    for one, some in zip(layout.instructions, layout.launches, strict=True):
-        if one.op in products.OPERATORS:
-            sizes = products.describe_product(one)
-            if sizes.count_tiles(products.SMALL) * ceil_div(sizes.inner, BLOCK) < MIN_BLOCKS:
-                small.append(list(sizes))
-            else:
-                blocks.append(_fewest_blocks(some))
-    return {"matmuls": len(blocks) + len(small), "fewest_blocks": min(blocks), "small": small}
+
+def _is_tiled(kernel: Kernel) -> bool:
+    return kernel.name.startswith(("solvent_matmul", "solvent_conv2d"))
 
 
-def _fewest_blocks(launches: Sequence[Launch]) -> int:
-    return min(launch.blocks for launch in launches if launch.kernel.name != "solvent_add_blocks")
+class _CountingDevice(CudaDevice):
+    """A GPU that does nothing but count the calls of its driver, by name. Mutable."""
+
+    def __init__(self) -> None:
+        self._ffi, self.name, self.calls = declare_driver(), "counting", Counter[str]()
+
+    def load(self, text: str) -> Any:
+        return self._ffi.NULL
+
+    def _call(self, function: str, *arguments: Any, what: str = "") -> None:
+        self.calls[function] += 1
 
 
 def _missed(code: Sequence[Row], steps: Sequence[Row]) -> Iterator[str]:
@@ -125,6 +139,8 @@ def _missed(code: Sequence[Row], steps: Sequence[Row]) -> Iterator[str]:
     for row in steps:
         if row["fewest_blocks"] < MIN_BLOCKS:
             yield f"{row['model']} has a matmul of {row['fewest_blocks']} blocks"
+        if (row["graph_launches"], row["other_launches"]) != (1, 0):
+            yield f"{row['model']} launches {row['graph_launches']} graphs and {row['other_launches']} other kernels"
 
 
 def build_tables(counts: Row) -> list[Table]:
@@ -141,13 +157,11 @@ def build_tables(counts: Row) -> list[Table]:
     code.append(
         ("target", "", "0", "", f">= {MIN_RESIDENT_BLOCKS}", f">= {MIN_FFMA_SHARE:.0%}", f"<= {MAX_PER_ADDITION}")
     )
-    steps = [
-        (row["model"], f"{row['matmuls']}", f"{len(row['small'])}", f"{row['fewest_blocks']}", "1")
-        for row in counts["steps"]
-    ]
-    steps.append(("target", "", "", f">= {MIN_BLOCKS}", "1"))
+    names = ("model", "matmuls", "fewest_blocks", "step_kernels", "graph_launches", "other_launches")
+    steps = [tuple(f"{row[name]}" for name in names) for row in counts["steps"]]
+    steps.append(("target", "", f">= {MIN_BLOCKS}", "", "1", "0"))
     of_code = (">kernels", ">with spills", ">matmul registers", ">blocks per SM", ">inner loop FFMA", ">per addition")
-    of_steps = (">matmuls, convolutions", ">too small", ">fewest blocks of the others", ">graph launches")
+    of_steps = (">matmuls, convolutions", ">fewest blocks", ">kernels", ">graph launches", ">other launches")
     return [
         Table("Counts in the machine code", (counts["compiler"], *of_code), tuple(code)),
         Table("Launches of a training step", ("model, without repeated layers", *of_steps), tuple(steps)),

@@ -19,6 +19,7 @@ from solvent.ml.exact.backend import DTYPES
 from solvent.ml.exact.cuda.driver import CACHES, CudaContextLost, CudaOutOfMemory
 from solvent.ml.exact.devices import DeviceMissing, gpu_number
 from solvent.ml.exact.executor import ExecutorError
+from solvent.ml.tolerant.fused import fuse
 from solvent.ml.tolerant.operators import OPERATORS, PRODUCTS
 from solvent.ml.tolerant.places import Function, uniform
 from solvent.ml.torch_version import warn_if_torch_is_untested
@@ -78,6 +79,7 @@ class TorchRunner:
                 if source.kind in ("key", "noise")
             }
             self._steps = _prepare(checked, device)
+            self._fused = fuse(checked, device)
         self._round = _rounding(precision, device)
 
     def load(self, state: State) -> None:
@@ -143,8 +145,10 @@ class TorchRunner:
 
     def _run(self, index: int, step: _Step, number: int, values: dict[int, Tensor]) -> None:
         inputs = [values[value] for value in step.application.input_values]
-        if step.function is None:
-            found: Tensor | tuple[Tensor, ...] = uniform(step.application, number, *inputs)
+        if index in self._fused:
+            found: Tensor | tuple[Tensor, ...] = self._fused[index](number, inputs)
+        elif step.function is None:
+            found = uniform(step.application, number, *inputs)
         elif step.is_product:
             product = step.function(*map(self._round, inputs))
             assert isinstance(product, Tensor)

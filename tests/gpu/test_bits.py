@@ -17,6 +17,7 @@ from solvent.ml.exact.cuda.machine import CudaBackend
 from solvent.ml.exact.kernels import CpuBackend
 from solvent.ml.exact.selftest import OUT, TAME, TAMER, WILD, WILDER, ordinary_floats, wild_floats
 from solvent.runtime.vm.types import TensorType
+from tests.gpu.stand_in import StandIn
 
 CPU = CpuBackend(1)
 
@@ -100,6 +101,38 @@ def test_convolutions_count_their_taps_with_carries(
         strides = image, (20, rows, columns, 2), (2, 1, spread, 2), (1, 2, spread, 1)
         inputs = [ordinary_floats(prod(image), 1), ordinary_floats(channels * 20 * rows * columns, 2)]
         assert_same(backend, Instruction("conv2d", out, (0, 1), (2,), strides=strides), inputs, prod(out))
+
+
+def test_a_small_convolution_has_half_tiles(backend: CudaBackend, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(products, "MULTIPROCESSORS", 12)
+    image, out = (2, 31, 6, 7), (2, 70, 4, 7)
+    one = Instruction("conv2d", out, (0, 1), (2,), strides=(image, (31, 3, 3, 1), (1, 0, 1, 1), (1, 1, 1, 1)))
+    assert launches(one, [0, 0, 0])[0].kernel.name.startswith("solvent_conv2d_32x32")
+    assert_same(backend, one, [ordinary_floats(prod(image), 1), ordinary_floats(70 * 31 * 9, 2)], prod(out))
+
+
+@pytest.mark.parametrize("multiprocessors", [0, 108], ids=["whole", "split"])
+@pytest.mark.parametrize("is_upper", [False, True], ids=["lower", "upper"])
+def test_the_zeros_of_a_triangle_are_skipped_unless_they_matter(
+    gpu: StandIn, backend: CudaBackend, is_upper: bool, multiprocessors: int, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(products, "MULTIPROCESSORS", multiprocessors)
+    size, strides = 516, ((0, 0, 1, 516) if is_upper else (0, 0, 516, 1), (0, 0, 4, 1))
+    one = Instruction("batch_matmul", (1, 1, size, 4, size), (0, 1), (2,), (0,), strides, offsets=(0, 0))
+    square, values = ordinary_floats(size * size, 1).reshape(size, size), ordinary_floats(size * 4, 2)
+
+    def count_instructions(left: np.ndarray, right: np.ndarray) -> int:
+        before = gpu.controls.instructions
+        assert_same(backend, one, [left, right], size * 4)
+        return int(gpu.controls.instructions - before)
+
+    assert count_instructions(np.tril(square), values) < 0.85 * count_instructions(square, values)
+    nearly, wild = np.tril(square), values.copy()
+    nearly[70, 515] = nearly[255, 256] = 1
+    wild[[0, -1]] = np.inf
+    count_instructions(nearly, values)
+    count_instructions(np.tril(square), wild)
+    count_instructions(np.tril(np.full_like(square, 1e-30)), np.full_like(values, -1e-30))  # sums of -0
 
 
 def test_tiles_above_a_causal_mask_are_skipped(backend: CudaBackend) -> None:

@@ -18,6 +18,7 @@ from solvent.bench.training.architectures import Architecture
 from solvent.cli.bench import command
 from solvent.ml.exact.backend import Instruction, Placement
 from solvent.ml.exact.cuda import driver
+from solvent.ml.exact.cuda.machine import CudaMachine
 from solvent.ml.exact.instructions import KERNELS
 from solvent.ml.training.data import Dataset
 from tests.gpu.stand_in import StandIn
@@ -117,4 +118,7 @@ def test_the_counts_need_no_gpu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch)
     assert all(words in result.output for words in ("sm_80", "not measurements of speed", "Nothing ran on a GPU"))
     assert list(tmp_path.iterdir()) == []
     monkeypatch.setattr(card_counts, "MIN_FFMA_SHARE", 0.99)
-    assert "miss their targets: sm_80" in CliRunner().invoke(command, ["card", "--quick"]).output
+    monkeypatch.setattr(CudaMachine, "run", lambda machine, first, last, step: machine._launch(machine._schedule))
+    output = CliRunner().invoke(command, ["card", "--quick"]).output
+    assert "miss their targets: sm_80" in output
+    assert "small launches 0 graphs and 2 other kernels" in output

@@ -42,11 +42,11 @@ def test_nothing_in_the_assembly_is_approximate_contracted_or_flushed() -> None:
     assert not any("fma." in body for body in definitions), "in float64, only estimates may fuse"
 
 
-def test_matmuls_and_convolutions_fill_a_gpu_where_their_shapes_allow() -> None:
-    resnet, gpt = (card_counts.count_launches(Layout(step)) for step in card_counts.list_steps().values())
-    assert min(resnet["fewest_blocks"], gpt["fewest_blocks"]) >= 108
-    assert gpt["small"] == []
-    assert resnet["small"] == [[1, 256, 784, 256], [1, 64, 64, 12544]], "these launch 100 and 98 blocks"
+def test_a_step_is_one_graph_whose_matmuls_and_convolutions_fill_a_gpu() -> None:
+    for found in map(card_counts.count_launches, card_counts.list_steps().values()):
+        assert found["fewest_blocks"] >= 108
+        assert (found["graph_launches"], found["other_launches"]) == (1, 0)
+        assert found["step_kernels"] > found["matmuls"] > 10
 
 
 @pytest.mark.parametrize("architecture", [75, 80, 89, 90])

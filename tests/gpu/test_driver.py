@@ -101,6 +101,31 @@ def test_a_lost_context_stays_lost_and_spares_other_gpus(gpu: StandIn, backend: 
     assert negate(open_machine(open_backend("cuda:1"))) == {-1}
 
 
+def test_a_step_that_leaves_out_its_first_instructions_is_one_graph_too(gpu: StandIn, backend: CudaBackend) -> None:
+    schedule = [Instruction("neg", (1024,), (value,), (value + 1,)) for value in range(3)]
+    machine = backend.open(Placement([0, 4096, 8192, 12288], 16384, schedule), [TensorType("f32", (1024,))] * 4)
+    for step, first in enumerate((0, 1, 1)):
+        machine.write(0, np.array(step + 1, np.float32))
+        machine.run(first, 3, step)
+        assert set(machine.read(3).tolist()) == {-1}
+    assert (gpu.graph_launches, gpu.launches) == (3, 0)
+
+
+def test_gpus_are_numbered_among_the_visible_ones(gpu: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "1")
+    machine = open_machine(open_backend("cuda"))
+    assert (negate(machine), gpu.used(0), gpu.used(1), driver.count_gpus()) == ({-1}, 0, SIZE, 1)
+    with pytest.raises(DeviceMissing, match=r"no CUDA device 1: .*CUDA_VISIBLE_DEVICES is '1'"):
+        open_backend("cuda:1")
+
+
+def test_without_a_visible_gpu_the_error_names_the_variable(gpu: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "")
+    assert driver.count_gpus() == 0
+    with pytest.raises(DeviceMissing, match=r"no CUDA device: .*CUDA_VISIBLE_DEVICES is ''"):
+        open_backend("cuda")
+
+
 def test_another_process_finds_the_driver_by_its_name(gpu: StandIn) -> None:
     gpu.controls.gpus = 3
     code = "from solvent.ml.exact.cuda.driver import count_gpus; exit(count_gpus())"

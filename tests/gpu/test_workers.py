@@ -165,6 +165,15 @@ def test_tasks_are_spread_over_the_gpus_and_their_memory_is_held_from_acceptance
     assert_whole(market)
 
 
+def test_a_worker_uses_only_the_visible_gpu(market: Market, gpu: StandIn, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("CUDA_VISIBLE_DEVICES", "1")
+    solver = join(market)
+    market.verifier("//Verifier1")
+    market.submit(tiny_task())
+    market.run(lambda: bool(said(solver, "accepted")))
+    assert [gpu.used(0), gpu.used(1)] == [0, training_bytes()]
+
+
 def test_a_gpu_that_fails_the_self_test_stops_only_a_new_worker(
     market: Market, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -11,6 +11,7 @@
 from __future__ import annotations
 
 import gc
+import os
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import Any, NamedTuple
@@ -73,6 +74,8 @@ _MAJOR, _MINOR = 75, 76
 """Attributes of a device: its compute capability."""
 OLDEST = 70
 _OUT_OF_MEMORY = 2
+_NOT_FOUND = (100, 101)
+"""Results for no GPU at all, and for none of that number."""
 _FATAL = frozenset((46, 214, 220, 226, 700, 702, 709, 710, 714, 715, 716, 717, 718, 719, 999))
 """Results after which a context stays unusable: hardware faults, a watchdog's timeout, and faults of a kernel."""
 CACHES: set[Callable[[], None]] = set()
@@ -91,9 +94,15 @@ class CudaContextLost(CudaError):
     """The GPU's context is lost, with all its memory. Only a new process can use that GPU again."""
 
 
-def _driver() -> tuple[Any, Any]:
+def declare_driver() -> Any:
+    """Return the driver's types and functions as cffi declarations."""
     ffi = FFI()
     ffi.cdef(_DRIVER)
+    return ffi
+
+
+def _driver() -> tuple[Any, Any]:
+    ffi = declare_driver()
     try:
         return ffi, ffi.dlopen(LIBRARY)
     except OSError:
@@ -162,7 +171,9 @@ class Driver:
     def _check(self, result: int, what: str = "CUDA") -> None:
         if result:
             kind = CudaContextLost if result in _FATAL else CudaOutOfMemory if result == _OUT_OF_MEMORY else CudaError
-            raise kind(f"{what}: {self._words(result)}")
+            visible = os.environ.get("CUDA_VISIBLE_DEVICES") if result in _NOT_FOUND else None
+            hint = "" if visible is None else f" (CUDA_VISIBLE_DEVICES is {visible!r})"
+            raise kind(f"{what}: {self._words(result)}{hint}")
 
     def _words(self, result: int) -> str:
         text = self._ffi.new("const char **")

@@ -6,7 +6,7 @@ import copy
 import gc
 import weakref
 from collections.abc import Sequence
-from functools import cache, cached_property
+from functools import cache
 from itertools import accumulate
 from typing import Any
 
@@ -118,6 +118,7 @@ class CudaMachine:
             for one, some, code in zip(layout.instructions, layout.launches, layout.code_starts, strict=True)
         ]
         self._schedule = calls[: len(placement.schedule)]
+        self._graphs: dict[int, Any] = {}
         self._launch(calls[len(placement.schedule) :])
 
     def write(self, value: int, array: Array) -> None:
@@ -141,16 +142,17 @@ class CudaMachine:
 
     def run(self, first: int, last: int, step: int) -> None:
         self.device.set_word(self._step, step & 0xFFFFFFFF)
-        if first == 0 < last == len(self._schedule):
-            self.device.launch_graph(self._graph)
+        if first < last == len(self._schedule):
+            self.device.launch_graph(self._find_graph(first))
         else:
             self._launch(self._schedule[first:last])
 
-    @cached_property
-    def _graph(self) -> Any:
-        graph = self.device.build_graph([call for calls in self._schedule for call in calls])
-        weakref.finalize(self, self.device.destroy_graph, graph)
-        return graph
+    def _find_graph(self, first: int) -> Any:
+        """Return the graph of a step from instruction ``first`` on. Later steps leave out what never changes."""
+        if first not in self._graphs:
+            self._graphs[first] = self.device.build_graph([call for calls in self._schedule[first:] for call in calls])
+            weakref.finalize(self, self.device.destroy_graph, self._graphs[first])
+        return self._graphs[first]
 
     def _load(self, backend: CudaBackend, kernels: Sequence[Kernel]) -> dict[Kernel, Any]:
         """Return each kernel's function. Those for this program's shapes are one module, which goes with it."""
@@ -177,3 +179,23 @@ class CudaMachine:
         for calls in instructions:
             for call in calls:
                 self.device.launch(call)
+
+
+class BorrowingMachine(CudaMachine):
+    """Runs single instructions on memory that another library owns. Use only `run_at`. Mutable."""
+
+    def __init__(self, backend: CudaBackend, instructions: Sequence[Instruction], types: Sequence[TensorType]) -> None:
+        super().__init__(backend, Placement([0] * len(types), schedule=list(instructions)), types)
+        self._step_number: int | None = None
+
+    def run_at(self, index: int, addresses: Sequence[int], step: int) -> None:
+        """Launch an instruction. ``addresses`` are those of its inputs and then its outputs: multiples of 16."""
+        if step != self._step_number:
+            self.device.set_word(self._step, step & 0xFFFFFFFF)
+            self._step_number = step
+        pointers = [_ffi().cast("void *", address) for address in addresses]
+        for call in self._schedule[index]:
+            record = call.arguments[0]
+            getattr(record, "in")[0 : record.inputs] = pointers[: record.inputs]
+            record.out[0 : record.outputs] = pointers[record.inputs :]
+            self.device.launch(call)

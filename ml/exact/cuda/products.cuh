@@ -1,13 +1,13 @@
 /* Matmuls and convolutions. Each output is summed in blocks of 256 along k: in a block s = fma(a, b, s) from +0, with k ascending,
  * and the blocks' sums are added in order. No k beyond the end enters a sum.
  *
- * A thread block computes a tile of ROWS x COLUMNS outputs, each thread 8 x 8. Operands pass through shared memory in *pieces* of
+ * A thread block computes a tile of ROWS x COLUMNS outputs, each thread 8 x 8 or 4 x 8. Operands pass through shared memory in *pieces* of
  * DEEP values of k. A *side* `fetch`es its next piece into registers while the current one is multiplied, and then `stash`es it
  * in the other of two buffers. products.py chooses the tile and the sides, and instantiates the kernel. */
 #include "common.cuh"
 #include "window.h"
 
-enum { DEEP = 8, EACH = 8, PADDING = 4 /* against bank conflicts */ };
+enum { DEEP = 8, EACH = 8, PADDING = 4 /* against bank conflicts */, SCANNED = 32 /* terms between votes */ };
 
 /* How a thread reads a matrix: in groups of four elements. */
 enum layout {
@@ -62,6 +62,13 @@ template <int EXTENT, int THREADS, layout LAYOUT> struct matrix_side {
             }
             at[g] += DEEP * next;
         }
+    }
+
+    /* Whether something fetched has a larger magnitude, or is NaN. */
+    __forceinline__ bool exceeds(float limit) const {
+        bool found = false;
+        UNROLL for (int g = 0; g < GROUPS; g++) UNROLL for (int e = 0; e < 4; e++) found |= !(fabsf(held[g][e]) <= limit);
+        return found;
     }
 
     __forceinline__ void stash(float (*piece)[EXTENT + PADDING]) const {
@@ -125,11 +132,11 @@ template <int EXTENT, int THREADS, class index, bool SPREAD> struct image_side {
 
 /* What a thread block computes. Its number counts tiles first, then matrices, then the blocks of a split sum. */
 template <int ROWS, int COLUMNS> struct tile {
-    enum { THREADS = ROWS * COLUMNS / (EACH * EACH) };
+    enum { TALL = ROWS < 64 ? EACH / 2 : EACH /* a thread's rows */, THREADS = ROWS * COLUMNS / (TALL * EACH) };
     int64_t rows, columns, top, left, k, terms;
     uint32_t matrix;
     float *out;
-    float total[EACH][EACH], sum[EACH][EACH];
+    float start = EMPTY_SUM, total[TALL][EACH], sum[TALL][EACH];
 
     __forceinline__ tile(const record &in, const pass &on, int64_t m, int64_t n, int64_t inner, uint32_t matrices) : rows(m), columns(n) {
         uint32_t across = (n + COLUMNS - 1) / COLUMNS, down = (m + ROWS - 1) / ROWS, rest = blockIdx.x / across;
@@ -141,15 +148,46 @@ template <int ROWS, int COLUMNS> struct tile {
         out = on.blocks ? on.workspace + block * on.elements : output<float>(in, 0);
     }
 
-    /* Where a thread's rows and columns are in the tile: two runs of four each, half a tile apart. */
+    /* Whether the next `count` terms of the two sides are all a zero times a finite number. All threads get the same answer. */
+    template <class left_side, class right_side> INLINE bool are_zeros(left_side a, right_side b, int64_t count) {
+        for (; count > 0; count -= SCANNED) {
+            bool matters = false;
+#pragma unroll 1
+            for (int rest = smaller<int64_t>(count, SCANNED); rest > 0; rest -= DEEP) {
+                if (rest >= DEEP) a.fetch(DEEP), b.fetch(DEEP);
+                else a.fetch(rest), b.fetch(rest);
+                matters |= a.exceeds(0.0f) | b.exceeds(0x1.fffffep127f);
+            }
+            if (__syncthreads_or(matters)) return false;
+        }
+        return true;
+    }
+
+    /* Behind a causal mask, A is a triangle. Leaves out the blocks after the diagonal's, or those before, if their terms are zeros.
+     * Their sums are +0, which changes a total only if that is -0, wherever it is added. */
+    template <class left_side, class right_side> __forceinline__ void skip_triangle(const struct matrix &a, const struct matrix &b) {
+        const int64_t diagonal = top / SUM_BLOCK * SUM_BLOCK, stop = k + terms;
+        const int64_t after = diagonal + SUM_BLOCK > k ? diagonal + SUM_BLOCK : k, before = smaller(diagonal, stop);
+#pragma unroll 1
+        for (int is_upper = 0; is_upper < 2; is_upper++) {
+            const int64_t from = is_upper ? k : after, to = is_upper ? before : stop;
+            if (from < to && are_zeros(left_side(a, top, from), right_side(b, left, from), to - from)) {
+                k = is_upper ? to : k, terms -= to - from, start = 0.0f;
+                return;
+            }
+        }
+    }
+
+    /* Where a thread's rows and columns are in the tile: runs of four, half a tile apart. */
     INLINE int row_of(int i) { return threadIdx.x / (COLUMNS / EACH) * 4 + i / 4 * (ROWS / 2) + i % 4; }
     INLINE int column_of(int j) { return threadIdx.x % (COLUMNS / EACH) * 4 + j / 4 * (COLUMNS / 2) + j % 4; }
 
-#define EACH_OUTPUT UNROLL for (int i = 0; i < EACH; i++) UNROLL for (int j = 0; j < EACH; j++)
+#define EACH_OUTPUT UNROLL for (int i = 0; i < TALL; i++) UNROLL for (int j = 0; j < EACH; j++)
 
     __forceinline__ void add_term(const float *p, const float *q) {
-        float a[EACH], b[EACH];
-        UNROLL for (int run = 0; run < EACH; run += 4) read_four(a + run, p + row_of(run)), read_four(b + run, q + column_of(run));
+        float a[TALL], b[EACH];
+        UNROLL for (int run = 0; run < TALL; run += 4) read_four(a + run, p + row_of(run));
+        UNROLL for (int run = 0; run < EACH; run += 4) read_four(b + run, q + column_of(run));
         EACH_OUTPUT sum[i][j] = __fmaf_rn(a[i], b[j], sum[i][j]);
     }
 
@@ -158,7 +196,7 @@ template <int ROWS, int COLUMNS> struct tile {
     template <class left_side, class right_side> __forceinline__ void multiply(left_side a, right_side b) {
         __shared__ __align__(16) float p[2][DEEP][ROWS + PADDING], q[2][DEEP][COLUMNS + PADDING];
         const uint32_t pieces = terms / DEEP, of_block = SUM_BLOCK / DEEP;
-        EACH_OUTPUT total[i][j] = EMPTY_SUM, sum[i][j] = 0.0f;
+        EACH_OUTPUT total[i][j] = start, sum[i][j] = 0.0f;
         if (pieces) a.fetch(DEEP), b.fetch(DEEP);
         for (uint32_t piece = 0; piece < pieces;) {
             const uint32_t stop = smaller(piece + of_block, pieces);
@@ -190,14 +228,14 @@ template <int ROWS, int COLUMNS> struct tile {
         if (run % 4 == 0 && (uint64_t)corner % 16 == 0) {
             UNROLL for (int j = 0; j < EACH; j += 4) {
                 float *column = corner + place(left + column_of(j));
-                UNROLL for (int i = 0; i < EACH; i++)
+                UNROLL for (int i = 0; i < TALL; i++)
                     if (row_of(i) < height && column_of(j) < width) write_four(column + (row_of(i) - row_of(0)) * row, &total[i][j]);
             }
             return;
         }
         UNROLL for (int j = 0; j < EACH; j++) {
             float *column = corner + place(left + column_of(j));
-            UNROLL for (int i = 0; i < EACH; i++)
+            UNROLL for (int i = 0; i < TALL; i++)
                 if (row_of(i) < height && column_of(j) < width) column[(row_of(i) - row_of(0)) * row] = total[i][j];
         }
     }
@@ -219,7 +257,10 @@ template <int ROWS, int COLUMNS, layout LEFT, layout RIGHT> INLINE void matmul(c
         a = {a.at + in.offset[0] + outer * sa[0] + batch * sa[1], sa[2], sa[3], m};
         b = {b.at + in.offset[1] + outer * sb[0] + batch * sb[1], sb[3], sb[2], n};
     }
-    t.multiply(matrix_side<ROWS, t.THREADS, LEFT>(a, t.top, t.k), matrix_side<COLUMNS, t.THREADS, RIGHT>(b, t.left, t.k));
+    using left_side = matrix_side<ROWS, t.THREADS, LEFT>;
+    using right_side = matrix_side<COLUMNS, t.THREADS, RIGHT>;
+    if (batched && m == inner) t.template skip_triangle<left_side, right_side>(a, b);
+    t.multiply(left_side(a, t.top, t.k), right_side(b, t.left, t.k));
     const int64_t first = joins_heads ? (outer * m * second + batch) * n : t.matrix * m * n;
     t.write(first, joins_heads ? second * n : n, n, [](int64_t j) { return j; });
 }

@@ -19,17 +19,17 @@ MULTIPROCESSORS = 108
 
 
 class Tile(NamedTuple):
-    """The outputs of a thread block; each thread has 64."""
+    """The outputs of a thread block; each thread has 8 x 8, or 4 x 8 in a tile of 32 rows."""
 
     rows: int
     columns: int
 
     @property
     def threads(self) -> int:
-        return self.rows * self.columns // 64
+        return max(self.rows, 64) * self.columns // 64
 
 
-LARGE, SMALL = Tile(128, 64), Tile(64, 32)
+LARGE, SMALL, HALF = Tile(128, 64), Tile(64, 32), Tile(32, 32)
 
 
 class Product(NamedTuple):
@@ -65,19 +65,26 @@ def plan_product(one: Instruction, starts: Sequence[int]) -> tuple[Launch, ...]:
     sizes = describe_product(one)
     function = "conv2d" if one.op == "conv2d" else "matmul"
     arguments = _convolution(one, sizes, starts) if one.op == "conv2d" else _matmul(one, sizes, starts)
-    overhangs = 2 * sizes.count_tiles(LARGE) * LARGE.threads > 3 * sizes.count_tiles(SMALL) * SMALL.threads
-    choices: list[tuple[Launch, ...]] = []
-    for tile in (SMALL,) if overhangs else (LARGE, SMALL):
+
+    def plan_tile(tile: Tile) -> tuple[Launch, ...]:
         whole = Launch(build_kernel(function, tile, arguments), sizes.count_tiles(tile), tile.threads)
-        if _fills(whole):
-            return (whole,)
-        choices.append(split_sums(whole, sizes.inner, sizes.matrices * sizes.rows * sizes.columns))
-        if _fills(choices[-1][0]):
-            break
-    return choices[-1]
+        elements = sizes.matrices * sizes.rows * sizes.columns
+        return (whole,) if fills_gpu(whole) else split_sums(whole, sizes.inner, elements)
+
+    choices = [plan_tile(tile) for tile in list_tiles(sizes)]
+    found = next((some for some in choices if fills_gpu(some[0])), choices[-1])
+    if one.op == "conv2d" and found[0].blocks < MULTIPROCESSORS <= (halves := plan_tile(HALF))[0].blocks:
+        return halves  # more loads for each FMA, but no multiprocessor is idle
+    return found
 
 
-def _fills(launch: Launch) -> bool:
+def list_tiles(sizes: Product) -> tuple[Tile, ...]:
+    """List the tiles to try, in order. Large ones are left out if a third of their outputs would be wasted."""
+    overhangs = 2 * sizes.count_tiles(LARGE) * LARGE.threads > 3 * sizes.count_tiles(SMALL) * SMALL.threads
+    return (SMALL,) if overhangs else (LARGE, SMALL)
+
+
+def fills_gpu(launch: Launch) -> bool:
     return launch.blocks * launch.threads >= MULTIPROCESSORS * 4 * 32
 
 
