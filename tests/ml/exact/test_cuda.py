@@ -55,6 +55,7 @@ def test_the_libraries_that_pytorch_depends_on_are_found(tmp_path: Path, monkeyp
     library = tmp_path / "nvidia" / "cu13" / "lib" / "libnvrtc.so.13"
     library.parent.mkdir(parents=True)
     library.touch()
+    (tmp_path / "nvidia" / "__init__.py").touch()  # some installed wheels have one, which would hide this folder
     monkeypatch.syspath_prepend(tmp_path)
     found = compiler.find_libraries("nvrtc", "cuda_nvrtc")
     assert found.index(str(library)) < found.index("libnvrtc.so.12")
