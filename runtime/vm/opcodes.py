@@ -98,6 +98,15 @@ def _f32_to_i32(a: int) -> int:
     return sf.to_integer(sf.F32, a, -(1 << 31), (1 << 31) - 1) & 0xFFFFFFFF
 
 
+def _f32_to_i8(a: int) -> int:
+    clamped = sf.maximum(sf.F32, sf.minimum(sf.F32, a, 0x42FE0000), 0xC2FE0000)
+    return sf.add(sf.F32, clamped, 0x4B400000) & 0xFF  # 1.5 * 2^23 leaves the rounded integer in the last bits
+
+
+def _multiply_add_i8(a: int, b: int, total: int) -> int:
+    return ((a & 0xFF ^ 0x80) - 0x80) * ((b & 0xFF ^ 0x80) - 0x80) + total & _MASK
+
+
 def _dither(a: int, word: int, mask: int) -> int:
     """Away from zero with the probability of what is cut off; beyond the largest number lies infinity, which stays."""
     is_finite = a & sf.F32.infinity != sf.F32.infinity
@@ -140,7 +149,9 @@ class Opcode(IntEnum):
     SELECT picks its second source where the first (i32) is not 0, else its third. MOVE copies raw bits of any kind.
     PHILOX takes four counter words, two key words and the number of the word wanted. DITHER takes a number, a random
     word and a mask of its lowest bits: it adds the word there, then clears them. BF16_TO_F32 and F16_TO_F32 take a
-    number's low and high byte. An f32 result that is NaN is canonical, except MOVE's.
+    number's low and high byte. F32_TO_I8 rounds to nearest even within -127..127, NaN to 0, and gives the byte in two's
+    complement; MULTIPLY_ADD_I8 adds the product of two such bytes to an i32. An f32 result that is NaN is canonical,
+    except MOVE's.
     """
 
     operation: Operation
@@ -170,7 +181,7 @@ class Opcode(IntEnum):
     PHILOX = Operation((_U32,) * 7, _U32, _philox_word, gas=16)
     DITHER_F32 = Operation((_F32, _U32, _U32), _F32, _dither)
 
-    # From here on what a `map` can do, unless it reads u32. Programs hold places in this part: what is new comes last.
+    # From here on what a `map` can do, unless it uses u32. Programs hold places in this part: what is new comes last.
     ADD_F32 = _float_operation(sf.add, sf.F32, 2)
     SUB_F32 = _float_operation(sf.subtract, sf.F32, 2)
     MUL_F32 = _float_operation(sf.multiply, sf.F32, 2)
@@ -206,6 +217,8 @@ class Opcode(IntEnum):
     QUICK_GELU_SLOPE_F32 = _program(quick_gelu.gelu_slope, gas=12, since=2)
     BF16_TO_F32 = _widening(sf.BF16)
     F16_TO_F32 = _widening(sf.F16)
+    F32_TO_I8 = Operation((_F32,), _U32, _f32_to_i8, since=4)
+    MULTIPLY_ADD_I8 = Operation((_U32, _U32, _I32), _I32, _multiply_add_i8, since=4)
 
 
 OPCODES = {opcode: opcode.operation for opcode in Opcode}

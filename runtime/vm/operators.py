@@ -10,6 +10,7 @@ from solvent.runtime.vm import (
     operators_convolution,
     operators_elementwise,
     operators_indexing,
+    operators_int8,
     operators_layout,
     operators_linear,
     operators_map,
@@ -33,6 +34,7 @@ _FAMILIES = (
     operators_normal,
     operators_training,
     operators_widening,
+    operators_int8,
 )
 
 OPERATORS: dict[str, Operator] = {operator.name: operator for family in _FAMILIES for operator in family.OPERATORS}

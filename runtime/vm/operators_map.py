@@ -33,7 +33,9 @@ from solvent.runtime.vm.types import Kind, TensorType, f32
 Types = tuple[TensorType, ...]
 
 CODES = tuple(
-    opcode for opcode in Opcode if opcode >= Opcode.ADD_F32 and Kind.U32 not in (opcode.operation.sources or ())
+    opcode
+    for opcode in Opcode
+    if opcode >= Opcode.ADD_F32 and Kind.U32 not in (opcode.operation.result, *(opcode.operation.sources or ()))
 )
 """Operations of a line, by code: the last part of the list of opcodes."""
 MAX_INPUTS, MAX_OUTPUTS, MAX_CELLS = 8, 4, 30
