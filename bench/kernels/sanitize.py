@@ -27,7 +27,7 @@ from solvent.ml.exact.kernels import CpuBackend
 from solvent.runtime.hashing import hash_each
 
 ROOT = Path(__file__).resolve().parents[2]
-TESTS = ("kernels", "kernels_convolution", "kernels_elementary", "kernels_general", "hostile_programs")
+TESTS = ("kernels", "kernels_convolution", "kernels_elementary", "kernels_general", "kernels_int8", "hostile_programs")
 COMMON = ("-O1", "-g", "-fno-sanitize-recover=all")
 SANITIZERS = {
     "address, undefined": (*COMMON, "-fsanitize=address,undefined,float-cast-overflow"),
@@ -51,7 +51,7 @@ def record(quick: bool, progress: Progress) -> Suite:
 
     recorder = Recorder(CpuBackend(), "self-test")
     selftest.check(recorder.backend)
-    selftest.compute_digests(recorder)
+    selftest.compute_digests(recorder, (*selftest.CASES, *selftest.INT8_CASES))
     recorder.title, recorder.guarded = "a program of the tests", True
     usual, kernel_cases.BACKENDS = kernel_cases.BACKENDS, (recorder,)
     try:

@@ -17,6 +17,7 @@ from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.opcodes import OPCODES, Opcode
 from solvent.runtime.vm.operator_base import MAX_RANK, Application
 from solvent.runtime.vm.operators import OPERATORS
+from solvent.runtime.vm.operators_int8 import WORD
 from solvent.runtime.vm.operators_layout import MANTISSA_BITS
 from solvent.runtime.vm.operators_map import CODES, decode_line
 from solvent.runtime.vm.types import CANONICAL_NAN_F32, Kind, TensorType
@@ -124,6 +125,17 @@ def _matmul(op: str, node: Application) -> Instruction:
     rows, columns = node.outputs[0].shape
     inner = node.inputs[0].shape[0 if node.attributes[0] else 1]
     return _make(op, node, (rows, columns, inner), rows * columns * inner / 50, scalars=node.attributes)
+
+
+def _quantize_int8(op: str, node: Application) -> Instruction:
+    rows, inner = node.inputs[0].shape[:: -1 if node.attributes[0] else 1]
+    return _make(op, node, (rows, inner), 0.5 * node.outputs[1].elements, scalars=node.attributes)
+
+
+def _matmul_int8(op: str, node: Application) -> Instruction:
+    """The inner size is the padded one."""
+    (rows, columns), inner = node.attributes, node.inputs[1].shape[1] * WORD
+    return _make(op, node, (rows, columns, inner), rows * columns * inner / 100)
 
 
 def _rows(op: str, node: Application) -> Instruction:
@@ -330,6 +342,8 @@ _BUILDERS: dict[str, Callable[[str, Application], Instruction]] = {
     "take_rows": _rows_by_index,
     "scatter_rows": _rows_by_index,
     **dict.fromkeys(("row_max", "softmax", "softmax_backward", "layer_norm", "layer_norm_backward"), _row_kernel),
+    "quantize_int8": _quantize_int8,
+    "matmul_int8": _matmul_int8,
 }
 ELEMENT_OPERATORS = tuple(op for op in OPERATORS if op not in _BUILDERS and op not in BINARY)
 """Operators whose kernel is a function in ``ml/exact/csrc/elements.h``, and the same for every device."""

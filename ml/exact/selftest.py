@@ -24,6 +24,8 @@ from solvent.runtime.vm.types import Kind, TensorType
 
 DIGEST = "d4459535b0c02b655ef73a4256cb40c0"
 """blake2b-128 over the outputs of `CASES` in order; the same on every machine and instruction set."""
+INT8_DIGEST = "fe0fbd948de759884c54e7bd05740234"
+"""The same over `INT8_CASES`."""
 COVERED = 31
 """The number of map operations that the digest covers.
 
@@ -160,6 +162,18 @@ CASES: tuple[Instruction, ...] = (
     ),
 )  # fmt: skip
 
+INT8_CASES: tuple[Instruction, ...] = (
+    *(
+        Instruction("quantize_int8", sizes, (x,), (OUT2, OUT), (transposed,))
+        for x, sizes in ((TAME, (37, 259)), (WILD, (500, 2)), (WILD, (33, 9)), (LABELS, (300, 8)))
+        for transposed in (0, 1)
+    ),
+    Instruction("matmul_int8", (35, 67, 320), (TAME, WILD, TAMER, WILDER), (OUT,)),
+    Instruction("matmul_int8", (19, 32, 1088), (TAME, WILDER, TAMER, WILD), (OUT,)),
+    Instruction("matmul_int8", (90, 33, 192), (WILD, TAME, WILDER, LABELS), (OUT,)),
+)
+"""The words of any array serve as bytes, so -128 occurs too."""
+
 LATER_CASES = (
     *(_step(code, x, WILDER, LABELS) for code in range(COVERED, len(CODES)) for x in (WILD, TAME)),
     Instruction("uniform", (ELEMENTS - 2,), (KEY,), (OUT,), (5, 0xBD124925, 0x3D124925), offsets=(2**34 + 3,)),
@@ -216,10 +230,10 @@ def run_case(machine: Machine, index: int) -> list[Array]:
     return [machine.read(value) for value in outputs]
 
 
-def compute_digests(backend: Backend) -> list[bytes]:
+def compute_digests(backend: Backend, cases: Sequence[Instruction] = CASES) -> list[bytes]:
     """One digest per case."""
-    machine = open_cases(backend, CASES)
-    outputs = (run_case(machine, index) for index in range(len(CASES)))
+    machine = open_cases(backend, cases)
+    outputs = (run_case(machine, index) for index in range(len(cases)))
     return [blake2b(b"".join(array.tobytes() for array in arrays), digest_size=16).digest() for arrays in outputs]
 
 
@@ -230,14 +244,19 @@ def check(backend: Backend) -> None:
     """Raise `KernelMismatch` unless a backend gives the committed digest. Runs once per process and backend."""
     if backend.name in _passed:
         return
-    found = blake2b(b"".join(compute_digests(backend)), digest_size=16).hexdigest()
-    if found != DIGEST:
-        raise KernelMismatch(
-            f"the {backend.name} kernels give self-test digest {found}, not {DIGEST}: this build or hardware is not "
-            "bit-exact, so do not run a worker on it"
-        )
+    check_digest(backend, CASES, DIGEST)
     check_examples(backend)
     _passed.add(backend.name)
+
+
+def check_digest(backend: Backend, cases: Sequence[Instruction], digest: str) -> None:
+    """Raise `KernelMismatch` unless the outputs of these cases have this digest."""
+    found = blake2b(b"".join(compute_digests(backend, cases)), digest_size=16).hexdigest()
+    if found != digest:
+        raise KernelMismatch(
+            f"the {backend.name} kernels give self-test digest {found}, not {digest}: this build or hardware is not "
+            "bit-exact, so do not run a worker on it"
+        )
 
 
 def check_examples(backend: Backend) -> None:

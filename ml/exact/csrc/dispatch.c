@@ -6,6 +6,8 @@
 
 #if defined(__x86_64__)
 #include <xmmintrin.h>
+#elif defined(SOLVENT_NEON_DOT) && !defined(__ARM_FEATURE_DOTPROD)
+#include <sys/auxv.h>
 #endif
 
 static const struct solvent_kernels *kernels_at(int index) {
@@ -15,8 +17,13 @@ static const struct solvent_kernels *kernels_at(int index) {
     int has_avx2 = __builtin_cpu_supports("avx2") && __builtin_cpu_supports("fma");
     int has_avx512 = has_avx2 && __builtin_cpu_supports("avx512f") && __builtin_cpu_supports("avx512vl") &&
                      __builtin_cpu_supports("avx512bw") && __builtin_cpu_supports("avx512dq");
+    if (has_avx512 && __builtin_cpu_supports("avx512vnni") && found++ == index) return &solvent_avx512_vnni;
     if (has_avx512 && found++ == index) return &solvent_avx512;
     if (has_avx2 && found++ == index) return &solvent_avx2;
+#elif defined(__ARM_FEATURE_DOTPROD) && defined(SOLVENT_NEON_DOT)
+    if (found++ == index) return &solvent_neon_dot;
+#elif defined(SOLVENT_NEON_DOT)
+    if ((getauxval(AT_HWCAP) & (1 << 20) /* HWCAP_ASIMDDP */) && found++ == index) return &solvent_neon_dot;
 #endif
     if (found == index) return &solvent_baseline;
     return NULL;

@@ -104,9 +104,6 @@ static __attribute__((noinline)) void any_tile(int rows, int vectors, int64_t de
     if (matters) any_tile(rows, vectors, depth + rest, 0, p, p_row, p_next, q, q_next, to, to_row, first, last);
 }
 
-typedef float four __attribute__((vector_size(16)));
-typedef float loose_four __attribute__((vector_size(16), aligned(4), may_alias));
-
 /* Columns [0, columns) x k [0, depth) of a matrix into a panel, `pitch` floats from k to k. Four lines at a time are turned. */
 INLINE void turn_panel(const int64_t pitch, float *panel, const float *q, int64_t columns, int64_t depth, int64_t row,
                        int64_t next) {
@@ -172,11 +169,6 @@ static void pack_right(const void *from, int64_t first, int64_t count, int64_t k
     const struct side *q = from;
     if (count % WIDTH != 0) memset(to + count / WIDTH * WIDTH * depth, 0, (size_t)(depth * WIDTH) * sizeof(float));
     pack_panels(WIDTH, WIDTH, to, q->at + first * q->row + k * q->next, count, depth, q->row, q->next);
-}
-
-struct share { int64_t first, last; };
-INLINE struct share share_of(int64_t count, int part, int parts) {
-    return (struct share){count * part / parts, count * (part + 1) / parts};
 }
 
 /* The operand on the lanes: `pack` copies columns [first, first + count) x k [start, start + depth) into panels. Where `at` is

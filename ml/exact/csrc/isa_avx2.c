@@ -16,6 +16,12 @@
 #define SOLVENT_BETWEEN(low, x, high) (lanes) _mm256_max_ps(_mm256_min_ps((__m256)(x), (__m256)(high)), (__m256)(low))
 #define SOLVENT_RSQRT_GUESS(x) (lanes) _mm256_rsqrt_ps((__m256)(x))
 #define SOLVENT_SIGNS(x) (uint32_t) _mm256_movemask_ps((__m256)(x))
+#define SOLVENT_LARGER(a, b) (lane_bits) _mm256_max_epi32((__m256i)(a), (__m256i)(b))
+#define SOLVENT_FOURS(p, apart) (lanes) _mm256_loadu2_m128(p + apart, p)
+#define INT8_TERMS 2
+#define INT8_ROWS 4
+#define INT8_VECTORS 2
+#define INT8_DOT(sum, a, b) (sum + (lane_bits)_mm256_madd_epi16((__m256i)(a), (__m256i)(b)))
 #include "kernels.h"
 #if defined(__clang__)
 #pragma clang attribute pop

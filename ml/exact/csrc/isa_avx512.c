@@ -15,6 +15,14 @@
 #define SOLVENT_LINKED(a, b, c) (wide) _mm512_fmadd_pd((__m512d)(a), (__m512d)(b), (__m512d)(c))
 #define SOLVENT_BETWEEN(low, x, high) (lanes) _mm512_max_ps(_mm512_min_ps((__m512)(x), (__m512)(high)), (__m512)(low))
 #define SOLVENT_SIGNS(x) _mm512_movepi32_mask((__m512i)(x))
+#define SOLVENT_LARGER(a, b) (lane_bits) _mm512_max_epi32((__m512i)(a), (__m512i)(b))
+#define SOLVENT_FOURS(p, apart) \
+    (lanes) _mm512_insertf32x8(_mm512_castps256_ps512(_mm256_loadu2_m128(p + apart, p)), \
+                               _mm256_loadu2_m128(p + 3 * apart, p + 2 * apart), 1)
+#define INT8_TERMS 2
+#define INT8_ROWS 8
+#define INT8_VECTORS 2
+#define INT8_DOT(sum, a, b) (sum + (lane_bits)_mm512_madd_epi16((__m512i)(a), (__m512i)(b)))
 #include "kernels.h"
 #if defined(__clang__)
 #pragma clang attribute pop

@@ -13,4 +13,14 @@
 #define ROWS 4
 #define SET_NAME "baseline"
 #endif
+#if defined(__x86_64__)
+#include <emmintrin.h>
+#define INT8_TERMS 2
+#define INT8_ROWS 2
+#define INT8_DOT(sum, a, b) (sum + (lane_bits)_mm_madd_epi16((__m128i)(a), (__m128i)(b)))
+#else
+#define INT8_TERMS 1
+#define INT8_ROWS 4
+#endif
+#define INT8_VECTORS 4
 #include "kernels.h"

@@ -3,6 +3,9 @@
 #include "vectors.h"
 #include "operations.h"
 #include "gemm.h"
+#include "int8.h"
+#include "int8_quantize.h"
+#include "int8_gemm.h"
 #include "approximations.h"
 #include "estimates.h"
 #include "functions.h"
@@ -36,6 +39,8 @@
 static void run(const struct solvent_instruction *in, uint32_t step, int part, int parts, float *scratch) {
     switch (in->op) {
         case OP_MATMUL: matmul(in, part, parts, scratch); break;
+        case OP_QUANTIZE_INT8: quantize_int8(in, part, parts, scratch); break;
+        case OP_MATMUL_INT8: matmul_int8(in, part, parts, scratch); break;
         case OP_ADD: case OP_SUB: case OP_MUL: case OP_DIV: case OP_MAXIMUM: case OP_MINIMUM:
         case OP_EQUAL: case OP_LESS: case OP_LESS_EQUAL: case OP_RELU_BACKWARD: binary(in, part, parts); break;
         case OP_NEG: case OP_ABS: case OP_SQRT: case OP_EXP: case OP_LOG: case OP_RELU: case OP_U8_TO_F32:

@@ -61,6 +61,13 @@ extern const struct solvent_kernels solvent_baseline;
 #if defined(__x86_64__)
 extern const struct solvent_kernels solvent_avx2;
 extern const struct solvent_kernels solvent_avx512;
+extern const struct solvent_kernels solvent_avx512_vnni;
+#endif
+/* Before version 16, clang declares the dot product only if the whole target has it. */
+#if defined(__aarch64__) && \
+    (defined(__ARM_FEATURE_DOTPROD) || (defined(__linux__) && (!defined(__clang__) || __clang_major__ >= 16)))
+#define SOLVENT_NEON_DOT
+extern const struct solvent_kernels solvent_neon_dot;
 #endif
 
 /* Correctly rounded exp and log for the rare arguments that the fast path cannot decide (exact.c). */

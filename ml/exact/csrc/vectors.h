@@ -19,6 +19,13 @@
 typedef float lanes __attribute__((vector_size(LANES * 4)));
 typedef int32_t lane_bits __attribute__((vector_size(LANES * 4)));
 typedef float loose_lanes __attribute__((vector_size(LANES * 4), aligned(4), may_alias));
+typedef float four __attribute__((vector_size(16)));
+typedef float loose_four __attribute__((vector_size(16), aligned(4), may_alias));
+
+struct share { int64_t first, last; };
+INLINE struct share share_of(int64_t count, int part, int parts) {
+    return (struct share){count * part / parts, count * (part + 1) / parts};
+}
 
 INLINE lanes load(const float *p) { return *(const loose_lanes *)p; }
 INLINE void store(float *p, lanes v) { *(loose_lanes *)p = v; }
@@ -31,6 +38,14 @@ INLINE lanes canonical_lanes(lanes v) {
 }
 
 INLINE lanes magnitudes(lanes x) { return (lanes)((lane_bits)x & INT32_MAX); }
+
+INLINE lane_bits larger_integers(lane_bits a, lane_bits b) {
+#if defined(SOLVENT_LARGER)
+    return SOLVENT_LARGER(a, b);
+#else
+    return (a & (a > b)) | (b & ~(a > b));
+#endif
+}
 
 /* x with a magnitude of at most `limit`; NaN becomes anything. */
 INLINE lanes within(lanes x, float limit) {

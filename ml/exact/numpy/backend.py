@@ -2,7 +2,7 @@
 
 It replaces ``solvent.ml.exact.kernels`` if the extension was not compiled (`solvent.ml.exact.devices`). It is also an
 independent check: the self-test and the tests compare both with the definition. Each operator is a function in
-``ml/exact/numpy/sums.py`` or ``ml/exact/numpy/moves.py``, or else is interpreted.
+another module of this package, or else is interpreted.
 """
 
 from __future__ import annotations
@@ -15,10 +15,10 @@ import numpy as np
 from solvent.ml.exact.backend import FpuModeError, Instruction, Placement
 from solvent.ml.exact.definition import compute_outputs
 from solvent.ml.exact.host_memory import HostMemory
-from solvent.ml.exact.numpy import moves, sums
+from solvent.ml.exact.numpy import int8, moves, sums
 from solvent.runtime.vm.types import TensorType
 
-OPERATORS = {**sums.OPERATORS, **moves.OPERATORS}
+OPERATORS = {**sums.OPERATORS, **moves.OPERATORS, **int8.OPERATORS}
 NAME = "numpy"
 
 

@@ -62,14 +62,14 @@ def blocked_product(inner: int, left: Callable[[int], Array], right: Callable[[i
         block: Array | None = None
         for k in range(start, min(start + BLOCK, inner)):
             product = left(k) * right(k)
-            block = _fused_sum(product, np.zeros_like(product) if block is None else block)
+            block = fused_sum(product, np.zeros_like(product) if block is None else block)
         assert block is not None
         total = block if total is None else (total.astype(f32) + block.astype(f32)).astype(f64)
     assert total is not None
     return canonical(total.astype(f32))
 
 
-def _fused_sum(product: Array, addend: Array) -> Array:
+def fused_sum(product: Array, addend: Array) -> Array:
     """product + addend rounded once to float32 (kept as float64). The float64 sum rounds wrongly to float32 only where
     it lies half-way between two of them, or where float32 has fewer digits; there it is first rounded to odd."""
     total = product + addend

@@ -174,17 +174,15 @@ def test_matmul_is_the_definition_at_awkward_sizes(size: tuple[int, int, int]) -
 
 @pytest.mark.parametrize("name", INSTRUCTION_SETS)
 @pytest.mark.parametrize("threads", [1, 2, 5])
-def test_neither_threads_nor_instruction_sets_change_a_bit(
-    name: str, threads: int, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    expected = selftest.compute_digests(CpuBackend(1, INSTRUCTION_SETS[-1]))
-    worth_threads = tuple(dataclasses.replace(case, work=10**9) for case in selftest.CASES)
-    monkeypatch.setattr(selftest, "CASES", worth_threads)
-    assert selftest.compute_digests(CpuBackend(threads, name)) == expected
+def test_neither_threads_nor_instruction_sets_change_a_bit(name: str, threads: int) -> None:
+    cases = [dataclasses.replace(case, work=10**9) for case in (*selftest.CASES, *selftest.INT8_CASES)]
+    expected = selftest.compute_digests(CpuBackend(1, INSTRUCTION_SETS[-1]), cases)
+    assert selftest.compute_digests(CpuBackend(threads, name), cases) == expected
 
 
 def test_the_self_test_covers_every_kernel() -> None:
-    assert {case.op for case in selftest.CASES} | {"move_byte", *ELEMENT_OPERATORS} == set(KERNELS)
+    cases = (*selftest.CASES, *selftest.INT8_CASES)
+    assert {case.op for case in cases} | {"move_byte", *ELEMENT_OPERATORS} == set(KERNELS)
 
 
 def test_a_kernel_that_computes_other_bits_is_refused(monkeypatch: pytest.MonkeyPatch) -> None:

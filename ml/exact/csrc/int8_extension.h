@@ -1,0 +1,12 @@
+/* The body of an instruction set that only adds an integer dot product to another one, EXTENDS. */
+#include "solvent.h"
+#include "vectors.h"
+#include "int8.h"
+#include "int8_gemm.h"
+
+static void run(const struct solvent_instruction *in, uint32_t step, int part, int parts, float *scratch) {
+    if (in->op == OP_MATMUL_INT8) matmul_int8(in, part, parts, scratch);
+    else EXTENDS.run(in, step, part, parts, scratch);
+}
+
+const struct solvent_kernels KERNELS = {SET_NAME, run};

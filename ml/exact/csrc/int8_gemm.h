@@ -1,0 +1,153 @@
+/* matmul_int8: for each output and each group in order, sum = fma(integer dot product, scale_a * scale_b, sum) from +0.
+ *
+ * The dot products are exact, so each instruction set computes them in its own way. Rows of B are on the lanes, and words of
+ * A are broadcast. The including file sets:
+ *
+ *   INT8_TERMS               terms in a 32-bit word: 4 bytes, 2 int16, or 1 float (sums stay below 2^24, so floats are exact)
+ *   INT8_DOT(sum, a, b)      sum plus the products of the terms in each lane; not needed for floats
+ *   INT8_UNSIGNED            if INT8_DOT takes b as unsigned. Then b + 128 is multiplied, and sums start at -128 times a's sum
+ *   INT8_ROWS, INT8_VECTORS  the tile that is kept in registers */
+
+/* Columns of a tile; words of an unpacked group of a panel, with the start of its sums; terms, and bytes of B (a part of the
+ * second-level cache), that are unpacked at a time. */
+enum { TILE_COLUMNS = INT8_VECTORS * LANES, TILE_PANELS = TILE_COLUMNS / PANEL };
+enum { UNPACKED = (INT8_GROUP / INT8_TERMS + 1) * PANEL, INT8_DEPTH = 1024, INT8_BYTES = 1 << 18 };
+
+INLINE lane_bits add_products(lane_bits sum, lane_bits a, lane_bits b) {
+#if INT8_TERMS > 1
+    return INT8_DOT(sum, a, b);
+#elif defined(SOLVENT_FUSED)
+    return (lane_bits)fused((lanes)a, (lanes)b, (lanes)sum);
+#else
+    return (lane_bits)((lanes)a * (lanes)b + (lanes)sum);
+#endif
+}
+
+/* Four terms of each lane as 4 / INT8_TERMS words, PANEL apart. Their order does not matter, as both operands have the same. */
+INLINE void unpack_terms(lane_bits x, float *to) {
+#if INT8_TERMS == 4
+    store(to, (lanes)x);
+#elif INT8_TERMS == 2
+    typedef int16_t shorts __attribute__((vector_size(LANES * 4)));
+    store(to, (lanes)((shorts)((lane_words)x << 8) >> 8));
+    store(to + PANEL, (lanes)((shorts)x >> 8));
+#else
+    UNROLL
+    for (int i = 0; i < 4; i++) store(to + i * PANEL, __builtin_convertvector((lane_bits)((lane_words)x << 8 * i) >> 24, lanes));
+#endif
+}
+
+/* `depth` terms of a panel, group by group. */
+INLINE void unpack_panel(const int is_b, const float *words, int64_t depth, float *to) {
+    for (int64_t start = 0; start < depth; start += INT8_GROUP, to += UNPACKED) {
+        lane_bits excess[PANEL / LANES] = {{0}};
+        for (int64_t k = 0; k < at_most(INT8_GROUP, depth - start); k += 4, words += PANEL) {
+            UNROLL
+            for (int v = 0; v < PANEL / LANES; v++) {
+                lane_bits x = (lane_bits)load(words + v * LANES);
+#if defined(INT8_UNSIGNED)
+                lane_bits bias = (lane_bits)((lane_words){0} + 0x80808080u);
+                if (is_b) x ^= bias;
+                else excess[v] = add_products(excess[v], x, bias);
+#endif
+                unpack_terms(x, to + (1 + k / INT8_TERMS) * PANEL + v * LANES);
+            }
+        }
+        for (int v = 0; v < PANEL / LANES; v++) store(to + v * LANES, (lanes)-excess[v]);
+    }
+}
+
+#define EACH_DOT UNROLL for (int i = 0; i < INT8_ROWS; i++) UNROLL for (int v = 0; v < INT8_VECTORS; v++)
+
+/* An operand from some group on: unpacked words and scales, and the floats from one panel to the next in each. */
+struct unpacked { const float *words, *scales; int64_t words_apart, scales_apart; };
+
+/* Where vector v of a tile lies, if its panels are `apart`. */
+INLINE int64_t vector_at(int v, int64_t apart) { return v * LANES / PANEL * apart + v * LANES % PANEL; }
+
+/* Add one group to the sums of INT8_ROWS rows. */
+INLINE void add_group(struct unpacked a, struct unpacked b, int64_t words, float *sums) {
+    lane_bits s[INT8_ROWS][INT8_VECTORS];
+#if defined(INT8_UNSIGNED)
+    EACH_DOT s[i][v] = (lane_bits){0} + ((const int32_t *)a.words)[i];
+#else
+    EACH_DOT s[i][v] = (lane_bits){0};
+#endif
+    TWICE
+    for (int64_t k = PANEL; k <= words * PANEL; k += PANEL) {
+        lane_bits right[INT8_VECTORS];
+        UNROLL
+        for (int v = 0; v < INT8_VECTORS; v++) right[v] = (lane_bits)load(b.words + k + vector_at(v, b.words_apart));
+        EACH_DOT {
+#if INT8_ROWS == LANES
+            lane_bits left = (lane_bits){0} + ((lane_bits)load(a.words + k))[i]; /* NEON multiplies by a lane */
+#else
+            lane_bits left = (lane_bits){0} + ((const int32_t *)a.words)[k + i];
+#endif
+            s[i][v] = add_products(s[i][v], left, right[v]);
+        }
+    }
+    EACH_DOT {
+        lanes dot = INT8_TERMS == 1 ? (lanes)s[i][v] : __builtin_convertvector(s[i][v], lanes);
+        lanes scale = a.scales[i] * load(b.scales + vector_at(v, b.scales_apart));
+        float *sum = sums + i * TILE_COLUMNS + v * LANES;
+        store(sum, fused(dot, scale, load(sum)));
+    }
+}
+
+/* A panel of A against TILE_PANELS of B, over `depth` terms, added to what `out` holds unless these are the first. */
+static __attribute__((noinline)) void multiply_panels(struct unpacked a, struct unpacked b, int64_t depth, int first, float *out,
+                                                      int64_t out_row, int64_t rows, int64_t columns) {
+    float sums[PANEL * TILE_COLUMNS] __attribute__((aligned(64)));
+    for (int i = 0; i < PANEL * TILE_COLUMNS; i += LANES) store(sums + i, (lanes){0});
+    for (int64_t i = 0; i < rows; i++) {
+        float *line = out + i * out_row;
+        for (int c = 0; c <= TILE_COLUMNS; c += PANEL) __builtin_prefetch(line + TILE_COLUMNS + c, 1, 2);
+        if (first) continue;
+        if (columns < TILE_COLUMNS) memcpy(sums + i * TILE_COLUMNS, line, (size_t)columns * sizeof(float));
+        else for (int c = 0; c < TILE_COLUMNS; c += LANES) store(sums + i * TILE_COLUMNS + c, load(line + c));
+    }
+    for (int64_t k = 0; k < depth; k += INT8_GROUP) {
+        for (int64_t i = 0; i < rows; i += INT8_ROWS) {
+            struct unpacked some = {a.words + i, a.scales + i, 0, 0};
+            add_group(some, b, at_most(INT8_GROUP, depth - k) / INT8_TERMS, sums + i * TILE_COLUMNS);
+        }
+        a.words += UNPACKED, b.words += UNPACKED, a.scales += PANEL, b.scales += PANEL;
+    }
+    for (int64_t i = 0; i < rows; i++) {
+        float *sum = sums + i * TILE_COLUMNS, *line = out + i * out_row;
+        if (columns < TILE_COLUMNS) for (int64_t c = 0; c < columns; c++) line[c] = canonical(sum[c]);
+        else for (int c = 0; c < TILE_COLUMNS; c += LANES) store(line + c, canonical_lanes(load(sum + c)));
+    }
+}
+
+/* size: m, n, padded k. Parts share the panels of the longer side. A block of B stays unpacked while all of A passes. */
+static void matmul_int8(const struct solvent_instruction *in, int part, int parts, float *scratch) {
+    const float *a_scales = in->in[0], *a_words = in->in[1], *b_scales = in->in[2], *b_words = in->in[3];
+    int64_t m = in->size[0], n = in->size[1], inner = in->size[2], groups = units_of(inner, INT8_GROUP);
+    struct share down = {0, units_of(m, PANEL)}, across = {0, units_of(n, TILE_COLUMNS)};
+    if (n >= m) across = share_of(across.last, part, parts);
+    else down = share_of(down.last, part, parts);
+    if (down.first == down.last) return;
+    int64_t step = units_of(groups, units_of(inner, INT8_DEPTH)) * INT8_GROUP, apart = step / INT8_GROUP * UNPACKED;
+    int64_t tiles = units_of(INT8_BYTES, apart * TILE_PANELS * (int64_t)sizeof(float));
+    float *block = scratch + apart;
+    for (int64_t tile = across.first; tile < across.last; tile += tiles) {
+        int64_t first = tile * TILE_PANELS, last = at_most(at_most(tile + tiles, across.last) * TILE_PANELS, units_of(n, PANEL));
+        for (int64_t k = 0; k < inner; k += step) {
+            int64_t depth = at_most(step, inner - k), group = k / INT8_GROUP;
+            for (int64_t q = first; q < last; q++) unpack_panel(1, b_words + (q * inner + k) * 4, depth, block + (q - first) * apart);
+            for (int64_t p = down.first; p < down.last; p++) {
+                unpack_panel(0, a_words + (p * inner + k) * 4, depth, scratch);
+                struct unpacked a = {scratch, a_scales + (p * groups + group) * PANEL, 0, 0};
+                for (int64_t q = first; q < last; q += TILE_PANELS) {
+                    int64_t more = q + 1 < last; /* or else a tile of two panels repeats this one */
+                    struct unpacked b = {block + (q - first) * apart, b_scales + (q * groups + group) * PANEL, more * apart,
+                                         more * groups * PANEL};
+                    multiply_panels(a, b, depth, k == 0, (float *)in->out[0] + (p * n + q) * PANEL, n,
+                                    at_most(PANEL, m - p * PANEL), at_most(TILE_COLUMNS, n - q * PANEL));
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,172 @@
+/* quantize_int8: rotate, scale, round and pack in one pass over the input.
+ *
+ * Lanes run over the rows of a panel, so every butterfly of the Walsh-Hadamard transform is an operation on whole vectors.
+ * A group of a panel is staged as floats, [k][row]. The first three rounds are done on the way there, the others in place. */
+
+/* Values of k that the first rounds mix; panels of a transposed input that are staged together, so that reads are long. */
+enum { NEAR_TERMS = 8, FAR_TERMS = ROTATION / NEAR_TERMS, STRIP = 16, STAGED = (INT8_GROUP + 1) * PANEL };
+
+INLINE void butterflies(const int count, lanes *x) {
+    UNROLL
+    for (int distance = 1; distance < count; distance *= 2) {
+        UNROLL
+        for (int i = 0; i < count; i++) {
+            if (i & distance) continue;
+            lanes a = x[i], b = x[i + distance];
+            x[i] = a + b, x[i + distance] = a - b;
+        }
+    }
+}
+
+/* Negate and mix terms k to k + 7, and stage them. */
+INLINE void stage_terms(lanes x[NEAR_TERMS], const float *signs, float *to) {
+    UNROLL
+    for (int i = 0; i < NEAR_TERMS; i++) x[i] = (lanes)((lane_bits)x[i] ^ (lane_bits)broadcast(signs[i]));
+    butterflies(NEAR_TERMS, x);
+    UNROLL
+    for (int i = 0; i < NEAR_TERMS; i++) store(to + i * PANEL, x[i]);
+}
+
+/* Shuffles within each four lanes. */
+#define FOUR_AT(n, a, b, c, d) n + a, n + b, n + LANES + c, n + LANES + d
+#define PAIRS_AT(n, a, b, c, d) n + a, n + LANES + b, n + c, n + LANES + d
+#if LANES == 4
+#define EACH_FOUR(AT, ...) AT(0, __VA_ARGS__)
+#elif LANES == 8
+#define EACH_FOUR(AT, ...) AT(0, __VA_ARGS__), AT(4, __VA_ARGS__)
+#else
+#define EACH_FOUR(AT, ...) AT(0, __VA_ARGS__), AT(4, __VA_ARGS__), AT(8, __VA_ARGS__), AT(12, __VA_ARGS__)
+#endif
+
+/* Four floats from each of LANES / 4 places. */
+INLINE lanes load_fours(const float *from, int64_t apart) {
+#if defined(SOLVENT_FOURS)
+    return SOLVENT_FOURS(from, apart);
+#else
+    lanes x;
+    for (int i = 0; i < LANES; i++) x[i] = from[i / 4 * apart + i % 4];
+    return x;
+#endif
+}
+
+/* x[k] gets term k of LANES rows, for four values of k. */
+INLINE void load_turned(lanes x[4], const float *from, int64_t row) {
+    lanes a = load_fours(from, 4 * row), b = load_fours(from + row, 4 * row);
+    lanes c = load_fours(from + 2 * row, 4 * row), d = load_fours(from + 3 * row, 4 * row);
+    lanes ab_low = __builtin_shufflevector(a, b, EACH_FOUR(PAIRS_AT, 0, 0, 1, 1));
+    lanes ab_high = __builtin_shufflevector(a, b, EACH_FOUR(PAIRS_AT, 2, 2, 3, 3));
+    lanes cd_low = __builtin_shufflevector(c, d, EACH_FOUR(PAIRS_AT, 0, 0, 1, 1));
+    lanes cd_high = __builtin_shufflevector(c, d, EACH_FOUR(PAIRS_AT, 2, 2, 3, 3));
+    x[0] = __builtin_shufflevector(ab_low, cd_low, EACH_FOUR(FOUR_AT, 0, 1, 0, 1));
+    x[1] = __builtin_shufflevector(ab_low, cd_low, EACH_FOUR(FOUR_AT, 2, 3, 2, 3));
+    x[2] = __builtin_shufflevector(ab_high, cd_high, EACH_FOUR(FOUR_AT, 0, 1, 0, 1));
+    x[3] = __builtin_shufflevector(ab_high, cd_high, EACH_FOUR(FOUR_AT, 2, 3, 2, 3));
+}
+
+/* (row r, term k) is at[r*row + k*next]. */
+struct unquantized { const float *at; int64_t rows, terms, row, next; };
+
+/* The eight terms from k on of the panel that begins at row r, at an edge of the matrix: what is beyond it is zero. */
+static __attribute__((noinline)) void stage_edge(const struct unquantized *m, int64_t r, int64_t k, const float *signs,
+                                                 float *to) {
+    memset(to, 0, NEAR_TERMS * PANEL * sizeof(float));
+    for (int64_t i = 0; i < at_most(NEAR_TERMS, m->terms - k); i++)
+        for (int64_t l = 0; l < at_most(PANEL, m->rows - r); l++) to[i * PANEL + l] = m->at[(r + l) * m->row + (k + i) * m->next];
+    for (int l = 0; l < PANEL; l += LANES) {
+        lanes x[NEAR_TERMS];
+        for (int i = 0; i < NEAR_TERMS; i++) x[i] = load(to + i * PANEL + l);
+        stage_terms(x, signs, to + l);
+    }
+}
+
+/* The same anywhere. It prefetches what is staged about a thousand cycles later. */
+INLINE void stage_panel(const int transposed, const struct unquantized *m, int64_t r, int64_t k, const float *signs, float *to) {
+    if (r + PANEL > m->rows || k + NEAR_TERMS > m->terms) {
+        stage_edge(m, r, k, signs, to);
+        return;
+    }
+    const int64_t apart = transposed ? m->next : m->row;
+    const float *from = transposed ? m->at + k * apart + r : m->at + r * apart + k;
+    const float *ahead = transposed ? from + NEAR_TERMS * apart
+                         : k + INT8_GROUP < m->terms ? from + (k & 8) * apart + INT8_GROUP
+                                                     : from + (PANEL + (k & 8)) * apart + INT8_GROUP - m->terms;
+    UNROLL
+    for (int i = 0; i < NEAR_TERMS; i++) __builtin_prefetch(ahead + i * apart, 0, 2);
+    UNROLL
+    for (int l = 0; l < PANEL; l += LANES) {
+        lanes x[NEAR_TERMS];
+        if (transposed) {
+            UNROLL
+            for (int i = 0; i < NEAR_TERMS; i++) x[i] = load(from + i * apart + l);
+        } else {
+            load_turned(x, from + l * apart, apart);
+            load_turned(x + 4, from + l * apart + 4, apart);
+        }
+        stage_terms(x, signs, to + l);
+    }
+}
+
+/* The last rounds of LANES staged rows. Returns their largest magnitudes: as integers, those of NaN are above all others. */
+INLINE lanes finish_rotation(float *staged, int64_t depth) {
+    lane_bits top = {0};
+    for (float *run = staged; run < staged + depth * PANEL; run += ROTATION * PANEL)
+        for (int k = 0; k < NEAR_TERMS; k++) {
+            lanes x[FAR_TERMS];
+            UNROLL
+            for (int i = 0; i < FAR_TERMS; i++) x[i] = load(run + (k + i * NEAR_TERMS) * PANEL);
+            butterflies(FAR_TERMS, x);
+            UNROLL
+            for (int i = 0; i < FAR_TERMS; i++) {
+                store(run + (k + i * NEAR_TERMS) * PANEL, x[i]);
+                top = larger_integers(top, (lane_bits)magnitudes(x[i]));
+            }
+        }
+    return (lanes)top;
+}
+
+/* Scales and bytes of a staged group. Adding 1.5 * 2^23 rounds to the nearest integer, and leaves it in the lowest bits.
+ * A product is NaN only where the inverse is 0, and there every byte is 0. */
+static void quantize_group(float *staged, int64_t depth, float *scales, float *words) {
+    for (int l = 0; l < PANEL; l += LANES) {
+        lanes scale = finish_rotation(staged + l, depth) * (1.0f / 1016.0f);
+        scale = canonical_lanes((lanes)((lane_bits)scale & ~(scale < 0x1p-126f)));
+        store(scales + l, scale);
+        lanes inverse = (lanes)((lane_bits)(0.125f / scale) & (scale > 0.0f));
+        lane_words kept = (lane_words)(inverse > 0.0f);
+        for (int64_t k = 0; k < depth; k += 4) {
+            lane_words q[4];
+            UNROLL
+            for (int i = 0; i < 4; i++) q[i] = (lane_words)(load(staged + (k + i) * PANEL + l) * inverse + 0x1.8p23f);
+            lane_words word = (q[0] & 255) | (q[1] & 255) << 8 | (q[2] & 255) << 16 | q[3] << 24;
+            store(words + k / 4 * PANEL + l, (lanes)(word & kept));
+        }
+    }
+}
+
+/* Parts share the groups of strips of panels, in the order in which they lie in the input. */
+INLINE void quantize_matrix(const int transposed, const struct unquantized *m, float *scales, float *words, int part, int parts,
+                            float *scratch) {
+    const int64_t strip = transposed ? STRIP : 1, padded = units_of(m->terms, ROTATION) * ROTATION;
+    int64_t panels = units_of(m->rows, PANEL), strips = units_of(panels, strip), groups = units_of(padded, INT8_GROUP);
+    float signs[ROTATION];
+    for (int i = 0; i < ROTATION; i++) signs[i] = __builtin_parity(i & i >> 1) ? -0.0f : 0.0f;
+    struct share mine = share_of(strips * groups, part, parts);
+    for (int64_t at = mine.first; at < mine.last; at++) {
+        int64_t first = (transposed ? at % strips : at / groups) * strip, group = transposed ? at / strips : at % groups;
+        int64_t count = at_most(strip, panels - first), start = group * INT8_GROUP, depth = at_most(INT8_GROUP, padded - start);
+        for (int64_t k = 0; k < depth; k += NEAR_TERMS)
+            for (int64_t p = 0; p < count; p++)
+                stage_panel(transposed, m, (first + p) * PANEL, start + k, signs + k % ROTATION, scratch + p * STAGED + k * PANEL);
+        for (int64_t p = 0; p < count; p++)
+            quantize_group(scratch + p * STAGED, depth, scales + ((first + p) * groups + group) * PANEL,
+                           words + ((first + p) * padded + start) / 4 * PANEL);
+    }
+}
+
+/* size: rows, terms. scalar: 1 if the input is [terms, rows]. */
+static void quantize_int8(const struct solvent_instruction *in, int part, int parts, float *scratch) {
+    int64_t rows = in->size[0], terms = in->size[1];
+    struct unquantized m = {in->in[0], rows, terms, in->scalar[0] ? 1 : terms, in->scalar[0] ? rows : 1};
+    if (in->scalar[0]) quantize_matrix(1, &m, in->out[0], in->out[1], part, parts, scratch);
+    else quantize_matrix(0, &m, in->out[0], in->out[1], part, parts, scratch);
+}
