@@ -109,6 +109,23 @@ def finetune(quick: bool, as_json: bool, **options: Any) -> None:
 
 @command.command()
 @bench_options
+@click.option(
+    "--only", default="", metavar="WORD", help="Run only what has WORD in its name, such as ViT, LoRA or variants."
+)
+@click.option(
+    "--results", type=click.Path(dir_okay=False, path_type=Path),
+    help="Keep each result in this JSON file, and resume after those that it has.",
+)  # fmt: skip
+def int8(quick: bool, as_json: bool, **options: Any) -> None:
+    """Train a GPT, a ViT and two pretrained models in int8, bfloat16 and float32, and compare held-out losses.
+
+    It needs the huggingface extra, downloads 620 MB, and takes about 45 minutes on one core.
+    """
+    measure("training.int8", quick, as_json, is_long=True, **options)
+
+
+@command.command()
+@bench_options
 def functions(quick: bool, as_json: bool) -> None:
     """Time exp, GELU, sigmoid and other element-wise functions against PyTorch, in ns per element."""
     measure("kernels.functions", quick, as_json)

@@ -128,7 +128,7 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
         say(f"It needs workers that support runtime version {needs.rules}. This network has {able}.")
     if needs.min_speed:
         say(f"Its deadlines assume {needs.min_speed:,g} GFLOP/s, which its workers must promise (--min-speed).")
-    for line in filter(None, (describe_price(offer), needs.obstacle, lacking)):
+    for line in filter(None, (describe_price(offer), needs.int8_advice, needs.obstacle, lacking)):
         say(line)
     segments = f"{spec.audits} segment{'s' * (spec.audits > 1)}"
     audits = f"{spec.verifiers} audits of {segments} each" if spec.verifiers > 1 else f"1 audit of {segments}"
@@ -189,6 +189,7 @@ def estimate_document(offer: Offer, chosen: Chosen | None) -> dict[str, Any]:
             "text": offer.assurance.text,
         },
         "min_speed": needs.min_speed,
+        "int8_saving": needs.int8_saving,
         "obstacle": needs.obstacle,
         "readers": describe_readers(chosen, stays_at_home(bundle)),
     }

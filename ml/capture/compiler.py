@@ -22,6 +22,7 @@ from solvent.ml.capture.init.base_models import find_repository
 from solvent.ml.capture.optim.accumulation import MicroSteps, without_accumulation
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.passes.features import keep_at_home
+from solvent.ml.capture.passes.int8 import check_int8, describe_saving, with_int8
 from solvent.ml.capture.passes.local_layers import Rest
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.secret_map import map_samples, require_fresh
@@ -111,7 +112,8 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             _, init, _ = captured.check()
             require_fresh(init, capture.home)
             halves = choose_halves(captured, training.tensors, seen.halves)
-        record = build_record(captured, train, test, capture.batch_size, len(captured.scalars), evaluation_batch)
+            final = with_int8(captured) if config.int8 else captured
+        record = build_record(final, train, test, capture.batch_size, len(captured.scalars), evaluation_batch)
         record, scalars = narrow_record(record, formats_of(halves)), captured.scalars.astype("<f4").tobytes()
         start = build_start(captured, training.tensors, halves) if has_weights else {}
         compared = Compared(0, "" if has_weights else ON_META)
@@ -122,6 +124,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             batches,
             *find_surprises(training, train, config.arrangement.recording if config.arrangement else None),
             capture.dropped,
+            describe_saving(captured) if config.int8 else "",
             compared.note,
         ]
     notes += [seen.note, STAY_HALF if halves else "", *(rest.note for rest in capture.local[-1:])]
@@ -271,6 +274,12 @@ class _Capture:
         return training, replace(split, evaluation=evaluation), train, test
 
     def compare(self, captured: CapturedTask, training: Trainable, train: Dataset, halves: Halves) -> Compared:
+        """Compare the float32 program with PyTorch, and the int8 program, if there is one, with it."""
+        steps, note = self._compare_float32(captured, training, train, halves)
+        error = check_int8(captured, training, train, halves) if self.config.int8 else ""
+        return Compared(steps, f"{note} {error}".strip())
+
+    def _compare_float32(self, captured: CapturedTask, training: Trainable, train: Dataset, halves: Halves) -> Compared:
         """Compare the program with the user's own loop, or else on single batches of the stored samples."""
         if self.config.arrangement is None or isinstance(self.config.trainer, CustomStep):
             return self._compare_batches(captured, training, train, halves)

@@ -96,6 +96,8 @@ class TrainingConfig:
     mapped: bool = False
     """Whether samples are mixed by a secret orthogonal matrix before they are uploaded."""
     quick_gelu: bool = False
+    matmul: str = "float32"
+    """``int8`` multiplies in block-scaled int8 in the linear layers where that is faster (docs/int8.md)."""
     compare: bool = True
     """Whether a few steps of the program are compared with PyTorch."""
     given: Given | None = None
@@ -108,6 +110,8 @@ class TrainingConfig:
         clip_norm(self.clip_norm)
         validate_switch("MAPPED", self.mapped)
         validate_switch("QUICK_GELU", self.quick_gelu)
+        if not isinstance(self.matmul, str) or self.matmul not in ("float32", "int8"):
+            raise TaskFileError(f'`matmul` (SOLVENT_MATMUL) must be "float32" or "int8", got {self.matmul!r}')
         is_library = isinstance(self.trainer, Supervised) and isinstance(self.trainer.loss, Objective)
         if is_library and (self.features is not None or self.mapped):
             raise TaskFileError("FEATURES and MAPPED need a model and a loss of samples, not a loss of whole batches")
@@ -115,6 +119,11 @@ class TrainingConfig:
             value = getattr(self, name.lower())
             if value is not None and value is not False:
                 raise TaskFileError(f"{name} cannot be combined with a step() function; {instead}")
+
+    @property
+    def int8(self) -> bool:
+        """Whether `matmul` asks for int8."""
+        return self.matmul == "int8"
 
 
 def validate_sizes(steps: int, batch_size: int, samples: int) -> None:

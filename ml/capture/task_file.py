@@ -84,6 +84,7 @@ def _from_trainer(
     config = from_loop(
         loop, file.read_built(loop.model, []), warn, initial=names.get("INITIAL"), source_file=names.get("__file__"),
         quick_gelu=is_set(names, "QUICK_GELU"), compare=bool(names.get("COMPARE", True)),
+        matmul=names.get("SOLVENT_MATMUL", "float32"),
     )  # fmt: skip
     if batch_size or steps not in (None, config.steps):
         raise TaskFileError(
@@ -132,6 +133,7 @@ def from_settings(
         features=names.get("FEATURES"),
         mapped=is_set(names, "MAPPED"),
         quick_gelu=is_set(names, "QUICK_GELU"),
+        matmul=names.get("SOLVENT_MATMUL", "float32"),
         compare=bool(names.get("COMPARE", True)),
         source_file=names.get("__file__"),
     )

@@ -134,7 +134,8 @@ class Placement:
     """A memory plan. Mutable while it is built.
 
     ``offset[value]`` is an offset in an arena of ``size`` bytes. ``schedule`` runs at each step, and ``once`` when the
-    executor is built. The first ``read_only`` bytes are for inputs that no instruction writes.
+    executor is built. The first ``read_only`` bytes are for inputs that no instruction writes. The first ``setup``
+    instructions of the schedule read only those, and their results stay valid from step to step.
     """
 
     offset: list[int]
@@ -142,6 +143,7 @@ class Placement:
     schedule: list[Instruction] = field(default_factory=list)
     once: list[Instruction] = field(default_factory=list)
     read_only: int = 0
+    setup: int = 0
 
     def extend(self, byte_count: int) -> int:
         """Allocate a buffer at the end of the arena."""

@@ -233,12 +233,15 @@ class _Run:
         self._read_only = frozenset(find_read_only(checked) if placement.read_only else ())
         self._lent: dict[int, Array] = {}
         """The caller's read-only arrays of inputs that are never written."""
+        self._is_set_up = False
+        """Whether the results of the placement's setup are those of the present inputs."""
 
     def load_state(self, state: Arrays) -> None:
         _require_names("state", state, self.start)
         for name, value in self.start.items():
             if self._lent.get(value) is not state[name]:
                 self._lent.pop(value, None)
+                self._is_set_up &= value not in self._read_only
                 self._copy_in(f"state {name}", value, state[name])
             if value in self._read_only and not state[name].flags.writeable:
                 self._lent[value] = state[name]
@@ -260,7 +263,10 @@ class _Run:
 
     def execute(self, step: int, patch: Patch | None = None) -> None:
         if patch is None:
-            self.machine.run(0, len(self.placement.schedule), step)
+            if self.placement.setup and not self._is_set_up:
+                self.machine.run(0, self.placement.setup, step)
+                self._is_set_up = True
+            self.machine.run(self.placement.setup, len(self.placement.schedule), step)
             return
         for value in range(len(self.checked.program.inputs)):
             self._patch(patch, value)
@@ -358,6 +364,7 @@ class _ScheduledRun(_Run):
             show(piece)
 
     def _begin(self, step: Step) -> None:
+        self._is_set_up = False  # the step may be paused in the setup, or overwrite a result of it
         self.load_state(step.state)
         self.load_step(step.job, step.batch, step.scalars)
 

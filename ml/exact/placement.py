@@ -13,6 +13,7 @@ from solvent.ml.exact.backend import Instruction, Placement
 from solvent.ml.exact.scheduling import build_copy
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.schedule import aligned, find_read_only
+from solvent.runtime.vm.step_setup import find_setup
 
 SMALL_CONSTANT = 64 * 1024
 """A ``fill`` of at most this many bytes is computed once and keeps its buffer."""
@@ -67,7 +68,9 @@ class _Compact:
 
     def __init__(self, checked: CheckedProgram, instructions: list[Instruction]) -> None:
         self.checked = checked
-        self.instructions = instructions
+        self.setup = find_setup(checked, find_read_only(checked))
+        self.nodes = list(dict.fromkeys([*self.setup.nodes, *range(len(instructions))]))
+        self.instructions = [instructions[node] for node in self.nodes]
         self.placement = Placement([-1] * len(checked.values))
         self.free = _FreeList(self.placement)
         self.root = list(range(len(checked.values)))
@@ -86,6 +89,10 @@ class _Compact:
                 self._pin(value)
         moved = [self._alias_or_keep(index) for index in range(len(self.instructions))]
         last_use = self._last_uses()
+        for storage in dict.fromkeys(self.root[value] for value in self.setup.kept):
+            if storage not in self.pinned:
+                self._pin(storage)
+        self.placement.setup = sum(moved[: len(self.setup.nodes)])
         dying: dict[int, list[int]] = {}
         for storage, index in last_use.items():
             dying.setdefault(index, []).append(storage)
@@ -108,7 +115,7 @@ class _Compact:
         """Return whether the instruction has to run. A reshape of a canonical value needs no work and shares its
         storage."""
         instruction = self.instructions[index]
-        if self.checked.program.nodes[index].op != "reshape":
+        if self.checked.program.nodes[self.nodes[index]].op != "reshape":
             return True
         source, target = instruction.inputs[0], instruction.outputs[0]
         made_here = source >= len(self.checked.program.inputs)
@@ -131,6 +138,8 @@ class _Compact:
     def _place_outputs(self, index: int, instruction: Instruction, last_use: dict[int, int]) -> None:
         taken: set[int] = set()
         for position, value in enumerate(instruction.outputs):
+            if value in self.pinned:  # a result of the setup
+                continue
             over = self._overwritten(index, instruction, position, value, last_use, taken)
             if over is not None:
                 taken.add(over)

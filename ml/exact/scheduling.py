@@ -75,6 +75,7 @@ def unroll(checked: CheckedProgram, schedule: Schedule, instructions: Sequence[I
             value: Piece(first, value, at, 0, schedule.sizes[at]) for value, at in zip(unit.reads, reads, strict=True)
         }
         stages.append(Stage(first, len(done), list(read.values()), makes))
+    placement.setup = stages[schedule.setup - 1].last if schedule.setup else 0
     return Unrolled(placement, types, stages)
 
 

@@ -40,8 +40,8 @@ def agree(run: Run, most: int | None, chosen: Chosen | None) -> None:
         raise TooDear(f"{what} may cost {show_amount(escrow, 'up')}, more than `limit` {format_amount(most)}")
     going = f", at {offer.spec.price_limit:,} nano-SOLV per gas" if offer.needs.going else ""
     print(f"{what} cost at most {show_amount(escrow, 'up')}{going}; the unused part is refunded.")
-    if offer.needs.base_model:
-        print(offer.needs.base_model)
+    for note in filter(None, (offer.needs.base_model, offer.needs.int8_advice)):
+        print(note)
     print(offer.assurance.text)
     print(describe_readers(chosen, stays_at_home(offer.bundle)))
     if not offer.needs.solvers or not offer.needs.verifiers:

@@ -51,6 +51,7 @@ class Variables(TypedDict, total=False):
     features: int | str
     mapped: bool
     quick_gelu: bool
+    matmul: str
 
 
 def in_one_sentence(function: Callable[Given, Result]) -> Callable[Given, Result]:
@@ -112,7 +113,8 @@ def train(  # noqa: PLR0913 - a training loop has so many parts
     :param advance: train as a PyTorch loop would: optimizer and scheduler go in as they are and come back advanced,
         and the same call again trains further. After a restart, each such call is recognised and not paid again.
     :param variables: ``target``, ``clip_norm``, ``learning_rates``, ``preprocess``, ``initial`` and ``quick_gelu``, as
-        in a task file (docs/models.md), and ``features`` and ``mapped`` (docs/private-data.md).
+        in a task file (docs/models.md); ``matmul="int8"`` for cheaper linear layers (docs/int8.md); ``features``
+        and ``mapped`` (docs/private-data.md).
     :raises TooDear: if the price exceeds ``limit``, or you decline it.
     :raises NoResult: if the task ends without a model. The message has its cost.
     :raises SolventError: for an unsupported model, unreadable data or an unreachable node; nothing was paid.

@@ -41,7 +41,7 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 __getattr__ = forward(__name__)
 
 SCORED_AT_ONCE = 250
-DIRECT = ("clip_norm", "features", "mapped", "quick_gelu")
+DIRECT = ("clip_norm", "features", "mapped", "quick_gelu", "int8")
 """Settings that a fingerprint holds by name. The others count by their effect on steps, weights, rates or samples."""
 COMPILER = ("ml/capture/**/*.py", "ml/samples/*.py", "runtime/vm/*.py")
 """The sources that decide which program some code becomes."""

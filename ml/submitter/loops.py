@@ -27,7 +27,7 @@ from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.waiting import patiently
 from solvent.runtime.pallets import tasks
 
-OF_THE_TASK = ("compare", "initial", "quick_gelu")
+OF_THE_TASK = ("compare", "initial", "matmul", "quick_gelu")
 """The keywords of `solvent.train` that a library's loop leaves open."""
 SPARSE = (
     "The solver reported the loss of only some steps, so each logged loss is that of the nearest one. Every step's "

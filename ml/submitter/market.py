@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from solvent.amounts import show_amount
 from solvent.client import Client
 from solvent.ml.submitter.errors import TooLarge
+from solvent.ml.training.int8_programs import estimate_saving
 from solvent.runtime.codec import encode
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.blobs import Item
@@ -25,6 +26,7 @@ from solvent.runtime.pallets.tasks.stakes import covered_by
 from solvent.runtime.pallets.tasks.tolerance import derive_programs
 from solvent.runtime.pallets.workers.draws import ELIGIBLE, Ask
 from solvent.runtime.parameters import PARTS, PRESETS, BlockParameters
+from solvent.runtime.vm.operators_int8 import INT8_SINCE
 from solvent.runtime.vm.schedule import find_schedule, prefers_recomputation
 from solvent.runtime.weights import compute_extrinsic_weight
 
@@ -33,6 +35,7 @@ if TYPE_CHECKING:
 
 USUAL_LIMIT = 100
 """Most units for a unit of gas where neither the submitter nor the workers say otherwise."""
+NOTABLE_SAVING = 0.1
 
 
 def going_price(client: Client) -> int | None:
@@ -68,6 +71,16 @@ class Needs(NamedTuple):
     """In GFLOP/s."""
     base_model: str = ""
     """A sentence on whether workers fetch the base model from its hub, or why it is uploaded."""
+    int8_saving: float = 0.0
+    """The share of the gas that int8 would save, if the task could use it and that is worth mentioning."""
+
+    @property
+    def int8_advice(self) -> str:
+        """A sentence on `int8_saving`, if there is one."""
+        switch = 'SOLVENT_MATMUL = "int8" in a task file, matmul="int8" in Python; see docs/int8.md'
+        return (
+            f"int8 matmuls would save about {self.int8_saving:.0%} of the gas ({switch})." if self.int8_saving else ""
+        )
 
 
 def needs_of(
@@ -83,6 +96,14 @@ def needs_of(
     assurance = tasks.assurance_of(spec, estimate, client.read(system.PARAMETERS).market, options)
     speed = speed_in_operations(options.minimum_speed, client.read(system.PARAMETERS).block) / 1e9
     return Needs(optional, solvers, verifiers, obstacle, going_price(client), options, assurance, speed)
+
+
+def find_int8_saving(client: Client, bundle: Bundle, spec: TaskSpec) -> float:
+    """Return `Needs.int8_saving`."""
+    if spec.mode != tasks.EXACT or client.read(system.RUNTIME_VERSION) < INT8_SINCE:
+        return 0.0
+    saving = estimate_saving(check_bytes(bundle.record.train))
+    return saving if saving >= NOTABLE_SAVING else 0.0
 
 
 def wants_recomputation(client: Client, bundle: Bundle, spec: TaskSpec) -> bool:

@@ -17,11 +17,20 @@ from solvent.ml.submitter.base_models import choose_reference
 from solvent.ml.submitter.continuing import FRESH, Part, Start, choose_part, choose_start
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.files import UPLOADED, Hosting
-from solvent.ml.submitter.market import Needs, needs_of, require_room, reserves_for, usual_limit, wants_recomputation
+from solvent.ml.submitter.market import (
+    Needs,
+    find_int8_saving,
+    needs_of,
+    require_room,
+    reserves_for,
+    usual_limit,
+    wants_recomputation,
+)
 from solvent.ml.submitter.pace import MOST_GFLOPS, choose_pace, count_training_blocks
 from solvent.ml.submitter.private import find_chosen
 from solvent.ml.submitter.results import MODEL
 from solvent.ml.submitter.sizing import choose_cheapest, divide_audit, list_alternatives
+from solvent.ml.training.int8_programs import uses_int8
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.market_parameters import PARTS, MarketParameters
 from solvent.runtime.pallets import system, tasks, transaction_payment
@@ -33,6 +42,7 @@ from solvent.runtime.pallets.tasks.wages import least_limit
 from solvent.runtime.parameters import TOKEN, Parameters
 from solvent.runtime.releases.quotes import NoOptions, price_as_of
 from solvent.runtime.vm.check import MAX_STEP_BYTES, UNBOUNDED_STEP
+from solvent.runtime.vm.operators_int8 import INT8_SINCE
 from solvent.runtime.vm.operators_widening import WIDENING_SINCE
 from solvent.runtime.vm.tolerance import PRECISIONS
 
@@ -253,6 +263,11 @@ def price(client: Client, bundle: Bundle, spec: TaskSpec, options: Options = NO_
             f"this network runs {rules} and allows {MAX_STEP_BYTES >> 30} GiB. Wait for its upgrade, or divide the "
             f"batch size or the sequence length by {-(-size // MAX_STEP_BYTES)} or more"
         )
+    if rules < INT8_SINCE and uses_int8(check_bytes(bundle.record.train)):
+        raise WrongRequest(
+            f"int8 matmuls need runtime version {INT8_SINCE}; this network runs {rules}. Wait for its upgrade, or use "
+            'matmul "float32"'
+        )
     programs = bundle.record.train, bundle.record.init
     tasks.require_keepable(spec, check_bytes(bundle.record.train), network.blobs)
     try:
@@ -328,7 +343,8 @@ def offer_for(client: Client, bundle: Bundle, spec: TaskSpec, request: Request) 
     url, note = choose_reference(client, bundle, spec, needs, request.hosting, bool(request.readers))
     if url:  # it does not change the price
         needs = needs_of(client, bundle, spec, estimate, replace(options, base_url=url))
-    return Offer(bundle, spec, estimate, needs._replace(base_model=note))
+    needs = needs._replace(base_model=note, int8_saving=find_int8_saving(client, bundle, spec))
+    return Offer(bundle, spec, estimate, needs)
 
 
 def require_affordable(fee: int, max_fee: int | None) -> None:

@@ -45,6 +45,7 @@ TO_SCALE = 0x3A810204
 """Bits of 1 / (8 * 127), rounded."""
 SMALLEST_SCALE = 0x00800000
 """Bits of 2^-126."""
+QUANTIZE, MULTIPLY = "quantize_int8", "matmul_int8"
 INT8_SINCE = Opcode.MULTIPLY_ADD_I8.operation.since
 
 PRODUCT_GAS = 9, 16
@@ -225,15 +226,24 @@ def _matmul_recipe(node: Application, output: int, element: int) -> Recipe:
     return Recipe(_MATMUL_CONSTANTS, length, length, instruction)
 
 
+def _price_product(left: TensorType, right: TensorType) -> int:
+    """Return the gas of the product of two tensors of bytes. Kernels compute whole panels."""
+    return left.elements * right.shape[0] * PANEL * PRODUCT_GAS[0] // PRODUCT_GAS[1]
+
+
 def _matmul_price(node: Application, output: int) -> int:
-    """Kernels compute whole panels."""
-    products = node.inputs[1].elements * node.inputs[3].shape[0] * PANEL
-    return products * PRODUCT_GAS[0] // PRODUCT_GAS[1]
+    return _price_product(node.inputs[1], node.inputs[3])
+
+
+def estimate_int8_gas(rows: int, columns: int, inner: int) -> int:
+    """Return the gas of a matmul in int8, with the quantization of both operands."""
+    left, right = list_packed_types(rows, inner), list_packed_types(columns, inner)
+    return _price_product(left[1], right[1]) + QUANTIZE_GAS * sum([kind.elements for kind in (*left, *right)])
 
 
 OPERATORS = (
     Operator(
-        "quantize_int8",
+        QUANTIZE,
         _quantize_shapes,
         _quantize_recipe,
         example("f32[5, 2]", attributes=(1,)),
@@ -241,7 +251,7 @@ OPERATORS = (
         since=INT8_SINCE,
     ),
     Operator(
-        "matmul_int8",
+        MULTIPLY,
         _matmul_shapes,
         _matmul_recipe,
         example("f32[1, 2, 16]", "u8[1, 48, 16, 4]", "f32[1, 2, 16]", "u8[1, 48, 16, 4]", attributes=(3, 2)),

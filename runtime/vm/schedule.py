@@ -7,7 +7,8 @@ Footprints and deadlines of tasks with `Options.recompute` follow from it, and w
 3. The forward pass, which ends at the loss, is cut into spans. Values that cross a cut are kept. Other activations are
    dropped, and computed again, once, when the backward pass first reads them (Chen et al. 2016, arXiv:1604.06174).
 4. A new state tensor is copied over the old one as soon as that has no more readers.
-5. Buffers are placed in one arena by best fit.
+5. The setup (`solvent.runtime.vm.step_setup`) comes first, and its results keep their buffers.
+6. Buffers are placed in one arena by best fit.
 
 The time to compute it is linear in the number of nodes, because `VISITS_PER_SOFTMAX` bounds the loops.
 """
@@ -24,6 +25,7 @@ from solvent.runtime.errors import ProgramError
 from solvent.runtime.vm.blocks import MATMULS, count_visits, describe_matmul, find_blocked, get_rows_shape, sums_rows
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.instructions import BLOCK
+from solvent.runtime.vm.step_setup import Setup, find_setup
 
 ALIGNMENT = 64
 """The alignment of every buffer in bytes, for the widest vectors and a cache line."""
@@ -75,7 +77,8 @@ class Schedule:
 
     ``source[value]`` is the value whose buffer it shares, or itself. ``results`` has the buffer of each value of the
     next state and the metrics. The arena has ``size`` bytes, of which the first ``read_only`` hold the state tensors
-    that no call writes. ``gas`` includes what is computed again.
+    that no call writes. ``gas`` includes what is computed again. The first ``setup`` calls need not run again while the
+    read-only tensors stay the same.
     """
 
     calls: Sequence[Call]
@@ -87,6 +90,7 @@ class Schedule:
     read_only: int
     gas: int
     launches: int
+    setup: int = 0
 
 
 def compute_schedule(
@@ -212,6 +216,10 @@ class _Builder:
         self.checked, self.block_elements = checked, block_elements
         self.inputs = len(checked.program.inputs)
         self.blocked = find_blocked(checked, block_elements)
+        self.setup = find_setup(checked, find_read_only(checked))
+        if any(not self.blocked.isdisjoint(checked.program.nodes[node].inputs) for node in self.setup.nodes):
+            self.setup = Setup([], [])
+        self.setup_units: list[Unit] = []
         known = {kind: kind.bytes for kind in dict.fromkeys(checked.values)}
         self.bytes = [known[kind] for kind in checked.values]
         self.source = list(range(len(self.bytes)))
@@ -230,7 +238,7 @@ class _Builder:
     def build_units(self) -> bool:
         """Turn the nodes into units. Return False if the loops exceed `VISITS_PER_SOFTMAX`."""
         checked, source, units, blocked = self.checked, self.source, self.units, self.blocked
-        visits = count_visits(checked)
+        visits, setup = count_visits(checked), set(self.setup.nodes)
         loops: list[tuple[int, tuple[int, int], dict[int, None]]] = []
         all_outputs = map(range, checked.node_starts, (*checked.node_starts[1:], len(source)))
         for index, (node, outputs) in enumerate(zip(checked.program.nodes, all_outputs, strict=True)):
@@ -248,7 +256,11 @@ class _Builder:
                 continue
             else:
                 reads, sizes = [source[value] for value in node.inputs], self.bytes[outputs.start : outputs.stop]
-                units.append(Unit((index,), reads, outputs, sizes, checked.node_gas[index]))
+                unit = Unit((index,), reads, outputs, sizes, checked.node_gas[index])
+                if index in setup:
+                    self.setup_units.append(unit)
+                    continue
+                units.append(unit)
             for value in outputs:
                 self.maker[value] = place
         for place, extent, members in loops:
@@ -319,6 +331,8 @@ class _Builder:
     def build_schedule(self, kept_bytes: int) -> Schedule:
         program, held = self.checked.program, self.held
         turn = self._find_turn()
+        for unit in self.setup_units:
+            self._call(unit)
         commits = self._begin_commits()
         for unit in self.units[:turn]:
             self._call(unit)
@@ -333,6 +347,8 @@ class _Builder:
         copies = self._place_commits(commits)
         for entry in program.metrics if self.checked.continues else (*program.state, *program.metrics):
             self.last[results[entry.value]] = len(self.calls)
+        for value in self.setup.kept:
+            self.last[held[self.source[value]]] = len(self.calls)
         return self._place(copies, results)
 
     def _call(self, unit: Unit) -> None:
@@ -418,7 +434,7 @@ class _Builder:
         copies: dict[int, list[Call]] = {}
         for old, new in commits:
             buffer = self.held[new]
-            at = max(self.last[old], bisect_right(firsts, buffer) - 1)
+            at = max(self.last[old], bisect_right(firsts, buffer) - 1, len(self.setup_units) - 1)
             self.last[buffer] = max(self.last[buffer], at)
             copies.setdefault(at, []).append((Unit((), (new,), (), (), 0), (buffer,), old))
         return copies
@@ -443,4 +459,5 @@ class _Builder:
                 arena.give(offsets[buffer], rooms[buffer])
         gas, launches = sum([call[0].gas for call in calls]), sum([call[0].launches for call in calls])
         read_only = sum([rooms[value] for value in constant])
-        return Schedule(calls, self.sizes, offsets, self.source, results, arena.size, read_only, gas, launches)
+        setup = len(self.setup_units)
+        return Schedule(calls, self.sizes, offsets, self.source, results, arena.size, read_only, gas, launches, setup)

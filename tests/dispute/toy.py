@@ -173,7 +173,7 @@ def long_sums() -> Toy:
 
 
 @cache
-def menagerie() -> Toy:
+def menagerie(without: tuple[str, ...] = ()) -> Toy:
     """Every operator's example, from two keys and some bytes. Every value is kept, so any fault shows in the end."""
     at = Builder()
     key, noise = at.input("key", "key", "u32", 2), at.input("noise", "noise", "u32", 2)
@@ -181,6 +181,8 @@ def menagerie() -> Toy:
 
     @cache
     def drawn(kind: TensorType) -> int:
+        if kind.dtype == "u8" and len(kind.shape) == 4:
+            return at.node("strided", halves, attributes=(0, *kind.shape, 0, 0, 1, 3))
         if kind.dtype in ("u32", "u8"):
             return key if kind.dtype == "u32" else halves
         low, high = (0.0, 3.0) if kind.dtype == "i32" else (-1.0, 2.0)
@@ -188,7 +190,7 @@ def menagerie() -> Toy:
         return at.node("cast", number, attributes=(1,)) if kind.dtype == "i32" else number
 
     at.node("dither", drawn(TensorType("f32", (3, 5))), noise, attributes=(2, 7))
-    for operator in OPERATORS.values():
+    for operator in (one for one in OPERATORS.values() if one.name not in without):
         attributes, kinds = operator.example.attributes, operator.example.inputs
         outputs = len(operator.shapes(attributes, kinds))
         at.node(operator.name, *map(drawn, kinds), attributes=attributes, outputs=outputs)

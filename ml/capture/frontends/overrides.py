@@ -20,7 +20,7 @@ from torch.optim import Optimizer
 
 from solvent.ml.samples.sources import TaskFileError
 
-VARIABLES = ("BATCH_SIZE", "STEPS", "EPOCHS", "CLIP_NORM", "TARGET", "QUICK_GELU")
+VARIABLES = ("BATCH_SIZE", "STEPS", "EPOCHS", "CLIP_NORM", "TARGET", "QUICK_GELU", "SOLVENT_MATMUL")
 """Settings that can be overridden even if the file does not define them."""
 MODULE = "__solvent_task__"
 

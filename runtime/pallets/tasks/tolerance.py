@@ -18,6 +18,7 @@ from solvent.runtime.pallets.tasks.spec import TOLERANT, TaskSpec
 from solvent.runtime.pallets.tasks.storage import AuditPrograms
 from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.gas import step_time
+from solvent.runtime.vm.operators_int8 import MULTIPLY, QUANTIZE
 from solvent.runtime.vm.program import MAX_PROGRAM_BYTES
 from solvent.runtime.vm.tolerance import distance_program, perturb_program
 
@@ -51,6 +52,8 @@ def derive_programs(spec: TaskSpec, program: CheckedProgram, replays: int) -> De
     large."""
     if spec.mode != TOLERANT:
         return None
+    if any(node.op in (QUANTIZE, MULTIPLY) for node in program.program.nodes):
+        raise ProgramError('int8 matmuls need exact mode: use that, or compile the task with matmul "float32"')
     perturbed = encode(perturb_program(program, spec.precision))
     distance = encode(distance_program(program.state, replays))
     limit = DERIVED_BYTES * len(encode(program.program)) + DERIVED_SLACK

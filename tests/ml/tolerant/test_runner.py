@@ -32,8 +32,9 @@ NOTHING = Inputs({}, np.zeros((0, 0), np.float32))
 
 
 def test_every_operator_of_the_table_comes_out_near_the_exact_one() -> None:
-    toy = menagerie()
-    assert {node.op for node in toy.checked.program.nodes} == set(OPERATORS)
+    exact_only = ("quantize_int8", "matmul_int8")  # the chain refuses them in tolerant mode
+    toy = menagerie(without=exact_only)
+    assert {node.op for node in toy.checked.program.nodes} == set(OPERATORS) - set(exact_only)
     runner = TorchRunner(toy.checked, toy.job, NOTHING, "fp32")
     start = {"halves": np.frombuffer(toy.inputs.state["halves"], np.uint8).reshape(3, 5, 2).copy()}
     runner.load(start)

@@ -1,0 +1,96 @@
+"""Frozen weights are quantized once, with the bits of quantizing them in every step."""
+
+import numpy as np
+import pytest
+
+from solvent.ml.dispute.recomputed import RecomputedValues
+from solvent.ml.exact.executor import Executor, Overwrite, Step
+from solvent.ml.exact.numpy.backend import NumpyBackend
+from solvent.ml.training.hashing import compute_state_root, tensor_content
+from solvent.ml.training.job import standalone_job
+from solvent.runtime.commitments import tensor_root
+from solvent.runtime.vm import step_setup
+from solvent.runtime.vm.check import check_program
+from solvent.runtime.vm.program import Input, Named, Node, Program
+from solvent.runtime.vm.schedule import compute_schedule, find_read_only
+
+HALF, FROZEN, X, COPY = range(4)
+INPUTS = (
+    Input("state", "half", "u8", (20, 20, 2)), Input("state", "frozen", "f32", (400,)),
+    Input("state", "x", "f32", (5, 20)), Input("state", "copy", "f32", (20, 20)),
+)  # fmt: skip
+NODES = (
+    Node("quantize_int8", (0,), (X,)),  # 4, 5
+    Node("widen_bf16", (), (HALF,)),  # 6, which also becomes the next `copy`
+    Node("reshape", (20, 20), (6,)),  # 7
+    Node("quantize_int8", (1,), (7,)),  # 8, 9
+    Node("matmul_int8", (5, 20), (4, 5, 8, 9)),  # 10
+    Node("quantize_int8", (0,), (10,)),  # 11, 12
+    Node("reshape", (20, 20), (FROZEN,)),  # 13
+    Node("quantize_int8", (0,), (13,)),  # 14, 15
+    Node("matmul_int8", (5, 20), (11, 12, 14, 15)),  # 16
+    Node("neg", (), (7,)),  # 17, which could overwrite its input if that were not kept
+    Node("matmul", (0, 0), (16, 17)),  # 18
+)
+STATE = (Named("copy", 6), Named("frozen", FROZEN), Named("half", HALF), Named("x", 18))
+CHECKED = check_program(Program(1, INPUTS, NODES, STATE, (Named("loss", 10),)))
+JOB = standalone_job(CHECKED)
+
+
+def draw_state(seed, is_writeable=False):
+    random = np.random.default_rng(seed)
+    state = {one.name: random.normal(0, 0.3, one.shape).astype("<f4") for one in INPUTS}
+    state["half"] = state["half"][..., 0].copy().view(np.uint8).reshape(20, 20, 4)[..., 2:].copy()
+    for name in ("half", "frozen"):
+        state[name].flags.writeable = is_writeable
+    return state
+
+
+def run_every_node(state, steps):
+    executor = Executor(CHECKED, recompute=False)
+    for step in range(steps):
+        state = executor.run_step(state, JOB, step, {}, (), keep_values=True).state
+    return compute_state_root(state)
+
+
+def run_resident(executor, state, steps):
+    executor.load(state)
+    for step in range(steps):
+        executor.advance(JOB, step, {}, ())
+    return compute_state_root(executor.state())
+
+
+def test_the_setup_is_the_quantization_of_frozen_weights_up_to_its_limit(monkeypatch):
+    assert step_setup.find_setup(CHECKED, find_read_only(CHECKED)) == ([1, 2, 3, 6, 7], [6, 7, 8, 9, 14, 15])
+    monkeypatch.setattr(step_setup, "SETUP_BYTES", 3000)
+    assert step_setup.find_setup(CHECKED, find_read_only(CHECKED)).nodes == [1, 2, 3]
+
+
+@pytest.mark.parametrize("backend", [None, NumpyBackend()], ids=["default", "numpy"])
+@pytest.mark.parametrize("recompute", [False, compute_schedule(CHECKED, 1, 0)], ids=["compact", "scheduled"])
+def test_it_runs_once_for_each_set_of_frozen_weights(backend, recompute, monkeypatch):
+    executor, first = Executor(CHECKED, 2, backend, recompute), draw_state(0)
+    machine, schedule, quantized = executor._resident().machine, executor.plan().schedule, []
+    run = machine.run
+
+    def count(start, stop, step):
+        quantized.extend(one for one in schedule[start:stop] if one.op.startswith("quantize"))
+        run(start, stop, step)
+
+    monkeypatch.setattr(machine, "run", count)
+    same_frozen = draw_state(1) | {name: first[name] for name in ("half", "frozen")}
+    for state, setups in ((first, 1), (same_frozen, 0), (draw_state(2), 1), (draw_state(3, True), 1), (first, 1)):
+        quantized.clear()
+        assert run_resident(executor, state, 3) == run_every_node(state, 3)
+        assert len(quantized) == 2 * (3 + setups)
+
+
+def test_a_trace_shows_its_values_and_a_planted_error_in_them_lasts_one_step():
+    executor, state = Executor(CHECKED, recompute=compute_schedule(CHECKED, 1, 0)), draw_state(0)
+    values = executor.run_step(state, JOB, 0, {}, (), keep_values=True).values
+    roots = RecomputedValues(executor, Step(state, JOB, 0, {}, ())).compute_roots()
+    assert list(roots) == [tensor_root(tensor_content(array)) for array in values]
+    honest = run_resident(executor, state, 1)
+    executor.complete(Step(state, JOB, 0, {}, (), Overwrite(9, 0, b"\x55" * 4)))
+    assert compute_state_root(executor.state()) != honest
+    assert run_resident(executor, state, 1) == honest

@@ -1,0 +1,87 @@
+"""int8 tasks on a chain: training and audits with different instruction sets, cheats, and where they are refused."""
+
+from dataclasses import replace
+from functools import partial
+
+import pytest
+
+from solvent.bench.market.harness import market as harness
+from solvent.bench.market.harness.ledger import LedgerConnection
+from solvent.bench.market.shards import REQUEST
+from solvent.ml.adversaries.cheats import solver_strategy
+from solvent.ml.exact import kernels
+from solvent.ml.submitter import Request
+from solvent.ml.submitter.errors import WrongRequest
+from solvent.ml.submitter.terms import make_offer
+from solvent.runtime.errors import ProgramError
+from solvent.runtime.pallets import disputes, tasks
+from solvent.runtime.pallets.tasks.programs import check_bytes
+from tests.ml.capture.passes.test_int8 import SOURCE
+from tests.scenarios.market import BALANCES, Market
+from tests.scenarios.test_half_weights import client_of, compile_source, home, start_market, submit  # noqa: F401
+from tests.support.chain import account
+
+pytestmark = pytest.mark.extended
+FROZEN = SOURCE.replace("    return model", "    model[0].requires_grad_(False)\n    return model")
+
+
+@pytest.fixture(scope="module")
+def bundle(tmp_path_factory):
+    return compile_source(tmp_path_factory.mktemp("int8"), FROZEN + 'SOLVENT_MATMUL = "int8"')
+
+
+def test_one_instruction_set_trains_and_another_audits(bundle, tmp_path, monkeypatch):
+    used, run_plan = set(), kernels.Plan.run
+    monkeypatch.setattr(kernels.Plan, "run", lambda *given: (used.add(given[2]), run_plan(*given)))
+    best, baseline = kernels.INSTRUCTION_SETS[0], kernels.INSTRUCTION_SETS[-1]
+    market = start_market(tmp_path)
+    market.verifier("//Verifier1")
+    market.solver("//Solver1")
+    run = submit(market, bundle, replace(REQUEST, assurance="full"))
+    market.run_until(name := run.submit_round()[0], "proved", "auditing")
+    assert used == {best}
+    used.clear()
+    monkeypatch.setenv("SOLVENT_INSTRUCTION_SET", baseline)
+    run.result()
+    assert baseline in used
+    assert (market.task(name).status, market.slashes(name)) == ("settled", {})
+
+
+@pytest.mark.parametrize(
+    ("op", "place", "output"),
+    [("quantize_int8", 0, 0), ("quantize_int8", 0, 1), ("quantize_int8", 1, 1), ("matmul_int8", 0, 0)],
+    ids=["scale", "byte", "byte of a frozen weight", "product"],
+)
+def test_a_cheat_is_refuted_at_one_operation(op, place, output, bundle, tmp_path, monkeypatch):
+    checked, market = check_bytes(bundle.record.train), start_market(tmp_path)
+    node = [index for index, one in enumerate(checked.program.nodes) if one.op == op][place]
+    market.verifier("//Verifier1")
+    with monkeypatch.context() as patch:
+        patch.setattr(harness, "solver_strategy", partial(solver_strategy, value=checked.value_of(node, output)))
+        market.solver("//Mallory", "corrupt")
+    run = submit(market, bundle, replace(REQUEST, audits=3))
+    market.run_until(name := run.submit_round()[0], "training", "proved")
+    market.verifier("//Verifier2")
+    market.solver("//Solver1")
+    run.result()
+    verdict = market.chain.read(disputes.VERDICTS, 0)
+    assert (verdict.reason, verdict.evidence.operator) == ("wrong_result", op)
+    assert verdict.evidence.value == checked.value_of(node, output)
+    assert market.slashes(name).keys() == {account("//Mallory")}
+
+
+def test_the_estimate_mentions_the_saving_only_where_the_task_can_have_it(bundle, tmp_path):
+    usual, client = compile_source(tmp_path, FROZEN), client_of(start_market(tmp_path))
+    offer = make_offer(client, usual, REQUEST)
+    assert 'SOLVENT_MATMUL = "int8"' in offer.needs.int8_advice
+    assert not make_offer(client, usual, Request(mode=tasks.TOLERANT)).needs.int8_advice
+    cheaper = make_offer(client, bundle, REQUEST)
+    assert not cheaper.needs.int8_advice
+    assert 1 - cheaper.estimate.gas / offer.estimate.gas == pytest.approx(offer.needs.int8_saving, abs=0.03)
+    with pytest.raises(ProgramError, match="int8 matmuls need exact mode"):
+        make_offer(client, bundle, Request(mode=tasks.TOLERANT))
+
+    released = client_of(Market(tmp_path / "released", LedgerConnection(BALANCES, {}, 2)))
+    assert not make_offer(released, usual, REQUEST).needs.int8_advice
+    with pytest.raises(WrongRequest, match="int8 matmuls need runtime version 4; this network runs 2"):
+        make_offer(released, bundle, REQUEST)
