@@ -32,6 +32,7 @@ from solvent.runtime.vm.instructions import Load as LoadSource
 from solvent.runtime.vm.interpreter import evaluate, load_group
 from solvent.runtime.vm.job import Job
 from solvent.runtime.vm.opcodes import Opcode, Registers
+from solvent.runtime.vm.operators_int8 import MULTIPLY
 from solvent.runtime.vm.recipes import element_recipe
 from solvent.runtime.vm.types import Scalar, read_element, write_element
 
@@ -39,7 +40,7 @@ SNAPSHOT_BYTES = 512 * 1024 * 1024
 """Memory for the states of a segment; a longer segment keeps every k-th and replays between them."""
 Load = Callable[[Address], int]
 SEARCHED_ELEMENTS = 4096
-PRODUCTS = (Opcode.FMA_F32, Opcode.MUL_F32)
+PRODUCTS = (Opcode.FMA_F32, Opcode.MULTIPLY_ADD_I8, Opcode.MUL_F32)
 
 
 @dataclass(frozen=True)
@@ -243,7 +244,7 @@ def kept_values(result: StepResult) -> list[bytes]:
 
 def first_layer_gradient(checked: CheckedProgram) -> int:
     """Return the value number of the first layer's weight gradient: the last matmul of a backward pass."""
-    nodes = [number for number, node in enumerate(checked.program.nodes) if node.op == "matmul"]
+    nodes = [number for number, node in enumerate(checked.program.nodes) if node.op in ("matmul", MULTIPLY)]
     if not nodes:
         raise ValueError("the program has no matmul to corrupt; specify the value")
     return checked.value_of(nodes[-1], 0)
@@ -276,16 +277,17 @@ def find_fault(
 
 def products(recipe: Recipe, load: Load, last_only: bool) -> list[int]:
     """Operations that multiply two loaded numbers other than zero, later groups first; where there are none, those that
-    multiply one by a constant."""
-    found, scaled = list[int](), list[int]()
+    multiply one by a constant, or else two registers."""
+    found: dict[int, list[int]] = {2: [], 1: [], 0: []}
     for group in range(recipe.groups, 0, -1):
         numbers = recipe.group_range(group)
         for number in numbers[-1:] if last_only else numbers:
             instruction = recipe.instruction(number)
-            factors = [load(source.address) for source in instruction.sources[:2] if isinstance(source, LoadSource)]
-            if instruction.opcode in PRODUCTS and factors and all(bits & 0x7FFFFFFF for bits in factors):
-                (found if len(factors) == 2 else scaled).append(number)
-    return found or scaled
+            if instruction.opcode in PRODUCTS:
+                factors = [load(one.address) for one in instruction.sources[:2] if isinstance(one, LoadSource)]
+                if all(bits & 0x7FFFFFFF for bits in factors) and (factors or not last_only):
+                    found[len(factors)].append(number)
+    return found[2] or found[1] or found[0]
 
 
 def faulty_trace(recipe: Recipe, load: Load, operation: int, flip: int) -> list[Registers]:

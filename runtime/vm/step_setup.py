@@ -29,7 +29,7 @@ class Setup(NamedTuple):
 def find_setup(checked: CheckedProgram, read_only: Collection[int]) -> Setup:
     """Return the setup of a program that never writes the inputs ``read_only``."""
     program = checked.program
-    if all(program.nodes[node].op != QUANTIZE for node in set(checked.alike)):
+    if all(program.nodes[node].op != QUANTIZE for node in dict.fromkeys(checked.alike)):
         return Setup([], [])
     frozen, needed, room = set(read_only), set[int](), SETUP_BYTES
     for index, node in enumerate(program.nodes):

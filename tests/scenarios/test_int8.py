@@ -6,7 +6,6 @@ from functools import partial
 import pytest
 
 from solvent.bench.market.harness import market as harness
-from solvent.bench.market.harness.ledger import LedgerConnection
 from solvent.bench.market.shards import REQUEST
 from solvent.ml.adversaries.cheats import solver_strategy
 from solvent.ml.exact import kernels
@@ -16,8 +15,8 @@ from solvent.ml.submitter.terms import make_offer
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
+from tests.certificates.chains import start_development
 from tests.ml.capture.passes.test_int8 import SOURCE
-from tests.scenarios.market import BALANCES, Market
 from tests.scenarios.test_half_weights import client_of, compile_source, home, start_market, submit  # noqa: F401
 from tests.support.chain import account
 
@@ -66,6 +65,8 @@ def test_a_cheat_is_refuted_at_one_operation(op, place, output, bundle, tmp_path
     run.result()
     verdict = market.chain.read(disputes.VERDICTS, 0)
     assert (verdict.reason, verdict.evidence.operator) == ("wrong_result", op)
+    if op == "matmul_int8":
+        assert verdict.evidence.opcode == "MULTIPLY_ADD_I8"
     assert verdict.evidence.value == checked.value_of(node, output)
     assert market.slashes(name).keys() == {account("//Mallory")}
 
@@ -81,7 +82,7 @@ def test_the_estimate_mentions_the_saving_only_where_the_task_can_have_it(bundle
     with pytest.raises(ProgramError, match="int8 matmuls need exact mode"):
         make_offer(client, bundle, Request(mode=tasks.TOLERANT))
 
-    released = client_of(Market(tmp_path / "released", LedgerConnection(BALANCES, {}, 2)))
+    released = client_of(start_development(tmp_path / "released", 2).market)
     assert not make_offer(released, usual, REQUEST).needs.int8_advice
     with pytest.raises(WrongRequest, match="int8 matmuls need runtime version 4; this network runs 2"):
         make_offer(released, bundle, REQUEST)

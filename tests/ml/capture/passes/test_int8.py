@@ -131,12 +131,12 @@ def test_a_custom_step_with_two_optimizers_is_converted_in_both_halves(tmp_path)
         + """
 SOLVENT_MATMUL = "int8"
 def build():
-    layer = nn.Linear(256, 256)
-    return layer, optim.SGD(layer.parameters(), lr=0.1), optim.Adam(layer.parameters())
-def step(layer, first, second, x, y):
+    layers = nn.ModuleList([nn.Linear(256, 256), nn.Linear(256, 256)])
+    return layers, optim.SGD(layers[0].parameters(), lr=0.1), optim.Adam(layers[1].parameters())
+def step(layers, first, second, x, y):
     for optimizer in (first, second):
         optimizer.zero_grad()
-        loss = nn.functional.cross_entropy(layer(x), y.long())
+        loss = nn.functional.cross_entropy(layers[1](layers[0](x)), y.long())
         loss.backward()
         optimizer.step()
     return loss
@@ -144,5 +144,5 @@ def step(layer, first, second, x, y):
     )
     capture_file(tmp_path / "task.py", tmp_path / "out")
     bundle = Bundle.open(tmp_path / "out")
-    assert count(bundle, "matmul_int8") >= 3
+    assert count(bundle, "matmul_int8") == 7
     assert "median layer" in bundle.comparison_note
