@@ -48,9 +48,9 @@ SMALLEST_SCALE = 0x00800000
 QUANTIZE, MULTIPLY = "quantize_int8", "matmul_int8"
 INT8_SINCE = Opcode.MULTIPLY_ADD_I8.operation.since
 
-PRODUCT_GAS = 9, 16
+PRODUCT_GAS = 5, 8
 """The gas of one multiply-add, as a fraction. Like the next, it follows the kernels' time with AVX2 alone."""
-QUANTIZE_GAS = 16
+QUANTIZE_GAS = 24
 """The gas of one quantized element."""
 
 _SUM, _ROTATED, _ZERO, _FIRST, _SECOND, _FLAG = (Register(number) for number in (0, 1, 8, 9, 10, 11))

@@ -143,10 +143,15 @@ enum { SQUARE = 16 };
         INDEPENDENT \
         for (int64_t i = 0; i < n; i++) { type x = source[down * step + across * stride]; out[down * line + across] = expression; } \
     }
+#define MOVE_RUN(type, expression) { \
+        if (in->op != OP_MOVE_F32) memmove(out, source, (size_t)rows * sizeof(type)); \
+        else for (int64_t i = 0; i < rows; i++) { type x = source[i]; out[i] = expression; } \
+    }
 #define MOVE(type, expression) { \
         const type *source = (const type *)in->in[0] + in->offset[0] + at.offset[0]; \
         type *out = (type *)in->out[0] + row * line; \
-        if (line == 2) MOVE_LOOP(type, expression, across, 2, down, rows) \
+        if (line == 1 && step == 1) MOVE_RUN(type, expression) \
+        else if (line == 2) MOVE_LOOP(type, expression, across, 2, down, rows) \
         else if (line < 8) MOVE_LOOP(type, expression, across, line, down, rows) \
         else if (step == 1 && stride != 1) MOVE_TURNED(type, expression) \
         else MOVE_LOOP(type, expression, down, rows, across, line) \

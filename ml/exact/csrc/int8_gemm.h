@@ -5,13 +5,14 @@
  *
  *   INT8_TERMS               terms in a 32-bit word: 4 bytes, 2 int16, or 1 float (sums stay below 2^24, so floats are exact)
  *   INT8_DOT(sum, a, b)      sum plus the products of the terms in each lane; not needed for floats
+ *   INT8_DOT_LANE            optional: the same with lane i of a, for a tile of LANES rows
  *   INT8_UNSIGNED            if INT8_DOT takes b as unsigned. Then b + 128 is multiplied, and sums start at -128 times a's sum
  *   INT8_ROWS, INT8_VECTORS  the tile that is kept in registers */
 
-/* Columns of a tile; words of an unpacked group of a panel, with the start of its sums; terms, and bytes of B (a part of the
- * second-level cache), that are unpacked at a time. */
+/* Columns of a tile; words of an unpacked group of a panel, with the start of its sums; terms, and bytes of B, that are
+ * unpacked at a time. Slower dot products can afford to read B from the third-level cache. */
 enum { TILE_COLUMNS = INT8_VECTORS * LANES, TILE_PANELS = TILE_COLUMNS / PANEL };
-enum { UNPACKED = (INT8_GROUP / INT8_TERMS + 1) * PANEL, INT8_DEPTH = 1024, INT8_BYTES = 1 << 18 };
+enum { UNPACKED = (INT8_GROUP / INT8_TERMS + 1) * PANEL, INT8_DEPTH = 2048, INT8_BYTES = (1 << 21) / INT8_TERMS };
 
 INLINE lane_bits add_products(lane_bits sum, lane_bits a, lane_bits b) {
 #if INT8_TERMS > 1
@@ -79,12 +80,11 @@ INLINE void add_group(struct unpacked a, struct unpacked b, int64_t words, float
         UNROLL
         for (int v = 0; v < INT8_VECTORS; v++) right[v] = (lane_bits)load(b.words + k + vector_at(v, b.words_apart));
         EACH_DOT {
-#if INT8_ROWS == LANES
-            lane_bits left = (lane_bits){0} + ((lane_bits)load(a.words + k))[i]; /* NEON multiplies by a lane */
+#if defined(INT8_DOT_LANE)
+            s[i][v] = INT8_DOT_LANE(s[i][v], load(a.words + k), i, right[v]);
 #else
-            lane_bits left = (lane_bits){0} + ((const int32_t *)a.words)[k + i];
+            s[i][v] = add_products(s[i][v], (lane_bits){0} + ((const int32_t *)a.words)[k + i], right[v]);
 #endif
-            s[i][v] = add_products(s[i][v], left, right[v]);
         }
     }
     EACH_DOT {

@@ -18,6 +18,7 @@
 #define SOLVENT_SIGNS(x) (uint32_t) _mm256_movemask_ps((__m256)(x))
 #define SOLVENT_LARGER(a, b) (lane_bits) _mm256_max_epi32((__m256i)(a), (__m256i)(b))
 #define SOLVENT_FOURS(p, apart) (lanes) _mm256_loadu2_m128(p + apart, p)
+/* vpmaddubsw saturates. Avoiding that costs as much as it saves, and makes the time depend on the data. */
 #define INT8_TERMS 2
 #define INT8_ROWS 4
 #define INT8_VECTORS 2

@@ -23,10 +23,23 @@ INLINE float row_total(const float *x, int64_t n) {
     return fold(sums);
 }
 
+/* Rows of two to four elements, as of heads that share their keys, side by side in vectors. The other lanes only add +0. */
+INLINE void sum_short_rows(const int n, const float *x, float *out, struct share rows) {
+    for (int64_t r = rows.first; r < rows.last; r++) {
+        const float *row = x + r * n;
+        out[r] = canonical(((row[0] + (n > 2 ? row[2] : 0.0f)) + (row[1] + (n > 3 ? row[3] : 0.0f))) + 0.0f);
+    }
+}
+
 static void row_sum(const struct solvent_instruction *in, int part, int parts) {
     struct share mine = share_of(in->size[0], part, parts);
-    for (int64_t r = mine.first; r < mine.last; r++)
-        ((float *)in->out[0])[r] = row_total((const float *)in->in[0] + r * in->size[1], in->size[1]);
+    const float *x = in->in[0];
+    float *out = in->out[0];
+    int64_t n = in->size[1];
+    if (n == 2) sum_short_rows(2, x, out, mine);
+    else if (n == 3) sum_short_rows(3, x, out, mine);
+    else if (n == 4) sum_short_rows(4, x, out, mine);
+    else for (int64_t r = mine.first; r < mine.last; r++) out[r] = row_total(x + r * n, n);
 }
 
 /* Blocks of 256 rows; in a block s = +0, s = s + x; the blocks' sums are added in order. */

@@ -104,6 +104,12 @@ def test_sgd_is_the_interpreters(attributes: tuple[int, int, int]) -> None:
         assert_defined("sgd", attributes, [*(floats((5, 7), seed, wild) for seed in (1, 2, 3)), floats((), 4, False)])
 
 
+@pytest.mark.parametrize("columns", [2, 3, 4, 5])
+def test_sums_of_short_rows_are_the_interpreters(columns: int) -> None:
+    zeros = np.full((1, columns), -0.0, np.float32)
+    assert_defined("row_sum", (), [np.vstack([zeros, floats((20, columns), 1, False), floats((20, columns), 2, True)])])
+
+
 def test_long_sums_are_the_interpreters() -> None:
     assert_defined("col_sum", (), [floats((515, 2), 1, False)])
     assert_defined("row_sum", (), [floats((2, 515), 2, False)])
