@@ -2,8 +2,8 @@
 
 The self-test of every operator and whole training steps (``bench/kernels/cross_suite.py``) are replayed by a program
 without Python (``bench/kernels/cross.c``), compiled by gcc, clang and zig for x86-64, aarch64 and riscv64; other
-architectures are emulated by qemu. Its output must equal, byte for byte, that of this machine's kernels, which passed
-the committed self-test.
+architectures are emulated by qemu, and AVX-512 by SIMDe. Its output must equal, byte for byte, that of this machine's
+kernels, which passed the committed self-test.
 
 If a tool is missing, the run names the package to install and fails; nothing is skipped silently.
 """
@@ -31,7 +31,10 @@ KERNELS = Path(__file__).parents[2] / "ml" / "exact" / "csrc"
 DRIVER = Path(__file__).with_name("cross.c")
 LIMIT = 3600
 """Seconds that one compilation or one replay may take."""
-X86_SETS = ("avx512", "avx2", "baseline")
+X86_SETS = ("avx512vnni", "avx512", "avx2", "baseline")
+ARM_SETS = ("neondot", "neon")
+SIMDE = Path("/usr/include/simde/x86/avx512.h")
+WITH_SIMDE = ("-O1", f"-I{Path(__file__).with_name('emulated')}", "-D__builtin_cpu_supports(feature)=1")
 
 
 class CrossError(SolventError):
@@ -63,7 +66,8 @@ BUILDS = (
     # zig's run-time library does not detect the CPU's features, so kernels that it compiled never leave SSE2.
     Build("x86_64", "zig", ("-target", "x86_64-linux-musl", *STATIC), (), ("baseline",), "ziglang", ", musl"),
     Build("x86_64", "gcc", STATIC, ("qemu-x86_64", "-cpu", "Nehalem"), ("baseline",), "qemu-user", ", without AVX"),
-    Build("aarch64", "aarch64-linux-gnu-gcc", STATIC, ("qemu-aarch64",), ("neon",), "gcc-aarch64-linux-gnu qemu-user"),
+    Build("x86_64", "gcc", WITH_SIMDE, packages="libsimde-dev", note=", SIMDe"),
+    Build("aarch64", "aarch64-linux-gnu-gcc", STATIC, ("qemu-aarch64",), ARM_SETS, "gcc-aarch64-linux-gnu qemu-user"),
     Build(
         "aarch64",
         "zig",
@@ -122,6 +126,8 @@ def missing(build: Build) -> str:
     """Return what a build lacks on this machine, or ""."""
     lacking = [] if find_compiler(build.compiler) else [build.compiler]
     lacking += [tool for tool in _emulator(build)[:1] if shutil.which(tool) is None]
+    if build.arguments == WITH_SIMDE and not SIMDE.exists():
+        lacking.append("SIMDe")
     if not lacking:
         return ""
     tools = "pip install" if build.packages == "ziglang" else "install"

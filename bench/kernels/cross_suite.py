@@ -16,7 +16,9 @@ import numpy as np
 import torch
 
 from solvent.bench.training.architectures import ARCHITECTURES, Architecture
+from solvent.bench.training.models import build_model
 from solvent.ml.capture.initial import Normal
+from solvent.ml.capture.passes.int8 import with_int8
 from solvent.ml.capture.task import capture_task
 from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import Array, Backend, Machine, Placement
@@ -155,8 +157,8 @@ class Suite:
         return f"{len(output)} bytes instead of {len(self.expected)}"
 
 
-def _train(architecture: Architecture, steps: int, backend: Backend) -> None:
-    """Run the initialisation and some training steps, and read all outputs."""
+def train_model(architecture: Architecture, steps: int, backend: Backend, int8: bool = False) -> dict[str, Array]:
+    """Run the initialisation and some training steps, read all outputs, and return the last state."""
     torch.manual_seed(0)
     model, data = architecture.build(), architecture.data()
     initial = {name: Normal(0.0, 0.02) for name, _ in model.named_parameters()}
@@ -164,18 +166,22 @@ def _train(architecture: Architecture, steps: int, backend: Backend) -> None:
     task = capture_task(
         model, architecture.loss, optimizer, data.layout, batch_size=batch, steps=steps, initial=initial
     )
-    train, init, _ = task.check()
+    train, init, _ = (with_int8(task) if int8 else task).check()
     job = Job(
         program=train.root, start=bytes(32), first_step=0, steps=steps, seed=SEED, data=data.source(bytes(32), batch),
         scalar_names=task.scalar_names, scalars_root=compute_scalars_root(task.scalars), scalar_rows=steps, noise=0,
     )  # fmt: skip
     inputs = JobInputs(job, data.fields, task.scalars)
     start = Executor(init, backend=backend).run_step({}, job, 0, {}, inputs.scalars(0)).state
-    run_segment(Executor(train, backend=backend), inputs, start)
+    return run_segment(Executor(train, backend=backend), inputs, start)
 
 
 BATCHES = (16, 8, 2, 2, 2, 1)
 """Batch sizes, smaller than in the speed benchmark because emulated CPUs are slow."""
+INT8_MODEL = dataclasses.replace(
+    ARCHITECTURES[0], name="MLP 784-300-10 in int8", build=lambda: build_model((784, 300, 10)), batch=310
+)
+"""Large enough for int8 to pay. No size is a multiple of a panel and of a rotation."""
 
 
 def record(quick: bool, progress: Callable[[str], None]) -> Suite:
@@ -190,7 +196,11 @@ def record(quick: bool, progress: Callable[[str], None]) -> Suite:
     for architecture, batch in list(zip(ARCHITECTURES, BATCHES, strict=True))[: 1 if quick else None]:
         progress(f"recording: {architecture.name}")
         recorder.title = architecture.name
-        _train(dataclasses.replace(architecture, batch=batch), 3 if batch > 2 else 2, recorder)
+        train_model(dataclasses.replace(architecture, batch=batch), 3 if batch > 2 else 2, recorder)
+    if not quick:
+        progress(f"recording: {INT8_MODEL.name}")
+        recorder.title = INT8_MODEL.name
+        train_model(INT8_MODEL, 2, recorder, int8=True)
     return suite_of(recorder)
 
 

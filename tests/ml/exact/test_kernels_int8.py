@@ -5,10 +5,12 @@ from __future__ import annotations
 import numpy as np
 import pytest
 
+from solvent.bench.kernels.cross_suite import INT8_MODEL, train_model
 from solvent.ml.exact import selftest
 from solvent.ml.exact.backend import Backend
 from solvent.ml.exact.kernels import INSTRUCTION_SETS, CpuBackend
 from solvent.ml.exact.numpy.backend import NumpyBackend
+from solvent.ml.training.hashing import compute_state_root
 from solvent.runtime.vm.operators_int8 import list_packed_types
 from tests.ml.exact.kernel_cases import BACKENDS, execute, one_operator
 from tests.ml.exact.test_kernels import assert_defined, floats
@@ -59,7 +61,7 @@ def test_quantization_is_right_at_the_edges_of_panels_and_groups(shape: tuple[in
     assert_as_numpy("quantize_int8", (transposed,), [x])
 
 
-@pytest.mark.parametrize("size", [(1, 1, 64), (16, 32, 128), (47, 17, 2112), (21, 610, 1024), (290, 49, 1216)])
+@pytest.mark.parametrize("size", [(1, 1, 64), (16, 32, 128), (47, 17, 2112), (21, 290, 2048), (290, 49, 2240)])
 def test_matmul_is_right_at_the_edges_of_tiles_and_blocks(size: tuple[int, int, int]) -> None:
     rows, columns, inner = size
     assert_as_numpy("matmul_int8", (rows, columns), [*packed(rows, inner, 4), *packed(columns, inner, 5)])
@@ -69,3 +71,10 @@ def test_matmul_is_right_at_the_edges_of_tiles_and_blocks(size: tuple[int, int, 
 def test_no_dot_product_saturates(among: tuple[int, ...]) -> None:
     for others in ((127,), (-128,), (-128, 127)):
         assert_as_numpy("matmul_int8", (18, 33), [*packed(18, 192, 6, among=among), *packed(33, 192, 7, among=others)])
+
+
+@pytest.mark.extended
+def test_a_training_reaches_the_same_state_root_with_every_instruction_set_and_with_numpy() -> None:
+    backends = (CpuBackend(3), *(CpuBackend(1, name) for name in INSTRUCTION_SETS[1:]), NumpyBackend())
+    (root,) = {compute_state_root(train_model(INT8_MODEL, 3, backend, int8=True)) for backend in backends}
+    assert root != compute_state_root(train_model(INT8_MODEL, 3, CpuBackend()))
