@@ -13,6 +13,7 @@ import torch
 from torch import Tensor, nn
 from torch.nn import functional
 
+from solvent.bench.training.lora_llama import LoraLlama
 from solvent.bench.training.models import build_model, random_samples
 from solvent.ml.training.data import Dataset
 
@@ -170,7 +171,7 @@ def _sgd(model: nn.Module) -> torch.optim.Optimizer:
 
 
 def _adamw(model: nn.Module) -> torch.optim.Optimizer:
-    return torch.optim.AdamW(model.parameters(), lr=1e-3)
+    return torch.optim.AdamW([one for one in model.parameters() if one.requires_grad], lr=1e-3)
 
 
 _LAYERS = (784, 128, 64, 10)
@@ -206,8 +207,13 @@ LARGE = (
     ),
 )
 """The sizes that people train. Compiling and measuring them takes minutes."""
+LLAMA = Architecture(
+    "Llama 135M with LoRA, 128 tokens", lambda: LoraLlama(49152, 576, 1536, 30, 3), lambda: _texts(128, 49152),
+    _next_token, _adamw, 4, 1, 3,
+)  # fmt: skip
+"""The shape of SmolLM2-135M."""
 
 
 def find_architecture(name: str) -> Architecture:
     """Return the model with that name, large or not."""
-    return next(one for one in (*ARCHITECTURES, *LARGE) if one.name == name)
+    return next(one for one in (*ARCHITECTURES, *LARGE, LLAMA) if one.name == name)

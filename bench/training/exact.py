@@ -1,71 +1,109 @@
 """Exact training compared with PyTorch: time, memory and operators of a step, and the cost of making it provable.
 
 All sides train the same models on the same kind of batches, in processes of their own
-(`solvent.bench.training.exact_sides`). Measurements alternate, some steps each; a ratio is the median over neighbours,
-so that a busy machine slows all alike. Wall time is reported with the CPU time of all threads, which does not depend on
-other load. The absolute times mean little on a shared machine; the ratios are what counts.
+(`solvent.bench.training.exact_sides`). Each side takes turns with eager PyTorch, some steps each; a ratio is the median
+over neighbours, so that a busy machine slows all alike. Wall time is reported with the CPU time of all threads, which
+does not depend on other load. The absolute times mean little on a shared machine; the ratios are what counts.
 """
 
 from __future__ import annotations
 
-from contextlib import ExitStack
 from statistics import median
 from typing import Any
 
 from solvent.bench.report import Progress, Report, Table, silent
-from solvent.bench.training.architectures import ARCHITECTURES, LARGE, Architecture
+from solvent.bench.training.architectures import ARCHITECTURES, LARGE, LLAMA, Architecture
 from solvent.bench.training.exact_operators import KINDS
 from solvent.bench.training.exact_proof import measure_disputes
-from solvent.bench.training.exact_sides import ALL_SIDES, QUICK_GELU, SideError, SideProcess, Spent, prepare_environment
+from solvent.bench.training.exact_sides import (
+    ALL_SIDES,
+    AUTOCAST_SIDES,
+    INT8,
+    QUICK_GELU,
+    SideError,
+    SideProcess,
+    Spent,
+    prepare_environment,
+)
+from solvent.bench.training.torch_matmuls import BFLOAT16, FLOAT32, Matmul
 from solvent.ml.exact.devices import open_backend
+from solvent.ml.workers.common.activations import KEEP_VARIABLE
 
 Row = dict[str, Any]
+Pair = tuple[Spent, Spent]
+"""A measurement of some side, and the one of eager PyTorch that followed it."""
+SLOWEST_BFLOAT16 = 3
+"""Autocast is measured if bfloat16 matmuls take at most so many times as long as those in float32."""
 
 
-def measure(sides: dict[str, SideProcess], threads: int, pairs: int, steps: int) -> Row:
-    """Seconds a step of each side, and medians of the ratios to the exact one over neighbouring measurements."""
-    facts = {name: side.ask("use", threads) for name, side in sides.items()}
-    spent: dict[str, list[Spent]] = {name: [] for name in sides}
-    for _ in range(pairs):
-        for name, side in sides.items():
-            spent[name].append(side.ask("run", steps))
-    row: Row = {"threads": threads, **facts["exact"]}
-    for name, found in spent.items():
-        row[f"{name}_us"] = 1e6 * median(one.wall for one in found)
-        row[f"{name}_cpu_us"] = 1e6 * median(one.cpu for one in found)
-        if name != "exact":
-            walls = [ours.wall / theirs.wall for ours, theirs in zip(spent["exact"], found, strict=True)]
-            row[f"{name}_ratio"], row[f"{name}_ratio_range"] = median(walls), (min(walls), max(walls))
-            cpus = [ours.cpu / theirs.cpu for ours, theirs in zip(spent["exact"], found, strict=True)]
-            row[f"{name}_cpu_ratio"] = median(cpus)
+def measure(side: SideProcess, eager: SideProcess, pairs: int, steps: int) -> list[Pair]:
+    """Measure a side and eager PyTorch in turns."""
+    return [(side.ask("run", steps), eager.ask("run", steps)) for _ in range(pairs)]
+
+
+def compare(measured: dict[str, list[Pair]]) -> Row:
+    """Return the microseconds a step of each side, and the ratios of the exact ones to the others.
+
+    Sides are compared by their times relative to their eager neighbours.
+    """
+    measured = {**measured, "eager": [(theirs, theirs) for _, theirs in measured["exact"]]}
+    row: Row = {}
+    for name, pairs in measured.items():
+        row[f"{name}_us"] = 1e6 * median(one.wall for one, _ in pairs)
+        row[f"{name}_cpu_us"] = 1e6 * median(one.cpu for one, _ in pairs)
+        for ours, key in (("exact", name), (INT8, f"{INT8}_{name}")):
+            if ours in measured and name not in (ours, INT8):
+                both = list(zip(measured[ours], pairs, strict=True))
+                walls = [a.wall / b.wall / (c.wall / d.wall) for (a, b), (c, d) in both]
+                row[f"{key}_ratio"], row[f"{key}_ratio_range"] = median(walls), (min(walls), max(walls))
+                row[f"{key}_cpu_ratio"] = median(a.cpu / b.cpu / (c.cpu / d.cpu) for (a, b), (c, d) in both)
     return row
 
 
 def measure_model(architecture: Architecture, names: tuple[str, ...], device: str, pairs: int, steps: int) -> Row:
     """Times with one thread and two, peak memory with one, and the time of each kind of operator.
 
-    Of a large model no step is traced, which would take more memory than the training.
+    Only two sides are in memory at a time. Of a large model no step is traced, which would take more memory than the
+    training.
     """
-    with ExitStack() as stack:
-        sides = {name: stack.enter_context(SideProcess(name, architecture.name, device)) for name in names}
-        if architecture.has_gelu:
-            sides[QUICK_GELU] = stack.enter_context(SideProcess(QUICK_GELU, architecture.name, device))
-        failures = {}
-        for name in names[2:]:
-            try:
-                sides[name].ask("use", 1)
-            except SideError as error:
-                failures[name] = str(error)
-                del sides[name]
-        one = measure(sides, 1, pairs, steps)
-        memory = {name: side.ask("peak") for name, side in sides.items()}
-        operators = {name: sides[name].ask("operators", max(3, steps)) for name in names[:2]}
-        proof = sides["exact"].ask("proof") if architecture in ARCHITECTURES else None
-        two = measure(sides, 2, pairs, steps)
-    return {
-        "model": architecture.name, "times": [one, two], "peak_bytes": memory, "operators": operators,
-        "proof": proof, "failures": failures,
-    }  # fmt: skip
+    measured: dict[int, dict[str, list[Pair]]] = {1: {}, 2: {}}
+    row: Row = {"model": architecture.name, "peak_bytes": {}, "operators": {}, "proof": None, "failures": {}}
+    facts = {}
+    with SideProcess("eager", architecture.name, device) as eager:
+        eager.ask("use", 1)
+        row["peak_bytes"]["eager"] = eager.ask("peak")
+        row["operators"]["eager"] = eager.ask("operators", max(3, steps))
+        for name in (*(name for name in names if name != "eager"), *([QUICK_GELU] if architecture.has_gelu else ())):
+            with SideProcess(name, architecture.name, device) as side:
+                try:
+                    facts[name] = side.ask("use", 1)
+                except SideError as error:
+                    if not name.endswith("compiled"):
+                        raise
+                    row["failures"][name] = str(error)
+                    continue
+                eager.ask("use", 1, 0)
+                measured[1][name] = measure(side, eager, pairs, steps)
+                row["peak_bytes"][name] = side.ask("peak")
+                if name in ("exact", INT8):
+                    row["operators"][name] = side.ask("operators", max(3, steps))
+                if name == "exact" and architecture in ARCHITECTURES:
+                    row["proof"] = side.ask("proof")
+                side.ask("use", 2)
+                eager.ask("use", 2, int(name == "exact"))
+                measured[2][name] = measure(side, eager, pairs, steps)
+    sizes = facts["exact"] | {f"{INT8}_{key}": value for key, value in facts.get(INT8, {}).items()}
+    return {**row, "times": [{"threads": threads, **sizes, **compare(found)} for threads, found in measured.items()]}
+
+
+def choose_sides(quick: bool, matmuls: dict[str, Matmul]) -> tuple[str, ...]:
+    """Return the sides to measure. Autocast is left out where it cannot be the fastest, and would take hours."""
+    autocast = AUTOCAST_SIDES if _bfloat16_slowdown(matmuls) <= SLOWEST_BFLOAT16 else ()
+    return tuple(name for name in (*ALL_SIDES, INT8, *autocast) if not (quick and name.endswith("compiled")))
+
+
+def _bfloat16_slowdown(matmuls: dict[str, Matmul]) -> float:
+    return matmuls[FLOAT32]["gflops"] / matmuls[BFLOAT16]["gflops"]
 
 
 def run(
@@ -80,11 +118,13 @@ def run(
 
     Quick leaves torch.compile and the large models out.
     """
-    open_backend(device)
-    names = ALL_SIDES[:2] if quick else ALL_SIDES
+    kernels = open_backend(device).name
     busy = prepare_environment()
+    with SideProcess("eager", ARCHITECTURES[0].name, device) as probe:
+        matmuls = probe.ask("matmuls")
+    names = choose_sides(quick, matmuls)
     models = []
-    chosen = [one for one in (*ARCHITECTURES, *(() if quick else LARGE)) if only.lower() in one.name.lower()]
+    chosen = [one for one in (*ARCHITECTURES, *(() if quick else (*LARGE, LLAMA))) if only.lower() in one.name.lower()]
     for architecture in chosen:
         times = pairs or (3 if quick else architecture.pairs)
         count = steps or max(1, architecture.steps // (2 if quick else 1))
@@ -94,21 +134,38 @@ def run(
         progress("disputes")
     figures = {
         "device": device,
+        "kernels": kernels,
+        "pytorch_matmuls": matmuls,
         "models": models,
         "disputes": [] if only else measure_disputes(played=2 if quick else 3),
     }
-    tables = (_times(models), _memory(models), _operators(models), _proof(models), _disputes(figures))
-    return Report(
-        "exact", figures, tuple(table for table in tables if table.rows), _remarks(models, quick, busy, device)
-    )
+    tables = (
+        _times(models), _int8_times(models), _libraries(matmuls), _memory(models), _operators(models), _proof(models),
+        _disputes(figures),
+    )  # fmt: skip
+    return Report("exact", figures, tuple(table for table in tables if table.rows), _remarks(figures, quick, busy))
 
 
-def _remarks(models: list[Row], quick: bool, busy: bool, device: str) -> tuple[str, ...]:
+def _remarks(figures: Row, quick: bool, busy: bool) -> tuple[str, ...]:
+    models, device, slowdown = figures["models"], figures["device"], _bfloat16_slowdown(figures["pytorch_matmuls"])
     failures = sorted({text for row in models for text in row["failures"].values()})
     return (
         "Ratios are exact / PyTorch, medians of neighbouring measurements; CPU counts all threads, spinning ones too.",
+        f"Solvent's kernels: {figures['kernels']}.",
+        *(
+            [f"bfloat16 autocast was left out: here its matmuls take {slowdown:.0f} times as long as float32's."]
+            if slowdown > SLOWEST_BFLOAT16
+            else ()
+        ),
+        *(
+            f"{model['model']}: Solvent recomputes activations ({work:.2f} times the gas), and PyTorch does not. "
+            f"{KEEP_VARIABLE}=1 keeps them."
+            for model in models
+            if (work := model["times"][0]["int8_work_gas"] / model["times"][0]["int8_gas"]) > 1.05
+        ),
         "With QUICK_GELU: the CPU time of exact kernels with it, divided by theirs without.",
         "Targets: 0.8 for the MLP and the transformers, 1.0 for the convolutional networks.",
+        "Targets of int8, large transformers: 0.6 with AVX2; with bfloat16 units, 0.75 for GPT-2 and 0.9 for Llama.",
         "Memory: peak resident bytes on top of what the process held before the model was built, one thread.",
         "Operators: exact kernels are timed per instruction, PyTorch by its profiler, which inflates small ones.",
         *(["With a GPU, memory is the host's. PyTorch without CUDA runs on the CPU."] if device != "cpu" else ()),
@@ -143,6 +200,27 @@ def _times(models: list[Row]) -> Table:
     return Table("A training step, exact and by PyTorch", columns, tuple(rows))
 
 
+def _int8_times(models: list[Row]) -> Table:
+    others = (*ALL_SIDES, *AUTOCAST_SIDES)
+    rows = []
+    for model in models:
+        for row in model["times"]:
+            ratios = [row.get(f"{INT8}_{name}_cpu_ratio") for name in others]
+            rows.append((
+                model["model"], f"{row['threads']}", f"{row['int8_cpu_us'] / 1e3:.2f}",
+                *("-" if ratio is None else f"{ratio:.2f}" for ratio in ratios),
+                f"{max(ratio for ratio in ratios[1:] if ratio):.2f}", f"{row['int8_gas'] / row['gas']:.2f}",
+            ))  # fmt: skip
+    against = (f">vs {name.replace('_', ' ')}" for name in others)
+    columns = ("model", ">threads", ">int8 ms", *against, ">vs fastest PyTorch", ">gas vs exact")
+    return Table('A training step with matmul="int8" (CPU time)', columns, tuple(rows))
+
+
+def _libraries(matmuls: dict[str, Matmul]) -> Table:
+    rows = tuple((name, one["library"], one["instructions"], f"{one['gflops']:.1f}") for name, one in matmuls.items())
+    return Table("PyTorch's matmuls, one thread", ("dtype", "library", "instructions", ">GFLOP/s"), rows)
+
+
 def _memory(models: list[Row]) -> Table:
     rows = []
     for model in models:
@@ -157,17 +235,18 @@ def _memory(models: list[Row]) -> Table:
 def _operators(models: list[Row]) -> Table:
     rows = []
     for model in models:
-        ours, theirs = model["operators"]["exact"], model["operators"]["eager"]
+        ours, theirs, int8 = (model["operators"][name] for name in ("exact", "eager", INT8))
         total = sum(ours.values())
         for kind in KINDS:
             mine, other = ours.get(kind, 0.0), theirs.get(kind, 0.0)
-            if max(mine / total, other / sum(theirs.values())) < 0.01:
+            if max(mine / total, other / sum(theirs.values()), int8.get(kind, 0.0) / total) < 0.01:
                 continue
             ratio = f"{mine / other:.2f}" if mine and other else "-"
-            rows.append(
-                (model["model"], kind, f"{1e6 * mine:,.0f}", f"{mine / total:.0%}", f"{1e6 * other:,.0f}", ratio)
-            )
-    columns = ("model", "operators", ">exact us", ">share", ">eager us", ">ratio")
+            rows.append((
+                model["model"], kind, f"{1e6 * mine:,.0f}", f"{mine / total:.0%}", f"{1e6 * other:,.0f}", ratio,
+                f"{1e6 * int8.get(kind, 0.0):,.0f}",
+            ))  # fmt: skip
+    columns = ("model", "operators", ">exact us", ">share", ">eager us", ">ratio", ">int8 us")
     return Table("Where a step's time goes, one thread", columns, tuple(rows))
 
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 KINDS = (
     "products, attention",
+    "quantization",
     "convolution",
     "pooling",
     "sums",
@@ -16,7 +17,8 @@ KINDS = (
 )
 
 EXACT_KINDS = {
-    **dict.fromkeys(("matmul", "batch_matmul", "softmax", "softmax_backward"), "products, attention"),
+    **dict.fromkeys(("matmul", "matmul_int8", "batch_matmul", "softmax", "softmax_backward"), "products, attention"),
+    "quantize_int8": "quantization",
     "conv2d": "convolution",
     **dict.fromkeys(("max_pool", "max_pool_backward"), "pooling"),
     **dict.fromkeys(("row_sum", "col_sum", "block_sum", "block_square_sum", "row_max"), "sums"),

@@ -1,4 +1,4 @@
-"""The sides of ``solvent bench exact``, each in a process of its own: the exact kernels, PyTorch eager, torch.compile.
+"""The sides of ``solvent bench exact``, each in a process of its own: the exact kernels, and PyTorch.
 
 A process is forked from a server that has imported everything and started no thread, so that it begins with the same
 memory whatever was measured before, and no side's idle threads take the other's core. It answers requests one by one:
@@ -14,6 +14,7 @@ import time
 import traceback
 from collections import defaultdict
 from collections.abc import Iterator
+from contextlib import nullcontext
 from dataclasses import dataclass
 from multiprocessing import get_context
 from multiprocessing.connection import Connection
@@ -27,7 +28,9 @@ import torch
 from solvent.bench.training.architectures import Architecture, find_architecture
 from solvent.bench.training.exact_operators import EXACT_KINDS, KINDS, torch_kind
 from solvent.bench.training.exact_proof import cpu_seconds
+from solvent.bench.training.torch_matmuls import Matmul, probe_matmuls
 from solvent.ml.capture.initial import Normal
+from solvent.ml.capture.passes.int8 import with_int8
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.task import capture_task, scale_bytes
 from solvent.ml.dispute.fast_tracer import kept_values
@@ -38,16 +41,22 @@ from solvent.ml.exact.placement import place_compactly
 from solvent.ml.training.data import Dataset
 from solvent.ml.training.hashing import compute_state_root
 from solvent.ml.training.job import JobInputs, compute_scalars_root
+from solvent.ml.workers.common.activations import KEEP_VARIABLE
 from solvent.runtime.codec import encode
 from solvent.runtime.commitments import EMPTY_STATE_ROOT, tensor_root
 from solvent.runtime.trees import Tree
 from solvent.runtime.vm.job import Job
+from solvent.runtime.vm.schedule import compute_schedule, prefers_recomputation
 
 STEPS = 4096
 """Rows of the table of step scalars; steps are numbered on and on over it."""
 ALL_SIDES = ("exact", "eager", "compiled")
 QUICK_GELU = "quick_gelu"
 """One more side, for models that have a GELU: the exact kernels with the quick one."""
+INT8 = "int8"
+"""The exact kernels with ``matmul="int8"``."""
+AUTOCAST_SIDES = ("bfloat16", "bfloat16_compiled")
+"""PyTorch with bfloat16 autocast, eager and through torch.compile."""
 
 
 class Spent(NamedTuple):
@@ -61,7 +70,12 @@ class ExactSide:
     """The captured step on the exact kernels. Mutable."""
 
     def __init__(
-        self, architecture: Architecture, data: Dataset, device: str = "cpu", quick_gelu: bool = False
+        self,
+        architecture: Architecture,
+        data: Dataset,
+        device: str = "cpu",
+        quick_gelu: bool = False,
+        int8: bool = False,
     ) -> None:
         self.device = device
         model = architecture.build()
@@ -74,7 +88,9 @@ class ExactSide:
             steps=STEPS,
             initial={name: Normal(0.0, 0.02) for name, _ in model.named_parameters()},
         )
-        self.train, _, _ = (with_quick_gelu(task) if quick_gelu else task).check()
+        task = with_quick_gelu(task) if quick_gelu else task
+        task = with_int8(task) if int8 else task
+        self.train, _, _ = task.check()
         self.size = len(encode(task.train))
         self.job = Job(
             program=self.train.root,
@@ -97,45 +113,53 @@ class ExactSide:
             self.state[name] = np.zeros(kind.shape, dtype) if tensor is None else tensor.detach().numpy().astype(dtype)
 
     def use(self, threads: int) -> None:
-        self.executor = Executor(self.train, backend=open_backend(self.device, threads))
+        keeps = os.environ.get(KEEP_VARIABLE) == "1" and prefers_recomputation(self.train)
+        schedule = compute_schedule(self.train, kept_bytes=self.train.value_bytes) if keeps else None
+        self.executor = Executor(self.train, backend=open_backend(self.device, threads), recompute=schedule)
         self.executor.load(self.state)
 
     def step(self, number: int) -> None:
         self.executor.advance(self.job, number, self.inputs.batch(number), self.inputs.scalars(number))
 
     def facts(self) -> dict[str, int]:
-        """Sizes of the program, and the bytes of memory that its placement asks for."""
+        """Sizes of the program, its gas with what is recomputed, and the bytes that its placement asks for."""
         nodes = len(self.train.program.nodes)
         planned = place_compactly(self.train, [build_instruction(self.train, node) for node in range(nodes)]).size
-        return {"nodes": nodes, "bytes": self.size, "gas": self.train.gas, "planned_bytes": planned}
+        work = (self.executor.schedule or self.train).gas
+        return {"nodes": nodes, "bytes": self.size, "gas": self.train.gas, "work_gas": work, "planned_bytes": planned}
 
     def operators(self, steps: int) -> dict[str, float]:
         """Seconds a step by kind of operator, one instruction at a time: the median over some steps."""
         run = self.executor._resident()
-        taken: list[list[float]] = [[] for _ in run.placement.schedule]
+        setup = run.placement.setup
+        taken: list[list[float]] = [[] for _ in run.placement.schedule[setup:]]
         for number in range(steps + 1):
             run.load_step(self.job, self.inputs.batch(number), self.inputs.scalars(number))
-            for index, times in enumerate(taken):
+            for index, times in enumerate(taken, setup):
                 start = time.perf_counter()
                 run.machine.run(index, index + 1, number)
                 times.append(time.perf_counter() - start)
         found: dict[str, float] = defaultdict(float)
-        for instruction, times in zip(run.placement.schedule, taken, strict=True):
+        for instruction, times in zip(run.placement.schedule[setup:], taken, strict=True):
             found[EXACT_KINDS.get(instruction.op, "element-wise")] += median(times[1:])
         return dict(found)
 
 
 class TorchSide:
-    """The same step in PyTorch as users write it; ``compiled``: model and loss go through torch.compile. Mutable."""
+    """The same step in PyTorch as users write it; ``compiled``: model and loss go through torch.compile;
+    ``autocast``: they compute in bfloat16. Mutable."""
 
-    def __init__(self, architecture: Architecture, data: Dataset, compiled: bool, device: str = "cpu") -> None:
+    def __init__(
+        self, architecture: Architecture, data: Dataset, compiled: bool, device: str = "cpu", autocast: bool = False
+    ) -> None:
         self.on_card = device == "cuda" and torch.cuda.is_available()
         if self.on_card:
             torch.set_default_device("cuda")
         model = architecture.build()
 
         def loss_of(given: torch.Tensor, target: torch.Tensor) -> torch.Tensor:
-            return architecture.loss(model(scale_bytes(given)), target)
+            with torch.autocast(given.device.type, torch.bfloat16) if autocast else nullcontext():
+                return architecture.loss(model(scale_bytes(given)), target)
 
         self.loss_of = torch.compile(loss_of) if compiled else loss_of
         self.optimizer = architecture.optimizer(model)
@@ -175,9 +199,9 @@ class TorchSide:
 def open_side(side: str, architecture: Architecture, device: str) -> ExactSide | TorchSide:
     torch.manual_seed(0)
     data = architecture.data()
-    if side in ("exact", QUICK_GELU):
-        return ExactSide(architecture, data, device, side == QUICK_GELU)
-    return TorchSide(architecture, data, side != "eager", device)
+    if side in ("exact", QUICK_GELU, INT8):
+        return ExactSide(architecture, data, device, side == QUICK_GELU, side == INT8)
+    return TorchSide(architecture, data, side.endswith("compiled"), device, side in AUTOCAST_SIDES)
 
 
 def resident_bytes(field: str) -> int:
@@ -224,15 +248,16 @@ class _Worker:
     """The request handlers of a side's process. Mutable: step numbers continue across requests."""
 
     def __init__(self, side: str, architecture: Architecture, device: str) -> None:
-        self.before = forget_peak() if side in ALL_SIDES[1:] else 0
+        self.before = forget_peak() if side in (*ALL_SIDES[1:], *AUTOCAST_SIDES) else 0
         self.side = open_side(side, architecture, device)
         self.before = self.before or forget_peak()
         self.number = 0
 
-    def use(self, threads: int) -> dict[str, int]:
-        """Prepare for that many threads, run two steps, and return what is known of the program."""
+    def use(self, threads: int, warmup: int = 2) -> dict[str, int]:
+        """Prepare for that many threads, run some steps, and return what is known of the program."""
         self.side.use(threads)
-        self.run(2)
+        if warmup:
+            self.run(warmup)
         return self.side.facts()
 
     def run(self, steps: int) -> Spent:
@@ -248,6 +273,10 @@ class _Worker:
 
     def operators(self, steps: int) -> dict[str, float]:
         return self.side.operators(steps)
+
+    def matmuls(self) -> dict[str, Matmul]:
+        assert isinstance(self.side, TorchSide)
+        return probe_matmuls("cuda" if self.side.on_card else "cpu")
 
     def proof(self) -> dict[str, float]:
         assert isinstance(self.side, ExactSide)

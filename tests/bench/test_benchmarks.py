@@ -45,6 +45,8 @@ def test_exact_training_is_measured_with_one_thread_and_two(monkeypatch: pytest.
     assert [row["threads"] for model in models for row in model["times"]] == [1, 2, 1, 2]
     assert all(row["exact_us"] > 0 and row["eager_ratio"] > 0 for model in models for row in model["times"])
     assert all(model["peak_bytes"]["exact"] > 0 and model["operators"]["eager"] for model in models)
+    assert all(row["int8_eager_cpu_ratio"] > 0 and row["int8_gas"] > 0 for model in models for row in model["times"])
+    assert all(one["library"] and one["gflops"] > 0 for one in figures["pytorch_matmuls"].values())
     assert all(model["proof"]["trace_us"] > model["proof"]["hash_us"] > 0 for model in models)
 
 

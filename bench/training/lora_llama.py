@@ -1,0 +1,72 @@
+"""A Llama-type model with frozen weights and LoRA on every linear layer of its blocks, in plain PyTorch."""
+
+from __future__ import annotations
+
+import torch
+from torch import Tensor, nn
+from torch.nn import functional
+
+HEAD, RANK = 64, 8
+
+
+class Lora(nn.Module):
+    """A frozen linear layer plus a trained one of low rank (Hu et al. 2021)."""
+
+    def __init__(self, inner: int, outer: int) -> None:
+        super().__init__()
+        self.base = nn.Linear(inner, outer, bias=False).requires_grad_(False)
+        self.down, self.up = nn.Linear(inner, RANK, bias=False), nn.Linear(RANK, outer, bias=False)
+        nn.init.zeros_(self.up.weight)
+
+    def forward(self, x: Tensor) -> Tensor:
+        y: Tensor = self.base(x) + self.up(self.down(x)) * 2.0
+        return y
+
+
+def _norm(width: int) -> nn.Module:
+    return nn.RMSNorm(width, 1e-5).requires_grad_(False)
+
+
+def _rotate(x: Tensor, cos: Tensor, sin: Tensor) -> Tensor:
+    """Apply rotary position embeddings (Su et al. 2021)."""
+    return x * cos + torch.cat((-x[..., HEAD // 2 :], x[..., : HEAD // 2]), dim=-1) * sin
+
+
+class LlamaBlock(nn.Module):
+    """Causal attention with ``shared`` heads of keys and values, then a gated network; each adds to its input."""
+
+    def __init__(self, width: int, hidden: int, shared: int) -> None:
+        super().__init__()
+        self.norm, self.norm_again = _norm(width), _norm(width)
+        self.query, self.merge = Lora(width, width), Lora(width, width)
+        self.key, self.value = Lora(width, shared * HEAD), Lora(width, shared * HEAD)
+        self.gate, self.up, self.down = Lora(width, hidden), Lora(width, hidden), Lora(hidden, width)
+
+    def forward(self, x: Tensor, cos: Tensor, sin: Tensor) -> Tensor:
+        y = self.norm(x)
+        q, k, v = (layer(y).unflatten(2, (-1, HEAD)).transpose(1, 2) for layer in (self.query, self.key, self.value))
+        q, k = _rotate(q, cos, sin), _rotate(k, cos, sin)
+        mixed = functional.scaled_dot_product_attention(q, k, v, is_causal=True, enable_gqa=True)
+        x = x + self.merge(mixed.transpose(1, 2).flatten(2))
+        y = self.norm_again(x)
+        change: Tensor = self.down(functional.silu(self.gate(y)) * self.up(y))
+        return x + change
+
+
+class LoraLlama(nn.Module):
+    """Tokens to logits of the next one. The output layer is the table of tokens."""
+
+    def __init__(self, tokens: int, width: int, hidden: int, layers: int, shared: int) -> None:
+        super().__init__()
+        self.token = nn.Embedding(tokens, width).requires_grad_(False)
+        nn.init.normal_(self.token.weight, std=0.02)
+        self.blocks = nn.ModuleList(LlamaBlock(width, hidden, shared) for _ in range(layers))
+        self.norm = _norm(width)
+
+    def forward(self, tokens: Tensor) -> Tensor:
+        rates = torch.exp(torch.arange(HEAD // 2).repeat(2) * (-9.2 / (HEAD // 2)))
+        angles = torch.arange(tokens.shape[1])[:, None] * rates
+        x, cos, sin = self.token(tokens), angles.cos(), angles.sin()
+        for block in self.blocks:
+            x = block(x, cos, sin)
+        return functional.linear(self.norm(x), self.token.weight)

@@ -1,0 +1,62 @@
+"""The sides of ``solvent bench exact``: which are measured, what they compute, and how they are compared."""
+
+from dataclasses import replace
+
+import pytest
+import torch
+
+from solvent.bench.training.architectures import ARCHITECTURES, LLAMA
+from solvent.bench.training.exact import choose_sides, compare
+from solvent.bench.training.exact_sides import Spent, open_side
+from solvent.bench.training.lora_llama import LoraLlama
+from solvent.bench.training.torch_matmuls import name_library
+
+
+@pytest.mark.parametrize(("gflops", "autocast"), [(190.0, {"bfloat16", "bfloat16_compiled"}), (1.5, set())])
+def test_autocast_is_left_out_where_bfloat16_is_emulated(gflops, autocast):
+    matmuls = {"float32": {"gflops": 75.0}, "bfloat16": {"gflops": gflops}}
+    assert set(choose_sides(False, matmuls)) == {"exact", "int8", "eager", "compiled"} | autocast
+    assert set(choose_sides(True, matmuls)) == {"exact", "int8", "eager"} | autocast - {"bfloat16_compiled"}
+
+
+def test_sides_that_were_measured_under_different_load_are_compared_through_their_eager_neighbours():
+    seconds = {"exact": (7, 10), "int8": (10, 20), "bfloat16": (24, 30)}
+    row = compare({name: [(Spent(ours, ours), Spent(eager, eager))] for name, (ours, eager) in seconds.items()})
+    assert (row["eager_ratio"], row["int8_eager_cpu_ratio"]) == (0.7, 0.5)
+    assert row["int8_bfloat16_cpu_ratio"] == pytest.approx(0.5 / 0.8)
+
+
+@pytest.mark.parametrize(
+    ("trace", "named"),
+    [
+        (
+            "onednn_verbose,v1,primitive,exec,cpu,matmul,brg:avx512_core,undef",
+            ("oneDNN", "brg:avx512_core"),
+        ),
+        ("MKL_VERBOSE Intel(R) Architecture processors\nMKL_VERBOSE SGEMM(N,N)", ("MKL", "not reported")),
+        ("MKL_VERBOSE Extensions 2 (Intel(R) AVX2) enabled processors\nMKL_VERBOSE SGEMM(N,N)", ("MKL", "AVX2")),
+    ],
+)
+def test_the_library_is_read_from_its_verbose_output(trace, named):
+    assert name_library(trace) == named
+
+
+@pytest.mark.extended
+@pytest.mark.parametrize(("side", "dtype"), [("eager", torch.float32), ("bfloat16", torch.bfloat16)])
+def test_only_autocast_computes_in_bfloat16(side, dtype):
+    seen = []
+    model = replace(ARCHITECTURES[0], batch=2, loss=lambda logits, _: seen.append(logits.dtype) or logits.sum())
+    open_side(side, model, "cpu").step(0)
+    assert seen == [dtype]
+
+
+@pytest.mark.extended
+def test_the_llama_has_the_parameters_of_smollm2_and_trains_only_adapters():
+    with torch.device("meta"):
+        assert sum(one.numel() for one in LLAMA.build().parameters() if not one.requires_grad) == 134_515_008
+    side = open_side("int8", replace(LLAMA, build=lambda: LoraLlama(49152, 64, 64, 1, 1), batch=2), "cpu")
+    side.use(1)
+    side.step(0)
+    changed = [name for name, array in side.executor.state().items() if (array != side.state[name]).any()]
+    assert changed
+    assert all(".down.weight" in name or ".up.weight" in name for name in changed)
