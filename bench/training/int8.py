@@ -64,10 +64,15 @@ def run(quick: bool, progress: Progress, results: Path | None = None, only: str 
 def _tabulate_losses(losses: dict[str, dict[str, list[float]]]) -> Table:
     rows = []
     for name, found in losses.items():
-        usual, spread = mean(found["float32"]), max(found["float32"]) - min(found["float32"])
-        others = (f"{mean(found[mode]):.4f} ({mean(found[mode]) / usual - 1:+.2%})" for mode in MODES[1:])
-        rows.append((name, f"{usual:.4f}", f"{spread / usual:.2%}", *others))
-    return Table("Held-out loss, mean over seeds", ("training", ">float32", ">spread", ">bfloat16", ">int8"), (*rows,))
+        usual = found["float32"]
+        changes = (
+            f"{mean(found[mode]) / mean(usual) - 1:+.2%} "
+            f"({', '.join(f'{ours / theirs - 1:+.2%}' for ours, theirs in zip(found[mode], usual, strict=True))})"
+            for mode in MODES[1:]
+        )
+        rows.append((name, f"{mean(usual):.4f}", f"{(max(usual) - min(usual)) / mean(usual):.2%}", *changes))
+    title = "Held-out loss in float32, and its change: in the mean (and for each seed)"
+    return Table(title, ("training", ">float32", ">spread", ">bfloat16", ">int8"), (*rows,))
 
 
 def _tabulate_variants(variants: dict[str, dict[str, dict[str, float]]]) -> Table:

@@ -10,7 +10,7 @@ from solvent.bench.weights.consensus import consensus
 from solvent.bench.weights.disputes import moves
 from solvent.bench.weights.governance import governing
 from solvent.bench.weights.groups import grouping
-from solvent.bench.weights.large_programs import SOFTMAXES, of_activations, of_loops, submissions
+from solvent.bench.weights.large_programs import SOFTMAXES, of_activations, of_loops, of_setup, submissions
 from solvent.bench.weights.lineage import lineages
 from solvent.bench.weights.profiles import profiling
 from solvent.bench.weights.proxies import proxying
@@ -132,8 +132,9 @@ def market_tasks(world: World) -> Iterator[Case]:
     small = fat.wide_program(fat.SMALL_NODES)
     for name, unit, units, args in submissions(small):
         yield Case(name, call(account(30), args), CACHE.clear, unit=unit, units=units)
-    deep, loops = check_program(of_activations()), check_program(of_loops())
+    deep, setup, loops = map(check_program, (of_activations(), of_setup(), of_loops()))
     yield Case("tasks.schedule.node", lambda _: compute_schedule(deep), parts=len(deep.program.nodes))
+    yield Case("tasks.schedule.node", lambda _: compute_schedule(setup), parts=len(setup.program.nodes))
     yield Case("tasks.schedule.softmax", lambda _: compute_schedule(loops), parts=SOFTMAXES)
     names = dict[str, bytes]()
     for salt, status in enumerate(("assigned", "training", "pooled"), 1):

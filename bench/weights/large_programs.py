@@ -82,6 +82,11 @@ def of_activations() -> Program:
     return _around(body, 1 + count)
 
 
+def of_setup() -> Program:
+    """Build a program whose every node quantizes a frozen weight."""
+    return _around([Node("quantize_int8", (0,), (0,))] * (ALIKE_NODES // 2), 1)
+
+
 def of_loops() -> Program:
     """Build a program whose softmaxes each have as many loops as a schedule allows: every sink waits for the last."""
     rows = 1 << 11
