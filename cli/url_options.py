@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from collections.abc import Sequence
 from typing import Any
 
 import click
@@ -37,7 +38,11 @@ url_options = combine(
 """``--allow-url``, ``--ipfs-gateway`` and ``--s3-endpoint``; `take_reach` reads them."""
 
 
+def list_allowed(given: Sequence[str]) -> tuple[str, ...]:
+    """Return the prefixes of ``--allow-url`` and those of the environment."""
+    return (*given, *os.environ.get(ALLOWED_VARIABLE, "").split())
+
+
 def take_reach(options: dict[str, Any]) -> Reach:
     """Remove the URL options from ``options`` and return them as a policy."""
-    allowed = (*options.pop("allow_url"), *os.environ.get(ALLOWED_VARIABLE, "").split())
-    return Reach(allowed, options.pop("ipfs_gateway"), options.pop("s3_endpoint"))
+    return Reach(list_allowed(options.pop("allow_url")), options.pop("ipfs_gateway"), options.pop("s3_endpoint"))

@@ -203,9 +203,8 @@ class BaseNode:
                 self._start_metrics(nursery)
                 await self._start(nursery)
                 if self.config.holder is not None:
-                    nursery.start_soon(
-                        self._run_until_stop, BlobHolder(self, self.config.holder, self.config.holder_bond).run
-                    )
+                    holder = BlobHolder(self, self.config.holder, self.config.holder_bond, self.config.base_command)
+                    nursery.start_soon(self._run_until_stop, holder.run)
                 if isinstance(self.blobs, BucketStore):
                     nursery.start_soon(self._run_until_stop, self.blobs.run)
                 if self.indexes is not None:

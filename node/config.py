@@ -116,6 +116,8 @@ class NodeConfig:
     bucket: Bucket | None = None
     """Where blobs are kept, with only ``blob_cache`` bytes of them on disk; None keeps all on disk."""
     blob_cache: int = BLOB_CACHE
+    base_command: tuple[str, ...] = ()
+    """The program with which the holder downloads base models; empty if it follows no URL."""
 
     @property
     def database_path(self) -> Path:

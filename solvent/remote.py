@@ -24,7 +24,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from email.utils import parsedate_to_datetime
 from pathlib import Path
-from typing import BinaryIO, TypeVar
+from typing import Any, BinaryIO, TypeVar
 from urllib.parse import urljoin
 
 import aiohttp
@@ -192,6 +192,35 @@ def save_url(
         part.replace(path)
     finally:
         part.unlink(missing_ok=True)
+
+
+def stream_url(url: str, max_bytes: int, reach: Reach, take: Callable[[int, bytes], None]) -> int:
+    """Download a URL piece by piece, without storing or verifying the bytes.
+
+    :param url: An ``http``, ``https``, ``ipfs``, ``s3`` or ``file`` URL.
+    :param max_bytes: The maximum size to accept.
+    :param reach: The URL policy.
+    :param take: Called with each piece's offset and bytes, in order. The offset returns to 0 if the server restarts.
+    :returns: The size of the content.
+    :raises UrlRefused: The policy does not allow the URL or a redirect.
+    :raises FetchFailed: The download failed, timed out or exceeded ``max_bytes``, or the host's address is not public.
+    """
+    sink = _Forwarder(take)
+    _fetch(url, _Transfer(sink, max_bytes), reach)
+    return sink.tell()
+
+
+class _Forwarder(io.BytesIO):
+    """A file that stays empty: it hands on what is written, and only moves its position."""
+
+    def __init__(self, take: Callable[[int, bytes], None]) -> None:
+        super().__init__()
+        self._take = take
+
+    def write(self, piece: Any) -> int:
+        self._take(self.tell(), piece)
+        self.seek(len(piece), io.SEEK_CUR)
+        return len(piece)
 
 
 @dataclass

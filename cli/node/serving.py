@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import sys
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields
 from functools import wraps
 from ipaddress import ip_address, ip_network
@@ -14,6 +15,7 @@ import click
 from solvent.cli.options import IP_ADDRESS, SizeType, combine
 from solvent.cli.output import AMOUNT
 from solvent.cli.suri import OWN_SURI_HELP, SURI_HELP, read_secret
+from solvent.cli.url_options import list_allowed
 from solvent.keys import ProxySeed
 from solvent.node.blobs.bucket import Bucket, BucketInvalid, open_bucket
 from solvent.node.config import BLOB_CACHE, FAUCET_AMOUNT, FAUCET_GRANTS, FaucetConfig, NodeConfig
@@ -54,6 +56,8 @@ class Serving:
     faucet_per_address: int = FAUCET_GRANTS
     bucket: Bucket | None = None
     blob_cache: int = BLOB_CACHE
+    allow_url: tuple[str, ...] = ()
+    no_urls: bool = False
 
     @property
     def rpc_interface(self) -> str:
@@ -82,6 +86,7 @@ class Serving:
             faucet=self._faucet(),
             bucket=self.bucket,
             blob_cache=self.blob_cache,
+            base_command=() if self.no_urls else build_base_command(list_allowed(self.allow_url)),
         )
 
     def _faucet(self) -> FaucetConfig | None:
@@ -98,6 +103,11 @@ class Serving:
             self.methods == "auto" and ip_address(self.rpc_interface).is_loopback
         )
         return RpcSettings(self.limits, self.cors, allows_unsafe, self.methods == "unsafe", self.trusted_proxies)
+
+
+def build_base_command(allowed: Sequence[str]) -> tuple[str, ...]:
+    """Return the command with which a holder downloads base models, trusting these URL prefixes."""
+    return (sys.executable, "-P", "-m", "solvent.ml.training.base_downloads", *allowed)
 
 
 def _open_bucket(url: str | None, endpoint: str | None) -> Bucket | None:
@@ -159,6 +169,13 @@ _OPTIONS = combine(
     click.option(
         "--holder-bond", default="1000", show_default=True, type=AMOUNT, help="Bond this many SOLV as a holder."
     ),
+    click.option(
+        "--allow-url",
+        multiple=True,
+        metavar="PREFIX",
+        help="With --holder: trust base models' URLs with this prefix. Others must be public. Repeatable.",
+    ),
+    click.option("--no-urls", is_flag=True, help="With --holder: fetch base models only from peers, not from hubs."),
     click.option(
         "--faucet",
         metavar="SECRET",

@@ -81,10 +81,9 @@ def choose_reference(
         what = f"{size / 1e6:,.1f} of {sum(sizes.values()) / 1e6:,.1f} MB"
     if reason := _probe(snapshot.url, hosting.reach, int(time.monotonic()) // PROBE_LASTS):
         return uploaded(reason)
-    is_placed = client.read(system.PARAMETERS).blobs.receipts > 0
-    rest = "This network's holders must keep all, so all is uploaded" if is_placed else "Only the rest is uploaded"
-    named = f"{repository} at commit {snapshot.commit[:12]}"
-    return Reference(snapshot.url, f"The base model is {named}: workers fetch {what} from the hub. {rest}.")
+    who = "workers and holders" if client.read(system.PARAMETERS).blobs.receipts else "workers"
+    note = f"The base model is {repository} at commit {snapshot.commit[:12]}: {who} fetch {what} from the hub."
+    return Reference(snapshot.url, f"{note} Only the rest is uploaded.")
 
 
 def _find_obstacle(client: Client, spec: TaskSpec, needs: Needs) -> str:

@@ -37,7 +37,7 @@ from solvent.ml.workers.common.session import CallFailed, Session, read_options
 from solvent.runtime.block import Header
 from solvent.runtime.codec import Record
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import disputes, groups, proofs, system, tasks
+from solvent.runtime.pallets import blobs, disputes, groups, proofs, system, tasks
 from solvent.runtime.pallets.proofs import Board, Proof
 from solvent.runtime.pallets.proofs.storage import AUDITS_RUN, SEARCHING, WINDOW
 from solvent.runtime.pallets.tasks import Task
@@ -115,13 +115,18 @@ class Delivery:
         return True
 
     def _supply_base(self, name: bytes, task: Task) -> Iterator[Waiting]:
-        """Upload a base model after all if a worker asks the node for it, which shows that the hub has failed it."""
+        """Upload a base model after all if a worker or holder asks the node for it: the hub has failed that one."""
         client, seed = self._client, self._session.seed
         if (name, "base") in self._said or not read_options(self._session, name).base_url:
             return
+        if (placement := client.read(blobs.PLACEMENTS, name)) is not None and placement.status == blobs.PLACED:
+            return  # holders serve it
         if not client.wanted_blobs([item.root for item in client.read(tasks.STARTS, name) or ()]):
             return
-        problem, bundle = f"A worker cannot fetch the base model of {_label(name)} from its hub", kept_bundle(name)
+        problem, bundle = (
+            f"A worker or holder cannot fetch the base model of {_label(name)} from its hub",
+            kept_bundle(name),
+        )
         try:
             if not seed or bundle is None:
                 raise WrongRequest("run `solvent task watch` with --suri on the machine that submitted it")

@@ -77,7 +77,7 @@ def submit_bundle(  # noqa: PLR0913 - what to submit, and how to pay for it
         hosted = set() if is_placed else {location.root for location in locations}
         if options.base_url:
             url, referred = _refer(bundle, spec, state or {})
-            options, hosted = replace(options, base_url=url), hosted if is_placed else hosted | referred
+            options, hosted = replace(options, base_url=url), hosted | referred
         sent: Any = _upload(client, seed, bundle, spec, state or {}, chosen, hosted)
         if options != tasks.NO_OPTIONS:
             sent = tasks.SubmitWithOptions(sent, options)

@@ -8,7 +8,10 @@ from __future__ import annotations
 
 import json
 import re
-from collections.abc import Iterable, Iterator
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from operator import index, itemgetter
 from pathlib import Path
 from typing import NamedTuple
 
@@ -18,18 +21,20 @@ from solvent.half_names import split_name
 from solvent.ml.exact.halves import narrow_floats, widen_halves
 from solvent.ml.training.hashing import view_content
 from solvent.ml.training.large_arrays import page_out
-from solvent.ml.training.tensor_files import file_limit, map_file
-from solvent.ml.training.tensors import ArtifactError, Layout, layout_of
-from solvent.runtime.commitments import tensor_root
+from solvent.ml.training.tensor_files import LENGTH_BYTES, file_limit, map_file
+from solvent.ml.training.tensors import DTYPES, ArtifactError, Layout, layout_of
+from solvent.runtime.commitments import tensor_bytes, tensor_root
 from solvent.runtime.vm.operators_widening import HALF_FORMATS
 
 INDEX_ENDING = ".index.json"
 """The ending of the file that lists the shards of a model."""
-MOST_INDEX_BYTES, MOST_SHARDS = 4 * 1024 * 1024, 256
+MOST_INDEX_BYTES, MOST_HEADER_BYTES, MOST_SHARDS = 4 * 1024 * 1024, 4 * 1024 * 1024, 256
 SHARD_NAME = re.compile(r"\w[\w.-]{0,127}", re.ASCII)
 FLOATS = ("f32", *HALF_FORMATS)
 SIZE_FACTOR = 3
 """How much larger than a start state the files may be: they may be float32, and have heads that it lacks."""
+Missing = dict[tuple[str, tuple[int, ...]], set[bytes]]
+"""The roots that were not found yet, by format and shape."""
 
 
 class Wanted(NamedTuple):
@@ -44,6 +49,11 @@ class Wanted(NamedTuple):
         """Describe a tensor of a state."""
         suffix = split_name(name, dtype, shape)[1]
         return cls(suffix or dtype, tuple(shape[:-1] if suffix else shape), root)
+
+    @property
+    def as_stored(self) -> tuple[str, tuple[int, ...]]:
+        """Its dtype and shape in a state."""
+        return ("u8", (*self.shape, 2)) if self.format in HALF_FORMATS else (self.format, self.shape)
 
 
 def compute_size_limit(start: Layout) -> int:
@@ -67,20 +77,84 @@ def find_tensors(path: Path, wanted: Iterable[Wanted]) -> Iterator[tuple[bytes, 
 
     Raises `ArtifactError` if it is not a safetensors file.
     """
-    missing = dict[tuple[str, tuple[int, ...]], set[bytes]]()
+    missing, stored = _group(wanted), map_file(path, skip_unsupported=True)
+    for name, kind in layout_of(stored).items():
+        yield from _match(missing, Wanted.of(name, *kind), stored[name])
+        page_out(stored[name])
+
+
+class Search:
+    """`find_tensors` for files that arrive in pieces. Mutable. It holds one tensor at a time, of a wanted shape."""
+
+    def __init__(self, wanted: Iterable[Wanted], keep: Callable[[bytes, np.ndarray], None]) -> None:
+        self._missing, self._keep = _group(wanted), keep
+        self._ranges = deque[tuple[int, int, Callable[[bytearray], None]]]()
+        """The byte ranges that are still to be read, in order, each with its reader."""
+        self._buffer = bytearray()
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether all tensors were found."""
+        return not any(self._missing.values())
+
+    def take(self, offset: int, piece: bytes) -> None:
+        """Read the next piece of a file, or at ``offset`` 0 the first of another. Raises `ArtifactError`."""
+        if not offset:
+            self._ranges, self._buffer = deque([(0, LENGTH_BYTES, self._read_length)]), bytearray()
+        while self._ranges:
+            begin, end, read = self._ranges[0]
+            self._buffer += memoryview(piece)[max(begin - offset, 0) : end - offset]
+            if end > offset + len(piece):
+                return
+            data, self._buffer = self._buffer, bytearray()
+            self._ranges.popleft()
+            read(data)
+
+    def _read_length(self, data: bytearray) -> None:
+        if (length := int.from_bytes(data, "little")) > MOST_HEADER_BYTES:
+            raise ArtifactError(f"not a safetensors file: its header would have {length} bytes")
+        self._ranges.append((LENGTH_BYTES, LENGTH_BYTES + length, self._read_header))
+
+    def _read_header(self, data: bytearray) -> None:
+        start, last = LENGTH_BYTES + len(data), 0
+        try:
+            entries = (entry for name, entry in json.loads(data).items() if name != "__metadata__")
+            for entry in sorted(entries, key=itemgetter("data_offsets")):
+                source = Wanted(entry["dtype"].lower(), tuple(map(index, entry["shape"])), b"")
+                begin, end = map(index, entry["data_offsets"])
+                if any(self._missing.get((target, source.shape)) for target in _list_targets(source.format)):
+                    if begin < last or end - begin != tensor_bytes(*source.as_stored):
+                        raise ValueError(f"a tensor of shape {list(source.shape)} has the bytes {begin} to {end}")
+                    self._ranges.append((start + begin, start + (last := end), partial(self._read_tensor, source)))
+        except (ValueError, KeyError, TypeError, AttributeError, RecursionError) as error:
+            raise ArtifactError(f"not a safetensors file: {error}") from None
+
+    def _read_tensor(self, source: Wanted, data: bytearray) -> None:
+        dtype, shape = source.as_stored
+        for root, array in _match(self._missing, source, np.frombuffer(data, DTYPES[dtype]).reshape(shape)):
+            self._keep(root, array)
+
+
+def _group(wanted: Iterable[Wanted]) -> Missing:
+    missing = Missing()
     for one in wanted:
         missing.setdefault((one.format, one.shape), set()).add(one.root)
-    stored = map_file(path, skip_unsupported=True)
-    for name, kind in layout_of(stored).items():
-        source, shape, _ = Wanted.of(name, *kind)
-        for target in FLOATS if source in FLOATS else (source,):
-            roots = missing.get((target, shape))
-            for array in _cast(stored[name], source, target) if roots else ():
-                if roots and (root := tensor_root(view_content(array))) in roots:
-                    roots.remove(root)
-                    yield root, array
-                    break
-        page_out(stored[name])
+    return missing
+
+
+def _list_targets(source: str) -> tuple[str, ...]:
+    return FLOATS if source in FLOATS else (source,)
+
+
+def _match(missing: Missing, source: Wanted, stored: np.ndarray) -> Iterator[tuple[bytes, np.ndarray]]:
+    """Yield the forms of a file's tensor that are ``missing``, and remove their roots."""
+    for target in _list_targets(source.format):
+        roots = missing.get((target, source.shape))
+        for array in _cast(stored, source.format, target) if roots else ():
+            if roots and (root := tensor_root(view_content(array))) in roots:
+                roots.remove(root)
+                yield root, array
+                break
 
 
 def _cast(array: np.ndarray, source: str, target: str) -> Iterator[np.ndarray]:

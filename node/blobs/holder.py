@@ -9,11 +9,13 @@ released (`solvent.node.blobs.pins`).
 from __future__ import annotations
 
 import logging
+from collections.abc import Sequence
 from typing import Protocol
 
 import trio
 
 from solvent.chain.author import Signer
+from solvent.node.blobs.base_models import BaseModels
 from solvent.node.blobs.errors import BlobError, BlobMissing, BlobTooLarge, BlobUnavailable
 from solvent.node.blobs.samples import WrongSamples, check_samples
 from solvent.node.blobs.store import BlobStore
@@ -64,8 +66,10 @@ class HoldingNode(NodeView, Protocol):
 class BlobHolder:
     """The holder of one node. Mutable: it remembers what it sent and what it fetches."""
 
-    def __init__(self, node: HoldingNode, signer: Signer, bond: int) -> None:
+    def __init__(self, node: HoldingNode, signer: Signer, bond: int, base_command: Sequence[str] = ()) -> None:
+        """Create a holder. ``base_command`` downloads base models; without it, they come from peers."""
         self._node, self._signer, self._bond = node, signer, bond
+        self._bases = BaseModels(node.blobs, base_command)
         self._sent: dict[Record, int] = {}
         self._fetches = trio.CapacityLimiter(FETCHES)
         self._arriving: set[tuple[bytes, int]] = set()
@@ -99,11 +103,12 @@ class BlobHolder:
         self._was_registered = True
         self._hindered.clear()
         self._judged = {name: found for name, found in self._judged.items() if blobs.status(state, name)}
-        for name, placement in blobs.PLACEMENTS.items(state):
-            if Seat(account, False) not in placement.seats:
-                continue
+        due = {name: one for name, one in blobs.PLACEMENTS.items(state) if Seat(account, False) in one.seats}
+        self._bases.forget_others(set(due))
+        for name, placement in due.items():
             missing = [item for item in blobs.ITEMS.get(state, name) or () if not self._has(item)]
-            self._fetch_all(nursery, name, missing)
+            if not self._bases.is_first(nursery, state, name, placement):
+                self._fetch_all(nursery, name, missing)
             if not missing and self._is_true(nursery, name, tasks.TASKS.get(state, name)):
                 self._send("sign_receipt", blobs.SignReceipt(name))
         self._answer_all(nursery, state, account)
@@ -181,6 +186,7 @@ class BlobHolder:
         try:
             for item in items:
                 if not await self._fetch(item):
+                    self._bases.note_refusal(name)
                     return
         finally:
             self._arriving.discard((name, lane))

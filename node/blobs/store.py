@@ -125,6 +125,7 @@ class BlobStore:
     def begin(self, root: bytes, size: int, owner: str, offset: int) -> Upload:
         """Start or continue an upload of ``size`` bytes at ``offset``; offset 0 starts over.
 
+        For the owner `CACHED` it counts as a fetch: it has no quota, and evicts only cached blobs.
         Raises `BlobBusy`, `BlobQuotaExceeded` or `BlobOffsetMismatch`.
         """
         if root in self._uploads:
@@ -132,10 +133,11 @@ class BlobStore:
         kept = self.partial_size(root)
         if offset not in (0, kept) or offset > size:
             raise BlobOffsetMismatch(kept, f"the upload is at byte {kept}, not at {offset}")
-        self._check_account(owner, size)
+        if owner != CACHED:
+            self._check_account(owner, size)
         if offset == 0:
             self.incoming_path(root).unlink(missing_ok=True)
-        self._make_room(size - offset, self.incoming_path(root))
+        self._make_room(size - offset, self.incoming_path(root), for_cache=owner == CACHED)
         upload = self._uploads[root] = Upload(self.incoming_path(root), root, size, owner, self._on_upload_end)
         return upload
 

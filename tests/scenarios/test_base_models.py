@@ -17,6 +17,7 @@ from torch import nn
 
 from solvent.bench.market.shards import REQUEST, InTurns
 from solvent.certificates.verifying import verify_folder
+from solvent.cli.node.serving import build_base_command
 from solvent.ml.capture.compiler import compile_task
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.init.base_models import find_repository
@@ -27,19 +28,24 @@ from solvent.ml.submitter.results import fetch_trained
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.submission import prepare, submit_bundle
 from solvent.ml.submitter.terms import Request, make_offer
+from solvent.ml.training.base_files import Search
 from solvent.ml.training.bundle import Bundle, save_repository
 from solvent.ml.workers.common.limits import BLOBS
 from solvent.ml.workloads.shards import Shards
+from solvent.node.config import development_genesis
+from solvent.node.keystore import SeedSigner
 from solvent.runtime import codec
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.errors import SolventError
-from solvent.runtime.pallets import tasks, workers
+from solvent.runtime.pallets import blobs, system, tasks, workers
 from tests.certificates.chains import start_development
+from tests.node.blobs.test_holder import wait
 from tests.scenarios.market import SUBMITTER, Market
 from tests.scenarios.test_closed import market_with_holders
 from tests.scenarios.test_frozen import FOR_SOME
 from tests.support.chain import account, seed
 from tests.support.hub import COMMIT, REPOSITORY, Hub, running_hub
+from tests.support.node import running_node
 
 pytestmark = pytest.mark.extended
 FILE, INDEX = "model.safetensors", "model.safetensors.index.json"
@@ -231,14 +237,58 @@ def test_workers_of_earlier_releases_are_not_drawn(bundle: Bundle, hub: Hub, mar
     assert (task.solver, task.slashes) == (account("//Solver1"), ())
 
 
-def test_holders_keep_the_base_where_they_are_required(bundle: Bundle, hub: Hub, market: Market) -> None:
+def test_a_submitter_uploads_the_base_for_holders_that_follow_no_urls(bundle: Bundle, hub: Hub, market: Market) -> None:
     market = market_with_holders(market)
     market.solver("//Solver1")
-    assert "holders must keep all" in make_offer(market.chain, bundle, ask(hub)).needs.base_model
-    name = submit(market.chain, bundle, ask(hub))
-    assert market.chain.read(tasks.OPTIONS, name).base_url == hub.url(FILE)
-    assert list_uploaded(market, bundle) == [*OURS, HEAD]
-    market.run_until(name, "settled")
+    name, delivery = submit(market.chain, bundle, ask(hub)), Delivery(market.chain, seed(SUBMITTER))
+    assert list_uploaded(market, bundle) == [HEAD]
+    assert not play(market, name, "settled", also=lambda: delivery.look(name)).slashes
+
+
+@pytest.mark.parametrize("fault", ["", "not public", "wrong tensor"])
+def test_a_holders_node_fetches_the_base_from_the_hub_and_signs_only_for_the_right_one(
+    fault: str, bundle: Bundle, hub: Hub, tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    genesis = development_genesis() | {"parameters": {"blobs": {"receipts": 1, "placement_blocks": 1000}}}
+    command = build_base_command(() if fault == "not public" else hub.reach.allowed)
+    holding = {"genesis": genesis, "holder": SeedSigner(seed("//Bob")), "base_command": command, "seal_seconds": 0.05}
+    caplog.set_level("INFO", "solvent.holder")
+    with running_node(tmp_path / "node", **holding) as (node, client):
+        wait(
+            lambda: (
+                client.read(blobs.HOLDERS, account("//Bob")) is not None and client.read(system.RUNTIME_VERSION) >= 4
+            )
+        )
+        assert "workers and holders fetch" in make_offer(client, bundle, ask(hub)).needs.base_model
+        hub.site.seen.clear()
+        if fault == "wrong tensor":
+            hub.files.update(dict.fromkeys(hub.files, save(PUBLISHED | {"encoder.second": -SECOND})))
+        name, roots = submit(client, bundle, ask(hub)), [bundle.start_roots[one] for one in OURS]
+        if fault:
+            wait(lambda: bool(client.wanted_blobs(roots)))
+            assert client.read(blobs.PLACEMENTS, name).status == "placing"
+            assert node.blobs.size(roots[1]) is None
+            assert ("is not public" in caplog.text) == (fault == "not public")
+            assert "so it was uploaded" in str(*Delivery(client, seed(SUBMITTER)).look(name))
+        wait(lambda: client.read(blobs.PLACEMENTS, name).status == blobs.PLACED)
+        assert fault or all(map(node.blobs.is_cached, roots)), "nobody has uploaded them"
+    assert hub.count(FILE) == (fault != "not public")
+    assert not any(name.lower() == "authorization" for _, headers in hub.site.seen for name in headers)
+
+
+def test_a_hubs_file_takes_no_disk_while_it_is_searched(
+    bundle: Bundle, hub: Hub, market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    hub.publish({FILE: save(PUBLISHED | {"unused": torch.zeros(2**17)})})
+    sizes, take = [], Search.take
+
+    def measure(*given: Any) -> None:
+        take(*given)
+        sizes.append(market.workers["//Solver1"].session.room.used_disk())
+
+    monkeypatch.setattr(Search, "take", measure)
+    market.run_until(submit(market.chain, bundle, ask(hub)), "training")
+    assert 0 < max(sizes) < 2**15
 
 
 def test_shards_refer_to_the_base_within_their_quote(bundle: Bundle, hub: Hub, market: Market) -> None:

@@ -9,8 +9,9 @@ from __future__ import annotations
 import threading
 from collections.abc import Sequence
 from pathlib import Path
-from urllib.parse import urljoin
 from weakref import WeakValueDictionary
+
+import numpy as np
 
 from solvent.blobs import limit_downloads, seconds_left
 from solvent.errors import FetchFailed, UrlRefused
@@ -69,29 +70,18 @@ class BaseModel:
         return [one for one in self._places if not (self._folder / one.blob.hex()).exists()]
 
     def _download(self, reach: Reach) -> int:
-        """Search the base model's files, one at a time, and return the bytes that were downloaded."""
-        from solvent.remote import fetch_url, save_url
+        """Search the base model's files, and return the bytes that were downloaded. Only kept tensors take disk."""
+        from solvent.ml.training.base_downloads import download_tensors
 
-        urls, size = [self._url], 0
-        if self._url.endswith(base_files.INDEX_ENDING):
-            index = fetch_url(self._url, base_files.MOST_INDEX_BYTES, reach)
-            urls = [urljoin(self._url, name) for name in base_files.parse_index(index)]
-        limit = base_files.compute_size_limit({one.name: (one.dtype, one.shape) for one in self._places})
-        file = self._folder / f".{self._task.hex()}.{threading.get_native_id()}"
-        for url in urls:
-            if not (missing := self._list_missing()):
-                break
+        missing = {one.root: one for one in self._list_missing()}
+
+        def keep(root: bytes, array: np.ndarray) -> None:
             try:
-                save_url(url, file, limit - size, reach)
-                size += file.stat().st_size
-                self._keep(file, missing)
-            finally:
-                file.unlink(missing_ok=True)
-        return size
+                write_pieces(self._folder / root.hex(), [view_content(array)])
+            except OSError as error:  # which the download would take for the network's, and retry
+                raise ArtifactError(f"cannot write to {self._folder}: {error.strerror}") from None
+            checked_in(self._folder / root.hex()).add(describe_check(missing[root]))
 
-    def _keep(self, file: Path, missing: Sequence[Elsewhere]) -> None:
-        wanted = {one.root: base_files.Wanted.of(one.name, one.dtype, one.shape, one.root) for one in missing}
-        checks = {one.root: describe_check(one) for one in missing}
-        for root, array in base_files.find_tensors(file, wanted.values()):
-            write_pieces(self._folder / root.hex(), [view_content(array)])
-            checked_in(self._folder / root.hex()).add(checks[root])
+        wanted = [base_files.Wanted.of(one.name, one.dtype, one.shape, one.root) for one in missing.values()]
+        limit = base_files.compute_size_limit({one.name: (one.dtype, one.shape) for one in self._places})
+        return download_tensors(self._url, wanted, limit, reach, keep)

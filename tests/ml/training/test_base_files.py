@@ -12,7 +12,7 @@ import pytest
 import torch
 from safetensors.torch import save_file
 
-from solvent.ml.training.base_files import Wanted, find_tensors, parse_index
+from solvent.ml.training.base_files import Search, Wanted, find_tensors, parse_index
 from solvent.ml.training.tensors import ArtifactError
 from solvent.runtime.commitments import tensor_root
 
@@ -26,6 +26,16 @@ def want(tensor: torch.Tensor) -> Wanted:
     return Wanted(FORMATS[tensor.dtype], tuple(tensor.shape), tensor_root(content))
 
 
+def stream(data: bytes, wanted: list[Wanted], size: int) -> dict[bytes, bytes]:
+    """Search a file that arrives in pieces of ``size``, after a start that broke off."""
+    found = dict[bytes, bytes]()
+    search = Search(wanted, lambda root, array: found.update({root: array.tobytes()}))
+    search.take(0, data[:20])
+    for offset in range(0, len(data), size):
+        search.take(offset, data[offset : offset + size])
+    return found
+
+
 @pytest.mark.parametrize(("stored", "loaded"), list(itertools.product(FORMATS, repeat=2)), ids=str)
 def test_a_tensor_is_found_as_pytorch_casts_it(stored: torch.dtype, loaded: torch.dtype, tmp_path: Path) -> None:
     tensors = {"w": VALUES.to(stored), "scalar": torch.tensor(0.3, dtype=stored)}
@@ -34,6 +44,9 @@ def test_a_tensor_is_found_as_pytorch_casts_it(stored: torch.dtype, loaded: torc
     found = dict(find_tensors(tmp_path / "file", [*wanted, want(VALUES + 1), want(VALUES.T)]))
     assert set(found) == {one.root for one in wanted}
     assert all(tensor_root(array.tobytes()) == root for root, array in found.items())
+    for size in (1, 7, 10**6):
+        streamed = stream((tmp_path / "file").read_bytes(), [*wanted, want(VALUES + 1)], size)
+        assert streamed == {root: array.tobytes() for root, array in found.items()}
 
 
 @pytest.mark.parametrize("names", [[], ["../x"], ["//host/x"], ["http://host/x"], ["a?b"], [3], [[]], range(257)])
@@ -57,5 +70,7 @@ def test_damaged_files_raise_only_artifact_errors_and_yield_only_what_is_wanted(
         (path := tmp_path / str(number)).write_bytes(damage(file))
         with suppress(ArtifactError):
             assert {root for root, _ in find_tensors(path, [want(VALUES)])} <= {want(VALUES).root}
+        with suppress(ArtifactError):
+            assert stream(path.read_bytes(), [want(VALUES)], 50).keys() <= {want(VALUES).root}
         with suppress(ArtifactError):
             assert not any("/" in name or ":" in name for name in parse_index(damage(index)))
