@@ -84,7 +84,8 @@ The first usually suffices. The others catch values so close to a kink, as in Re
 NEAR = {"loss": 1e-5, "model": 1e-2, "": 1e-3}
 """For long updates, the differences of the loss, a weight's change and optimizer state that need no perturbed run.
 
-Adam turns the rounding of a gradient near 0 into a whole step, so weights differ more than gradients.
+Adam turns the rounding of a gradient near 0 into a whole step, so weights differ more than gradients. Each long update
+therefore starts from PyTorch's weights: or such steps would change the next update's gradients.
 """
 
 State = Mapping[str, Tensor]
@@ -123,8 +124,8 @@ class Sides:
     count: int
     pytorch: Callable[[int, Observe], None]
     """Trains with weights that are perturbed by so many rounding errors."""
-    program: Callable[[Collection[str], Observe], None]
-    """Shows the tensors with these names."""
+    program: Callable[[Collection[str], Sequence[State], Observe], None]
+    """Shows the tensors with these names. After each update, it takes the weights of that update's state, if any."""
     is_long: bool
     """Whether an update takes so long that a small difference is accepted without a perturbed run."""
 
@@ -233,11 +234,12 @@ def find_difference(sides: Sides, validate: Callable[[], None]) -> str | None:
     validate()
     if sides.is_long:
         release_memory()
-    start, near = sides.training.state(), list[bool]()
+    near = list[bool]()
+    starts = [sides.training.state(), *reference.states]
     ours = reference.measure(
-        partial(sides.program, reference.states[-1]),
+        partial(sides.program, reference.states[-1], reference.states[:-1] if sides.is_long else ()),
         "the program",
-        lambda wanted, found: near.append(sides.is_long and _is_near(start, wanted, found)),
+        lambda wanted, found: near.append(sides.is_long and _is_near(starts[len(near)], wanted, found)),
     )
     drift = [dict.fromkeys(one, 0.0) for one in ours]
     found, enough = None if all(near) else _first_difference(reference, ours, drift), 0.0
@@ -252,12 +254,19 @@ def find_difference(sides: Sides, validate: Callable[[], None]) -> str | None:
 
 
 def _is_near(start: State, wanted: State, found: State) -> bool:
-    """Return whether every tensor is within `NEAR` of its change in PyTorch, by the Euclidean norm."""
+    """Return whether every tensor is within `NEAR` of its change in PyTorch, by the Euclidean norm.
+
+    Where rounding decides an element of Adam's first moment, the weight may have taken its step in either direction.
+    """
 
     def is_near(name: str, one: Tensor) -> bool:
-        one = one.float()
-        change = torch.dist(one, start[name].float()) if name.startswith("model.") else one.norm()
-        return bool(torch.dist(one, found[name].float()) <= NEAR.get(name.partition(".")[0], NEAR[""]) * change)
+        kind, _, own = name.partition(".")
+        change = one.float() - start[name].float() if kind == "model" else one.float()
+        apart = (one.float() - found[name].float()).abs()
+        if kind == "model" and one.numel() and (mean := f"mean.{own}") in wanted and mean in found:
+            is_rounding = (wanted[mean] - found[mean]).abs() > NEAR[kind] * wanted[mean].abs()
+            apart = apart.masked_fill(is_rounding & (apart <= 2 * _largest_element(change)), 0)
+        return bool(apart.norm() <= NEAR.get(kind, NEAR[""]) * change.norm())
 
     return all(is_near(name, one) for name, one in wanted.items() if name in found)
 
@@ -355,11 +364,12 @@ def _by_pytorch(training: Trainable, course: Course, roundings: int, observe: Ob
 
 def run_program(
     captured: CapturedTask, training: Trainable, steps: Iterable[tuple[int, Batch, bool]], halves: Halves,
-    wanted: Collection[str], observe: Observe,
+    wanted: Collection[str], followed: Sequence[State], observe: Observe,
 ) -> None:  # fmt: skip
     """Run the program with the exact kernels, and show the ``wanted`` tensors after each update.
 
     :param steps: for each step its number, its batch, and whether it ends an update.
+    :param followed: for the first updates, the state with whose weights the next one starts.
     """
     formats = formats_of(halves)
     checked = check_program(narrow_program(check_program(captured.train), formats) if formats else captured.train)
@@ -375,13 +385,22 @@ def run_program(
     executor.load(start)
     plain = {name.partition(":")[0] for name in wanted}
     read = [source.name for source in captured.train.inputs if source.kind == "batch"]
+    following = iter(followed)
     for step, batch, ends in steps:
         metrics = executor.advance(job, step, {name: batch[name] for name in read}, captured.scalars[step])
         if not ends:
             continue
-        found = (widen_tensor(*one) for one in executor.state().items() if one[0].partition(":")[0] in plain)
+        after = executor.state()
+        found = (widen_tensor(*one) for one in after.items() if one[0].partition(":")[0] in plain)
         state = {name: torch.from_numpy(np.require(array, requirements="W")) for name, array in found}
         observe({"loss": torch.from_numpy(metrics["loss"]), **state})
+        if theirs := next(following, None):
+            weights = {
+                name: one.numpy()
+                for name, one in theirs.items()
+                if name.startswith("model.") and one.dtype == torch.float32
+            }
+            executor.load({name: weights.get(name, after[name]) for name, _, _ in checked.start_state})
 
 
 # -- What both are given ----------------------------------------------------------------------------------------------

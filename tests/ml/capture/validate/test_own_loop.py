@@ -149,6 +149,19 @@ def test_a_large_model_runs_once_and_past_its_warm_up(
     assert (bundle.compared_steps, long_steps) == (updates, [0])
 
 
+def test_only_a_gradient_near_zero_excuses_a_step_in_the_other_direction() -> None:
+    mean = torch.ones(100).index_fill(0, torch.tensor(0), 1e-4)
+    start, wanted = {"model.w": torch.zeros(100)}, {"model.w": -mean.sign(), "mean.w": mean}
+
+    def is_near(at: int, weight: float, moment: float) -> bool:
+        found = {name: one.clone() for name, one in wanted.items()}
+        found["model.w"][at], found["mean.w"][at] = weight, moment
+        return comparison._is_near(start, wanted, found)
+
+    assert is_near(0, 1, -1e-4)
+    assert [is_near(0, 1, 1e-4), is_near(0, 2, -1e-4), is_near(1, 1, -1), is_near(1, 1, 1)] == [False] * 4
+
+
 def test_a_large_models_wrong_rate_is_refused(
     long_steps: list[int], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
