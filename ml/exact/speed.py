@@ -16,6 +16,8 @@ SIZE, LAYERS = 256, 8
 LOW, HIGH = 0xBD124925, 0x3D124925
 """Bits of the f32 bounds of the weights, -1/28 and 1/28."""
 SHORTEST_SECONDS = 0.3
+MARGIN = 4
+"""The ratio of the measured speed to the promised one."""
 
 
 def sample_program() -> CheckedProgram:
@@ -28,21 +30,26 @@ def sample_program() -> CheckedProgram:
 
 
 def measure_speed(backend: Backend) -> float:
-    """Measure scalar operations per second. The first step also checks the backend's bits."""
+    """Measure scalar operations per second. The first step also checks the backend's bits.
+
+    On a CPU, time in which other processes ran is left out, up to `MARGIN`: a promise stays within what was achieved.
+    """
     program, nothing = sample_program(), DataSource(bytes(32), 0, (), bytes(32), 0)
     job = Job(program.root, EMPTY_STATE_ROOT, 0, 1, 7, nothing, (), tensor_root(b""), 0, 0)
     executor = Executor(program, backend=backend)
     executor.load({})
     executor.advance(job, 0, {}, ())
-    began, steps = time.perf_counter(), 0
+    began, used, steps = time.perf_counter(), time.process_time(), 0
     while (spent := time.perf_counter() - began) < SHORTEST_SECONDS or not steps:
         executor.advance(job, 0, {}, ())
         steps += 1
+    if not backend.name.startswith("cuda"):  # whose time is not this process's
+        spent = min(spent, max(time.process_time() - used, spent / MARGIN))
     return step_time(program) * steps / spent
 
 
 def promise_speed(measured: float) -> int:
     """Return the operations per second that a worker can safely promise: a quarter of those measured, since real steps
     are less efficient. It is rounded down to a power of two of GFLOP/s, so that it seldom changes with a restart."""
-    whole = int(measured / 4e9)
+    whole = int(measured / MARGIN / 1e9)
     return 10**9 << whole.bit_length() - 1 if whole else 0

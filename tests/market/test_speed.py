@@ -7,9 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from solvent.ml.exact import speed
+from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.speed import promise_speed
 from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.pace import choose_pace
+from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.runtime.codec import encode, replace
 from solvent.runtime.dispute.game import open_game
 from solvent.runtime.market_parameters import DEV_MARKET
@@ -132,3 +135,25 @@ def test_a_submitter_gets_the_lowest_speed_that_fits_or_hears_what_would() -> No
 @pytest.mark.parametrize(("measured", "promised"), [(3.9e9, 0), (4e9, 10**9), (127e9, 16 * 10**9), (128e9, 32 * 10**9)])
 def test_a_worker_promises_at_most_a_quarter_of_its_speed(measured: float, promised: int) -> None:
     assert promise_speed(measured) == promised
+
+
+@pytest.mark.parametrize(("load", "share"), [(3, 1), (8, 0.5)])
+def test_the_time_of_other_processes_counts_only_beyond_the_margin(
+    load: int, share: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def measure(wall: int) -> float:
+        clocks = {"perf_counter": [0, 0, wall], "process_time": [0, 1]}
+        monkeypatch.setattr(
+            speed, "time", SimpleNamespace(**{name: iter(one).__next__ for name, one in clocks.items()})
+        )
+        return speed.measure_speed(open_backend("cpu", 1))
+
+    assert measure(load) == share * measure(1)
+
+
+def test_a_pooled_task_shows_the_speed_that_it_waits_for() -> None:
+    market = Market(solvers=0, verifiers=0)
+    submit(market, FAST)
+    client = SimpleNamespace(read=lambda item, *key, at=None: item.get(market.state, *key[:1]), best_hash=bytes)
+    gflops = speed_in_operations(FAST.minimum_speed, system.PARAMETERS.get(market.state).block) / 1e9
+    assert f"that promises {gflops:,g} GFLOP/s" in take_snapshot(client, market.task, b"block").stage
