@@ -23,6 +23,8 @@ MODEL, LENGTHS = "HuggingFaceTB/SmolLM2-135M-Instruct", (100, 10)
 BATCH_SIZE, TOKENS = 8, 128
 SCRIPT = (sys.executable, "-m", "solvent.bench.training.smollm")
 ALL = "all roles"
+ONE_THREAD = {"OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
+"""As the workers have by default. Threads that spin while they wait would add to PyTorch's CPU time."""
 
 
 def run(quick: bool, progress: Progress, lengths: Sequence[int] = (), model: str = MODEL) -> Report:
@@ -31,7 +33,8 @@ def run(quick: bool, progress: Progress, lengths: Sequence[int] = (), model: str
     figures = []
     for steps in lengths or ((2,) if quick else LENGTHS):
         with TemporaryDirectory(prefix="solvent-finetune-") as folder:
-            figures.append(measure(Case(Path(folder), progress), model, steps))
+            figures.append(measure(Case(Path(folder), progress, **ONE_THREAD), model, steps))
+        progress(_summarise(figures[-1]))
     return Report("finetune", {"cases": figures}, tuple(map(_tabulate, figures)))
 
 
@@ -47,6 +50,7 @@ def measure(case: Case, model: str, steps: int) -> dict[str, Any]:
     case.usage.clear()
     case.environment |= {"SOLVENT_URL": case.url, "SOLVENT_DRAFT_RUNTIME": "1", ALLOWED_VARIABLE: prefix}
     theirs, their_seconds = run_script(PYTORCH, "pytorch")
+    case.progress(f"  {case.usage[PYTORCH].cpu_seconds:,.0f} CPU seconds")
     with case.developing():
         ours, seconds = run_script(SUBMITTER, "solvent")
     roles = {role: usage._asdict() for role, usage in case.usage.items()}
@@ -63,6 +67,10 @@ def measure(case: Case, model: str, steps: int) -> dict[str, Any]:
         "pytorch_last_loss": theirs["last_loss"],
         "base_downloads": case.count_in_log("base fetched"),
     }
+
+
+def _summarise(case: dict[str, Any]) -> str:
+    return "  CPU seconds: " + ", ".join(f"{role} {one['cpu_seconds']:,.0f}" for role, one in case["roles"].items())
 
 
 def _tabulate(case: dict[str, Any]) -> Table:

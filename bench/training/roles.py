@@ -23,6 +23,8 @@ from solvent.runtime.errors import SolventError
 
 PYTORCH, SUBMITTER = "PyTorch", "submitter"
 LOGGERS = (NODE, *WORKERS)
+PATIENCE = 120.0
+"""The seconds in which the node, and then the workers, must start."""
 
 
 class BenchFailed(SolventError):
@@ -75,14 +77,18 @@ class Case:
         return str(self.ask("submit", *given)["task"])
 
     def _await_node(self) -> None:
-        with Client(self.url, patience=120.0) as client:
+        with Client(self.url, patience=PATIENCE) as client:
             client.head()
 
     def await_workers(self, family: Family) -> None:
         """Wait until the workers have registered, because the default price limit follows their asks."""
         self._await_node()
+        deadline = time.monotonic() + PATIENCE
         with Client(self.url) as client:
-            while going_price(client) is None and not family.dead():
+            while going_price(client) is None:
+                if family.dead() or time.monotonic() > deadline:
+                    logs = "".join(path.read_text("utf-8") for path in self._list_logs())
+                    raise BenchFailed(f"the workers did not register: {logs[-2000:]}")
                 time.sleep(0.5)
 
     @contextmanager
@@ -98,7 +104,10 @@ class Case:
 
     def count_in_log(self, words: str) -> int:
         """Return how often the development chain and its workers have logged these words."""
-        return sum(path.read_text("utf-8").count(words) for path in self.folder.rglob("*.log") if path.stem in LOGGERS)
+        return sum(path.read_text("utf-8").count(words) for path in self._list_logs())
+
+    def _list_logs(self) -> list[Path]:
+        return [path for path in self.folder.rglob("*.log") if path.stem in LOGGERS]
 
     def note(self, processes: dict[str, int]) -> None:
         """Record the usage of processes that still run."""
