@@ -73,7 +73,7 @@ test-stories: $(STAMP)  ## Nodes, workers and people as processes of their own: 
 	$(BIN)/python -m pytest -m story
 
 test-finetuning: $(STAMP)  ## Scripts for Transformers, TRL, Sentence Transformers and Lightning, which it installs
-	@$(INSTALL) --quiet --editable '.[huggingface]' sentence-transformers lightning
+	@$(INSTALL) --quiet --editable '.[huggingface]' sentence-transformers lightning tensorboard
 	$(BIN)/python -m pytest -n 2 --dist loadfile -m "not slow" tests/finetuning
 
 test-browser: $(STAMP)  ## The explorer in a real Chromium

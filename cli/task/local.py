@@ -153,15 +153,18 @@ def run_program(program: Path, url: str, as_json: bool, device: str, threads: in
         if state:
             training.tensor_files.write_tensors(state, end)
     broken = next((step for step, loss in enumerate(losses, course.first_step) if not math.isfinite(loss)), None)
+    shown = losses
+    if not any(map(math.isinf, losses)) and not training.tensors.has_nan(end):  # any NaN is of a batch without labels
+        broken, shown = None, [loss for loss in losses if not math.isnan(loss)] or losses
     if as_json:
         document = {"root": "0x" + root.hex(), "device": device, "steps": len(losses), "seed": seed}
-        first, last = (loss if math.isfinite(loss) else None for loss in (losses[0], losses[-1]))
+        first, last = (loss if math.isfinite(loss) else None for loss in (shown[0], shown[-1]))
         print_json({**document, "first_loss": first, "last_loss": last, "broken_from": broken, "accuracy": accuracy})
         return
     if broken is not None:
         say(f"The training diverged: from step {broken} on, the loss is {losses[broken - course.first_step]}.")
         say("Lower the learning rate, or clip the gradients with CLIP_NORM.")
-    say(f"{len(losses):,} steps in {describe_seconds(seconds)}; loss from {losses[0]:.4f} to {losses[-1]:.4f}.")
+    say(f"{len(losses):,} steps in {describe_seconds(seconds)}; loss from {shown[0]:.4f} to {shown[-1]:.4f}.")
     if accuracy is not None:
         say(f"Test accuracy {accuracy:.1%}.")
     if out:

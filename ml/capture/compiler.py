@@ -26,7 +26,7 @@ from solvent.ml.capture.passes.int8 import check_int8, describe_saving, with_int
 from solvent.ml.capture.passes.local_layers import Rest
 from solvent.ml.capture.passes.quick_gelu import with_quick_gelu
 from solvent.ml.capture.passes.secret_map import map_samples, require_fresh
-from solvent.ml.capture.saving import describe_format
+from solvent.ml.capture.saving import describe_format, save_companions
 from solvent.ml.capture.task import NO_EVALUATION, CapturedTask, capture_task
 from solvent.ml.capture.threads import leaving_room
 from solvent.ml.capture.trace.custom_step import capture_loop, evaluation_program
@@ -46,6 +46,7 @@ from solvent.ml.capture.validate.short_batches import describe_shorter, list_sho
 from solvent.ml.progress import stage
 from solvent.ml.samples.sources import TaskFileError
 from solvent.ml.training.bundle import (
+    COMPANIONS,
     Bundle,
     BundleRecord,
     ModelTensor,
@@ -129,7 +130,8 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
         ]
     notes += [seen.note, STAY_HALF if halves else "", *(rest.note for rest in capture.local[-1:])]
     with stage("writing the compiled task"):
-        record = save_format(folder, record, describe_format(training.model, captured.model_tensors.values()))
+        record = save_format(folder, record, saved := describe_format(training.model, captured.model_tensors.values()))
+        save_companions(training.model, saved, folder / COMPANIONS)
         save_bundle(folder, record, train.fields, test.fields, scalars, start)
         if capture.local:
             save_home(folder, capture.home)

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import io
 import json
+import shutil
 import warnings
 from collections.abc import Collection, Iterator
 from contextlib import contextmanager, redirect_stderr, suppress
@@ -14,6 +15,7 @@ from dataclasses import replace
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import Any
+from unittest import mock
 
 import torch
 from safetensors.torch import load_file
@@ -23,6 +25,7 @@ from solvent.model_format import ADAPTER_FILE, CONFIG_FILES, MAX_ENCODED, MODEL_
 
 SAVERS = ("PreTrainedModel", "PeftModel")
 """The base classes whose ``save_pretrained`` takes a ``state_dict``."""
+WRAPPER = "SentenceTransformer"
 SETS, PATHS = ("target_modules", "exclude_modules"), ("base_model_name_or_path", "_name_or_path")
 """Entries of a configuration whose order is arbitrary, and those that may be paths on the submitter's machine."""
 UNSAVED = "_solvent_unsaved"
@@ -41,6 +44,14 @@ def describe_format(model: nn.Module, names: Collection[str]) -> ModelFormat | N
     candidates = (found, replace(found, files={})) if found else ()
     fitting = (one for one in (*candidates, plain) if len(one.encode()) <= MAX_ENCODED)
     return next(fitting, None) if found or plain.transient else None
+
+
+def save_companions(model: nn.Module, found: ModelFormat | None, folder: Path) -> None:
+    """Write what a Sentence Transformer saves besides its inner model, such as its pooling and its tokenizer."""
+    shutil.rmtree(folder, ignore_errors=True)
+    if found and found.files and any(kind.__name__ == WRAPPER for kind in type(model).__mro__):
+        with mock.patch.object(_find_saver(model, set()), "save_pretrained"):
+            model.save_pretrained(str(folder), create_model_card=False)  # type: ignore[operator]
 
 
 def _list_persistent(module: nn.Module) -> Iterator[Tensor]:

@@ -6,6 +6,7 @@ import copy
 import math
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from dataclasses import replace
 from itertools import count
 from typing import Any
 
@@ -58,10 +59,12 @@ def record_loader(loader: DataLoader[Any], seed: int, steps: int | None, epochs:
     with repeatable(loader, seed), Recorder(steps) as recorder:
         for done in count(1):
             before = len(recorder)
-            for batch in read_batches(loader):
+            for batch in (batches := read_batches(loader)):
                 recorder.add(batch)
                 recorder.end_update()
                 if len(recorder) == steps:
+                    if steps - before == epoch and _list_generators(loader):
+                        next(batches, None)  # a sampler draws once more as its epoch ends
                     break
             epoch = len(recorder) if done == 1 and len(recorder) != steps else epoch
             if len(recorder) == before and before:
@@ -72,16 +75,16 @@ def record_loader(loader: DataLoader[Any], seed: int, steps: int | None, epochs:
                 break
             if epochs is not None and done + 1 > epochs:  # a part of an epoch
                 steps = len(recorder) + math.ceil((epochs - done) * epoch)
-        recording = recorder.finish()
+        recording = replace(recorder.finish(), generators=_read_generators(loader))
     if epochs is not None and epochs < 1:
-        recording = Recording(recording.updates[: math.ceil(epochs * epoch)])
+        recording = replace(recording, updates=recording.updates[: math.ceil(epochs * epoch)])
     return recording, epoch or len(recording.updates)
 
 
 @contextmanager
 def repeatable(loader: DataLoader[Any], seed: int) -> Iterator[None]:
     """Seed what a loader draws from, and restore it afterwards. Generators of its own keep their seeds."""
-    states = [(one, one.get_state()) for one in _list_generators(loader)]
+    states = _read_generators(loader)
     try:
         with seeded(seed):
             yield
@@ -90,13 +93,22 @@ def repeatable(loader: DataLoader[Any], seed: int) -> Iterator[None]:
             generator.set_state(state)
 
 
+def _read_generators(loader: DataLoader[Any]) -> tuple[tuple[torch.Generator, torch.Tensor], ...]:
+    return tuple((one, one.get_state()) for one in _list_generators(loader))
+
+
 def _list_generators(loader: DataLoader[Any]) -> set[torch.Generator]:
     holders: Any = loader, loader.sampler, getattr(loader.batch_sampler, "sampler", None)
     return {one.generator for one in holders if isinstance(getattr(one, "generator", None), torch.Generator)}
 
 
-def advance_generators(source: Any) -> None:
-    """Move a loader's own generators on, alone or in a pair (train, test), so that its next epoch has other batches."""
+def advance_generators(source: Any, recording: Recording | None) -> None:
+    """Move a loader's own generators on, alone or in a pair (train, test), so that its next epoch has other batches:
+    after a ``recording``, those that follow it."""
+    if recording is not None:
+        for generator, state in recording.generators:
+            generator.set_state(state)
+        return
     loader = source[0] if isinstance(source, tuple | list) and source else source
     for generator in _list_generators(loader) if isinstance(loader, DataLoader) else ():
         generator.manual_seed(int(torch.randint(2**62, (), generator=generator, device=generator.device)))

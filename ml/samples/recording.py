@@ -56,6 +56,8 @@ class Recording:
     constants: Mapping[str, Any] = field(default_factory=dict)
     """The values of every batch that are not arrays, such as ``use_cache=False``."""
     own_loop: OwnLoop | None = None
+    generators: tuple[tuple[torch.Generator, torch.Tensor], ...] = ()
+    """A loader's own generators, each with its state at the end."""
 
     @property
     def batches(self) -> list[MicroBatch]:

@@ -35,7 +35,7 @@ READ_AGAIN, READINGS, PATIENCE = 16, 40, 2.0
 def read_samples(data: Any) -> dict[str, Array]:
     """Read all samples of a dataset, loader, list or ``datasets.Dataset`` as fields. Raises `DataMalformed`."""
     if isinstance(data, DataLoader):
-        return read_samples(_loaded(data))
+        return read_samples(unwrap_loader(data))
     if isinstance(data, IterableDataset):
         return _read_each(list(data))
     if is_stored(data):
@@ -49,7 +49,7 @@ def _is_tensors(data: Any) -> bool:
     return isinstance(data, TensorDataset) and type(data).__getitem__ is TensorDataset.__getitem__
 
 
-def _loaded(loader: DataLoader[Any]) -> Any:
+def unwrap_loader(loader: DataLoader[Any]) -> Any:
     """Return the samples of a loader, each as it is in a batch of its own."""
     samples = loader.dataset
     if type(loader.sampler) is SubsetRandomSampler:
@@ -69,7 +69,7 @@ def is_plain_shuffle(loader: DataLoader[Any]) -> bool:
 
 def has_fixed_samples(data: Any) -> bool:
     """Return whether the samples of a dataset or a loader have one shape, and are the same in every batch."""
-    samples = _loaded(data) if isinstance(data, DataLoader) else data
+    samples = unwrap_loader(data) if isinstance(data, DataLoader) else data
     if is_stored(samples) or _is_tensors(samples) or not hasattr(samples, "__len__") or not len(samples):
         return True
     rows = sorted({place * (len(samples) - 1) // (READ_AGAIN - 1) for place in range(READ_AGAIN)})  # from all parts

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping, Sequence, Sized
 from contextlib import closing, nullcontext, suppress
 from dataclasses import dataclass, field, replace
 from itertools import takewhile
@@ -21,6 +21,7 @@ from solvent.ml.capture.config import TrainingConfig
 from solvent.ml.capture.optim.carried import Carried, carrying
 from solvent.ml.capture.trace.wrappers import unwrap
 from solvent.ml.samples.loaders import advance_generators
+from solvent.ml.samples.recording import seeded
 from solvent.ml.submitter.continuing import FRESH, Start, choose_start
 from solvent.ml.submitter.errors import DoesNotFit, NoResult, PartFailed, WrongRequest
 from solvent.ml.submitter.events import Display, TaskProgress
@@ -36,13 +37,18 @@ from solvent.ml.submitter.optimizer_state import (
 from solvent.ml.submitter.origins import Origin, RecordingSeed, remember_advanced, remember_result
 from solvent.ml.submitter.plan import Single, Stops
 from solvent.ml.submitter.results import Trained
-from solvent.ml.submitter.reuse import Call, Wanted
+from solvent.ml.submitter.reuse import Call, Wanted, list_released
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.terms import Request
 from solvent.ml.submitter.waiting import Waiting
 from solvent.ml.training.bundle import Bundle
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
+
+SHUFFLED = (
+    "Release 0.2.0 submitted this training, and shuffled the loader's samples. Another `name` trains on the loader's "
+    "own batches."
+)
 
 
 @dataclass(frozen=True)
@@ -98,6 +104,31 @@ class TrainingCall:
 
         It has a task up to each of the ``stops``, in updates, and one for the rest. ``label`` is the default name.
         """
+        return self._want(setup, label, stops).open(
+            self.payer.most, self.seed.extras if setup.config.arrangement else {}
+        )
+
+    def open_released(
+        self, setup: Setup, objects: Sequence[Any], settings: Mapping[str, Any]
+    ) -> tuple[Setup, Run] | None:
+        """Return the setup and run of this call if 0.2.0 has paid for it, which did not record loaders."""
+        loader: Any = setup.config.given.data if setup.config.given and setup.config.arrangement else None
+        if self.advances or not isinstance(getattr(loader, "sampler", None), Sized):
+            return None
+        if not (paid := list_released(self.payer.client, len(loader.sampler), self._own_name)):
+            return None
+        try:
+            with seeded(self.seed.value):
+                released = Setup.of(*objects, is_released=True, **settings)
+            wanted = self._want(released, type(self.model).__name__)
+        except Exception:  # whatever the user's code raises: then 0.2.0 could not train this either
+            return None
+        if wanted.known is None or wanted.known.task not in paid:
+            return None
+        print(SHUFFLED)
+        return released, wanted.open(self.payer.most, {})
+
+    def _want(self, setup: Setup, label: str, stops: Sequence[int] = ()) -> Wanted:
         payer, config = self.payer, setup.config
         if self.advances and config.mapped:
             raise WrongRequest("`advance` cannot be combined with `mapped`: the moments would be of mapped weights")
@@ -109,18 +140,18 @@ class TrainingCall:
             setup.take_fingerprint(account, payer.request, given, config.initial),
             origin=f"{self.origin.weights} {optimizer}" if self._weights or self.carried else "",
             stops=" ".join(map(str, ends[:-1])),
+            is_released=setup.is_released,
         )
         call = Call(account, payer.request, given, fingerprint, Stops(ends) if ends[1:] else Single())
         request, name = replace(payer.request, start=start), payer.name or label
-        wanted = Wanted(payer.seed, payer.client, call, request, name, self._own_name is not None)
-        return wanted.open(payer.most, self.seed.extras if config.arrangement else {})
+        return Wanted(payer.seed, payer.client, call, request, name, self._own_name is not None)
 
     def _compile(self, setup: Setup, whole: bytes | None) -> tuple[Start, Bundle]:
         """Return the cheapest start with its bundle: the ``whole`` state of a task, a task's weights, or uploads."""
         before, start = self.origin.task, self.payer.request.start
         own = {} if self._weights or self.carried else setup.config.initial or {}
-        inheriting = Setup(replace(setup.config, initial=stand_ins(unwrap(self.model)) | dict(own)))
-        uploading = Setup(replace(setup.config, initial=own or None))
+        inheriting = replace(setup, config=replace(setup.config, initial=stand_ins(unwrap(self.model)) | dict(own)))
+        uploading = replace(setup, config=replace(setup.config, initial=own or None))
         if whole is not None:
             counts = {name: Carried(one.updates) for name, one in self.carried.items()}
             given, continued = self._compile_carrying(inheriting, counts), Start(continues=whole, first_step=0)
@@ -156,7 +187,7 @@ class TrainingCall:
 
     def advance(self, data: Any, scheduler: LRScheduler | None, config: TrainingConfig) -> None:
         """Move a plain loop's scheduler and loader on, as its training would have. A library's loop does so itself."""
-        advance_generators(data)
+        advance_generators(data, config.arrangement.recording if config.arrangement else None)
         if scheduler is not None:
             advance_scheduler(scheduler, config.steps, config.interval)
 

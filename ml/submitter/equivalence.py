@@ -6,7 +6,7 @@ exact kernels. A verdict needs evidence, and without it the answer is `Verdict.U
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from enum import Enum
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -67,8 +67,9 @@ def compare_programs(old: Bundle, new: Bundle, spec: TaskSpec) -> Verdict:
     return Verdict.SAME if is_same else Verdict.UNKNOWN
 
 
-def starts_alike(old: Bundle, new: Bundle, spec: TaskSpec) -> bool:
-    """Return whether two bundles produce the same initial state from the seed of ``spec``."""
+def starts_alike(old: Bundle, new: Bundle, spec: TaskSpec, random: Collection[str] = ()) -> bool:
+    """Return whether two bundles produce the same initial state from the seed of ``spec``, except for the model's
+    tensors that are ``random`` in both."""
     if old.halves != new.halves:
         old, new = old.with_halves({}), new.with_halves({})
     try:
@@ -77,7 +78,7 @@ def starts_alike(old: Bundle, new: Bundle, spec: TaskSpec) -> bool:
         ours, theirs = initialise(old, spec), initialise(new, spec)
     except ArtifactError:  # the old weights were pruned from the cache
         return new.start_root == spec.start
-    return _are_equal(ours, theirs, ours.keys() & theirs.keys())
+    return _are_equal(ours, theirs, (ours.keys() & theirs.keys()) - {f"model.{name}" for name in random})
 
 
 def _train_of(bundle: Bundle) -> CheckedProgram:

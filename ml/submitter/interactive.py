@@ -152,8 +152,8 @@ def _train_objects(
 ) -> None:
     """Train (model, loss, optimizer, data) in one task, and print its cost and scores."""
     setup = call.describe(objects, settings)
-    run, config = call.open(setup, type(call.model).__name__), setup.config
-    trained = _follow(run)
+    setup, run = call.open_released(setup, objects, settings) or (setup, call.open(setup, type(call.model).__name__))
+    trained, config = _follow(run), setup.config
     call.load(trained, setup.trainer.optimizer, config.steps)
     call.finish()
     if call.advances:

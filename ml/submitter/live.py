@@ -18,6 +18,7 @@ from torch import Tensor, nn
 from solvent.ml.capture.compiler import compile_task, on_cpu
 from solvent.ml.capture.config import Supervised, TrainingConfig
 from solvent.ml.capture.frontends.objects import WrongLength, from_objects
+from solvent.ml.capture.init.initializers import list_fresh
 from solvent.ml.capture.optim.schedules import learning_rates, read_schedule
 from solvent.ml.capture.task import keeping_modes
 from solvent.ml.capture.trace.eager import Training, putting_back
@@ -59,12 +60,14 @@ class Setup:
     """The training of one call of `solvent.train`."""
 
     config: TrainingConfig
+    is_released: bool = False
+    """Whether it only serves to find a task of 0.2.0 (`from_objects`), and so is not compared with PyTorch."""
 
     @classmethod
     def of(cls, *objects: Any, **settings: Any) -> Setup:
         """Build a setup from the arguments of `from_objects`. Raises `WrongRequest`, or as `from_objects`."""
         try:
-            return cls(from_objects(*objects, **settings))
+            return cls(from_objects(*objects, **settings), settings.get("is_released", False))
         except WrongLength as error:
             raise WrongRequest(str(error)) from None
 
@@ -75,6 +78,8 @@ class Setup:
 
     def compile(self, folder: Path) -> Bundle:
         """Compile the training, and print how it compares with PyTorch. The objects are not changed."""
+        if self.is_released:
+            return self.compile_quietly(folder)
         if note := self.config.train.note:
             print(f"{note[0].upper()}{note[1:]}.")
         print("Comparing a few steps with PyTorch ...", flush=True)
@@ -116,6 +121,7 @@ class Setup:
                 rows, samples = next(iter(shorter), (config.batch_size, train))
                 operations = digest_operations(training, samples.take(slice(rows)).fields)
                 settings, weights = self._describe(training), digest_of(model)
+                fresh = [] if all(one.requires_grad for one in model.parameters()) else list_fresh(training.model)
             if "FEATURES" in settings:  # made by weights that stay local
                 settings["features"] = given.record.data_root.hex()
             return Fingerprint(
@@ -125,6 +131,7 @@ class Setup:
                 tracer=digest_sources(*TRACER),
                 compiler=digest_sources(*COMPILER),
                 compiled=digest_compiled(account, request, given),
+                fresh=" ".join(fresh),
             )
 
     def _describe(self, training: Training) -> dict[str, Any]:

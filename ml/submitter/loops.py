@@ -40,7 +40,7 @@ def train_loop(call: TrainingCall, loop: LibraryLoop, settings: Mapping[str, Any
     given = {name: value for name, value in settings.items() if value is not None}
     if others := [name for name in given if name not in OF_THE_TASK]:
         raise WrongRequest(f"`{others[0]}` is for a plain model; a trainer or a LightningModule has its own: remove it")
-    setup = Setup(loop.record(call.seed.value, **given))
+    setup = Setup(loop.record(call.seed.value, call.seed.first, **given))
     run, display, notes = call.open(setup, loop.label, loop.stops), Display(), set[str]()
     ends, loaded = [0, *loop.stops], list[bytes]()
 

@@ -79,6 +79,8 @@ class RecordingSeed:
     key: str
     value: int
     is_named: bool
+    offset: int = 0
+    """What a later round adds to the first round's seed."""
 
     @classmethod
     def choose(cls, model: nn.Module, start: str, name: str | None, given: int | None) -> RecordingSeed:
@@ -89,10 +91,16 @@ class RecordingSeed:
         if name is None:  # every such call takes the same seed, whatever was named in between
             runs.sort(key=lambda run: bool(run.extras["named"]))
         earlier = next((int(run.extras["seed"]) for run in runs if name is None or name in _list_names(run)), None)
+        offset = int(key, 16) if start else 0
         if given is None and earlier is not None:
-            return cls(key, earlier, name is not None)
+            return cls(key, earlier, name is not None, offset)
         first = torch.initial_seed() if given is None else given
-        return cls(key, (first + int(key, 16) * bool(start)) % 2**63, name is not None)
+        return cls(key, (first + offset) % 2**63, name is not None, offset)
+
+    @property
+    def first(self) -> int:
+        """The seed of the first round."""
+        return (self.value - self.offset) % 2**63
 
     @property
     def extras(self) -> dict[str, str]:

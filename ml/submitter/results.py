@@ -150,9 +150,19 @@ def fetch_result(
     client: Client, name: bytes, bundle: Bundle | None, out: Path, threads: int = 1, whole: Path | None = None,
     folder: Path | None = None,
 ) -> Result:  # fmt: skip
-    """Write the model to ``out``, or certified to ``folder``, and the ``whole`` state. Raises `SolventError`."""
+    """Write the model to ``out``, or certified to ``folder``, and the ``whole`` state. Raises `SolventError`.
+
+    If neither a bundle nor the task says how the model is saved, ``out`` has the state's names, as in every release.
+    """
     trained = fetch_trained(client, name, bundle)
-    count, accuracy = trained.certify(folder, client) if folder else trained.save(out), trained.accuracy(threads)
+    if folder is None and bundle is None and trained.model_format == PLAIN:
+        training.tensor_files.write_model(
+            out, model := {key: trained.state[key] for key in name_model(trained.state).values()}
+        )
+        count = len(model)
+    else:
+        count = trained.certify(folder, client) if folder else trained.save(out)
+    accuracy = trained.accuracy(threads)
     if whole is not None:
         training.tensor_files.write_tensors(whole, trained.state)
     return Result(accuracy, trained.loss(threads) if accuracy is None else None, count)

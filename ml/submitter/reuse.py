@@ -31,9 +31,11 @@ from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.ml.submitter.submitter import start_with_max_fee
 from solvent.ml.submitter.terms import Request
 from solvent.ml.training.atomic_files import write_atomically
+from solvent.ml.training.start_weights import describe_weights
 from solvent.runtime.codec import decode
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.tasks import Task, TaskSpec
+from solvent.runtime.pallets.tasks.programs import check_bytes
 
 if TYPE_CHECKING:
     from solvent.ml.training.bundle import Bundle
@@ -76,6 +78,10 @@ class Fingerprint:
     """The weights and the optimizer state that a later round of a loop starts from; empty for the first round."""
     stops: str = ""
     """The steps before the last at which a task ends, if there are several."""
+    fresh: str = ""
+    """The tensors that have their layer's default initialisation, if the model has frozen ones (`list_fresh`)."""
+    is_released: bool = False
+    """Whether the call's loader was read as 0.2.0 did, to find a task of that release."""
 
 
 def describe_terms(request: Request) -> str:
@@ -174,13 +180,28 @@ class Call:
         theirs, kept, spec = read_fingerprint(task), kept_bundle(task), spec_in(note)
         if base == task or (theirs is not None and theirs.weights == self.fingerprint.weights):
             return True
-        return base == spec.base and (kept is None or starts_alike(kept, self.given, spec))
+        if base != spec.base or kept is None:
+            return base == spec.base
+        drawn = {*describe_weights(check_bytes(kept.record.init)).drawn, *(theirs.fresh.split() if theirs else ())}
+        return starts_alike(kept, self.given, spec, drawn.intersection(self.fingerprint.fresh.split()))
 
 
 LOST = ("failed", "cancelled", "expired")
 """Statuses of tasks that must be submitted again."""
 WORK = attrgetter("program", "init_program", "base", "start", "data.root", "scalars_root")
 """One bundle serves two specs that agree in these."""
+
+
+def list_released(client: Client, samples: int, name: str | None) -> set[bytes]:
+    """Return the tasks with so many ``samples`` that 0.2.0's `solvent.train` paid for, optionally of one ``name``."""
+    chain, found = client.genesis_hash().hex(), set[bytes]()
+    for task, note in read_notes():
+        if note.chain == chain and note.training and note.spec and name in (None, note.name, f"0x{task.hex()}"):
+            is_released = (fingerprint := read_fingerprint(task)) is None or fingerprint.is_released
+            record = client.read(tasks.TASKS, task) if is_released else None
+            if record is not None and record.status not in LOST and record.spec.data.sample_count == samples:
+                found.add(task)
+    return found
 
 
 def _name_by_run(task: bytes, note: Note) -> Note:

@@ -62,6 +62,8 @@ AT_HOME = {
 """By field name, what a model that was trained on that field lacks."""
 COMPARISON_FILE, NOTE_FILE, START_FILE = "comparison.json", "data.txt", "start.safetensors"
 REPOSITORY_FILE = "repository.txt"
+COMPANIONS = "companions"
+"""The folder of the files that are saved beside the model, such as a tokenizer's."""
 
 
 class ModelTensor(Record):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from pathlib import Path
 
 from solvent.certificates.card import render_card
@@ -14,7 +15,7 @@ from solvent.certificates.weights import Leaf, build_metadata, find_certified_fo
 from solvent.client import Client
 from solvent.ml.progress import stage
 from solvent.ml.training.atomic_files import write_atomically
-from solvent.ml.training.bundle import Bundle, hash_weights
+from solvent.ml.training.bundle import COMPANIONS, Bundle, hash_weights
 from solvent.ml.training.tensor_files import write_model
 from solvent.ml.training.tensors import ArtifactError, Tensors, layout_of
 from solvent.model_format import ADAPTER_FILE, MODEL_FILE
@@ -25,7 +26,8 @@ def write_model_folder(client: Client, name: bytes, state: Tensors, bundle: Bund
     """Write the model in a settled task's final ``state``, its card, and its certificate; return its tensor count.
 
     The ``bundle`` supplies tensors that stayed local, pruned programs, and the step scalars. Those of a private task
-    are left out, since the chain does not show them; its configuration is written, but not certified.
+    are left out, since the chain does not show them; its configuration is written, but not certified. Nor are the
+    other files of a Sentence Transformer, which only the bundle has.
     Raises `SolventError`.
     """
     _require_own(folder)
@@ -50,6 +52,8 @@ def write_model_folder(client: Client, name: bytes, state: Tensors, bundle: Bund
             files[SCALARS_FILE] = bundle.scalars
         for file, data in ({name: text.encode() for name, text in local.items()} | files).items():
             write_atomically(folder / file, data)
+        if bundle and local and (bundle.folder / COMPANIONS).is_dir():
+            shutil.copytree(bundle.folder / COMPANIONS, folder, dirs_exist_ok=True)
         digests = {file: hash_file(folder / file) for file in (path.name, *files)}
         write_atomically(folder / CERTIFICATE_FILE, encode_statement(digests, certified, evidence))
     except OSError as error:

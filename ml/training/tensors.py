@@ -66,3 +66,8 @@ def require_kinds(found: Layout, layout: Layout) -> None:
             raise ArtifactError(
                 f"tensor {name} is {found[name][0]}{list(found[name][1])}, expected {dtype}{list(shape)}"
             )
+
+
+def has_nan(tensors: Tensors) -> bool:
+    """Return whether a state holds a NaN. That is divergence, unlike the NaN loss of a batch without labels."""
+    return any(array.size and np.isnan(array.min()) for array in tensors.values() if array.dtype.kind == "f")

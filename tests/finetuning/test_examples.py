@@ -40,7 +40,7 @@ def as_it_was(trainer: Any, *others: Any, limit: float) -> None:
 
 @pytest.mark.parametrize("script", SCRIPTS)
 def test_a_script_ends_within_noise_of_pytorch(script: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    arguments = []
+    arguments, found = [], dict[str, Any]()
     if SCRIPTS[script]:
         build, kind = SCRIPTS[script]
         build().save_pretrained(tmp_path / "base")
@@ -55,11 +55,16 @@ def test_a_script_ends_within_noise_of_pytorch(script: str, tmp_path: Path, monk
         transformers.set_seed(0)
         with monkeypatch.context() as patches:
             patches.setattr(solvent, "train", train)
-            return float(runpy.run_path(str(EXAMPLES / f"{script}.py"))["held_out"])
+            found.update(runpy.run_path(str(EXAMPLES / f"{script}.py")))
+        return float(found["held_out"])
 
     with closing(Notebook(tmp_path, monkeypatch)) as notebook:
         ours = held_out(partial(solvent.train, account=notebook.me, request=notebook.terms["request"]))
         assert notebook.tasks
+        if script == "embeddings":
+            notebook.me.task(list(notebook.tasks)[-1]).result().certify(tmp_path / "result", notebook.site.client)
+            loaded, texts = type(found["model"])(str(tmp_path / "result")), ["w1 w2", "w3"]
+            assert loaded.encode(texts) == pytest.approx(found["model"].encode(texts), abs=1e-6)
     theirs, untrained = held_out(as_it_was), held_out(lambda *_, **__: None)
     print(f"{script}: untrained {untrained:.4f}, PyTorch {theirs:.4f}, Solvent {ours:.4f}")
     assert theirs < 0.95 * untrained

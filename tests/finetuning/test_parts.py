@@ -15,6 +15,7 @@ import torch
 import transformers
 from datasets import Dataset
 from safetensors.torch import load_file
+from tensorboard.backend.event_processing.event_accumulator import EventAccumulator
 from torch import Tensor, nn
 from torch.utils.data import DataLoader, TensorDataset
 from transformers import EarlyStoppingCallback, Trainer, TrainerCallback, TrainingArguments
@@ -24,6 +25,7 @@ import solvent
 from solvent.ml.submitter import loops
 from solvent.ml.submitter.errors import TooDear, WrongRequest
 from solvent.ml.submitter.journal import list_runs
+from solvent.ml.submitter.snapshots import take_snapshot
 from solvent.runtime.pallets import tasks
 from tests.finetuning import tiny
 from tests.support.notebook import Notebook
@@ -87,7 +89,7 @@ def assert_alike(ours: Any, theirs: Any, keys: tuple[str, ...] = ("loss", "eval_
 def test_parts_and_a_second_call_log_and_train_as_the_trainer_does_and_a_rerun_pays_nothing(
     notebook: Notebook, tmp_path: Path
 ) -> None:
-    settings = EVERY_TWO | {"max_steps": 4, "train_sampling_strategy": "sequential"}
+    settings = EVERY_TWO | {"max_steps": 4}
     plain = make(tmp_path / "plain", **settings)
     wanted = plain.train()
     trainer = make(tmp_path / "ours", reporter := Reporter(), **settings)
@@ -143,7 +145,7 @@ def test_the_limit_covers_all_parts_and_an_interrupted_call_pays_once(
     plain.train()
     with pytest.raises(WrongRequest, match="`batch_size` is for a plain model"):
         solvent.train(trainer, batch_size=2, **notebook.terms)
-    with pytest.raises(TooDear, match="in 3 parts may cost"):
+    with pytest.raises(TooDear, match=r"^6 steps .* in 3 parts may cost"):
         solvent.train(trainer, **notebook.terms | {"limit": 0.001})
     with pytest.raises(KeyboardInterrupt):
         solvent.train(trainer, **notebook.terms)
@@ -152,6 +154,27 @@ def test_the_limit_covers_all_parts_and_an_interrupted_call_pays_once(
     assert len(notebook.tasks) == 3
     assert_alike(trainer, plain, ("eval_loss", "learning_rate"))
     assert "Every step's loss needs runtime version 4" in capsys.readouterr().out
+
+
+def test_tensorboard_receives_the_losses_and_a_masked_batch_is_logged_as_the_trainer_does(
+    notebook: Notebook, tmp_path: Path
+) -> None:
+    tokens = torch.arange(4, 36).view(4, 8)
+    rows = [{"input_ids": row, "labels": row if at in (0, 2) else row * 0 - 100} for at, row in enumerate(tokens)]
+
+    def read_events(who: str, train: Any) -> list[tuple[int, float]]:
+        settings = {"report_to": "tensorboard", "train_sampling_strategy": "sequential", "save_strategy": "no"}
+        arguments = TrainingArguments(
+            str(tmp_path / who), per_device_train_batch_size=1, max_steps=4, **QUIET | settings
+        )
+        train(Trainer(tiny.build_llama(), arguments, train_dataset=rows))
+        (file,) = (tmp_path / who).rglob("events.out.*")
+        return [(one.step, one.value) for one in EventAccumulator(str(file)).Reload().Scalars("train/loss")]
+
+    ours = read_events("ours", lambda trainer: solvent.train(trainer, **notebook.terms))
+    assert take_snapshot(notebook.client, *notebook.tasks).loss == pytest.approx(ours[2][1], rel=1e-4)
+    torch.testing.assert_close(ours, read_events("plain", Trainer.train), rtol=1e-4, atol=0)
+    assert [step for step, _ in ours] == [1, 2, 3, 4]
 
 
 def test_a_step_without_a_loss_gets_the_nearest(monkeypatch: pytest.MonkeyPatch) -> None:

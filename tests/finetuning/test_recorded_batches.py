@@ -83,6 +83,17 @@ def test_chats_are_packed(tmp_path, build, counts_tokens):
     assert model.config.use_cache
 
 
+def test_a_long_outlier_in_batches_of_one_is_named_with_its_remedy():
+    def list_notes(longest):
+        rows = [torch.arange(length) % 9 + 1 for length in [8] * 39 + [longest]]
+        model, loader = llama(), DataLoader(rows, 1, collate_fn=chats)
+        config = from_objects(model, None, torch.optim.SGD(model.parameters(), lr=0.1), loader, epochs=1)
+        return " ".join(config.arrangement.notes)
+
+    assert "a max_length of 8 would cut at most 5%" in list_notes(40)
+    assert not list_notes(9)
+
+
 def test_chats_are_padded_if_packing_moves_their_positions(tmp_path):
     updates = group(lambda texts: chats(texts, "left"), 4, 2, counts_tokens=True)
     assert not train(tmp_path, gpt2(), own_loss, updates).is_packed

@@ -14,7 +14,15 @@ from torch.nn.modules.batchnorm import _BatchNorm
 
 from solvent.ml.capture.batches.arrangement import Arrangement, Fields, Step, count_elements, count_rows, store
 from solvent.ml.capture.batches.filling import Filling, borrow_rows, choose_filling
-from solvent.ml.capture.batches.packing import MASK, TOKENS, Packing, choose_packing, list_spans, plan_packing
+from solvent.ml.capture.batches.packing import (
+    MASK,
+    TOKENS,
+    Packing,
+    build_cost,
+    choose_packing,
+    list_spans,
+    plan_packing,
+)
 from solvent.ml.capture.batches.padding import Padding, choose_padding, find_shapes, observe_padding
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, probing
 from solvent.ml.capture.builder import Shape
@@ -26,6 +34,12 @@ from solvent.ml.training.data_errors import DataMalformed
 NOTABLE = 0.25
 """The share of padding in fixed samples from which it is pointed out."""
 PLAIN = "{:.0%} of the tokens are padding, which costs as much as text."
+MOST_EXCESS, USUAL = 1.5, 0.95
+"""The cost of the steps, relative to the batches as given, above which cutting them at this quantile is advised."""
+OUTLIERS = (
+    "Every row is as long as the longest sequence, which costs about {ratio:.1f} times as much as your batches: a "
+    "max_length of {usual:,} would cut at most {share:.0%} of them."
+)
 PADDED = (
     "{names} padded to the longest of all batches, which {effect}: make the model ignore padding, as with an attention "
     "mask, or pad all batches to one length."
@@ -58,8 +72,20 @@ def arrange(
     with stage("arranging the batches"), checking as probe:
         packing = choose_packing(recording.updates, probe) if may_pack and probe else None
         if packing is not None:
-            return _pack(recording, packing, held_out)
-        return pad(recording, shapes, probe, may_weigh)
+            return _note_outliers(_pack(recording, packing, held_out), model)
+        return _note_outliers(pad(recording, shapes, probe, may_weigh), model)
+
+
+def _note_outliers(arranged: Arrangement, model: nn.Module) -> Arrangement:
+    """Add a note if a few long sequences make all steps cost much more than the recorded batches would."""
+    if (tokens := arranged.data.fields.get(TOKENS)) is None or tokens.ndim != 2 or arranged.is_whole:
+        return arranged
+    cost, shapes = build_cost(model), [one.fields[TOKENS].shape for one in arranged.recording.batches]
+    ratio = len(arranged.steps) * cost(arranged.batch_size, tokens.shape[1]) / sum(cost(*one) for one in shapes)
+    usual = int(np.quantile([shape[-1] for shape in shapes], USUAL, method="lower"))
+    if ratio <= MOST_EXCESS or usual == max(shape[-1] for shape in shapes):
+        return arranged
+    return replace(arranged, notes=(*arranged.notes, OUTLIERS.format(ratio=ratio, usual=usual, share=1 - USUAL)))
 
 
 def arrange_unchecked(recording: Recording, held_out: Sequence[Fields] = ()) -> Arrangement:

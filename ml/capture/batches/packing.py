@@ -6,7 +6,7 @@ between them. A row is as long as the longest sequence or little more, so attent
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, replace
 from functools import partial
@@ -122,6 +122,18 @@ def _is_packable(fields: Fields) -> bool:
     return sum(span.labels for span in spans) == int((fields[LABELS][:, 1:] != IGNORED).sum())
 
 
+def _find_config(model: nn.Module) -> Any:
+    return next((layer.config for layer in model.modules() if hasattr(layer, "config")), None)
+
+
+def build_cost(model: nn.Module) -> Callable[[int, int], float]:
+    """Return an estimate of a step's cost, in tokens, from its rows and their length."""
+    config = _find_config(model)
+    widths = getattr(config, "hidden_size", 1) * getattr(config, "num_hidden_layers", 1)
+    even = sum(one.numel() for one in model.parameters()) / (3 * widths)  # the length at which attention costs half
+    return lambda rows, length: STEP_TOKENS + rows * length * (1 + length / even)
+
+
 def plan_packing(updates: Sequence[Update], model: nn.Module, is_sum: bool) -> Packing | None:
     """Return the cheapest packing, if the batches are a causal language model's and it costs less than padding."""
     batches = [batch.fields for update in updates for batch in update.batches]
@@ -129,14 +141,8 @@ def plan_packing(updates: Sequence[Update], model: nn.Module, is_sum: bool) -> P
     if not is_causal or not all(map(_is_packable, batches)):
         return None
     longest = max((span.length for fields in batches for span in list_spans(fields)), default=0)
-    config = next((layer.config for layer in model.modules() if hasattr(layer, "config")), None)
-    widths = getattr(config, "hidden_size", 1) * getattr(config, "num_hidden_layers", 1)
-    even = sum(one.numel() for one in model.parameters()) / (3 * widths)  # the length at which attention costs half
-
-    def cost(rows: int, length: int) -> float:
-        return STEP_TOKENS + rows * length * (1 + length / even)
-
-    most = max(longest, getattr(config, "max_position_embeddings", None) or longest)
+    cost = build_cost(model)
+    most = max(longest, getattr(_find_config(model), "max_position_embeddings", None) or longest)
     some = updates[:: len(updates) // ESTIMATED + 1]
     costs = {
         packing: sum(len(packing.apply(update)) for update in some) * cost(1, packing.length)

@@ -17,6 +17,7 @@ from solvent.ml.capture.frontends.loaders import record_source
 from solvent.ml.capture.optim.schedules import choose_interval
 from solvent.ml.capture.trace.objective import Loss
 from solvent.ml.progress import stage
+from solvent.ml.samples.released_loaders import as_released
 from solvent.ml.samples.sources import TaskFileError, call_source, find_batch_size, load_data, split_source
 
 
@@ -38,12 +39,14 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     validation: Any = None,
     target: str | None = None,
     seed: int | None = None,
+    is_released: bool = False,
     **settings: Any,
 ) -> TrainingConfig:
     """Load the data, and return the `TrainingConfig` of a model, its loss and its optimizer.
 
     The arguments are those of `solvent.train`. ``settings`` are further fields of `TrainingConfig`. If the batches
-    are recorded, their random numbers follow from ``seed``, by default the one that PyTorch was last given.
+    are recorded, their random numbers follow from ``seed``, by default the one that PyTorch was last given. If the
+    training ``is_released``, nothing is recorded: a loader's samples are shuffled, as release 0.2.0 did.
 
     :raises TaskFileError: if the objects or settings are invalid.
     :raises DataMissing: if the data cannot be found.
@@ -61,7 +64,9 @@ def from_objects(  # noqa: PLR0913 - the parts of a training loop
     settings["source_file"] = getattr(sys.modules["__main__"], "__file__", None)  # a notebook has none
     trainer = Supervised(model, loss, optimizer, () if scheduler is None else (scheduler,))
     source = call_source(data) if validation is None else (call_source(data), call_source(validation))
-    if recorded := record_source(source, batch_size, steps, epochs, torch.initial_seed() if seed is None else seed):
+    if is_released:
+        batch_size, source = batch_size or find_batch_size(source), tuple(as_released(*split_source(source)))
+    elif recorded := record_source(source, batch_size, steps, epochs, torch.initial_seed() if seed is None else seed):
         interval = choose_interval(schedule_interval, epochs or 0, recorded.steps, recorded.epoch)
         return recorded.configure(trainer, interval=interval, **settings)
     with stage("loading the data"):

@@ -77,6 +77,12 @@ def find_beginning(
     return Beginning(made, tuple(sorted({*kept, *unknown})))
 
 
+def list_fresh(model: nn.Module) -> list[str]:
+    """Return the weights that still have their layer's default initialisation, whether they train or not."""
+    tensors = {name: one for name, one in model.named_parameters() if not is_unknown(one)}
+    return sorted(_find_fresh(model, {name: one for name, one in tensors.items() if _find_pattern(one) is None}))
+
+
 def _is_short(kept: Collection[Tensor]) -> bool:
     sizes = [tensor.numel() for tensor in kept]
     is_listable = all(size <= MOST_LISTED for size in sizes) and sum(sizes) <= MOST_LISTED_TOGETHER

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -15,7 +16,7 @@ from solvent.ml.training.loss_log import LossLog
 from solvent.ml.training.proof import checkpoint_steps
 from solvent.ml.training.replay import Runner, keep_unchanged, replay
 from solvent.ml.training.start_weights import find_untouched
-from solvent.ml.training.tensors import Tensors
+from solvent.ml.training.tensors import Tensors, has_nan
 from solvent.ml.workers.common.journal import Journal
 from solvent.ml.workers.common.materials import Materials
 from solvent.runtime.pallets.tasks import MAXIMUM_CURVE_STEPS, segment_job
@@ -72,6 +73,7 @@ class Trainer:
         began = beat = time.monotonic()
         shortest, longest = HEARTBEAT_SECONDS
         losses = LossLog(self.materials.folder, step - first) if end - first <= MAXIMUM_CURVE_STEPS else None
+        latest = Tensors()  # the metrics with a loss, which stand in for those of a last batch without labels
         while step < end:
             if self.stopped():
                 self.journal.event("stopped_training", step=step)
@@ -81,9 +83,11 @@ class Trainer:
             step += 1
             now = time.monotonic()
             is_due = now - beat > min(longest, max(shortest, (now - began) / 10)) or step in (first + 1, end)
+            latest = metrics if not math.isnan(loss_of(metrics)) else latest
             if metrics and is_due:  # a mere merge of models has no loss to tell
                 beat = now
-                self.heartbeat(step - first, loss_bits(metrics))
+                is_unlabelled = step == end and latest and latest is not metrics and not has_nan(self.runner.state())
+                self.heartbeat(step - first, loss_bits(latest if is_unlabelled else metrics))
             if metrics and losses:
                 losses.add(loss_bits(metrics))
             if step in ends:

@@ -13,16 +13,18 @@ from typing import Any
 import pytest
 import torch
 from torch import Tensor, nn, optim
-from torch.utils.data import DataLoader, TensorDataset, default_collate
+from torch.utils.data import DataLoader, RandomSampler, TensorDataset, default_collate
 
 import solvent
 from solvent.ml.capture.frontends.objects import from_objects
 from solvent.ml.capture.optim.carried import carrying
 from solvent.ml.submitter import Request, Start
 from solvent.ml.submitter.errors import NothingTrained, WrongRequest
+from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.live import Setup
 from solvent.ml.submitter.optimizer_state import load_optimizer, read_carried, without_state
 from solvent.ml.submitter.results import Trained
+from solvent.ml.submitter.reuse import FINGERPRINT_FILE
 from solvent.ml.training.local import run_locally
 from tests.support.notebook import Notebook
 
@@ -214,3 +216,58 @@ def test_without_the_option_a_repeated_call_warns_and_names_it(
         train(advance=True, request=Request(start=Start(until=1)))
     with pytest.raises(WrongRequest, match="`advance` cannot be combined with `mapped`"):
         train(advance=True, mapped=True)
+
+
+@pytest.mark.parametrize("size", [4, 5])
+def test_later_rounds_take_the_order_of_a_loaders_own_generator(size: int, notebook: Notebook) -> None:
+    def build_loader() -> Any:
+        generator = torch.Generator().manual_seed(0)
+        sampler = RandomSampler(range(16), replacement=False, num_samples=12, generator=generator)
+        return DataLoader(TensorDataset(X, Y), size, sampler=sampler, generator=generator)
+
+    ours, theirs, model = build_loader(), build_loader(), build()
+    optimizer = optim.SGD(model.parameters(), lr=0.1)
+    solvent.train(model, LOSS, optimizer, ours, epochs=1, advance=True, **notebook.terms)
+    list(theirs)
+    torch.testing.assert_close(list(ours), list(theirs))
+
+
+def pad_rows(rows: list[Any]) -> tuple[Tensor, Tensor]:
+    x, y = zip(*sorted(rows, key=lambda row: -len(row[0])), strict=True)
+    return nn.utils.rnn.pad_sequence(list(x), batch_first=True), torch.stack(y)
+
+
+@pytest.mark.parametrize("name", [None, "named"])
+@pytest.mark.parametrize("is_padded", [False, True])
+def test_a_loader_that_a_release_has_shuffled_is_not_paid_again(
+    is_padded: bool, name: str | None, notebook: Notebook, capsys: pytest.CaptureFixture[str]
+) -> None:
+    rows = [(x[: 3 + at % 4 if is_padded else 6], y) for at, (x, y) in enumerate(zip(X, Y, strict=True))]
+    loader = DataLoader(rows, 4, collate_fn=pad_rows if is_padded else None)  # type: ignore[arg-type,var-annotated]
+    padded = nn.utils.rnn.pad_sequence([x for x, _ in rows], batch_first=True)
+
+    def train(data: Any, **more: Any) -> Tensor:
+        model = build()
+        more = {"epochs": 1, "batch_size": 4, "name": name} | notebook.terms | more
+        return solvent.train(model, LOSS, optim.Adam(model.parameters()), data, **more)[0].weight
+
+    paid = train(TensorDataset(padded, Y))  # which is what 0.2.0 made of the loader
+    (tasks_folder() / next(iter(notebook.tasks)).hex() / FINGERPRINT_FILE).unlink()
+    assert all(torch.equal(train(loader), paid) for _ in range(2))
+    assert (len(notebook.tasks), capsys.readouterr().out.count("Release 0.2.0 submitted")) == (1, 2)
+    assert not torch.equal(train(loader, name="in order"), paid)
+
+
+def test_a_restart_with_other_random_frozen_weights_loads_the_result(notebook: Notebook) -> None:
+    def train(seed: int, is_fresh: bool = True) -> Tensor:
+        torch.manual_seed(seed)
+        model = nn.Sequential(nn.Linear(6, 5).requires_grad_(False), nn.Tanh(), nn.Linear(5, 3))
+        model[0] = model[0] if is_fresh else build()[0].requires_grad_(False)
+        return solvent.train(model, LOSS, optim.Adam(model[2].parameters()), (X, Y), steps=2, **notebook.terms)[
+            0
+        ].weight
+
+    assert torch.equal(train(1), train(2))
+    with pytest.raises(WrongRequest, match="from other initial weights"):
+        train(1, is_fresh=False)
+    assert len(notebook.tasks) == 1

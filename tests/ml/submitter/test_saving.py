@@ -71,3 +71,19 @@ def test_every_machine_gets_the_same_file_of_a_new_a_continued_and_a_fine_tuned_
                 assert list(load_file(path)) == ["embedding.weight"]
             assert list(verify_folder(folder, notebook.site.genesis).weights.omitted) == ["model.table"]
         assert out.read_bytes() == (tmp_path / "elsewhere.safetensors").read_bytes()
+
+
+@pytest.mark.parametrize("notebook", [0], indirect=True)
+def test_a_strangers_file_of_a_plain_model_keeps_the_released_names(notebook: Notebook, tmp_path: Path) -> None:
+    model, x = nn.Linear(1, 8, bias=False), TOKENS[:, None] / 8
+    solvent.train(
+        model, nn.CrossEntropyLoss(), torch.optim.Adam(model.parameters()), (x, TOKENS), steps=2, **notebook.terms
+    )
+    (task,) = notebook.tasks
+    notebook.move_to("elsewhere")
+    fetch_result(notebook.client, task, None, tmp_path / "file")
+    notebook.me.task(task).result().certify(tmp_path / "folder", notebook.site.client)
+    assert [list(load_file(tmp_path / one)) for one in ("file", "folder/model.safetensors")] == [
+        ["model.weight"],
+        ["weight"],
+    ]

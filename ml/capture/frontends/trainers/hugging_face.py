@@ -155,8 +155,10 @@ class TransformersLoop(LibraryLoop):
             dataloader_pin_memory=False, dataloader_persistent_workers=False, _setup_devices=torch.device("cpu"),
         )  # fmt: skip
         changed = [vars(trainer), vars(trainer.model), getattr(trainer.data_collator, "__dict__", None)]
+        loading = trainer.accelerator.dataloader_config
         with (
             PythonState(changed).putting_back(),
+            assigning(loading, data_seed=self.order_seed if loading.data_seed is None else loading.data_seed),
             assigning(trainer.accelerator, native_amp=False, scaler=None, device_placement=False),
             assigning(trainer.accelerator, prepare_model=lambda model, *_, **__: model),
             assigning(trainer, args=arguments, callback_handler=handler, control=TrainerControl()),

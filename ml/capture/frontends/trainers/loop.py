@@ -81,6 +81,8 @@ class LibraryLoop(ABC):
     stops: tuple[int, ...] = ()
     seed = 0
     """The seed of the batches, unless `record` is given one."""
+    order_seed: int | None = None
+    """The seed of a sampler that starts each call with the same order, if that is not ``seed``."""
 
     def __init__(self, model: nn.Module) -> None:
         self.model, self.label = model, type(model).__name__
@@ -151,7 +153,7 @@ class LibraryLoop(ABC):
 
     # -- The dry run --------------------------------------------------------------------------------------------------
 
-    def record(self, seed: int | None = None, **settings: Any) -> TrainingConfig:
+    def record(self, seed: int | None = None, order_seed: int | None = None, **settings: Any) -> TrainingConfig:
         """Observe the loop in a dry run, and return the training that it does. The trainer is left as it was.
 
         :param settings: further fields of `TrainingConfig`.
@@ -159,6 +161,7 @@ class LibraryLoop(ABC):
         :raises DataMalformed: if the batches cannot be stored.
         """
         self.validate()
+        self.order_seed = order_seed
         self.seed, self._seen, self._reads = self.seed if seed is None else seed, _Seen(), set()
         with on_cpu(self.model):
             recording = self._record()

@@ -1,0 +1,58 @@
+"""The samples that release 0.2.0 read from a loader whose batches are now recorded, to recognise its tasks.
+
+It shuffled the samples of any loader. A ``collate_fn`` got each sample together with the longest of all, and padded it.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import Any
+
+import numpy as np
+from torch.utils.data import DataLoader, default_collate
+from torch.utils.data import Dataset as TorchDataset
+
+from solvent.ml.samples.collating import Collated
+from solvent.ml.samples.parts import Array, parts_of
+from solvent.ml.samples.torch_data import unwrap_loader
+
+
+def as_released(*splits: Any) -> list[Any]:
+    """Replace each loader that has a ``collate_fn`` by its padded samples."""
+    has_collate = [isinstance(one, DataLoader) and one.collate_fn is not default_collate for one in splits]
+    parts = {place: unwrap_loader(one) for place, one in enumerate(splits) if has_collate[place]}
+    longest = _find_longest([*parts.values()])
+    return [_Padded(parts[place], longest) if place in parts else one for place, one in enumerate(splits)]
+
+
+class _Padded(TorchDataset[Mapping[str, Array]]):
+    def __init__(self, data: Collated, longest: Sequence[Any]) -> None:
+        self.data, self.longest = data, longest
+        self.others = Counter(_list_rows(parts_of(data.collate(list(longest)))) if longest else ())
+
+    def __len__(self) -> int:
+        return len(self.data)
+
+    def __getitem__(self, row: int) -> Mapping[str, Array]:
+        fields = parts_of(self.data.collate([self.data.samples[row], *self.longest]))
+        rows = _list_rows(fields)
+        own, *_ = Counter(rows) - self.others  # a collate_fn may sort by length
+        return {name: array[rows.index(own)] for name, array in fields.items()}
+
+
+def _list_rows(fields: Mapping[str, Array]) -> list[bytes]:
+    return [b"".join(np.asarray(part).tobytes() for part in row) for row in zip(*fields.values(), strict=True)]
+
+
+def _find_longest(parts: Sequence[Collated]) -> list[Any]:
+    """Return the first longest sample in each dimension of each field; none if all have one shape."""
+    longest, shapes = dict[tuple[str, int], tuple[int, int, int]](), set[tuple[str, tuple[int, ...]]]()
+    for number, row in ((number, row) for number, part in enumerate(parts) for row in range(len(part))):
+        for name, array in parts[number][row].items():
+            shapes.add((name, array.shape))
+            for axis, size in enumerate(array.shape):
+                if size > longest.get((name, axis), (-1,))[0]:
+                    longest[name, axis] = size, number, row
+    places = sorted({one[1:] for one in longest.values()}) if len(shapes) > len({name for name, _ in shapes}) else []
+    return [parts[number].samples[row] for number, row in places]
