@@ -96,13 +96,13 @@ def compare_kernels(card: CardProcess, progress: Progress) -> list[Row]:
 
 def measure_product(card: CardProcess, sizes: Sizes) -> Row:
     """Return a matmul's GFLOPS, and whether its whole result matches the CPU's bit for bit."""
-    row: Row = {"sizes": list(sizes), "solvent_gflops": None, "cublas_gflops": None, "cublas": ""}
+    row: Row = {"sizes": list(sizes), "solvent_gflops": None, "int8_gflops": None, "cublas_gflops": None, "cublas": ""}
     operations = 2 * sizes[0] * sizes[1] * sizes[2]
     try:
         found = card.ask("multiply", sizes, seconds=PRODUCT_SECONDS)
     except CardError as error:
         return {**row, "result": NOT_TRIED if isinstance(error, TimeUp) else FAILED, "error": str(error)}
-    for name in ("solvent", "cublas"):
+    for name in ("solvent", "int8", "cublas"):
         if found[f"{name}_s"]:
             row[f"{name}_gflops"] = operations / found[f"{name}_s"] / 1e9
     return {**row, "cublas": found["cublas"], **_ask(card, "compare_product", sizes, PRODUCT_SECONDS)}
@@ -155,6 +155,7 @@ def _report(figures: Row, keep: Path | None) -> Report:
     remarks = sorted({row["cublas"] for row in figures["products"] if row["cublas"]})
     if figures["products"]:
         remarks.append("Matmuls are in float32 (cuBLAS without TF32). A CPU step uses all cores.")
+        remarks.append("The int8 speed includes the quantization of both operands.")
         remarks.append("PyTorch runs eagerly in float32 without TF32, and only if it was built with CUDA.")
     if counts := figures["counts"]:
         tables += card_counts.build_tables(counts)
@@ -184,9 +185,10 @@ def _products(figures: Row) -> Table:
     for row in figures["products"]:
         ours, theirs = row["solvent_gflops"], row["cublas_gflops"]
         beside = (_figure(theirs), f"{ours / theirs:.2f}" if ours and theirs else "-") if with_cublas else ()
-        rows.append((" x ".join(map(str, row["sizes"])), _figure(ours), *beside, row["result"], describe(row)))
+        speeds = _figure(ours), *beside, _figure(row["int8_gflops"])
+        rows.append((" x ".join(map(str, row["sizes"])), *speeds, row["result"], describe(row)))
     beside = (">cuBLAS GFLOP/s", ">vs cuBLAS") if with_cublas else ()
-    columns = ("rows x columns x inner", ">GFLOP/s", *beside, "bits", "where")
+    columns = ("rows x columns x inner", ">GFLOP/s", *beside, ">int8 GOP/s", "bits", "where")
     return Table("Matmuls on the GPU", columns, tuple(rows))
 
 

@@ -17,6 +17,8 @@ from solvent.runtime.vm.operator_base import Example, example
 from solvent.runtime.vm.operators import OPERATORS
 from solvent.runtime.vm.types import TensorType
 
+SELF_TEST = (*selftest.CASES, *selftest.INT8_CASES)
+
 
 class Case(NamedTuple):
     """One application of a kernel to fixed inputs."""
@@ -38,7 +40,7 @@ def all_cases() -> list[Case]:
     ]
     nodes = [_node(*one, selftest.example_array) for one in examples]
     products = [_node("matmul", one, _ordinary) for one in _products()]
-    fixed = map(_instruction, (*selftest.CASES, *selftest.LATER_CASES))
+    fixed = map(_instruction, (*SELF_TEST, *selftest.LATER_CASES))
     return sorted([*fixed, *nodes, *products], key=lambda case: case.kernel)
 
 
@@ -46,7 +48,7 @@ def _instruction(one: Instruction) -> Case:
     details = {"scalars": one.scalars, "strides": one.strides, "offsets": one.offsets, "code": one.code}
     words = ", ".join(f"{name} {list(value)}" for name, value in details.items() if value)
     return Case(
-        one.op, f"{one.op} of sizes {list(one.sizes)}{words and ', '}{words}", partial(_run, one), one in selftest.CASES
+        one.op, f"{one.op} of sizes {list(one.sizes)}{words and ', '}{words}", partial(_run, one), one in SELF_TEST
     )
 
 

@@ -9,6 +9,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import cache
+from itertools import chain
 from typing import Any
 
 from solvent.bench.kernels.card_assembly import Assembly, DisassemblerError, disassemble
@@ -17,6 +18,7 @@ from solvent.bench.training.architectures import LARGE, Architecture, Gpt, resne
 from solvent.ml.capture.initial import Normal
 from solvent.ml.capture.task import capture_task
 from solvent.ml.exact.backend import Instruction, Placement
+from solvent.ml.exact.cuda import int8, products
 from solvent.ml.exact.cuda.compiler import CudaCompilerError, version
 from solvent.ml.exact.cuda.driver import CudaDevice, declare_driver
 from solvent.ml.exact.cuda.machine import CudaBackend, Layout
@@ -25,10 +27,14 @@ from solvent.ml.exact.cuda.plan import Kernel
 from solvent.ml.exact.instructions import build_instruction
 from solvent.ml.exact.masks import leave_out_masked
 from solvent.ml.exact.placement import place_compactly
+from solvent.ml.training.int8_programs import convert_program
+from solvent.runtime.vm.check import CheckedProgram, check_program
 
 Row = dict[str, Any]
 ARCHITECTURES = (75, 80, 89, 90)
 MIN_RESIDENT_BLOCKS, MIN_FFMA_SHARE, MAX_PER_ADDITION, MIN_BLOCKS = 2, 0.8, 15, 108
+INT8_OPCODES = ["IMMA", "IDP"]
+"""What the default int8 matmul multiplies with (tensor cores), and the one for older GPUs (``dp4a``)."""
 ADDITIONS = (
     Instruction("add", (512 * 768,), (0, 1), (2,), strides=((1,), (1,))),
     Instruction("add", (512, 768), (0, 1), (2,), strides=((768, 1), (0, 1))),
@@ -39,19 +45,24 @@ ADDITIONS = (
 
 @cache
 def list_steps() -> dict[str, Placement]:
-    """Return a training step of each large model. Layers that only repeat the shapes of others are left out."""
+    """Return a training step of each large model, and of GPT-2 in int8. Repeated layers are left out."""
     builders = (lambda: resnet50((2, 2, 2, 2)), lambda: Gpt(50257, 128, 768, 1, 64, True))
-    return {one.name: _place(replace(one, build=build)) for one, build in zip(LARGE, builders, strict=True)}
+    resnet, gpt = (_capture(replace(one, build=build)) for one, build in zip(LARGE, builders, strict=True))
+    programs = resnet, gpt, check_program(convert_program(gpt).program)
+    return dict(zip((LARGE[0].name, LARGE[1].name, f"{LARGE[1].name}, int8"), map(_place, programs), strict=True))
 
 
-def _place(architecture: Architecture) -> Placement:
+def _capture(architecture: Architecture) -> CheckedProgram:
     model = architecture.build()
     initial = {name: Normal(0.0, 0.02) for name, _ in model.named_parameters()}
     task = capture_task(
         model, architecture.loss, architecture.optimizer(model), architecture.data().layout,
         batch_size=architecture.batch, steps=1, initial=initial,
     )  # fmt: skip
-    checked = task.check()[0]
+    return task.check()[0]
+
+
+def _place(checked: CheckedProgram) -> Placement:
     instructions = [build_instruction(checked, node) for node in range(len(checked.program.nodes))]
     return place_compactly(checked, leave_out_masked(checked, instructions))
 
@@ -73,13 +84,16 @@ def count(architectures: Sequence[int] = ARCHITECTURES, progress: Progress = sil
 
 
 def count_code(layouts: Iterable[Layout], architecture: int) -> Row:
-    """Return the worst counts among the kernels of these steps and of ``kernels.cu``."""
-    used = {launch.kernel: launch for layout in layouts for some in layout.launches for launch in some}
+    """Return the worst counts among the kernels of these steps, of ``kernels.cu``, and of both int8 matmuls."""
+    one, tiles = products.Product(1, 1, 1, 1), (products.LARGE, products.SMALL)
+    units = [[int8.plan_matmul(one, tile, unit) for tile in tiles] for unit in ("FASTEST", "DP4A")]
+    used = {launch.kernel: launch for some in chain(units, *(each.launches for each in layouts)) for launch in some}
     tiled = [launch for kernel, launch in used.items() if _is_tiled(kernel)]
-    found = disassemble(Kernel("").source, architecture, with_lines=False)
-    found |= disassemble(join_sources([kernel for kernel in used if kernel.is_map]), architecture, with_lines=False)
-    for launch in tiled:
-        found |= disassemble(launch.kernel.source, architecture, with_lines="matmul" in launch.kernel.name)
+    found = disassemble(join_sources([kernel for kernel in used if kernel.is_map]), architecture, with_lines=False)
+    for text in dict.fromkeys(kernel.source for kernel in (Kernel(""), *used) if not kernel.is_map):
+        found |= disassemble(text, architecture, with_lines="solvent_matmul" in text)
+    opcodes = [{line.opcode for launch in some for line in found[launch.kernel.name].lines} for some in units]
+    in_float32 = [kernel for name, kernel in found.items() if kernel.lines and "int8" not in name]
     adding = [plan_map(one, (0, 0, 0)).kernel for one in ADDITIONS]
     additions: Iterable[Assembly] = disassemble(join_sources(adding), architecture).values()
     return {
@@ -88,8 +102,9 @@ def count_code(layouts: Iterable[Layout], architecture: int) -> Row:
         "spilling": sorted(name for name, kernel in found.items() if kernel.local_bytes),
         "registers": max(found[launch.kernel.name].registers for launch in tiled),
         "resident_blocks": min(found[launch.kernel.name].count_resident_blocks(launch.threads) for launch in tiled),
-        "ffma_share": min(kernel.compute_ffma_share() for kernel in found.values() if kernel.lines),
+        "ffma_share": min(kernel.compute_ffma_share() for kernel in in_float32),
         "per_addition": max(kernel.count_instructions() for kernel in additions) / 4,
+        "int8_opcodes": ["+".join(sorted(some.intersection(INT8_OPCODES))) for some in opcodes],
     }
 
 
@@ -100,7 +115,7 @@ def count_launches(placement: Placement) -> Row:
     device = _CountingDevice()
     machine = CudaBackend(device).open(placement, ())
     device.calls.clear()
-    machine.run(0, len(placement.schedule), 0)
+    machine.run(placement.setup, len(placement.schedule), 0)
     return {
         "matmuls": len(matmuls),
         "fewest_blocks": min(map(min, matmuls)),
@@ -134,6 +149,7 @@ def _missed(code: Sequence[Row], steps: Sequence[Row]) -> Iterator[str]:
             f"{row['resident_blocks']} blocks per SM": row["resident_blocks"] >= MIN_RESIDENT_BLOCKS,
             f"{row['ffma_share']:.1%} FFMA": row["ffma_share"] >= MIN_FFMA_SHARE,
             f"{row['per_addition']} instructions per addition": row["per_addition"] <= MAX_PER_ADDITION,
+            f"int8 matmuls of {row['int8_opcodes']}": row["int8_opcodes"] == INT8_OPCODES,
         }
         yield from (f"sm_{row['architecture']} has {words}" for words, is_met in targets.items() if not is_met)
     for row in steps:
@@ -151,18 +167,18 @@ def build_tables(counts: Row) -> list[Table]:
         (
             f"sm_{row['architecture']}", f"{row['kernels']}", f"{len(row['spilling'])}", f"{row['registers']}",
             f"{row['resident_blocks']}", f"{row['ffma_share']:.1%}", f"{row['per_addition']:.1f}",
+            ", ".join(row["int8_opcodes"]),
         )
         for row in counts["code"]
     ]  # fmt: skip
-    code.append(
-        ("target", "", "0", "", f">= {MIN_RESIDENT_BLOCKS}", f">= {MIN_FFMA_SHARE:.0%}", f"<= {MAX_PER_ADDITION}")
-    )
+    limits = f">= {MIN_RESIDENT_BLOCKS}", f">= {MIN_FFMA_SHARE:.0%}", f"<= {MAX_PER_ADDITION}"
+    code.append(("target", "", "0", "", *limits, ", ".join(INT8_OPCODES)))
     names = ("model", "matmuls", "fewest_blocks", "step_kernels", "graph_launches", "other_launches")
     steps = [tuple(f"{row[name]}" for name in names) for row in counts["steps"]]
     steps.append(("target", "", f">= {MIN_BLOCKS}", "", "1", "0"))
     of_code = (">kernels", ">with spills", ">matmul registers", ">blocks per SM", ">inner loop FFMA", ">per addition")
     of_steps = (">matmuls, convolutions", ">fewest blocks", ">kernels", ">graph launches", ">other launches")
     return [
-        Table("Counts in the machine code", (counts["compiler"], *of_code), tuple(code)),
+        Table("Counts in the machine code", (counts["compiler"], *of_code, "int8"), tuple(code)),
         Table("Launches of a training step", ("model, without repeated layers", *of_steps), tuple(steps)),
     ]

@@ -29,6 +29,7 @@ from solvent.ml.exact.cuda.plan import Kernel
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.executor import Executor
 from solvent.runtime.errors import SolventError
+from solvent.runtime.vm.operators_int8 import WORD, list_packed_types
 from solvent.runtime.vm.types import TensorType
 
 Sizes = tuple[int, int, int]
@@ -71,7 +72,7 @@ class CardWorker:
         return first_difference(numbered(compute(self.card)), numbered(compute(self.processor)))
 
     def multiply(self, sizes: Sizes) -> dict[str, Any]:
-        """Return the seconds of a matmul with Solvent's kernel and with cuBLAS, on the same memory."""
+        """Return the seconds of a matmul with Solvent's kernel, in int8 and with cuBLAS, on the same memory."""
         machine = _open_product(self.card, sizes)
         assert isinstance(machine, CudaMachine)
         result = machine.addresses[2]
@@ -79,7 +80,8 @@ class CardWorker:
         def wait() -> None:
             self.device.download(result, memoryview(bytearray(4)))
 
-        found: dict[str, Any] = {"solvent_s": _seconds(lambda: machine.run(0, 1, 0), wait), "cublas_s": None}
+        found: dict[str, Any] = {"int8_s": _seconds(lambda: machine.run(1, 4, 0), wait), "cublas_s": None}
+        found["solvent_s"] = _seconds(lambda: machine.run(0, 1, 0), wait)
         ours = machine.read(2)
         try:
             cublas = self.cublas
@@ -90,12 +92,12 @@ class CardWorker:
         return {**found, "cublas": "" if apart < 1e-3 else f"the result differs from that of cuBLAS by {apart:.1e}"}
 
     def compare_product(self, sizes: Sizes) -> dict[str, Any] | None:
-        """Return where the GPU's bits of a whole matmul first differ from the CPU's."""
+        """Return where the GPU's bits of a whole matmul, in float32 and in int8, first differ from the CPU's."""
         results = []
         for backend in (self.card, self.processor):
             machine = _open_product(backend, sizes)
-            machine.run(0, 1, 0)
-            results.append(numbered([machine.read(2)]))
+            machine.run(0, 4, 0)
+            results.append({"float32": machine.read(2), "int8": machine.read(3)})
         return first_difference(*results)
 
     def train(self, model: str) -> dict[str, Any]:
@@ -128,10 +130,18 @@ def _time_pytorch(model: str) -> float | None:
 
 
 def _open_product(backend: Backend, sizes: Sizes) -> Any:
+    """Open a machine whose first instruction multiplies values 0 and 1 into 2. The others do it in int8, into 3."""
     rows, columns, inner = sizes
-    types = [TensorType("f32", shape) for shape in ((rows, inner), (inner, columns), (rows, columns))]
-    instruction = Instruction("matmul", sizes, (0, 1), (2,), (0, 0), work=rows * columns * inner // 50)
-    placement = Placement([], schedule=[instruction])
+    types = [TensorType("f32", shape) for shape in ((rows, inner), (inner, columns), (rows, columns), (rows, columns))]
+    types += [*list_packed_types(rows, inner), *list_packed_types(columns, inner)]
+    work = rows * columns * inner // 50
+    schedule = [
+        Instruction("matmul", sizes, (0, 1), (2,), (0, 0), work=work),
+        Instruction("quantize_int8", (rows, inner), (0,), (4, 5), (0,)),
+        Instruction("quantize_int8", (columns, inner), (1,), (6, 7), (1,)),
+        Instruction("matmul_int8", (rows, columns, types[5].shape[1] * WORD), (4, 5, 6, 7), (3,), work=work),
+    ]
+    placement = Placement([], schedule=schedule)
     placement.offset = [placement.extend(kind.bytes) for kind in types]
     machine = backend.open(placement, types)
     for value in (0, 1):

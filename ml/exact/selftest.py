@@ -245,6 +245,7 @@ def check(backend: Backend) -> None:
     if backend.name in _passed:
         return
     check_digest(backend, CASES, DIGEST)
+    check_digest(backend, INT8_CASES, INT8_DIGEST)
     check_examples(backend)
     _passed.add(backend.name)
 

@@ -58,7 +58,7 @@ def test_faults_of_a_card_are_told_kernel_by_kernel_and_kept(
     assert any(line.startswith("pad: pad of sizes") for line in lines)
     (product,) = report.figures["products"]
     assert product["result"] == card.SAME
-    assert product["solvent_gflops"] > 0
+    assert min(product["solvent_gflops"], product["int8_gflops"]) > 0
     assert {table.title for table in report.tables} == {
         "Bit-exactness of the GPU against the CPU",
         "Matmuls on the GPU",
@@ -78,6 +78,7 @@ def test_a_product_is_measured_beside_cublas(gpu: StandIn, tmp_path: Path, monke
     found = worker.multiply((7, 20, 33))
     assert found.pop("solvent_s") > 0
     assert found.pop("cublas_s") > 0
+    assert found.pop("int8_s") > 0
     assert found == {"cublas": ""}
     del worker.cublas
     monkeypatch.setattr(cublas, "find_libraries", lambda name: ["libnothing.so"])

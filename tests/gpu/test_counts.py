@@ -18,7 +18,8 @@ from solvent.ml.exact.cuda.plan import Kernel
 
 def list_sources() -> list[str]:
     """Return the sources that the self-test compiles."""
-    kernels = Layout(Placement([0] * len(selftest.buffers()), schedule=list(selftest.CASES))).list_kernels()
+    cases = [*selftest.CASES, *selftest.INT8_CASES]
+    kernels = Layout(Placement([0] * len(selftest.buffers()), schedule=cases)).list_kernels()
     others = {kernel.source for kernel in kernels if not kernel.is_map}
     return [join_sources([kernel for kernel in kernels if kernel.is_map]), *sorted(others)]
 
@@ -57,6 +58,7 @@ def test_the_machine_code_meets_its_targets(architecture: int) -> None:
     assert found["resident_blocks"] >= 2
     assert found["ffma_share"] >= 0.8
     assert found["per_addition"] <= 15
+    assert found["int8_opcodes"] == ["IMMA", "IDP"]
 
 
 def test_local_memory_is_noticed() -> None:

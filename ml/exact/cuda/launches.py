@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from math import prod
 
 from solvent.ml.exact.backend import Instruction
-from solvent.ml.exact.cuda import maps, products
+from solvent.ml.exact.cuda import int8, maps, products
 from solvent.ml.exact.cuda.plan import THREADS, Kernel, Launch, ceil_div, split_sums
 from solvent.ml.exact.instructions import ELEMENT_OPERATORS
 from solvent.runtime.vm.operators_map import MAX_OUTPUTS
@@ -29,6 +29,8 @@ def launches(instruction: Instruction, offsets: Sequence[int]) -> tuple[Launch, 
         return (maps.plan_map(instruction, starts),)
     if op in products.OPERATORS:
         return products.plan_product(instruction, starts)
+    if op in int8.OPERATORS:
+        return (int8.plan_int8(instruction, starts),)
     if op == "col_sum":
         return split_sums(_launch(op, sizes[1]), *sizes)
     if op == "scatter_rows":
@@ -52,7 +54,8 @@ def kernels() -> list[str]:
 
 def operators() -> set[str]:
     """Every operator that has a kernel."""
-    return {*maps.OPERATORS, *products.OPERATORS, *_THREADS, *_ROWS, *ELEMENT_OPERATORS, "col_sum", "scatter_rows"}
+    on_demand = (*maps.OPERATORS, *products.OPERATORS, *int8.OPERATORS)
+    return {*on_demand, *_THREADS, *_ROWS, *ELEMENT_OPERATORS, "col_sum", "scatter_rows"}
 
 
 def _launch(name: str, threads: int) -> Launch:

@@ -13,7 +13,7 @@ from solvent.ml.exact.instructions import KERNELS
 
 
 def test_every_operator_has_a_kernel() -> None:
-    assert launches.operators() | {"quantize_int8", "matmul_int8"} == set(KERNELS)
+    assert launches.operators() == set(KERNELS)
 
 
 def test_a_machine_without_a_card_says_so(monkeypatch: pytest.MonkeyPatch) -> None:
