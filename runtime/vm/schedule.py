@@ -31,7 +31,7 @@ ALIGNMENT = 64
 """The alignment of every buffer in bytes, for the widest vectors and a cache line."""
 BLOCK_ELEMENTS = 1 << 22
 """A block is as many rows of one matrix as fit into this: a multiple of 256, and at least 256."""
-KEPT_BYTES = 1 << 29
+KEPT_BYTES = 1 << 30
 """Activations are recomputed only if the backward pass reads more than this."""
 LARGE_STEP_BYTES = 1 << 31
 """A step whose values have more bytes than this together follows its schedule by default."""
