@@ -7,6 +7,7 @@ import os
 import pickle
 import subprocess
 import sys
+from pathlib import Path
 
 import numpy as np
 import pytest
@@ -126,10 +127,11 @@ def test_without_a_visible_gpu_the_error_names_the_variable(gpu: StandIn, monkey
         open_backend("cuda")
 
 
-def test_another_process_finds_the_driver_by_its_name(gpu: StandIn) -> None:
+def test_another_process_finds_the_driver_by_its_name_and_compiles(gpu: StandIn, tmp_path: Path) -> None:
     gpu.controls.gpus = 3
-    code = "from solvent.ml.exact.cuda.driver import count_gpus; exit(count_gpus())"
-    assert subprocess.run([sys.executable, "-c", code], env=os.environ | gpu.environment(), check=False).returncode == 3
+    code = "from solvent.ml.exact.cuda.driver import *; CudaDevice().load('// empty'); exit(count_gpus())"
+    environment = os.environ | gpu.environment() | {"XDG_CACHE_HOME": str(tmp_path)}
+    assert subprocess.run([sys.executable, "-c", code], env=environment, check=False).returncode == 3
 
 
 def test_what_the_driver_reports_is_an_error_in_words(backend: CudaBackend) -> None:

@@ -131,6 +131,9 @@ CUresult cuInit(unsigned) {
     return CUDA_SUCCESS;
 }
 
+// NVRTC asks any libcuda.so.1 for this, and crashes if it is not there.
+CUresult cuGetExportTable(const void **, const CUuuid *) { return CUDA_ERROR_NOT_SUPPORTED; }
+
 CUresult cuDriverGetVersion(int *version) { return guarded([&] { *version = controls->version; }); }
 CUresult cuDeviceGetCount(int *count) { return guarded([&] { *count = visible.size(); }); }
 CUresult cuDeviceGetName(char *name, int size, CUdevice) { return guarded([&] { strncpy(name, "Stand-in", size); }); }
