@@ -103,7 +103,7 @@ def measure_errors(task: CapturedTask, training: Trainable, batch: Batch, halves
         for probe in probes:
             names = [entry.name for entry in probe.state]
             probing = replace(task, train=probe, scalars=scalars)
-            run_program(probing, training, [(0, batch, True)], halves, names, states.append)
+            run_program(probing, training, [(0, batch, True)], halves, names, (), states.append)
             advance(len(states))
     errors = _compare(*states)
     # A loss near 0 has no meaningful relative error.
