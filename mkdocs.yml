@@ -56,6 +56,7 @@ nav:
   - How-to guides:
       - Train:
           - docs/hugging-face.md
+          - docs/int8.md
           - docs/continuing.md
           - docs/workloads.md
           - docs/tolerance.md
