@@ -24,7 +24,7 @@ BATCH_SIZE, TOKENS = 8, 128
 SCRIPT = (sys.executable, "-m", "solvent.bench.training.smollm")
 ALL = "all roles"
 ONE_THREAD = {"OMP_NUM_THREADS": "1", "MKL_NUM_THREADS": "1", "OPENBLAS_NUM_THREADS": "1"}
-"""As the workers have by default. Threads that spin while they wait would add to PyTorch's CPU time."""
+"""Threads that spin while they wait would add to PyTorch's CPU time."""
 
 
 def run(quick: bool, progress: Progress, lengths: Sequence[int] = (), model: str = MODEL) -> Report:
@@ -51,7 +51,7 @@ def measure(case: Case, model: str, steps: int) -> dict[str, Any]:
     case.environment |= {"SOLVENT_URL": case.url, "SOLVENT_DRAFT_RUNTIME": "1", ALLOWED_VARIABLE: prefix}
     theirs, their_seconds = run_script(PYTORCH, "pytorch")
     case.progress(f"  {case.usage[PYTORCH].cpu_seconds:,.0f} CPU seconds")
-    with case.developing():
+    with case.developing("--threads", "1"):
         ours, seconds = run_script(SUBMITTER, "solvent")
     roles = {role: usage._asdict() for role, usage in case.usage.items()}
     network = [usage for role, usage in case.usage.items() if role != PYTORCH]

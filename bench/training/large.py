@@ -49,7 +49,7 @@ def run(
             Case(Path(scratch), progress, HF_HUB_OFFLINE="1").execute("writer", (*LLAMA, "write", model, weights))
             for tokens in lengths or (LENGTHS[:1] if quick else LENGTHS):
                 progress(f"{model}, {steps} steps of {tokens:,} tokens")
-                case = Case(Path(scratch) / str(tokens), progress, HF_HUB_OFFLINE="1")
+                case = Case(Path(scratch) / str(tokens), progress, HF_HUB_OFFLINE="1", SOLVENT_KEEP_ACTIVATIONS="0")
                 case.folder.mkdir()
                 if not cheat:
                     case.execute(PYTORCH, (*LLAMA, "train", model, weights, str(tokens), str(steps)))

@@ -92,11 +92,11 @@ class Case:
                 time.sleep(0.5)
 
     @contextmanager
-    def developing(self) -> Iterator[None]:
-        """Run a development chain with its workers, and record their usage at the end."""
+    def developing(self, *options: str) -> Iterator[None]:
+        """Run ``solvent dev --workers`` with these options, and record their usage at the end."""
         with Family(self.folder) as family:
             inside = ("env", *(f"{name}={value}" for name, value in self.environment.items()))
-            node = family.start(NODE, *self.node, "--workers", inside=inside).process.pid
+            node = family.start(NODE, *self.node, "--workers", *options, inside=inside).process.pid
             self.await_workers(family)
             yield
             commands = list_children(node)

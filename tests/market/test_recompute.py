@@ -30,6 +30,11 @@ from tests.ml.workers import test_under_attack as shipped
 RECOMPUTE = tasks.Options(recompute=True)
 
 
+@pytest.fixture(autouse=True)
+def recomputing(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv(KEEP_VARIABLE, "0")
+
+
 def test_only_workers_of_version_4_are_drawn() -> None:
     market = Market(solvers=2, verifiers=4)
     plain = market.submission()
@@ -69,9 +74,14 @@ def test_the_footprint_is_a_little_more_than_a_dispute_allocates() -> None:
     assert peak <= tasks.compute_footprint(SPEC, [program], recompute=True).memory <= 1.3 * peak
 
 
-def test_a_worker_keeps_activations_on_request_if_they_fit(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_worker_keeps_activations_that_fit_into_a_quarter_of_its_memory_or_as_it_is_told(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
     program, need = check_program(of_activations()), Need(1 << 28, 0)
     assert choose_schedule(program, need, 1 << 40) == (require_schedule(program), need)
+    monkeypatch.delenv(KEEP_VARIABLE)
+    least = 4 * choose_schedule(program, need, 1 << 40)[1].memory
+    assert [choose_schedule(program, need, limit)[1] == need for limit in (least - 4, least)] == [True, False]
     monkeypatch.setenv(KEEP_VARIABLE, "1")
     keeping, more = choose_schedule(program, need, 1 << 40)
     assert (keeping.gas, more.memory - need.memory) == (program.gas, keeping.size - require_schedule(program).size)

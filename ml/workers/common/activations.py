@@ -10,15 +10,18 @@ from solvent.runtime.vm.check import CheckedProgram
 from solvent.runtime.vm.schedule import Schedule, compute_schedule, require_schedule
 
 KEEP_VARIABLE = "SOLVENT_KEEP_ACTIVATIONS"
+SHARE = 0.25
+"""One task's share of a worker with the default capacity."""
 
 
 def choose_schedule(program: CheckedProgram, need: Need, limit: int) -> tuple[Schedule, Need]:
-    """Return the schedule to train with, and the task's need with it. Activations are kept only if `KEEP_VARIABLE` is 1
-    and they fit into the memory ``limit``, since the worker then has less room for other tasks."""
-    assumed = require_schedule(program)
-    keeping = (
-        compute_schedule(program, kept_bytes=program.value_bytes) if os.environ.get(KEEP_VARIABLE) == "1" else None
+    """Return the schedule to train with, and the task's need with it. Activations are kept if the task then fits into
+    `SHARE` of the memory ``limit``, which leaves room for other tasks. `KEEP_VARIABLE` may allow all of it, or none."""
+    assumed, limit = (
+        require_schedule(program),
+        {"1": limit, "0": 0}.get(os.environ.get(KEEP_VARIABLE, ""), int(SHARE * limit)),
     )
+    keeping = compute_schedule(program, kept_bytes=program.value_bytes) if need.memory <= limit else None
     if keeping is None or (memory := need.memory + max(keeping.size - assumed.size, 0)) > limit:
         return assumed, need
     return keeping, replace(need, memory=memory)
