@@ -117,9 +117,9 @@ def finetune(quick: bool, as_json: bool, **options: Any) -> None:
     help="Keep each result in this JSON file, and resume after those that it has.",
 )  # fmt: skip
 def int8(quick: bool, as_json: bool, **options: Any) -> None:
-    """Train a GPT, a ViT and two pretrained models in int8, bfloat16 and float32, and compare held-out losses.
+    """Train a GPT, a ViT and a Llama with LoRA in int8, bfloat16 and float32, and compare held-out losses.
 
-    It needs the huggingface extra, downloads 620 MB, and takes about 45 minutes on one core.
+    It needs the huggingface extra, downloads 620 MB, and takes about 40 minutes on one core.
     """
     measure("training.int8", quick, as_json, is_long=True, **options)
 

@@ -109,7 +109,6 @@ WORKLOADS = (
     Workload("GPT from scratch", build_gpt, partial(load_text, "", 128), 500, 4, 2e-3),
     Workload("ViT from scratch", build_vit, load_digits, 400, 32, 1e-3),
     Workload("SmolLM2-135M with LoRA", build_lora, partial(load_text, LLAMA, 16), 30, 2, 1e-3),
-    Workload("DistilGPT-2, all weights", partial(load_pretrained, GPT2), partial(load_text, GPT2, 16), 20, 2, 1e-4),
 )
 
 
