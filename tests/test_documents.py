@@ -74,7 +74,7 @@ def test_the_readme_leads_to_every_page() -> None:
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
 PACKAGES = ("chain", "cli", "ml", "node", "p2p", "rpc", "runtime", "solvent")
 SOURCES = (*PACKAGES, "bench", "deploy", "examples", "tests")
-C_MACROS = {"SOLVENT_SOURCES"}
+NOT_VARIABLES = {"SOLVENT_SOURCES", "SOLVENT_MATMUL"}  # a C macro, and a setting of task files
 SUFFIXES = {".c", ".cu", ".cuh", ".h", ".html", ".js", ".py", ".sh"}
 
 
@@ -142,7 +142,7 @@ def test_every_environment_variable_is_documented() -> None:
     sources = [ROOT / "setup.py", *(path for folder in PACKAGES for path in (ROOT / folder).rglob("*.py"))]
     used = {name for path in sources for name in re.findall(r'"((?:SOLVENT|XDG)_[A-Z_]+)"', path.read_text("utf-8"))}
     text = (ROOT / "docs" / "environment.md").read_text(encoding="utf-8")
-    assert set(re.findall(r"`((?:SOLVENT|XDG)_[A-Z_]+)`", text)) == used - C_MACROS
+    assert set(re.findall(r"`((?:SOLVENT|XDG)_[A-Z_]+)`", text)) == used - NOT_VARIABLES
 
 
 def test_every_target_in_the_pages_exists() -> None:
