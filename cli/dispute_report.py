@@ -17,6 +17,8 @@ from solvent.runtime.dispute.records import Evidence, Verdict
 from solvent.runtime.pallets import disputes, proofs
 from solvent.runtime.pallets.disputes import Dispute, LoggedMove
 from solvent.runtime.pallets.tasks import Payment
+from solvent.runtime.vm.opcodes import Opcode
+from solvent.runtime.vm.types import Kind
 
 Names = Mapping[bytes, str]
 """Account to a name that people know it by, where it has one."""
@@ -143,13 +145,24 @@ def leaf_document(evidence: Evidence) -> dict[str, Any]:
 # --- for people
 
 
-def as_float(bits: str) -> str:
-    """An f32 bit pattern in hexadecimal as a number, where it is one."""
+FORMATS = {Kind.F32: "<f", Kind.F64: "<d", Kind.I32: "<i", Kind.U32: "<I"}
+
+
+def as_number(bits: str, opcode: str = "", place: int | None = None) -> str:
+    """Return the number behind the hexadecimal bits of an opcode's operand at ``place``, or of its result. Bits of an
+    unknown kind are read as f32."""
+    kind = Kind.F32
+    if opcode in Opcode.__members__ and (sources := Opcode[opcode].operation.sources):
+        kind = Opcode[opcode].operation.result if place is None else sources[min(place, len(sources) - 1)]
+    form = "<b3x" if kind == Kind.U32 and opcode.endswith("_I8") else FORMATS[kind]
     try:
-        (number,) = struct.unpack("<f", struct.pack("<I", int(bits, 16)))
-    except (ValueError, struct.error):
+        (number,) = struct.unpack(form, int(bits, 16).to_bytes(struct.calcsize(form), "little"))
+    except (ValueError, OverflowError):
         return ""
-    return f"{number:.9g}"
+    return f"{number:.{17 if kind == Kind.F64 else 9}g}" if isinstance(number, float) else str(number)
+
+
+as_float = as_number  # the released name
 
 
 def print_moves(console: Console, record: DisputeRecord, names: Names) -> None:
@@ -170,12 +183,15 @@ def print_leaf(console: Console, evidence: Evidence, names: tuple[str, str]) -> 
     """Print a dispute's final scalar operation. ``names`` are (defender, challenger)."""
     what = f"step {evidence.step}, value {evidence.value} ({evidence.operator}), element {evidence.element}"
     lines = [f"{what}, operation {evidence.operation}:", f"  {evidence.opcode}"]
-    lines += [f"    {'operand':<18} {bits}  {as_float(bits)}" for bits in evidence.operands]
+    for place, bits in enumerate(evidence.operands):
+        lines.append(f"    {'operand':<18} {bits}  {as_number(bits, evidence.opcode, place)}")
+    is_of_operand = evidence.operand and evidence.claimed in evidence.operands  # and not of the result
+    at = evidence.operands.index(evidence.claimed) if is_of_operand else None
     for style, who, bits in (
         ("red", f"{names[0]} claims", evidence.claimed),
         ("green", "the chain computes", evidence.computed),
     ):
-        lines.append(f"    [{style}]{who:<18} {bits}  {as_float(bits)}[/{style}]")
+        lines.append(f"    [{style}]{who:<18} {bits}  {as_number(bits, evidence.opcode, at)}[/{style}]")
     which = "in dispute" if evidence.claimed == evidence.computed else "that differs"
     title = f"{len(evidence.log)} scalar operations executed by the chain; the one {which}"
     console.print(Panel("\n".join(lines), title=title, title_align="left", expand=False))

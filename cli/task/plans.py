@@ -21,9 +21,11 @@ from solvent.ml.submitter.plan import Parts, Rule, Single
 from solvent.ml.submitter.private import Chosen, describe_readers, find_chosen, find_lacking, stays_at_home
 from solvent.ml.submitter.run import Run
 from solvent.ml.submitter.terms import Offer, most_of
+from solvent.ml.training.int8_programs import uses_int8
 from solvent.ml.workloads.sweep import Sweep
 from solvent.runtime.errors import SolventError
 from solvent.runtime.pallets.tasks import describe_assurance
+from solvent.runtime.pallets.tasks.programs import check_bytes
 
 if TYPE_CHECKING:
     from solvent.ml.workloads.course import Course
@@ -38,7 +40,8 @@ def _course_of(run: Run) -> Course | None:
 def show_readers(run: Run) -> Chosen | None:
     """Print who can read a run's tasks, and return its allowlist if it is private."""
     chosen, bundle = find_chosen(run.client, run.request.readers, run.journal.account), run.builder.bundle
-    note = bundle.comparison_note if (is_local := stays_at_home(bundle)) else ""
+    is_local = stays_at_home(bundle)
+    note = bundle.comparison_note if is_local or uses_int8(check_bytes(bundle.record.train)) else ""
     for line in (find_lacking(run.client, chosen, run.request.verifiers), note, describe_readers(chosen, is_local)):
         if line:
             say(escape(line))

@@ -14,6 +14,7 @@ from solvent.ml import training
 from solvent.ml.submitter.continuing import drawn_anew
 from solvent.ml.submitter.private import Chosen, describe_readers, stays_at_home
 from solvent.ml.submitter.terms import Offer, paid_for
+from solvent.ml.training.int8_programs import uses_int8
 from solvent.runtime.crypto import to_ss58
 from solvent.runtime.market_parameters import PARTS
 from solvent.runtime.pallets import system
@@ -121,6 +122,8 @@ def show_estimate(offer: Offer, chosen: Chosen | None, lacking: str) -> None:
     if part := describe_part(bundle, spec):
         say(escape(part))
     say_compiled(bundle.compared_steps, bundle.comparison_note, None if offer.options.base_url else _uploaded(offer))
+    if spec.base and uses_int8(check_bytes(bundle.record.train)):
+        say("The error of int8 was checked with the file's own weights, not with those that this task starts from.")
     if needs.base_model:
         say(escape(needs.base_model))
     if needs.rules > system.FIRST_RULES:

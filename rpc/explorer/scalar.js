@@ -3,7 +3,7 @@
 import { h } from "./dom.js";
 import * as f from "./format.js";
 
-const WIDTHS = { f32: 32, f64: 64, i32: 32, u32: 32 };
+const WIDTHS = { f32: 32, f64: 64, i32: 32, u32: 32, i8: 32 };
 const FIELDS = { f32: [1, 9, 32], f64: [1, 12, 64] };
 
 const isHex = (bits) => typeof bits === "string" && /^0x[0-9a-f]{1,16}$/i.test(bits);
@@ -15,6 +15,7 @@ export function decimalOf(bits, kind) {
   view.setBigUint64(0, BigInt(bits));
   if (kind === "f64") return number(view.getFloat64(0), 17);
   if (kind === "f32") return number(view.getFloat32(4), 9);
+  if (kind === "i8") return String(view.getInt8(7));
   return String(kind === "i32" ? view.getInt32(4) : view.getUint32(4));
 }
 
@@ -31,8 +32,9 @@ function number(value, digits) {
 /** What an opcode reads at each place and what it gives: FMA_F32 -> f32; F64_TO_F32 -> f64 to f32. */
 export function kindsOf(opcode) {
   const name = String(opcode).toUpperCase();
-  const conversion = /^([FIU]\d\d)_TO_([FIU]\d\d)$/.exec(name);
+  const conversion = /^([FIU]\d\d)_TO_([FIU]\d+)$/.exec(name);
   if (conversion) return { source: () => conversion[1].toLowerCase(), result: conversion[2].toLowerCase() };
+  if (name === "MULTIPLY_ADD_I8") return { source: (place) => (place < 2 ? "i8" : "i32"), result: "i32" };
   if (name === "PHILOX") return { source: () => "u32", result: "u32" };
   const kind = /_([FIU]\d\d)$/.exec(name)?.[1].toLowerCase() ?? null;
   if (/^(EQUAL|LESS|LESS_EQUAL)_/.test(name)) return { source: () => kind, result: "i32" };
@@ -46,6 +48,8 @@ const INFIX = {
   MUL: "{0} × {1}",
   DIV: "{0} ÷ {1}",
   FMA: "{0} × {1} + {2}",
+  MULTIPLY_ADD_I8: "{0} × {1} + {2}",
+  F32_TO_I8: "i8 {0}",
   SQRT: "√ {0}",
   EXP: "exp {0}",
   LOG: "log {0}",

@@ -56,21 +56,22 @@ REPEATED = (
 
 def arrange(
     recording: Recording, model: nn.Module, loss: BatchLoss, optimizer: torch.optim.Optimizer, *, may_pack: bool = True,
-    held_out: Sequence[Fields] = (),
+    held_out: Sequence[Fields] = (), int8: bool = False,
 ) -> Arrangement:  # fmt: skip
     """Return the cheapest steps that train as a recording does. The user's objects are not changed.
 
-    ``held_out`` batches must fit the shape too. Raises `DataMalformed` if the batches cannot have one shape.
+    ``held_out`` batches must fit the shape too. ``int8`` matmuls favour longer steps. Raises `DataMalformed` if
+    the batches cannot have one shape.
     """
     batches = [one.fields for one in recording.batches]
     _require_rows(batches)
     shapes = find_shapes([*batches, *held_out])
     may_weigh = not optimizer._optimizer_step_pre_hooks and not optimizer._optimizer_step_post_hooks
-    may_pack = may_pack and may_weigh and plan_packing(recording.updates, model, is_sum=True) is not None
+    may_pack = may_pack and may_weigh and plan_packing(recording.updates, model, is_sum=True, int8=int8) is not None
     is_alike = not shapes and len(set(map(count_rows, batches))) == 1
     checking = probing(recording, model, loss, optimizer) if may_pack or not is_alike else nullcontext()
     with stage("arranging the batches"), checking as probe:
-        packing = choose_packing(recording.updates, probe) if may_pack and probe else None
+        packing = choose_packing(recording.updates, probe, int8) if may_pack and probe else None
         if packing is not None:
             return _note_outliers(_pack(recording, packing, held_out), model)
         return _note_outliers(pad(recording, shapes, probe, may_weigh), model)

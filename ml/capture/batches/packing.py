@@ -20,6 +20,7 @@ from solvent.ml.capture.batches.arrangement import Fields, Step, count_elements,
 from solvent.ml.capture.batches.padding import IGNORED
 from solvent.ml.capture.batches.probe import BatchLoss, Probe, agree
 from solvent.ml.samples.recording import MicroBatch, Update
+from solvent.runtime.vm.operators_int8 import PRODUCT_GAS, QUANTIZE_GAS
 
 TOKENS, LABELS, MASK, POSITIONS = "input_ids", "labels", "attention_mask", "position_ids"
 STRETCHES = (1, 1.125, 1.25, 1.5, 2, 3, 4)
@@ -28,6 +29,8 @@ ESTIMATED = 200
 """About how many updates are packed to choose the length."""
 STEP_TOKENS = 8
 """What a step costs beside its tokens, in tokens: mostly the optimizer."""
+INT8_STEP_TOKENS = STEP_TOKENS + QUANTIZE_GAS * PRODUCT_GAS[1] // PRODUCT_GAS[0]
+"""The same with int8 matmuls, where each step also pays for quantizing the weights."""
 WORTHWHILE = 0.9
 """The largest cost of packed rows, relative to padded batches, at which they are used."""
 
@@ -126,22 +129,22 @@ def _find_config(model: nn.Module) -> Any:
     return next((layer.config for layer in model.modules() if hasattr(layer, "config")), None)
 
 
-def build_cost(model: nn.Module) -> Callable[[int, int], float]:
+def build_cost(model: nn.Module, int8: bool = False) -> Callable[[int, int], float]:
     """Return an estimate of a step's cost, in tokens, from its rows and their length."""
     config = _find_config(model)
     widths = getattr(config, "hidden_size", 1) * getattr(config, "num_hidden_layers", 1)
     even = sum(one.numel() for one in model.parameters()) / (3 * widths)  # the length at which attention costs half
-    return lambda rows, length: STEP_TOKENS + rows * length * (1 + length / even)
+    return lambda rows, length: (INT8_STEP_TOKENS if int8 else STEP_TOKENS) + rows * length * (1 + length / even)
 
 
-def plan_packing(updates: Sequence[Update], model: nn.Module, is_sum: bool) -> Packing | None:
+def plan_packing(updates: Sequence[Update], model: nn.Module, is_sum: bool, int8: bool = False) -> Packing | None:
     """Return the cheapest packing, if the batches are a causal language model's and it costs less than padding."""
     batches = [batch.fields for update in updates for batch in update.batches]
     is_causal = any(getattr(layer, "is_causal", None) is True for layer in model.modules())
     if not is_causal or not all(map(_is_packable, batches)):
         return None
     longest = max((span.length for fields in batches for span in list_spans(fields)), default=0)
-    cost = build_cost(model)
+    cost = build_cost(model, int8)
     most = max(longest, getattr(_find_config(model), "max_position_embeddings", None) or longest)
     some = updates[:: len(updates) // ESTIMATED + 1]
     costs = {
@@ -153,7 +156,7 @@ def plan_packing(updates: Sequence[Update], model: nn.Module, is_sum: bool) -> P
     return best if longest and costs[best] < WORTHWHILE * padded else None
 
 
-def choose_packing(updates: Sequence[Update], probe: Probe) -> Packing | None:
+def choose_packing(updates: Sequence[Update], probe: Probe, int8: bool = False) -> Packing | None:
     """Return the packing that leaves loss and gradients unchanged, if any, once `plan_packing` has found one."""
     batches = [batch.fields for update in updates for batch in update.batches]
     labelled = (fields for fields in batches if (fields[LABELS][:, 1:] != IGNORED).any())
@@ -170,7 +173,7 @@ def choose_packing(updates: Sequence[Update], probe: Probe) -> Packing | None:
     shares = [sum(span.labels for span in group) / sum(span.labels for span in spans) for group in groups]
     for is_sum in (bool(scalars), not scalars):  # a sum is usually divided by num_items_in_batch
         if agree(packed, zip([1.0, 1.0] if is_sum else shares, given, strict=True)):
-            return plan_packing(updates, probe.model, is_sum)
+            return plan_packing(updates, probe.model, is_sum, int8)
     return None
 
 

@@ -58,8 +58,9 @@ class Recorded:
             model, loss = unwrap(trainer.model), _LossOfBatch(trainer, settings.get("preprocess"))
             may_pack = trainer.loss is None and not any(map(settings.get, ("features", "mapped", "preprocess")))
             arranged = arrange(
-                self.recording, model, loss.fitted, trainer.optimizer, may_pack=may_pack, held_out=held_out
-            )
+                self.recording, model, loss.fitted, trainer.optimizer, may_pack=may_pack, held_out=held_out,
+                int8=settings.get("matmul") == "int8",
+            )  # fmt: skip
             if arranged.is_packed or arranged.scalars or arranged.is_whole:
                 objective = BatchObjective.of(without_cache(loss) if arranged.is_packed else loss, arranged)
                 trainer = replace(trainer, loss=objective)

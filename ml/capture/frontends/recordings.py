@@ -29,7 +29,7 @@ def from_recording(
     :raises DataMalformed: if the batches cannot be brought to one shape.
     """
     updates = recording.updates
-    arranged = arrange(recording, model, loss, optimizer)
+    arranged = arrange(recording, model, loss, optimizer, int8=settings.get("matmul") == "int8")
     loss = without_cache(loss) if arranged.is_packed else loss
     momenta = [update.momenta for update in updates]
     return TrainingConfig(

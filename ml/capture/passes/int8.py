@@ -36,7 +36,10 @@ MEDIAN_ERROR, LARGEST_ERROR, LOSS_ERROR = 0.25, 1.0, 0.05
 """The limits of the relative error of the layers' gradients, and of the loss. docs/int8.md gives the reasons."""
 MEASURED_LAYERS = 48
 """At most so many gradients are compared, evenly spread over the model."""
-NO_GAIN = 'No linear layer is large enough to gain from matmul "int8", so the task trains in float32.'
+NO_GAIN = (
+    'No matmul is large enough to gain from "int8", so the task trains in float32. That needs linear layers with a few '
+    "hundred features, and as many samples or tokens in each step of the program."
+)
 UNMEASURED = "The gradient error of int8 was not measured."
 ADVICE = (
     'Train in float32 (matmul "float32"). If the inputs differ greatly in scale, standardizing them may be enough; '
