@@ -18,7 +18,7 @@ VNNI, NEON, ``dp4a`` and ``mma`` read, so that no kernel needs another packing p
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import cache
+from functools import lru_cache
 
 from solvent.runtime.vm.instructions import Instruction, Recipe, Register, Source, straight
 from solvent.runtime.vm.opcodes import Opcode, Registers
@@ -75,7 +75,7 @@ def _quantize_shapes(attributes: tuple[int, ...], inputs: Types) -> Types:
     return list_packed_types(*inputs[0].shape[:: -1 if attributes[0] else 1])
 
 
-@cache
+@lru_cache(ROTATION)
 def _list_butterflies(place: int) -> tuple[tuple[Opcode, int, int], ...]:
     """Return the 63 additions behind one rotated float, as (opcode, register, first of two inputs or else -1).
 
