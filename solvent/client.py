@@ -96,6 +96,7 @@ PAGE = 500
 MOST_ROOTS = 1000
 MAX_BLOB_BYTES = 16 * 1024**3
 _SUPERSEDED = {1012, 1014}
+_NONCE_ATTEMPTS = 16
 
 
 @dataclass(frozen=True, slots=True)
@@ -348,13 +349,13 @@ class Client:
         :raises NodeUnreachable: No node answered, but one may have the extrinsic. If this client is asked for the same
             call again within its era, it submits that same extrinsic, so the call cannot take effect twice.
         """
-        for attempt in range(5):
+        for attempt in range(1, _NONCE_ATTEMPTS + 1):
             try:
                 with self._signing, due_at(NOW):
                     return self._submit_once(seed, pallet, args, tip, anchor)
             except SubmissionRefused as error:
                 # Somebody else used the nonce in between: sign with the next one.
-                if (error.code not in _SUPERSEDED and error.reason != "stale_nonce") or attempt == 4:
+                if (error.code not in _SUPERSEDED and error.reason != "stale_nonce") or attempt == _NONCE_ATTEMPTS:
                     raise
         raise AssertionError("unreachable")
 
