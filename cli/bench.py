@@ -102,7 +102,7 @@ def large(quick: bool, as_json: bool, **options: Any) -> None:
 def finetune(quick: bool, as_json: bool, **options: Any) -> None:
     """Fine-tune SmolLM2-135M-Instruct with a Trainer and LoRA: each role's CPU time, compared with PyTorch.
 
-    It needs the huggingface extra, downloads 270 MB for itself and for each worker, and takes about half an hour.
+    It needs the huggingface extra, downloads 270 MB for itself and for each worker, and takes about an hour.
     """
     measure("training.finetune", quick, as_json, is_long=True, **options)
 
