@@ -112,7 +112,7 @@ WORKLOADS = (
 )
 
 
-class _WideMatmuls(TorchDispatchMode):
+class _WideMatmuls(TorchDispatchMode):  # type: ignore[no-untyped-call]
     """Runs bfloat16 matmuls in float32 and rounds the result, as bfloat16 units do. A CPU without them is too slow."""
 
     def __torch_dispatch__(self, func: Any, types: Any, args: Sequence[Any] = (), kwargs: Any = None) -> Any:
@@ -133,7 +133,7 @@ def compute_gradients(model: nn.Module, batch: Samples, bfloat16: bool = False) 
 
 @contextmanager
 def _in_bfloat16() -> Iterator[None]:
-    with _WideMatmuls(), nn.attention.sdpa_kernel(nn.attention.SDPBackend.MATH):
+    with _WideMatmuls(), nn.attention.sdpa_kernel(nn.attention.SDPBackend.MATH):  # type: ignore[no-untyped-call]
         yield
 
 
@@ -143,8 +143,8 @@ def train(workload: Workload, mode: str, seed: int) -> float:
     torch.manual_seed(seed)
     model, count = workload.build().train(), len(samples["labels"])
     epochs = -(-workload.steps * workload.batch_size // count)
-    order = torch.cat([torch.randperm(count) for _ in range(epochs)]).split(workload.batch_size)[: workload.steps]
-    batches = [{name: field[rows] for name, field in samples.items()} for rows in order]
+    order = torch.split(torch.cat([torch.randperm(count) for _ in range(epochs)]), workload.batch_size)
+    batches = [{name: field[rows] for name, field in samples.items()} for rows in order[: workload.steps]]
     if mode == "int8":
         _train_int8(workload, model, batches)
     else:

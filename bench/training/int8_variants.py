@@ -43,7 +43,7 @@ VARIANTS = {
 def _build_rotation(size: int, signs: bool) -> Tensor:
     flips = [(i & i >> 1).bit_count() * signs for i in range(size)]
     entries = [[(-1.0) ** ((i & j).bit_count() + flips[i]) for j in range(size)] for i in range(size)]
-    return torch.tensor(entries) * size**-0.5
+    return torch.tensor(entries).mul(size**-0.5)
 
 
 def _round(x: Tensor, variant: Variant) -> Tensor:
@@ -92,11 +92,11 @@ def measure_variants(name: str) -> Iterator[tuple[str, dict[str, float]]]:
     """Yield each variant's median and largest relative error of the weight gradients, and its change of the loss."""
     torch.manual_seed(0)
     model, batch = load_pretrained(name), {field: rows[:2] for field, rows in load_text(name, 16)[0].items()}
-    matrices = [one for one in model.parameters() if one.dim() == 2]
+    matrices: list[Any] = [one for one in model.parameters() if one.dim() == 2]
     loss, wanted = compute_gradients(model, batch), [one.grad for one in matrices]
     for label, variant in VARIANTS.items():
         _route(model, variant)
         change = compute_gradients(model, batch, bfloat16=variant is None) - loss
         pairs = zip(matrices, wanted, strict=True)
-        errors = [float((one.grad - true).norm() / true.norm()) for one, true in pairs if true is not None]
+        errors = [float((one.grad - true).norm() / true.norm()) for one, true in pairs]
         yield label, {"median": median(errors), "largest": max(errors), "loss_change": change}
