@@ -28,7 +28,7 @@ from solvent.runtime.pallets.tasks.programs import check_bytes
 
 UPDATES, EFFECTIVE_BATCH, MEDIAN, SPREAD = 100, 8, 250, 0.8
 """Lengths are log-normal, with this median and this deviation of their logarithm."""
-CASES = ((1024, 8), (2048, 8), (4096, 8), (1024, 2), (2048, 2))
+CASES = ((1024, 8), (2048, 8), (4096, 8), (1024, 2), (2048, 2), (1024, 1), (2048, 1))
 """The length at which chats are cut, and the rows of a micro-batch."""
 FITTED = (64, 512, 2048)
 
