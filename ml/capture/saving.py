@@ -50,7 +50,11 @@ def save_companions(model: nn.Module, found: ModelFormat | None, folder: Path) -
     """Write what a Sentence Transformer saves besides its inner model, such as its pooling and its tokenizer."""
     shutil.rmtree(folder, ignore_errors=True)
     if found and found.files and any(kind.__name__ == WRAPPER for kind in type(model).__mro__):
-        with mock.patch.object(_find_saver(model, set()), "save_pretrained"):
+        own = {name: one for name, one in model._modules.items() if name not in vars(model).get(UNSAVED, ())}
+        with (
+            mock.patch.object(_find_saver(model, set()), "save_pretrained"),
+            mock.patch.dict(vars(model), _modules=own),
+        ):
             model.save_pretrained(str(folder), create_model_card=False)  # type: ignore[operator]
 
 

@@ -67,11 +67,16 @@ def own_loss(model, batch):
     return model(**batch).loss
 
 
+def list_changes(arrangement):
+    """Return the notes on what trains differently, without that on the cost of the long text."""
+    return [note for note in arrangement.notes if "max_length" not in note]
+
+
 def train(folder, model, loss, updates):
     optimizer = torch.optim.SGD(given(model).parameters(), lr=0.1)
     config = from_recording(record(updates), model, loss, optimizer, clip_norm=1.0, compare=False)
     assert_same_training(config, folder, train_in_pytorch(model, loss, optimizer, updates, 1.0))
-    assert not config.arrangement.notes
+    assert not list_changes(config.arrangement)
     return config.arrangement
 
 
@@ -159,4 +164,4 @@ def test_the_batches_of_trl_are_packed_or_filled_exactly():
     named |= {"ref_model": tiny.build_llama(), "train_dataset": Dataset.from_list(tiny.list_rows("preferences", 7))}
     trainer = trl.DPOTrainer(tiny.build_llama(), args=trl.DPOConfig("out", **options), **named)
     arranged = find_loop(trainer).record().arrangement
-    assert (arranged.notes, arranged.steps.updates.tolist()) == ((), [0, 1, 1])
+    assert (list_changes(arranged), arranged.steps.updates.tolist()) == ([], [0, 1, 1])
