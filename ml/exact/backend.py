@@ -135,7 +135,8 @@ class Placement:
 
     ``offset[value]`` is an offset in an arena of ``size`` bytes. ``schedule`` runs at each step, and ``once`` when the
     executor is built. The first ``read_only`` bytes are for inputs that no instruction writes. The first ``setup``
-    instructions of the schedule read only those, and their results stay valid from step to step.
+    instructions of the schedule read only those, and their results stay valid from step to step. ``early_metrics``
+    lie in buffers of the start state, so they must be read before the step.
     """
 
     offset: list[int]
@@ -144,6 +145,7 @@ class Placement:
     once: list[Instruction] = field(default_factory=list)
     read_only: int = 0
     setup: int = 0
+    early_metrics: list[int] = field(default_factory=list)
 
     def extend(self, byte_count: int) -> int:
         """Allocate a buffer at the end of the arena."""

@@ -235,6 +235,7 @@ class _Run:
         """The caller's read-only arrays of inputs that are never written."""
         self._is_set_up = False
         """Whether the results of the placement's setup are those of the present inputs."""
+        self._early: dict[int, Array] = {}
 
     def load_state(self, state: Arrays) -> None:
         _require_names("state", state, self.start)
@@ -262,6 +263,7 @@ class _Run:
             self.machine.write(value, np.array(words, DTYPES["u32"]))
 
     def execute(self, step: int, patch: Patch | None = None) -> None:
+        self._early = {value: self.machine.read(value) for value in self.placement.early_metrics}
         if patch is None:
             if self.placement.setup and not self._is_set_up:
                 self.machine.run(0, self.placement.setup, step)
@@ -283,7 +285,8 @@ class _Run:
         return {name: kept[name] if name in kept else read(places[name], given.get(name)) for name in sorted(places)}
 
     def metrics(self) -> dict[str, Array]:
-        return {entry.name: self._read(entry.value) for entry in self.checked.program.metrics}
+        early, metrics = self._early, self.checked.program.metrics
+        return {one.name: early[one.value] if one.value in early else self._read(one.value) for one in metrics}
 
     def _read(self, value: int, room: Array | None = None) -> Array:
         """Copy a tensor of the next state or a metric."""

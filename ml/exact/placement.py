@@ -104,6 +104,8 @@ class _Compact:
                     self.free.give(self.placement.offset[storage], self.checked.values[storage].bytes)
         for value in range(len(self.root)):
             self.placement.offset[value] = self.placement.offset[self.root[value]]
+        metrics = (entry.value for entry in self.checked.program.metrics)
+        self.placement.early_metrics = [value for value in metrics if self.root[value] in self.state_name]
         self._commit()
         return self.placement
 

@@ -114,7 +114,7 @@ def draw_program(random):
         count += 2 if node.op == "quantize_int8" else 1
     inputs = tuple(Input("state", name, "f32", (size, size)) for name in names)
     state = tuple(Named(name, random.choice([at, random.choice(matrices)])) for at, name in enumerate(names))
-    return check_program(Program(1, inputs, tuple(nodes), state, (Named("loss", random.randrange(4, count)),)))
+    return check_program(Program(1, inputs, tuple(nodes), state, (Named("loss", random.randrange(count)),)))
 
 
 @pytest.mark.parametrize("seed", range(4))
