@@ -125,7 +125,7 @@ def compile_task(config: TrainingConfig, folder: Path, shards: int = 1) -> Bundl
             batches,
             *find_surprises(training, train, config.arrangement.recording if config.arrangement else None),
             capture.dropped,
-            describe_saving(captured) if config.int8 else "",
+            describe_saving(captured, final) if config.int8 else "",
             compared.note,
         ]
     notes += [seen.note, STAY_HALF if halves else "", *(rest.note for rest in capture.local[-1:])]

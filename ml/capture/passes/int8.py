@@ -30,6 +30,7 @@ from solvent.ml.training.data import Dataset
 from solvent.ml.training.int8_programs import choose_matmuls, convert_program, find_linear_layers
 from solvent.runtime.errors import SolventError
 from solvent.runtime.vm.check import CheckedProgram, check_program
+from solvent.runtime.vm.operators_int8 import MULTIPLY
 from solvent.runtime.vm.program import Named, Program
 
 MEDIAN_ERROR, LARGEST_ERROR, LOSS_ERROR = 0.25, 1.0, 0.05
@@ -63,12 +64,11 @@ def with_int8(task: CapturedTask) -> CapturedTask:
     return replace(task, train=convert_program(check_program(task.train)).program)
 
 
-def describe_saving(task: CapturedTask) -> str:
-    """Describe what int8 changes in a float32 task."""
-    checked = check_program(task.train)
-    if not (count := len(choose_matmuls(checked))):
+def describe_saving(task: CapturedTask, converted: CapturedTask) -> str:
+    """Describe what `with_int8` changed in a float32 task."""
+    if not (count := sum(node.op == MULTIPLY for node in converted.train.nodes)):
         return NO_GAIN
-    saved = 1 - check_program(with_int8(task).train).gas / checked.gas
+    saved = 1 - check_program(converted.train).gas / check_program(task.train).gas
     return f"int8 replaces {count:,} matmul{'s' * (count > 1)} and saves {saved:.0%} of the gas."
 
 
