@@ -3,9 +3,12 @@
 import os
 import warnings
 from collections.abc import Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
+
+from tests.support.notebook import Notebook
 
 os.environ["HF_HUB_OFFLINE"] = "1"  # models and tokenizers are built here, tiny and random
 os.environ["HF_HUB_DISABLE_TELEMETRY"] = "1"
@@ -23,3 +26,9 @@ def library_warnings() -> Iterator[None]:
 def elsewhere(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Trainers write logs and checkpoints into the working directory."""
     monkeypatch.chdir(tmp_path)
+
+
+@pytest.fixture
+def notebook(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
+    with closing(Notebook(tmp_path, monkeypatch, getattr(request, "param", 0))) as opened:
+        yield opened

@@ -16,7 +16,6 @@ from solvent.ml.exact.definition import apply_once
 from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.selftest import compute_node
 from solvent.runtime.vm.types import TensorType
-from tests.finetuning.test_parts import notebook  # noqa: F401
 
 
 def apply(op, attributes, *arrays):
@@ -44,7 +43,7 @@ def test_the_benchmark_trains_in_each_mode_and_resumes(tmp_path, monkeypatch):
 
 
 @pytest.mark.usefixtures("library_warnings", "elsewhere")
-def test_a_trainer_with_lora_on_bfloat16_weights_trains_in_int8(notebook, capsys):  # noqa: F811
+def test_a_trainer_with_lora_on_bfloat16_weights_trains_in_int8(notebook, capsys):
     def build(dtype):
         torch.manual_seed(0)
         sizes = {"hidden_size": 384, "intermediate_size": 512, "num_hidden_layers": 1, "num_attention_heads": 6}

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from typing import Any
 from unittest import mock
@@ -59,12 +57,6 @@ class Reporter(TrainerCallback):  # type: ignore[misc]
         if state.global_step == self.interrupts:
             self.interrupts = 0
             raise KeyboardInterrupt
-
-
-@pytest.fixture
-def notebook(request: pytest.FixtureRequest, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
-    with closing(Notebook(tmp_path, monkeypatch, getattr(request, "param", 0))) as opened:
-        yield opened
 
 
 def make(folder: Path, *callbacks: Any, held_out: Any = ROWS, **more: Any) -> Any:

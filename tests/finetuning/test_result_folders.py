@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
-from contextlib import closing
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 from typing import Any
@@ -60,12 +59,6 @@ MODELS: dict[str, Callable[[], Any]] = {
     "ia3": lambda: get_peft_model(llama(), IA3Config()),
     "vera": lambda: get_peft_model(llama(), VeraConfig(r=4)),
 }
-
-
-@pytest.fixture
-def notebook(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Notebook]:
-    with closing(Notebook(tmp_path, monkeypatch)) as opened:
-        yield opened
 
 
 def list_tensors(model: Any) -> dict[str, torch.Tensor]:

@@ -56,7 +56,7 @@ def build():
 """
 BASE = ((torch.arange(512 * 128) * 37 % 255 - 127).view(512, 128) / 2048).bfloat16()
 STORED = "model.0.weight:bf16"
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("home")]
 
 
 def compile_source(folder: Path, source: str = SOURCE) -> Bundle:
@@ -72,11 +72,6 @@ def run_source() -> dict[str, Any]:
 @pytest.fixture(scope="module")
 def bundle(tmp_path_factory: pytest.TempPathFactory) -> Bundle:
     return compile_source(tmp_path_factory.mktemp("half"))
-
-
-@pytest.fixture(autouse=True)
-def home(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("XDG_DATA_HOME", str(tmp_path / "home"))
 
 
 def start_market(folder: Path) -> Market:

@@ -20,10 +20,10 @@ from solvent.runtime.pallets import disputes, tasks
 from solvent.runtime.pallets.tasks.programs import check_bytes
 from tests.certificates.chains import start_development
 from tests.ml.capture.passes.test_int8 import SOURCE
-from tests.scenarios.test_half_weights import client_of, compile_source, home, start_market, submit  # noqa: F401
+from tests.scenarios.test_half_weights import client_of, compile_source, start_market, submit
 from tests.support.chain import account
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.usefixtures("home")]
 FROZEN = SOURCE.replace("    return model", "    model[0].requires_grad_(False)\n    return model")
 
 
