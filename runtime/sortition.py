@@ -184,7 +184,11 @@ class Sortition:
         self.offers: Map[bytes, tuple[Offer, ...]] = pallet.map(f"{name}_offers", AccountId, tuple[Offer, ...])
         self.obsolete: DeadlineQueue[Obsolete] = DeadlineQueue(pallet, f"{name}_obsolete", Obsolete)
         pallet.on_initialize(self.prune_stakes)
-        pallet.on_upgrade(4)(lambda state: self.obsolete.cursor.put(state, Cursor(system.CLOCK.get(state), 0)))
+        pallet.on_upgrade(4)(self.start_pruning)
+
+    def start_pruning(self, state: State) -> None:
+        """Start the queue of replaced nodes at the current height."""
+        self.obsolete.cursor.put(state, Cursor(system.CLOCK.get(state), 0))
 
     def remembers(self, state: State, block: int) -> bool:
         """Return whether the stakes at the end of ``block`` are still readable."""

@@ -72,6 +72,10 @@ def test_the_draft_has_the_next_version_and_so_have_its_migrations(monkeypatch: 
         sealing().check_draft()
 
 
+def test_every_migration_has_a_name_by_which_the_next_seal_finds_it_in_its_archive() -> None:
+    assert all(one.apply.__name__.isidentifier() for pallet in registry.PALLETS for one in pallet.upgraders)
+
+
 @pytest.mark.parametrize("file", GENESIS_FILES, ids=lambda file: str(file.relative_to(ROOT)))
 def test_the_draft_builds_the_same_genesis_and_migrates_it_as_the_sealed_runtimes_do(file: Path) -> None:
     config = parse_genesis(file.read_bytes(), template=True)
