@@ -13,10 +13,13 @@ from solvent.runtime.market_parameters import DEV_MARKET, LIVE_MARKET
 from solvent.runtime.pallets import tasks
 from solvent.runtime.pallets.blobs import COMMITTEES
 from solvent.runtime.pallets.disputes.demands import BEACON_BLOCKS, LOOK_BLOCKS
+from solvent.runtime.pallets.tasks.pricing import MAXIMUM_BLOCKS
+from solvent.runtime.parameters import DEV
 from solvent.runtime.vm.check import CheckedProgram, check_program
+from solvent.runtime.vm.job import Field
 from solvent.runtime.vm.program import Input, Named, Node, Program
 from tests.dispute.toy import long_sums
-from tests.market.market import SPEC
+from tests.market.market import DATA, SPEC, SUBMITTER, Market, submission
 
 GIBIBYTE = 1 << 30
 PATIENT = replace(DEV_MARKET, maximum_training_blocks=2**40)
@@ -110,3 +113,15 @@ def test_a_deadline_that_no_solver_could_keep_is_refused() -> None:
 
 def test_audits_and_training_may_take_as_long_as_the_same_slow_machine_needs() -> None:
     assert DEV_MARKET.training_gas_per_block <= DEV_MARKET.gas_per_block
+
+
+@pytest.mark.parametrize("bits", [63, 65])
+def test_the_time_to_fetch_any_samples_fits_into_a_deadline(bits: int) -> None:
+    """Without holders nothing limits their size, and no program has to read a field."""
+    unused = Field("unused", "u8", (tasks.carried_bytes(DEV.block), 2 ** (bits - 40)))
+    spec = replace(SPEC, data=replace(DATA, sample_count=2**40, fields=(*DATA.fields, unused)))
+    market = Market(spec=spec)
+    market.submit(SUBMITTER, submission(spec))
+    market.skip(5)
+    assert market.record.status == "assigned"
+    assert market.record.deadline < 2 * MAXIMUM_BLOCKS

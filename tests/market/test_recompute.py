@@ -13,7 +13,7 @@ from solvent.ml.dispute.recomputed import RecomputedValues
 from solvent.ml.exact.executor import Executor, Step
 from solvent.ml.workers.common.activations import KEEP_VARIABLE, choose_schedule
 from solvent.ml.workers.common.limits import Need
-from solvent.runtime.codec import replace
+from solvent.runtime.codec import encode, replace
 from solvent.runtime.errors import ProgramError
 from solvent.runtime.pallets import system, tasks, workers
 from solvent.runtime.pallets.tasks.spec import SpecError, validate_options
@@ -26,6 +26,7 @@ from solvent.runtime.vm.schedule import compute_schedule, require_schedule
 from tests.market.market import SOLVERS, SPEC, SUBMITTER, VERIFIERS, Market
 from tests.ml.exact.kernel_cases import job_of
 from tests.ml.workers import test_under_attack as shipped
+from tests.support.chain import CountedChain
 
 RECOMPUTE = tasks.Options(recompute=True)
 
@@ -96,6 +97,24 @@ def test_a_program_that_would_repeat_unpaid_work_has_no_schedule() -> None:
     program = check_program(Program(1, inputs, tuple(nodes), (), (Named("loss", 12),)))
     with pytest.raises(ProgramError, match="without the option `recompute`"):
         step_time(program, recompute=True)
+
+
+def test_the_longest_recomputation_is_stored_as_a_number_that_can_be_read() -> None:
+    rows = 2**16
+    nodes = [Node("batch_matmul", (1, 1, rows, rows, 2**30, *[0] * 11), (0, 0)), Node("reshape", (rows, rows), (2,))]
+    nodes += [Node("softmax", (0, 0), (3,)), *(Node("matmul", (0, 0), (6, x)) for x in (1, 7, 8, 9))]
+    inputs = Input("state", "w", "f32", (1,)), Input("state", "x", "f32", (rows, 1))
+    train = Program(1, inputs, tuple(nodes), (Named("w", 0), Named("x", 10)), ())
+    init = Program(
+        1, (), tuple(Node("fill", (0, *one.shape), ()) for one in inputs), (Named("w", 0), Named("x", 1)), ()
+    )
+    roots = {"program": check_program(train).root, "init_program": check_program(init).root}
+    spec = replace(SPEC, **roots, steps=1, checkpoint_interval=1, audits=1, verifiers=1, price_limit=1)
+    spec = replace(spec, training_blocks=DEV.market.maximum_training_blocks)
+    given = tasks.SubmitCounted(tasks.Submit(encode(spec), encode(train), encode(init), ()), 16)
+    chain = CountedChain(balances={SUBMITTER: 2**56})
+    chain.submit(SUBMITTER, tasks.SubmitWithOptions(given, replace(RECOMPUTE, minimum_speed=2**62)))
+    assert RECOMPUTATION.get(chain.state, spec.program) == 2**63 - 1
 
 
 def test_a_tolerant_task_cannot_ask_for_it() -> None:

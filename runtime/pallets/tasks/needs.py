@@ -13,6 +13,7 @@ from typing import NamedTuple
 from solvent.runtime.commitments import EMPTY_STATE_ROOT
 from solvent.runtime.pallets import system
 from solvent.runtime.pallets.tasks.footprints import FOOTPRINTS, compute_footprint
+from solvent.runtime.pallets.tasks.pricing import MAXIMUM_AMOUNT
 from solvent.runtime.pallets.tasks.spec import NO_OPTIONS, OPTIONS_SINCE, Options, SpecError, TaskSpec, task_id
 from solvent.runtime.pallets.tasks.storage import NEEDS, RECOMPUTATION, STARTS, options_of
 from solvent.runtime.pallets.tasks.tolerance import Derived
@@ -79,7 +80,7 @@ def note_needs(
     programs = list_programs(program, init, derived)
     FOOTPRINTS.put(state, name, compute_footprint(spec, programs, STARTS.get(state, name) or (), options.recompute))
     for one in programs if options.recompute else ():
-        RECOMPUTATION.put(state, one.root, recomputation_time(one))
+        RECOMPUTATION.put(state, one.root, min(recomputation_time(one), MAXIMUM_AMOUNT))
 
 
 def needed_rules(state: State, task: bytes) -> int:

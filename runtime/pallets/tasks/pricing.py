@@ -38,7 +38,7 @@ MAXIMUM_AMOUNT = 2**63 - 1
 MAXIMUM_VALUE = 32
 """The largest value, as a multiple of the task's escrow. Stating one is free, and locks the solver's bond."""
 MAXIMUM_BLOCKS = 2**40
-"""Longest time for a verdict: far beyond any use, and far below what a height can hold."""
+"""Longest time for a verdict or for fetching data: far beyond any use, and far below what a height can hold."""
 
 LINE_SPEED, MACHINE_SPEED = 512 * 1024, 16 * 1024 * 1024
 """Bytes a second that every line can surely carry, and every disk: where one author makes all blocks, workers are near
@@ -210,8 +210,8 @@ def scalar_bytes(spec: TaskSpec) -> int:
 
 def data_blocks(spec: TaskSpec, start: int, carried: int = FETCHED_BYTES) -> int:
     """Return blocks that it takes to fetch a task's samples and scalars, and the ``start`` bytes of the state that it
-    starts from, where workers move ``carried`` bytes in one."""
-    return (sum(field_bytes(spec)) + scalar_bytes(spec) + start) // carried
+    starts from, where workers move ``carried`` bytes in one. Only networks with holders limit these sizes."""
+    return min((sum(field_bytes(spec)) + scalar_bytes(spec) + start) // carried, MAXIMUM_BLOCKS)
 
 
 def estimate(
