@@ -66,7 +66,7 @@ def count_block(ctx: Context, transaction_fees: int) -> None:
     before = earnings_of(ctx.state, ctx.author)
     if not before.unpaid_blocks:
         AUTHORS.put(ctx.state, (*AUTHORS.get(ctx.state), ctx.author))
-    fees = before.transaction_fees + transaction_fees
+    fees = min(before.transaction_fees + transaction_fees, balances.MAX_ISSUANCE)  # an author can tip itself
     EARNINGS.put(ctx.state, ctx.author, Earnings(before.blocks + 1, before.unpaid_blocks + 1, before.task_fees, fees))
 
 

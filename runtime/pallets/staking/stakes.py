@@ -69,7 +69,8 @@ def slash(ctx: Context, account: bytes, amount: int, reporter: bytes) -> tuple[i
     left = ledger.stake - from_stake
     if left < parameters(ctx.state).minimum_stake:
         stop_validating(ctx, account)
-    LEDGERS.put(ctx.state, account, Ledger(left, tuple(reversed(chunks)), ledger.slashed + taken))
+    slashed = min(ledger.slashed + taken, balances.MAX_ISSUANCE)
+    LEDGERS.put(ctx.state, account, Ledger(left, tuple(reversed(chunks)), slashed))
     reward = taken * parameters(ctx.state).reporter_share // PARTS
     balances.move_held(ctx, account, REASON, reporter, reward)
     balances.move_held(ctx, account, REASON, balances.TREASURY, taken - reward)

@@ -222,7 +222,8 @@ def slash(ctx: Context, who: bytes, job: bytes, amount: int, beneficiaries: Sequ
     ctx.consume(change_weight(ctx.state, found.role, taken == worker.bond))
     LOCKS.put(ctx.state, (who, job), Lock(found.role, found.amount - taken))
     figures = {"bond": worker.bond - taken, "locked": worker.locked - taken}
-    put_worker(ctx.state, replace(worker, **figures, faults=worker.faults + 1, slashed=worker.slashed + taken))
+    slashed = min(worker.slashed + taken, balances.MAX_ISSUANCE)
+    put_worker(ctx.state, replace(worker, **figures, faults=worker.faults + 1, slashed=slashed))
     left, reason = taken, bond_reason(found.role)
     for account, wanted in beneficiaries:
         share = min(wanted, left)
