@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import fcntl
 import json
 import re
-from collections.abc import Iterator
+from collections.abc import Container, Iterator
+from contextlib import ExitStack
 from dataclasses import asdict, dataclass
+from hashlib import sha256
 from inspect import signature
 from itertools import count
 from pathlib import Path
-from typing import TypeVar
+from typing import BinaryIO, TypeVar
 
 from solvent.client import Client
 from solvent.errors import ClientError, UnknownTask
@@ -17,6 +20,7 @@ from solvent.ml.submitter.errors import WrongRequest
 from solvent.ml.submitter.files import tasks_folder
 from solvent.ml.submitter.journal import list_runs
 from solvent.ml.training.atomic_files import write_atomically
+from solvent.places import data_path
 from solvent.runtime.pallets import system, tasks
 from solvent.runtime.pallets.tasks.names import MAXIMUM_NAME, is_name
 
@@ -70,8 +74,8 @@ def read_notes() -> Iterator[tuple[bytes, Note]]:
     yield from sorted(known, key=lambda one: one[1].written, reverse=True)
 
 
-def free_name(wanted: str, client: Client) -> str:
-    """Return the name, with a number appended if another task of this chain has it."""
+def free_name(wanted: str, client: Client, claimed: Container[str] = ()) -> str:
+    """Return the name, with a number appended if it is ``claimed`` or another task of this chain has it."""
     plain = re.sub(r"\s+", " ", wanted).strip() or USUAL_NAME
     runs, notes = list_runs().values(), list(read_notes())
     names = (plain if number == 1 else f"{plain}-{number}" for number in count(1))
@@ -82,7 +86,24 @@ def free_name(wanted: str, client: Client) -> str:
         named += [entry.task for run in runs if run.name == name for entry in run.entries[-1:] + run.entries[:1]]
         return any(client.read(tasks.TASKS, task) is not None for task in named)
 
-    return next(name for name in names if not is_taken(name))
+    return next(name for name in names if name not in claimed and not is_taken(name))
+
+
+def claim_name(wanted: str, client: Client) -> tuple[str, BinaryIO]:
+    """Return a free name and its lock file. Other processes do not choose the name until that is closed."""
+    folder, claimed = data_path("locks"), set[str]()
+    folder.mkdir(parents=True, exist_ok=True)
+    while True:
+        name = free_name(wanted, client, claimed)
+        with ExitStack() as stack:
+            lock = stack.enter_context((folder / sha256(f"{client.url} {name!a}".encode()).hexdigest()).open("wb"))
+            try:
+                fcntl.lockf(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except (BlockingIOError, PermissionError):
+                claimed.add(name)
+            if free_name(wanted, client, claimed) == name:  # its last holder may just have submitted a task
+                stack.pop_all()
+                return name, lock
 
 
 def suggest_name(source: object) -> str:

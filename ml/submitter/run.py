@@ -16,7 +16,7 @@ import time
 import weakref
 from collections import Counter, deque
 from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import asdict, fields, replace
 from functools import cached_property, partial
 from pathlib import Path
@@ -47,7 +47,7 @@ from solvent.ml.submitter.files import (
 )
 from solvent.ml.submitter.journal import JOURNAL_FILE, Entry, Journal, list_runs, locked
 from solvent.ml.submitter.market import find_value
-from solvent.ml.submitter.names import Note, free_name, suggest_name, write_note
+from solvent.ml.submitter.names import Note, claim_name, suggest_name, write_note
 from solvent.ml.submitter.plan import Finished, Job, Plan, Round, Rule, Single
 from solvent.ml.submitter.private import KeyWatch, find_chosen, kept_keys
 from solvent.ml.submitter.results import PROVEN, End, Trained, find_end, forget_end
@@ -158,23 +158,24 @@ class Run:
         if isinstance(source, str) and is_url(source):
             request = replace(request, hosting=replace(request.hosting, folder=source))
         request = patiently(client, partial(with_limit, client, request))
-        name = patiently(client, partial(free_name, name or suggest_name(source), client))
-        journal = Journal(
-            name, client.genesis_hash(), account_of(seed), client.url, describe_plan(plan),
-            describe_request(request), secrets.randbits(62) if request.seed is None else request.seed,
-        )  # fmt: skip
         reach = request.hosting.reach
         compile_for = source if callable(source) else partial(compile_into, source, reach, steps, batch_size)
         compile_for = partial(_compile_for_network, client, request, compile_for)
-        data_path("runs").mkdir(parents=True, exist_ok=True)
-        folder = Path(tempfile.mkdtemp(prefix="", dir=data_path("runs")))
-        try:
+        with ExitStack() as undo:
+            name, lock = patiently(client, partial(claim_name, name or suggest_name(source), client))
+            undo.callback(lock.close)
+            journal = Journal(
+                name, client.genesis_hash(), account_of(seed), client.url, describe_plan(plan),
+                describe_request(request), secrets.randbits(62) if request.seed is None else request.seed,
+            )  # fmt: skip
+            data_path("runs").mkdir(parents=True, exist_ok=True)
+            folder = Path(tempfile.mkdtemp(prefix="", dir=data_path("runs")))
+            undo.callback(shutil.rmtree, folder)
             run = cls(seed, client, folder, journal, compile_for)
             plan.rule.require_measurable(run.builder.bundle)
-        except BaseException:
-            shutil.rmtree(folder)
-            raise
+            undo.pop_all()
         weakref.finalize(run, _discard_unless_started, folder)
+        weakref.finalize(run, lock.close)
         return run
 
     @classmethod

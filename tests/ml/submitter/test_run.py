@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
+import subprocess
 import sys
 from collections.abc import Callable, Sequence
 from contextlib import nullcontext, suppress
@@ -321,6 +322,25 @@ def test_wrong_arguments_are_named_before_anything_is_compiled(tmp_path: Path) -
 def test_a_run_that_is_not_started_leaves_nothing(compiled: Compile, tmp_path: Path) -> None:
     assert Run.create(seed(SUBMITTER), open_market(tmp_path), compiled).quote.total > 0
     assert not list(data_path("runs").iterdir())
+
+
+CLAIM = """
+import sys, types
+from solvent.ml.submitter.names import claim_name
+name, lock = claim_name("twin", types.SimpleNamespace(url=sys.argv[1]))
+print(name)
+"""
+
+
+def test_another_process_does_not_get_the_name_of_a_run_that_is_not_on_chain_yet(compiled, tmp_path):
+    def claim_elsewhere():
+        return subprocess.check_output([sys.executable, "-c", CLAIM, client.url], text=True).strip()
+
+    client = open_market(tmp_path)
+    run = Run.create(seed(SUBMITTER), client, compiled, name="twin")
+    assert (run.name, claim_elsewhere()) == ("twin", "twin-2")
+    del run
+    assert claim_elsewhere() == "twin"
 
 
 def test_a_cancelled_task_is_submitted_again_only_on_request(compiled: Compile, tmp_path: Path) -> None:
