@@ -166,7 +166,8 @@ def _report(figures: Row, keep: Path | None) -> Report:
     if keep is not None:
         model = figures["card"]["model"] if figures["card"] else "no card"
         file = keep / f"cuda-{re.sub(r'[^A-Za-z0-9]+', '-', model).strip('-')}.json"
-        remarks.append(f"Results were saved to {file}. Please send it to Solvent's maintainers.")
+        request = " Please send it to Solvent's maintainers." if figures["card"] else ""
+        remarks.append(f"Results were saved to {file}.{request}")
     report = Report("card", figures, tuple(tables), tuple(remarks))
     if file is not None:
         file.parent.mkdir(parents=True, exist_ok=True)

@@ -68,7 +68,7 @@ class Assembly(NamedTuple):
 def disassemble(text: str, architecture: int, with_lines: bool = True) -> dict[str, Assembly]:
     """Compile a source, and return its kernels by name. Raises `DisassemblerError` and `CudaCompilerError`."""
     options = ["--dump-resource-usage", *(["--dump-sass"] if with_lines else [])]
-    tools = [_find_tool(name) for name in ("cuobjdump", "nvdisasm")]
+    tools = find_tools()
     cubin = compile_kernels(architecture, True, text)
     listing = cached((*options, cubin.hex()), lambda: _dump(cubin, options, *tools)).decode()
     parts = re.split(r"Function : (\w+)", listing)
@@ -82,10 +82,15 @@ def disassemble(text: str, architecture: int, with_lines: bool = True) -> dict[s
     }  # fmt: skip
 
 
+def find_tools() -> list[Path]:
+    """Return the paths of ``cuobjdump`` and ``nvdisasm``. Raises `DisassemblerError`."""
+    return [_find_tool(name) for name in ("cuobjdump", "nvdisasm")]
+
+
 def _find_tool(name: str) -> Path:
     found = next(iter(find_in_wheels(f"cu[0-9]*/bin/{name}")), None) or shutil.which(name)
     if found is None:
-        raise DisassemblerError(f"{name} is not installed: run `pip install nvidia-cuda-{name}`")
+        raise DisassemblerError(f"{name} is not installed: run `pip install '.[cuda-tools]'` in a clone")
     return Path(found)
 
 

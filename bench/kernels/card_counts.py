@@ -12,7 +12,7 @@ from functools import cache
 from itertools import chain
 from typing import Any
 
-from solvent.bench.kernels.card_assembly import Assembly, DisassemblerError, disassemble
+from solvent.bench.kernels.card_assembly import Assembly, DisassemblerError, disassemble, find_tools
 from solvent.bench.report import Progress, Table, silent
 from solvent.bench.training.architectures import LARGE, Architecture, Gpt, resnet50
 from solvent.ml.capture.initial import Normal
@@ -70,6 +70,7 @@ def _place(checked: CheckedProgram) -> Placement:
 def count(architectures: Sequence[int] = ARCHITECTURES, progress: Progress = silent) -> Row:
     """Return all counts, and which targets they miss. If a tool is missing, ``error`` says so."""
     try:
+        find_tools()
         compiler = "NVRTC {}.{}".format(*version())
         progress("compiling a step of GPT-2 and of ResNet-50")
         layouts = [Layout(placement) for placement in list_steps().values()]

@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 from torch import nn
 
-from solvent.bench.kernels import card, card_cases, card_counts, card_process, cublas
+from solvent.bench.kernels import card, card_assembly, card_cases, card_counts, card_process, cublas
 from solvent.bench.kernels.card_process import CardProcess, CardWorker, TimeUp
 from solvent.bench.training import architectures
 from solvent.bench.training.architectures import Architecture
@@ -109,6 +109,15 @@ def test_a_machine_without_a_card_keeps_that_too(tmp_path: Path, monkeypatch: py
     assert result.exit_code == 1
     assert "no CUDA device: libcuda-that-is-not-there" in result.output
     assert "no CUDA device" in json.loads((tmp_path / "cuda-no-card.json").read_text())["figures"]["error"]
+    assert "Please send" not in result.output
+
+
+def test_missing_tools_are_named_before_anything_is_compiled(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(card_assembly, "find_in_wheels", lambda pattern: [])
+    monkeypatch.setenv("PATH", "")
+    said: list[str] = []
+    assert "pip install '.[cuda-tools]'" in card_counts.count(progress=said.append)["error"]
+    assert said == []
 
 
 def test_the_counts_need_no_gpu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
