@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import fields
 from functools import wraps
@@ -86,3 +87,19 @@ class SizeType(click.ParamType[int]):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         return value if isinstance(value, int) else parse_size(str(value))
+
+
+class Devices(click.Choice[str]):
+    """A kind of device, or a numbered GPU. With ``several``, also a list of numbered GPUs."""
+
+    def __init__(self, several: bool = False) -> None:
+        super().__init__(["cpu", "cuda"])
+        self.several = several
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        if re.fullmatch(r"cuda:[0-9]{1,4}(,cuda:[0-9]{1,4})*", str(value)) and (self.several or "," not in value):
+            return ",".join(dict.fromkeys(f"cuda:{int(number)}" for number in re.findall("[0-9]+", value)))
+        if value not in self.choices:
+            example = "GPUs such as 'cuda:0,cuda:1'" if self.several else "one GPU such as 'cuda:1'"
+            self.fail(f"{value!r} is not one of 'cpu', 'cuda', or {example}", param, ctx)
+        return str(value)

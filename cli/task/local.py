@@ -16,7 +16,7 @@ import click
 from click import option
 from rich.markup import escape
 
-from solvent.cli.options import NODE_URL, combine
+from solvent.cli.options import NODE_URL, Devices, combine
 from solvent.cli.output import print_json, print_table, say
 from solvent.cli.task import options as shared
 from solvent.cli.task.options import BATCH_SIZE, COUNT, JSON, OUTPUT_FILE, STEPS, ExistingPath
@@ -48,7 +48,9 @@ capture_options = combine(
     option("--data", help='Data for a model archive: "mnist", or the path of a table, an .npz file or a folder.'),
 )
 device_options = combine(
-    option("--device", type=click.Choice(["cpu", "cuda"]), default="cpu", show_default=True, help="Where to train."),
+    option(
+        "--device", type=Devices(), metavar="cpu|cuda|cuda:N", default="cpu", show_default=True, help="Where to train."
+    ),
     shared.threads_option(help="CPU threads."),
 )
 

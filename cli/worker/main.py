@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import re
 import signal
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
@@ -14,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from solvent.cli.options import IP_ADDRESS, NODE_URL, SizeType, combine
+from solvent.cli.options import IP_ADDRESS, NODE_URL, Devices, SizeType, combine
 from solvent.cli.output import ACCOUNT, AMOUNT, print_json, say
 from solvent.cli.suri import SURI_HELP, read_secret
 from solvent.cli.url_options import take_reach, url_options
@@ -24,7 +23,7 @@ from solvent.cli.worker.config import read_config
 from solvent.keys import ProxySeed, account_of
 from solvent.ml.adversaries.strategies import HONEST, SENTENCES, SILENT, STAGES
 from solvent.places import data_path
-from solvent.resources import count_cores
+from solvent.resources import count_cores, total_memory
 
 if TYPE_CHECKING:
     from solvent.ml.workers.common.session import Session
@@ -54,17 +53,6 @@ def command() -> None:
     """
 
 
-class Devices(click.Choice[str]):
-    """A kind of device, or a list of numbered GPUs."""
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        if re.fullmatch(r"cuda:[0-9]{1,4}(,cuda:[0-9]{1,4})*", str(value)):
-            return ",".join(dict.fromkeys(f"cuda:{int(number)}" for number in re.findall("[0-9]+", value)))
-        if value not in self.choices:
-            self.fail(f"{value!r} is not one of 'cpu', 'cuda', or GPUs such as 'cuda:0,cuda:1'", param, ctx)
-        return str(value)
-
-
 SPEED = click.FloatRange(0, 1e9)
 _password_file = click.option(
     "--password-file",
@@ -90,7 +78,7 @@ _options = combine(
         "--device",
         default="cpu",
         show_default=True,
-        type=Devices(["cpu", "cuda"]),
+        type=Devices(several=True),
         metavar="cpu|cuda|cuda:N,...",
         help="Compute on the CPU or on NVIDIA GPUs: cuda is the first, and cuda:0,cuda:1 are two, numbered among those "
         "in CUDA_VISIBLE_DEVICES. Exact tasks give the same bits on all.",
@@ -483,6 +471,8 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
             journal.event("started", account=account, url=options["url"], folder=str(folder), jobs=jobs.limit)
             if limits.disk < options["max_disk"]:
                 journal.event("disk_limited", bytes=limits.disk, reason="the disk has less free space than --max-disk")
+            for excess in _list_excesses(options):
+                journal.warn("overcommitted", reason=excess)
             worker = build(with_silence(session, role, options["strategy"], options["silent_at"] or ""))
             monitor = Monitor(session, role, client, jobs)
             if options["metrics_port"] is not None:
@@ -500,6 +490,15 @@ def _serve(role: str, options: dict[str, Any], build: Any) -> None:
         journal.warn("failed", error=f"{type(error).__name__}: {error}")
         sys.exit(1)
     journal.event("stopped")
+
+
+def _list_excesses(options: dict[str, Any]) -> Iterator[str]:
+    """Describe the options that ask for more than this process is given."""
+    if (options["max_memory"] or 0) > (memory := total_memory()):
+        yield f"--max-memory is above the {memory / 2**30:.4g} GiB that this process may use, so it may be killed"
+    cores, wanted = count_cores(), options["threads"] * _count_jobs(options)
+    if wanted > cores and options["device"] == "cpu" and not options.get("cluster"):
+        yield f"--threads times --jobs is {wanted}, but this process may use {cores} cores, so it may miss deadlines"
 
 
 def _test_devices(options: dict[str, Any], folder: Path) -> None:

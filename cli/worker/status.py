@@ -62,6 +62,14 @@ def _find_shortage(client: Client, account: bytes, standings: list[Standing]) ->
     return None
 
 
+def _find_pause(worker: Worker, processes: Sequence[dict[str, Any]]) -> str:
+    """Explain an ask that a running worker has paused; on chain it looks like that of a stopped one."""
+    running = [one for one in processes if one["running"] and one["role"] == worker.role]
+    is_failing = any(obstacle["cause"] == "hardware" for one in running for obstacle in one["obstacles"])
+    is_paused = is_failing and worker.bond and not worker.capacity
+    return "it has paused its ask, because its GPU or its cluster has failed" if is_paused else ""
+
+
 def status_document(client: Client, account: bytes, processes: Sequence[dict[str, Any]] = ()) -> dict[str, Any]:
     """Return a worker's status as JSON. ``processes`` are those of `read_processes`."""
     free = (client.read(balances.ACCOUNTS, account) or balances.EMPTY).free
@@ -85,7 +93,7 @@ def status_document(client: Client, account: bytes, processes: Sequence[dict[str
                 "maxStake": None if one.maximum_stake is None else str(one.maximum_stake),
                 "privateTasks": one.takes_private,
                 "standing": not one.obstacle(),
-                "obstacle": one.obstacle() or None,
+                "obstacle": _find_pause(one.worker, processes) or one.obstacle() or None,
                 "jobs": ["0x" + job.hex() for job in one.worker.jobs],
                 "passedBy": reasons.get(one.worker.role, {}),
                 "leaving": [{"amount": str(chunk.amount), "free": free_at(one, chunk)} for chunk in one.leaving],

@@ -20,6 +20,7 @@ SENTENCES = {
     "Promised speed: {gflops} GFLOP/s.",
     "rules_declared": "Declared support for runtime version {version}.",
     "ask_paused": "Taking no new jobs: {reason}",
+    "overcommitted": "Lower an option: {reason}.",
     "gpu_failed": "Task {task} continues on the CPU, with the same bits: {error}",
     "gpu_lost": "Cannot use {device} until its process restarts: {error}",
     "cluster_changed": "Usable machines in the cluster: {machines}.",

@@ -132,9 +132,11 @@ def test_a_card_that_is_not_there_is_named(
     compiled: tuple[Path, dict[str, object]], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("solvent.ml.exact.cuda.driver.LIBRARY", "libcuda-that-is-not-there.so.1")
-    spoken = CliRunner().invoke(command, ["run", str(compiled[0]), "--device", "cuda"])
-    assert spoken.exit_code == 1
-    assert "no CUDA device" in str(spoken.exception)
+    for device in ("cuda", "cuda:1"):
+        spoken = CliRunner().invoke(command, ["run", str(compiled[0]), "--device", device])
+        assert spoken.exit_code == 1
+        assert "no CUDA device" in str(spoken.exception)
+    assert "one GPU" in CliRunner().invoke(command, ["run", str(compiled[0]), "--device", "cuda:0,cuda:1"]).output
 
 
 @pytest.mark.extended

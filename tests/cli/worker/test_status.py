@@ -10,7 +10,7 @@ import pytest
 from solvent.cli.worker.status import status_document
 from solvent.client import Client
 from solvent.runtime.codec import encode
-from solvent.runtime.crypto import derive_seed
+from solvent.runtime.crypto import derive_seed, public_key
 from solvent.runtime.pallets import tasks, workers
 from solvent.runtime.parameters import TOKEN
 from tests.scenarios.tiny import program_bytes, tiny_task
@@ -42,6 +42,11 @@ def test_a_worker_is_told_why_it_gets_no_work_and_when_its_money_is_free(client:
     assert found["standing"] is True
     limit = tiny.spec.price_limit
     assert found["passedBy"] == {f"this worker asks {limit + 1} units per gas, above the task's limit of {limit}": 1}
+    assert client.submit_and_wait(seed, "workers", workers.SetAsk("solver", 1, 0)).ok
+    for is_running, words in ((True, "its GPU or its cluster has failed"), (False, "it has stopped")):
+        process = {"role": "solver", "running": is_running, "obstacles": [{"cause": "hardware"}], "fines": []}
+        assert words in status_document(client, public_key(seed), [process])["roles"][0]["obstacle"]
+    assert client.submit_and_wait(seed, "workers", workers.SetAsk("solver", 1, 4)).ok
     left = solvent("worker", "leave", "--suri", "//Solver", "--url", client.url)
     assert (
         "The solver takes no more tasks.\nUnbonded the solver's bond.\n1,000 SOLV can be withdrawn from 20"

@@ -87,6 +87,25 @@ def test_a_device_that_is_not_there_is_refused_before_anything_starts(tmp_path: 
     assert not list(tmp_path.iterdir())
 
 
+@pytest.mark.parametrize(
+    ("arguments", "named"),
+    [
+        ("", []),
+        ("--max-memory 1GiB --threads 2", []),
+        ("--max-memory 4GiB --threads 4", ["--max-memory", "--threads"]),
+        ("--jobs 3", ["--threads"]),
+        ("--threads 8 --cluster tls://127.0.0.1:1", []),
+    ],
+)
+def test_options_above_a_containers_limits_are_named(
+    arguments: str, named: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(worker, "count_cores", lambda: 2)
+    monkeypatch.setattr(worker, "total_memory", lambda: 2**30)
+    options = worker.solver.make_context("solver", ["--suri", "//Solver", *arguments.split()]).params
+    assert [excess.split()[0] for excess in worker._list_excesses(options)] == named
+
+
 def session_of(folder: Path) -> Session:
     chain: Any = None
     journal = Journal("solver", stream=io.StringIO())
