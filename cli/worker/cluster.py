@@ -16,6 +16,10 @@ if TYPE_CHECKING:
     from solvent.ml.workers.cluster.coordinator import Cluster
     from solvent.ml.workers.common.journal import Journal
 
+SCHEDULER = "check --cluster, the scheduler and the TLS settings"
+STORAGE = "check that --cluster-storage exists and is writable, and for S3 check AWS's variables"
+MACHINES = "start a Dask worker that passes its test"
+
 
 def require_cluster_options(options: dict[str, Any]) -> None:
     """Raise `click.UsageError` unless the options describe a cluster that this installation can use, or none."""
@@ -44,21 +48,25 @@ def open_cluster(options: dict[str, Any], name: str, journal: Journal) -> Cluste
 
 def check_cluster(options: dict[str, Any], name: str) -> Iterator[Check]:
     """Check the scheduler, and the release, storage and kernels of each machine."""
+    from solvent.ml.workers.cluster.storage import StorageFailed
     from solvent.ml.workers.common.journal import Journal
 
     journal = Journal("check", stream=io.StringIO())
     try:
         cluster = open_cluster(options, name, journal)
     except SolventError as error:
-        yield Check("cluster", str(error), "correct --cluster-storage")
+        yield Check(
+            "cluster", str(error), "correct --cluster-storage" if isinstance(error, StorageFailed) else SCHEDULER
+        )
         return
     assert cluster is not None
     with cluster.running():
-        supply = cluster.supply
+        supply, remedy = cluster.supply, MACHINES if cluster.is_connected else SCHEDULER
+        remedy = STORAGE if cluster.is_storage_failing else remedy
     for fields in (fields for event, fields in journal.recent if event == "machine_unusable"):
         yield Check("machine", f"{fields['machine']}: {fields['reason']}", "repair it, or stop its Dask worker")
     if supply.pause:
-        yield Check("cluster", supply.pause, "start the scheduler and Dask workers, or correct the options")
+        yield Check("cluster", supply.pause, remedy)
     else:
         found = f"usable machines: {supply.machines}; the largest offers {supply.largest_memory / 2**30:,.1f} GiB"
         yield Check("cluster", f"{found}, and the slowest does {supply.speed / 1e9:,.1f} billion operations per second")

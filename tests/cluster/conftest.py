@@ -77,6 +77,11 @@ class Dask:
             process.wait()
 
 
+def make_certificate(folder: Path) -> None:
+    making = "openssl req -x509 -newkey ed25519 -nodes -days 365 -subj /CN=cluster -keyout dask.key -out dask.crt"
+    subprocess.run(making.split(), cwd=folder, check=True, capture_output=True)
+
+
 @pytest.fixture(scope="session")
 def s3() -> Iterator[str]:
     """The URL of a bucket that this process and its children can use."""
@@ -96,8 +101,7 @@ def s3() -> Iterator[str]:
 def scheduler(tmp_path_factory: pytest.TempPathFactory, s3: str) -> Iterator[Dask]:
     """The scheduler, with TLS set up as in docs/running-a-worker.md."""
     folder = tmp_path_factory.mktemp("dask")
-    making = "openssl req -x509 -newkey ed25519 -nodes -days 365 -subj /CN=cluster -keyout dask.key -out dask.crt"
-    subprocess.run(making.split(), cwd=folder, check=True, capture_output=True)
+    make_certificate(folder)
     settings = {"REQUIRE_ENCRYPTION": "True", "TLS__CA_FILE": f"{folder}/dask.crt"}
     for role in ("SCHEDULER", "WORKER", "CLIENT"):
         settings |= {f"TLS__{role}__CERT": f"{folder}/dask.crt", f"TLS__{role}__KEY": f"{folder}/dask.key"}

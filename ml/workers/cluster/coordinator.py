@@ -20,9 +20,9 @@ from uuid import uuid4
 from weakref import WeakKeyDictionary
 
 import numpy as np
-from distributed import Client, KilledWorker
 
 from solvent.ml.training.replay import Runner, StepRunner
+from solvent.ml.workers.cluster.connection import CONNECT_SECONDS, ClusterFailed, connect, describe, read_settings
 from solvent.ml.workers.cluster.machine import GPU, GPU_MEMORY, MEMORY, PLAYERS, Resident, Setup, prepare
 from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
 from solvent.ml.workers.cluster.segments import SegmentRunner
@@ -34,17 +34,13 @@ from solvent.ml.workers.common.learner import Learner
 from solvent.runtime.errors import SolventError
 
 T = TypeVar("T")
-LOOK_SECONDS, CONNECT_SECONDS = 1.0, 30.0
+LOOK_SECONDS = 1.0
 RETEST_SECONDS = 60.0
 """When an unfit machine is tested again."""
 SILENCE_SECONDS = 60.0
-"""How long a scheduler may not answer before its machines count as gone. A busy one still runs their tasks."""
+"""How long a connected scheduler may not answer before its machines count as gone. It may only be busy."""
 GRACE_SECONDS = 30.0
 """How long after the last change of the cluster a computation waits for a machine that fits it."""
-
-
-class ClusterFailed(SolventError):
-    """The cluster cannot do a computation."""
 
 
 class Machine(NamedTuple):
@@ -58,13 +54,17 @@ class Machine(NamedTuple):
 class Cluster(Compute):
     """The machines of the Dask scheduler at ``address``. Mutable: while it is `running`, a thread follows them.
 
-    ``storage`` is for this worker alone.
+    ``storage`` is for this worker alone. Raises `ClusterFailed` if the address or Dask's TLS settings are unusable.
     """
 
     def __init__(self, address: str, storage: Storage, journal: Journal, device: str = CPU, threads: int = 1) -> None:
         super().__init__(device)
+        read_settings(address)
         self.address, self.storage, self.journal = address, storage, journal
         self.setup = Setup(version("solvent"), device, threads)
+        self.mark = f"solvent-tested-{uuid4().hex[:12]}"
+        """The Dask resource of the machines that have passed this worker's test."""
+        self.is_storage_failing = False
         self.machines: dict[str, Machine] = {}
         self.changed_at = self._answered_at = time.monotonic()
         self.client: Any = None
@@ -110,22 +110,27 @@ class Cluster(Compute):
     def is_stopped(self) -> bool:
         return self._stop.is_set()
 
+    @property
+    def is_connected(self) -> bool:
+        return self.client is not None and self.client.status == "running"
+
     def _follow(self) -> None:
         while not self._stop.wait(LOOK_SECONDS):
             self.look()
 
     def look(self) -> None:
         """Update the machines, test the new ones, and delete the tensors of tasks that have ended."""
-        machines, trouble = self.machines, ""
+        machines, trouble, is_storage = self.machines, "", False
         try:
             machines, self._answered_at = self._survey(), time.monotonic()
             self._clean()
         except StorageFailed as error:
-            trouble = str(error)
+            trouble, is_storage = str(error), True
         except Exception as error:  # Dask passes on the errors of its transports, and those of other processes
-            if machines and time.monotonic() < self._answered_at + SILENCE_SECONDS:
+            if machines and self.is_connected and time.monotonic() < self._answered_at + SILENCE_SECONDS:
                 return
-            machines, trouble = {}, f"cannot use the Dask scheduler at {self.address}: {type(error).__name__}: {error}"
+            machines, trouble = {}, f"cannot use the Dask scheduler at {self.address}: {describe(error)}"
+        self.is_storage_failing = is_storage
         if (machines, trouble) != (self.machines, self._trouble):
             if machines != self.machines:
                 self.changed_at = time.monotonic()
@@ -135,35 +140,41 @@ class Cluster(Compute):
 
     def _survey(self) -> dict[str, Machine]:
         if self.client is None or self.client.status == "closed":
-            self.client = Client(self.address, timeout=CONNECT_SECONDS, set_as_default=False, direct_to_workers=False)
+            self.client = connect(self.address, version("solvent"))
         workers, now = self._list_workers(), time.monotonic()
-        self._speeds = {at: speed for at, speed in self._speeds.items() if MEMORY in _resources_of(workers, at)}
+        self._speeds = {at: speed for at, speed in self._speeds.items() if self._resources_of(workers, at)}
         self._unfit = {at: found for at, found in self._unfit.items() if at in workers}
         untested = workers.keys() - self._speeds.keys()
         if due := [at for at in untested if now > self._unfit.get(at, ("", -math.inf))[1] + RETEST_SECONDS]:
             self._test(due)
             workers = self._list_workers()
-        fit = {at: speed for at, speed in self._speeds.items() if MEMORY in _resources_of(workers, at)}
-        return {at: Machine(workers[at]["nthreads"], workers[at]["resources"], speed) for at, speed in fit.items()}
+        fit = {at: found for at in self._speeds if (found := self._resources_of(workers, at))}
+        return {at: Machine(workers[at]["nthreads"], found, self._speeds[at]) for at, found in fit.items()}
+
+    def _resources_of(self, workers: dict[str, Any], address: str) -> dict[str, float]:
+        """Return the resources that this worker asks for; none unless the machine has passed its test."""
+        found = workers.get(address, {}).get("resources") or {}
+        names = (self.mark, MEMORY, GPU, GPU_MEMORY) if self.mark in found else ()
+        return {name: found[name] for name in names if name in found}
 
     def _list_workers(self) -> dict[str, Any]:
-        if self.client.status != "running":
-            raise ConnectionError("the connection was lost")
+        if not self.is_connected:
+            raise ClusterFailed("the connection was lost")
         found = self.client.sync(self.client.scheduler.identity, n_workers=-1, callback_timeout=CONNECT_SECONDS)
         return dict(found["workers"])
 
     def _test(self, addresses: list[str]) -> None:
         probes = self.storage / "probes"
         probe = probes.put(np.frombuffer(uuid4().bytes, np.uint8))
-        found = self.client.run(prepare, self.setup, probes.url, probe, workers=addresses, on_error="return")
+        found = self.client.run(prepare, self.setup, probes.url, probe, self.mark, workers=addresses, on_error="return")
         probes.delete()
         for address, result in found.items():
             if isinstance(result, float):
                 self._speeds[address] = result
                 continue
-            if self._unfit.get(address, ("",))[0] != str(result):
-                self.journal.warn("machine_unusable", machine=address, reason=str(result))
-            self._unfit[address] = str(result), time.monotonic()
+            if self._unfit.get(address, ("",))[0] != (reason := describe(result).replace(probe.root.hex(), "...")):
+                self.journal.warn("machine_unusable", machine=address, reason=reason)
+            self._unfit[address] = reason, time.monotonic()
 
     def _clean(self) -> None:
         held = self._held
@@ -171,10 +182,6 @@ class Cluster(Compute):
             for task in self.storage.list_tasks() - held - set(self._allocations):
                 (self.storage / task.hex()).delete()
             self._cleaned = held
-
-
-def _resources_of(workers: dict[str, Any], address: str) -> Collection[str]:
-    return workers[address]["resources"] or () if address in workers else ()
 
 
 class RemoteAllocation(Allocation):
@@ -204,12 +211,14 @@ class RemoteAllocation(Allocation):
         try:
             result, failure = self._submit(function, arguments[0], pack(arguments[1:], self._storage))
             found: T = Unpacker(result, self._storage, self).load()
-        except (ClusterFailed, StorageFailed, KilledWorker) as error:
+        except Exception as error:  # a machine may fail in any way, and an error of the task itself recurs here
+            if isinstance(error, SolventError) and not isinstance(error, ClusterFailed | StorageFailed):
+                raise
             self._residents.clear()
             self._storage = self._cluster.storage / self._task.hex()  # what it remembers may be gone
-            if self._complaint != str(error):
-                self._cluster.journal.warn("computing_locally", task=self._task.hex(), reason=str(error))
-            self._complaint = str(error)
+            if self._complaint != describe(error):
+                self._cluster.journal.warn("computing_locally", task=self._task.hex(), reason=describe(error))
+            self._complaint = describe(error)
             return super().run(function, *arguments)
         if failure and not self.failure:
             self.failure = failure
@@ -223,7 +232,8 @@ class RemoteAllocation(Allocation):
         while not cluster.is_stopped:
             dask, resources = cluster.client, self._choose_resources()
             if resources is None or dask.status != "running":
-                if time.monotonic() > cluster.changed_at + GRACE_SECONDS:
+                # While `look` has not seen a lost connection, the machines are listed and the grace has not begun.
+                if resources is None and time.monotonic() > cluster.changed_at + GRACE_SECONDS:
                     raise ClusterFailed(cluster.supply.pause or f"no machine with {self.memory:,} bytes is connected")
                 time.sleep(LOOK_SECONDS)
                 continue
@@ -246,7 +256,7 @@ class RemoteAllocation(Allocation):
 
     def _choose_resources(self) -> dict[str, float] | None:
         """Return the Dask resources that a computation asks for; None if no machine has them."""
-        wanted = {MEMORY: float(max(self.memory, 1))}
+        wanted = {self._cluster.mark: 1.0, MEMORY: float(max(self.memory, 1))}
         on_gpu = [] if self._cluster.device == CPU else [wanted | {GPU: 1, GPU_MEMORY: max(self._gpu_memory, 1)}]
         return next(filter(self._fits, (*on_gpu, wanted)), None)
 

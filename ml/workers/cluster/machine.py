@@ -15,7 +15,7 @@ from solvent.ml.exact.devices import open_backend
 from solvent.ml.exact.speed import measure_speed
 from solvent.ml.training.partial_checkpoints import Elsewhere
 from solvent.ml.workers.cluster.messages import Message, Unpacker, pack
-from solvent.ml.workers.cluster.storage import Storage
+from solvent.ml.workers.cluster.storage import Storage, StorageFailed
 from solvent.ml.workers.common.compute import Compute
 from solvent.ml.workers.common.gpus import Gpus, open_compute
 from solvent.ml.workers.common.journal import Journal
@@ -24,7 +24,7 @@ from solvent.resources import count_cores, total_memory
 from solvent.runtime.errors import SolventError
 
 MEMORY = "solvent-memory"
-"""The Dask resource for bytes of memory. A machine gets it, and with it work, when it has passed `prepare`."""
+"""The Dask resource for bytes of memory. A machine gets it when it has passed `prepare`."""
 GPU, GPU_MEMORY = "solvent-gpu", "solvent-gpu-memory"
 """The resources of a machine with a GPU: one computation at a time, and the bytes that were free at its test."""
 PLAYERS = (Defender, Challenger)
@@ -42,10 +42,12 @@ class Setup(NamedTuple):
     threads: int
 
 
-async def prepare(setup: Setup, url: str, probe: Elsewhere, dask_worker: Any) -> float | str:
+async def prepare(setup: Setup, url: str, probe: Elsewhere, mark: str, dask_worker: Any) -> float | str:
     """Test this machine and declare its resources. Return its operations per second, or why it is unfit.
 
     :param probe: a tensor that the worker has put into the shared storage at ``url``.
+    :param mark: a resource that all of this worker's computations ask for. Workers that share a cluster differ in
+        release, device and storage, so passing the test of one must not bring the work of another.
     """
     try:
         speed, resources = await asyncio.to_thread(_test, setup, url, probe)
@@ -53,6 +55,7 @@ async def prepare(setup: Setup, url: str, probe: Elsewhere, dask_worker: Any) ->
         return str(error)
     # Dask starts to evict at 70 % of its limit.
     resources[MEMORY] = (dask_worker.memory_manager.memory_limit or total_memory()) * 2 // 3
+    resources[mark] = dask_worker.state.nthreads
     if missing := {name: value for name, value in resources.items() if name not in dask_worker.state.total_resources}:
         await dask_worker.set_resources(**missing)
     if GPU in resources:
@@ -71,11 +74,22 @@ def _open(device: str) -> Compute:
     return open_compute(device, Journal("machine"))
 
 
+def require_release(release: str) -> None:
+    """Raise `MachineUnfit` unless this process runs the worker's release."""
+    if version("solvent") != release:
+        raise MachineUnfit(f"it runs Solvent {version('solvent')}, and the worker {release}: install the same")
+
+
 def _test(setup: Setup, url: str, probe: Elsewhere) -> tuple[float, dict[str, int]]:
-    if version("solvent") != setup.release:
-        raise MachineUnfit(f"it runs Solvent {version('solvent')}, and the worker {setup.release}: install the same")
+    require_release(setup.release)
     storage = Storage(url)
-    storage.put(~storage.get(probe))
+    try:
+        storage.put(~storage.get(probe))
+    except StorageFailed as error:
+        needed = (
+            "AWS's variables for the same bucket" if "://" in url else "the same folder, writable, at the same path"
+        )
+        raise MachineUnfit(f"it needs {needed} ({error})") from None
     compute = _open(setup.device)
     if not isinstance(compute, Gpus):
         return _measure(setup), {}
