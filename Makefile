@@ -6,6 +6,8 @@ STAMP := $(VENV)/.installed
 INSTALL := $(BIN)/python -m pip install --disable-pip-version-check --constraint constraints.txt
 SEEDS ?= 100
 CUDA_TOOLS := nvidia-cuda-nvrtc-cu12 nvidia-cuda-cuobjdump nvidia-cuda-nvdisasm
+# Tests with real nodes run the sealed runtime, as users do, unless runtime/ has changed since.
+AS_USERS = SOLVENT_DRAFT_RUNTIME=$$($(BIN)/python -c 'from solvent.runtime import releases; from solvent.runtime.pallets import system; print(int(system.RULES_VERSION not in releases.DIGESTS))')
 KERNEL_SOURCES := $(wildcard ml/exact/csrc/* runtime/blake2b.*)
 # Tests start hundreds of processes. Without bytecode each would compile Solvent anew, which doubles the time of its start.
 unexport PYTHONDONTWRITEBYTECODE
@@ -67,10 +69,10 @@ test-gpu: $(STAMP)  ## The GPU kernels without a GPU: NVRTC's PTX on a stand-in 
 
 test-cluster: $(STAMP)  ## Workers on a Dask scheduler with worker processes, which it installs
 	@$(INSTALL) --quiet --editable '.[cluster]'
-	$(BIN)/python -m pytest tests/cluster
+	$(AS_USERS) $(BIN)/python -m pytest tests/cluster
 
 test-stories: $(STAMP)  ## Nodes, workers and people as processes of their own: some minutes
-	$(BIN)/python -m pytest -m story
+	$(AS_USERS) $(BIN)/python -m pytest -m story
 
 test-finetuning: $(STAMP)  ## Scripts for Transformers, TRL, Sentence Transformers and Lightning, which it installs
 	@$(INSTALL) --quiet --editable '.[huggingface]' sentence-transformers lightning tensorboard
@@ -78,11 +80,11 @@ test-finetuning: $(STAMP)  ## Scripts for Transformers, TRL, Sentence Transforme
 
 test-browser: $(STAMP)  ## The explorer in a real Chromium
 	@command -v chromium >/dev/null && command -v chromedriver >/dev/null || { echo "No browser, so nothing was tested: apt-get install chromium chromium-driver"; exit 1; }
-	$(BIN)/python -m pytest tests/explorer
+	$(AS_USERS) $(BIN)/python -m pytest tests/explorer
 
 test-clients: $(STAMP)  ## The JavaScript package in TypeScript, and other people's JSON-RPC clients, on a running node
 	@command -v node >/dev/null && command -v npm >/dev/null || { echo "No Node.js, so nothing in JavaScript was tested: apt-get install nodejs npm"; exit 1; }
-	$(BIN)/python -m pytest tests/clients tests/rpc/transport/test_interop.py
+	$(AS_USERS) $(BIN)/python -m pytest tests/clients tests/rpc/transport/test_interop.py
 
 test-deploy: $(STAMP)  ## deploy/nginx.conf in a real nginx, and the systemd units
 	@PATH=$$PATH:/usr/sbin command -v nginx >/dev/null && command -v systemd-analyze >/dev/null || { echo "No nginx or systemd, so nothing was tested: apt-get install nginx openssl systemd"; exit 1; }

@@ -317,7 +317,7 @@ def privacy(quick: bool, as_json: bool, pictures: Path | None, only: str | None)
     type=click.Choice([str(version) for version in sorted({*DIGESTS, RULES_VERSION})]),
     default="2",
     show_default=True,
-    help=f"Test this runtime version; {RULES_VERSION} is the draft in runtime/.",
+    help=f"Test this runtime version; {RULES_VERSION} runs the sources in runtime/.",
 )
 @click.option("--costs", is_flag=True, help="Only compare the cost of an honest task across runtime versions.")
 @click.option("--games", type=click.IntRange(1), help="Stop after this many games, or when the time is up.")

@@ -14,13 +14,13 @@ from solvent.ml import progress
 from solvent.ml.capture import process
 from solvent.runtime.releases import DRAFT_VARIABLE
 from solvent.runtime.releases.versions import DRAFT_NAME_VARIABLE
-from tests.support import sealed, warm
+from tests.support import warm
 
 settings.register_profile("solvent", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.load_profile("solvent")  # how fast a machine is decides about no test
 
 
-os.environ[DRAFT_VARIABLE] = "1"  # tests are about the code in runtime/, unless they ask for `sealed_only`
+os.environ.setdefault(DRAFT_VARIABLE, "1")  # tests run the code in runtime/, unless they ask for `sealed_only`
 os.environ.setdefault(DRAFT_NAME_VARIABLE, "tests")  # or an edit of a comment in runtime/ would change every draw
 
 
@@ -28,12 +28,6 @@ os.environ.setdefault(DRAFT_NAME_VARIABLE, "tests")  # or an edit of a comment i
 def sealed_only(monkeypatch: pytest.MonkeyPatch) -> None:
     """Run as users do: without the draft runtime."""
     monkeypatch.delenv(DRAFT_VARIABLE, raising=False)
-
-
-@pytest.fixture
-def version_4(sealed_only: None, tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Run as users of a release with runtime version 4 do."""
-    sealed.pretend_sealed(4, tmp_path_factory.getbasetemp(), monkeypatch)
 
 
 def pytest_configure(config: pytest.Config) -> None:

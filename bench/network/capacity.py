@@ -197,7 +197,7 @@ COLUMNS: dict[str, tuple[str, Callable[[float], str]]] = {
 
 def run(quick: bool = False, progress: Progress = silent) -> Report:
     """Measure the runtime that a new chain would run, at 1,024 workers a role and at 10,000 if it takes so many."""
-    sizes = (100,) if quick else (1_024, 10_000) if newest_version() >= system.RULES_VERSION else (1_024,)
+    sizes = (100,) if quick else (1_024, 10_000)
     runs = [measure(count, 260 if quick else 400, progress) for count in sizes]
     rows = tuple(tuple(show(one[name]) for name, (_, show) in COLUMNS.items()) for one in runs)
     title = f"Runtime {describe_version(newest_version())}, {OFFERED} tasks offered a block"

@@ -48,7 +48,7 @@ def measure(case: Case, model: str, steps: int) -> dict[str, Any]:
 
     prefix = run_script("download", "download")[0]["prefix"]  # which may be a mirror at a private address
     case.usage.clear()
-    case.environment |= {"SOLVENT_URL": case.url, "SOLVENT_DRAFT_RUNTIME": "1", ALLOWED_VARIABLE: prefix}
+    case.environment |= {"SOLVENT_URL": case.url, ALLOWED_VARIABLE: prefix}
     theirs, their_seconds = run_script(PYTORCH, "pytorch")
     case.progress(f"  {case.usage[PYTORCH].cpu_seconds:,.0f} CPU seconds")
     with case.developing("--threads", "1"):

@@ -81,7 +81,7 @@ def _refute(case: Case) -> dict[str, Any]:
         family.start(NODE, *case.node, "--quiet")
         for role, options in (("solver", lie), ("verifier", ())):
             arguments = worker_arguments(case.folder / "chain", role, case.url)
-            family.start(role, "--draft-runtime", *arguments, "--threads", str(os.cpu_count() or 1), *options)
+            family.start(role, *arguments, "--threads", str(os.cpu_count() or 1), *options)
         case.await_workers(family)
         began, task = time.monotonic(), case.submit()
         while not (record := client.read(tasks.TASKS, bytes.fromhex(task[2:]))).slashes:

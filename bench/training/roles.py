@@ -47,7 +47,7 @@ class Case:
         self.environment = {"XDG_DATA_HOME": str(folder / "home"), "USE_HUB_KERNELS": "0"} | environment
         """What all its processes get besides this one's environment."""
         self.url = f"http://127.0.0.1:{(port := free_port())}"
-        self.node = ("--draft-runtime", "dev", "--base-path", str(folder / "chain"), "--rpc-port", str(port))
+        self.node = ("dev", "--base-path", str(folder / "chain"), "--rpc-port", str(port))
 
     def execute(self, role: str, command: Sequence[str]) -> str:
         """Run a command to its end, add its usage to the role's, and return its output."""
@@ -67,7 +67,7 @@ class Case:
     def ask(self, *arguments: str) -> Any:
         """Run a ``solvent task`` command as the submitter, and return its JSON."""
         self.progress(f"  solvent task {arguments[0]}")
-        command = solvent_command("--draft-runtime", "task", *arguments, "--json")
+        command = solvent_command("task", *arguments, "--json")
         return json.loads(self.execute(SUBMITTER, command))
 
     def submit(self) -> str:

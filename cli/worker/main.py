@@ -498,7 +498,7 @@ def _list_excesses(options: dict[str, Any]) -> Iterator[str]:
         yield f"--max-memory is above the {memory / 2**30:.4g} GiB that this process may use, so it may be killed"
     cores, wanted = count_cores(), options["threads"] * _count_jobs(options)
     if wanted > cores and options["device"] == "cpu" and not options.get("cluster"):
-        yield f"--threads times --jobs is {wanted}, but this process may use {cores} cores, so it may miss deadlines"
+        yield f"--threads and --jobs need {wanted} cores, but this process may use {cores}, so it may miss deadlines"
 
 
 def _test_devices(options: dict[str, Any], folder: Path) -> None:

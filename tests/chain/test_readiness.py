@@ -46,8 +46,8 @@ def asked(network: PassiveNetwork) -> int:
 
 
 def statement(chain: ChainNode, name: str, height: int, slot: int) -> RulesStatement:
-    signature = session_signer(name).sign(statement_message(chain.ledger.genesis_hash, 2, height, slot))
-    return RulesStatement(KEYS[name], 2, height, slot, signature)
+    signature = session_signer(name).sign(statement_message(chain.ledger.genesis_hash, newest_sealed(), height, slot))
+    return RulesStatement(KEYS[name], newest_sealed(), height, slot, signature)
 
 
 def hand_over(network: PassiveNetwork, name: str, *statements: RulesStatement) -> None:

@@ -64,7 +64,7 @@ def chain_of_0_2_0(tmp_path: Path, request: pytest.FixtureRequest) -> Path:
 
 
 @pytest.mark.extended
-@pytest.mark.usefixtures("version_4")
+@pytest.mark.usefixtures("sealed_only")
 def test_a_chain_of_0_2_0_opens_upgrades_and_executes_its_past_again(chain_of_0_2_0: Path) -> None:
     with running_node(chain_of_0_2_0, seal_seconds=3600.0) as (node, client):
         assert client.submit_and_wait(ALICE, "balances", TRANSFER).ok
@@ -81,7 +81,7 @@ def test_a_chain_of_0_2_0_does_not_move_to_the_draft_even_on_request(chain_of_0_
 
 
 @pytest.mark.extended
-@pytest.mark.usefixtures("version_4")
+@pytest.mark.usefixtures("sealed_only")
 def test_on_a_test_network_version_3_is_the_rehearsal_and_4_takes_another_vote() -> None:
     state = network("testnet")
     decide(state, 3, announced_version(state))
@@ -94,7 +94,7 @@ def test_on_a_test_network_version_3_is_the_rehearsal_and_4_takes_another_vote()
 
 
 @pytest.mark.extended
-@pytest.mark.usefixtures("version_4")
+@pytest.mark.usefixtures("sealed_only")
 @pytest.mark.parametrize("preset", ["canary", "mainnet"])
 def test_on_a_network_of_value_a_vote_or_a_plan_for_3_enacts_4(preset: str) -> None:
     state = network(preset)
@@ -108,7 +108,7 @@ def test_on_a_network_of_value_a_vote_or_a_plan_for_3_enacts_4(preset: str) -> N
 
 
 @pytest.mark.extended
-@pytest.mark.usefixtures("version_4")
+@pytest.mark.usefixtures("sealed_only")
 @pytest.mark.parametrize("version", [2, 3])
 def test_an_upgrade_does_not_repeat_the_migrations_of_version_2(version: int) -> None:
     state = network("testnet", version)
@@ -130,7 +130,7 @@ def test_a_migration_runs_once_when_its_version_is_reached(monkeypatch: pytest.M
 
 
 @pytest.mark.extended
-@pytest.mark.usefixtures("version_4")
+@pytest.mark.usefixtures("sealed_only")
 @pytest.mark.parametrize(("plan", "reached"), [({3: 1}, 3), ({4: 1}, 4), ({2: 1, 4: 1}, 4), ({2: 1, 3: 1}, 2)])
 def test_a_plan_includes_the_versions_before_it(plan: dict[int, int], reached: int) -> None:
     state = build_genesis(local_genesis())
@@ -145,7 +145,7 @@ def test_a_block_of_0_2_0_that_passed_over_a_plan_for_3_stays_valid(tmp_path: Pa
 
 
 @pytest.mark.extended
-@pytest.mark.usefixtures("version_4")
+@pytest.mark.usefixtures("sealed_only")
 def test_a_new_test_network_runs_the_newest_sealed_runtime_from_its_first_block(tmp_path: Path) -> None:
     write_network(tmp_path, [(1, 2), (3, 4)])
     genesis = json.loads((tmp_path / "genesis.json").read_text())

@@ -230,7 +230,7 @@ def vote_for(market: Mixed, version: int) -> int:
     return system.UPGRADE.get(market.state).height
 
 
-@pytest.mark.usefixtures("version_4")
+@pytest.mark.usefixtures("sealed_only")
 @pytest.mark.parametrize(("preset", "votes"), [("testnet", (3, 4)), ("mainnet", (3,))])
 def test_a_network_votes_for_version_4_and_its_validator_of_0_2_0_stops_with_advice(
     tmp_path: Path, preset: str, votes: tuple[int, ...]

@@ -19,7 +19,7 @@ from tests.support.hub import REPOSITORY, running_hub
 SIZES = {"vocab_size": 64, "hidden_size": 32, "intermediate_size": 48, "num_hidden_layers": 1, "num_attention_heads": 2}
 
 
-@pytest.mark.usefixtures("version_4")
+@pytest.mark.usefixtures("sealed_only")
 def test_lora_on_a_sharded_model_uploads_only_its_resized_embeddings(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -20,6 +20,7 @@ from solvent.errors import BadArgument
 from solvent.keys import ProxySeed, account_of, seed_of
 from solvent.ml.submitter.files import capture
 from solvent.ml.submitter.private import keys_folder
+from solvent.node.config import development_genesis
 from solvent.runtime.crypto import KeyFormatError, to_ss58
 from solvent.runtime.pallets import system, workers
 from solvent.runtime.parameters import TOKEN
@@ -97,7 +98,8 @@ def test_a_proxy_is_added_submits_a_private_task_and_is_removed(
 @pytest.mark.extended
 @pytest.mark.usefixtures("sealed_only")
 def test_a_chain_of_version_2_says_that_it_has_no_proxies(tmp_path: Path) -> None:
-    with running_node(tmp_path / "node") as (_, client):
+    genesis = development_genesis() | {"upgrades": {"2": 1, "4": 10**6}}
+    with running_node(tmp_path / "node", genesis=genesis) as (_, client):
         assert client.submit_and_wait(seed("//Bob"), "system", system.Remark(b"")).ok
         out = tmp_path / "key"
         adding = ["add", "--kind", "worker", "--cap", "5", "--from", "//Bob", "--out", str(out), "--url", client.url]

@@ -15,7 +15,7 @@ from solvent.ml.workers.registration import Offer
 from solvent.ml.workers.solver import Solver
 from solvent.rpc.views.workers import standings_of
 from solvent.runtime.crypto import to_ss58
-from solvent.runtime.pallets import system, workers
+from solvent.runtime.pallets import workers
 from tests.scenarios.market import BOND, Market
 from tests.scenarios.tiny import tiny_task
 from tests.support.chain import account
@@ -24,9 +24,7 @@ WHO = "//Solver1"
 
 
 @pytest.fixture
-def market(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Market:
-    """Its workers declare the draft's version."""
-    monkeypatch.setattr("solvent.runtime.releases.versions.newest_sealed", lambda: system.RULES_VERSION)
+def market(tmp_path: Path) -> Market:
     return Market(tmp_path)
 
 
@@ -84,8 +82,10 @@ def test_a_submitter_is_told_who_has_not_opted_in(market: Market, private: bool)
     assert told == "" if private else f"Not opted in to private tasks: {to_ss58(account(WHO))}; ask them" in told
 
 
-def test_where_the_chain_does_not_know_its_terms_a_worker_declines(tmp_path: Path) -> None:
-    market = Market(tmp_path)
+def test_where_the_chain_does_not_know_its_terms_a_worker_declines(
+    market: Market, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("solvent.runtime.releases.versions.newest_sealed", lambda: 2)
     solver = join(market, Offer(10, BOND, max_stake=5))
     name = market.submit(tiny_task())
     market.run(lambda: account(WHO) in market.task(name).excluded)

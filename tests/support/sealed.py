@@ -1,4 +1,4 @@
-"""Past releases from this repository's history, and a sealed draft for tests of the next one."""
+"""Past releases from this repository's history, and the script that seals the next one."""
 
 from __future__ import annotations
 
@@ -9,9 +9,6 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-
-from solvent.runtime import releases
-from solvent.runtime.releases import archives
 
 ROOT = Path(__file__).resolve().parents[2]
 COMMITS = {"0.1.0": "46e6386", "0.2.0": "96a1637"}
@@ -34,23 +31,3 @@ def sealing() -> Any:
     module = module_from_spec(spec)
     spec.loader.exec_module(module)
     return module
-
-
-def pretend_sealed(version: int, folder: Path, patches: pytest.MonkeyPatch) -> None:
-    """Let this process have the draft as that sealed version, unless the version is sealed already."""
-    if version in releases.DIGESTS:
-        return
-    path, real_path = folder / f"v{version}.zip", archives.archive_path
-    patches.setitem(releases.DIGESTS, version, _archive_draft(version, path))
-    patches.setattr(archives, "archive_path", lambda one: path if one == version else real_path(one))
-    patches.setattr(releases, "__path__", [*releases.__path__, str(path)])
-    with pytest.MonkeyPatch.context() as briefly:
-        briefly.setenv("XDG_CACHE_HOME", str(folder))
-        archives.import_sealed(version, "executive")
-
-
-@cache
-def _archive_draft(version: int, path: Path) -> str:
-    sources = sealing().build_sources(ROOT / "runtime", version)
-    path.write_bytes(sealing().pack(sources))
-    return archives.digest_of(sources)

@@ -16,7 +16,7 @@ from solvent.runtime.crypto import to_ss58
 from solvent.runtime.pallets import system
 from solvent.runtime.parameters import PRESETS, TOKEN
 from solvent.runtime.releases import DIGESTS
-from solvent.runtime.releases.versions import draft_version, import_runtime
+from solvent.runtime.releases.versions import draft_version, import_runtime, is_draft_requested
 from solvent.runtime.state import State
 
 R = TypeVar("R", bound=Record)
@@ -100,7 +100,7 @@ class Rules:
         if self.version > system.FIRST_RULES:
             self.executive.upgrade(state)
             self.governance.FIGURES.put(state, _scale(self.governance.FIGURES.get(state), faster))
-        if self.version == system.RULES_VERSION:
+        if self.version == system.RULES_VERSION and (is_draft_requested() or self.version not in DIGESTS):
             system.RUNTIME_VERSION.put(state, draft_version())  # workers declare the draft only under its own number
         found = self.system.parameters(state)
         scaled = {group: _scale(getattr(found, group), faster) for group in ("market", "disputes", "blobs")}

@@ -71,7 +71,7 @@ def test_a_worker_gets_a_capped_proxy_and_a_new_one_after_it_is_revoked(tmp_path
 @pytest.mark.extended
 def test_without_proxies_a_worker_gets_its_accounts_key(tmp_path: Path, sealed_only: None) -> None:
     owner, out = tmp_path / "owner.key", tmp_path / "worker.key"
-    genesis = development_genesis() | {"upgrades": {"2": 1}}
+    genesis = development_genesis() | {"upgrades": {"2": 1, "4": 10**6}}
     with running_node(tmp_path / "node", genesis=genesis, faucet=FAUCET, seal_seconds=0.1) as (_, client):
         account = run(client.url, "setup", "worker", "solver", owner, "--out", out)["account"]
         assert client.read(balances.ACCOUNTS, from_ss58(account)).free == FAUCET_AMOUNT

@@ -12,7 +12,7 @@ from solvent.cli.demo.stage import Stage
 from solvent.cli.demo.votes import COURSE, draw_bar, play
 from solvent.cli.processes import Family
 from solvent.runtime.pallets import payments
-from solvent.runtime.releases.versions import draft_version
+from solvent.runtime.releases.versions import newest_version
 
 BLOCK_SECONDS = 0.12
 
@@ -29,7 +29,7 @@ def test_people_pay_for_work_change_the_rules_and_lower_a_fee(tmp_path: Path) ->
     ]
     assert int(told["fee"]["after"]) * 10 < int(told["fee"]["before"]) * 6
     assert (told["payment"]["status"], told["payment"]["paid"]) == ("paid", str(payments.total(COURSE)))
-    assert told["rules"] == {"before": draft_version(), "after": draft_version()}
+    assert told["rules"] == {"before": newest_version(), "after": newest_version()}
     assert "A transfer costs" in said.getvalue()
 
 
